@@ -7,6 +7,7 @@
 //! - every entry that was ever in any log, with a hash of the log up to that entry;
 //! - the committed log, and a plain model of the store that results from it;
 //! - the requests and watches that each node has received;
+//! - what each client has been told;
 //! - a model of each node's disk;
 //! - the acknowledgements and confirmations that the network has delivered to each node.
 //!
@@ -17,6 +18,7 @@ mod access;
 mod assertions;
 mod bounds;
 mod chain;
+mod clients;
 mod disk_model;
 mod evidence;
 mod exemption;
@@ -41,6 +43,8 @@ pub use violation::{Check, CheckFailure, Property, Violation};
 use crate::checker::access::WatchAccess;
 pub(crate) use crate::checker::assertions::check_assertions;
 use crate::checker::chain::{Chain, Chains, TrackedLog};
+use crate::checker::clients::Clients;
+pub(crate) use crate::checker::clients::Report;
 use crate::checker::disk_model::DiskModel;
 pub(crate) use crate::checker::disk_model::Restart;
 use crate::checker::evidence::{Evidence, Tick};
@@ -89,6 +93,7 @@ pub struct Checker {
     watches: Watches,
     watch_access: WatchAccess,
     leases: Leases,
+    clients: Clients,
     /// The size of the largest store that any node has had, in bytes.
     store_bytes_max: usize,
     /// Whether a node is handing out its urgent effects, before it can consider a snapshot.
@@ -151,6 +156,7 @@ impl Checker {
             watches: Watches::default(),
             watch_access: WatchAccess::default(),
             leases: Leases::default(),
+            clients: Clients::default(),
             store_bytes_max: 0,
             is_mid_step: false,
             nodes: BTreeMap::new(),
@@ -602,6 +608,7 @@ impl Checker {
                         is_executed,
                         sometimes,
                     )?;
+                    self.check_entry_for_clients(is_executed)?;
                     if index == view.commit {
                         self.check_commit_rule(tracked, view, in_term, id)?;
                     }

@@ -1,5 +1,6 @@
 //! The simulator's event loop: the nodes, the event queue and simulated time.
 
+mod clients;
 mod commands;
 mod counters;
 mod data_loss;
@@ -9,8 +10,8 @@ mod fuzz_client;
 mod liveness;
 mod operator;
 mod scripted_clients;
+mod sick_node;
 mod stability;
-mod store_clients;
 mod targeted;
 mod telemetry;
 #[cfg(test)]
@@ -21,9 +22,10 @@ pub use counters::Counters;
 
 use crate::checker::{Check, CheckFailure, Checker, Property, Stamp, Violation, frames};
 use crate::clock::Clocks;
+use crate::cluster::clients::Clients;
 use crate::cluster::operator::Operator;
+use crate::cluster::sick_node::SickPhase;
 use crate::cluster::stability::StabilityPhase;
-use crate::cluster::store_clients::StoreClients;
 use crate::cluster::targeted::Targeted;
 use crate::cluster::telemetry::ReportRecorder;
 use crate::cluster::what_if::WhatIf;
@@ -36,19 +38,18 @@ use crate::linearizability::certificate::Effect;
 use crate::network::{Endpoint, Flight, Network, Packet};
 use crate::node::Node;
 use crate::options::Options;
-use crate::queue::{Event, Key, Queue};
+use crate::queue::{Event, Queue};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
 use crate::trace::{Trace, TraceEvent};
 use crate::workload::fuzz_client::FuzzClient;
 use crate::workload::lock_client::{LockClient, LockClientId};
 use crate::workload::scripted_watcher::ScriptedWatcher;
-use crate::workload::{ClientAction, PendingOperation, ResponseOutcome, Workload};
+use crate::workload::{PendingOperation, Workload};
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_core::raft::membership::{ConfChangeError, Configuration, Member};
 use raft_core::replica::Input;
-use raft_core::request::{Consistency, Request};
 use raft_core::time::Instant;
 use raft_core::wal::Owner;
 use std::time::Duration;
@@ -69,14 +70,12 @@ pub struct Sim {
     disk_random: Random,
     network: Network,
     workload: Workload,
-    store_clients: StoreClients,
+    clients: Clients,
     watcher: ScriptedWatcher,
-    /// The lock clients with their timers.
-    lock_clients: [(LockClient, Option<Key>); 2],
+    lock_clients: [LockClient; 2],
     operator: Operator,
     fuzz_client: FuzzClient,
     targeted: Targeted,
-    client_timers: Vec<Option<Key>>,
     clocks: Clocks,
     coverage: Coverage,
     checker: Checker,
@@ -98,6 +97,7 @@ pub struct Sim {
     stability: Option<StabilityPhase>,
     /// How often the stability phase has been restarted.
     stability_restarts: u32,
+    sick_phase: Option<SickPhase>,
     is_over: bool,
     violation: Option<Violation>,
     /// Set by [`Sim::continue_until_harm`].
@@ -152,10 +152,9 @@ impl Sim {
             nodes,
             clocks,
             network: Network::new(options.network.clone(), seed),
-            client_timers: vec![None; workload.len()],
-            store_clients: StoreClients::new(&options),
+            clients: Clients::new(&options),
             watcher: ScriptedWatcher::default(),
-            lock_clients: LockClientId::ALL.map(|id| (LockClient::new(id), None)),
+            lock_clients: LockClientId::ALL.map(LockClient::new),
             operator: Operator::default(),
             fuzz_client: FuzzClient::new(seed, fuzz.unwrap_or_default()),
             targeted: Targeted::new(seed),
@@ -176,6 +175,7 @@ impl Sim {
             lags: Vec::new(),
             stability: None,
             stability_restarts: 0,
+            sick_phase: None,
             is_over: false,
             violation: None,
             what_if: None,
@@ -193,10 +193,7 @@ impl Sim {
             let check = self.start(index);
             self.finish_event(check);
         }
-        for client in 1..self.workload.len() {
-            self.schedule_client(client, self.now);
-        }
-        self.start_store_clients();
+        self.start_clients();
         let mut has_end = false;
         for (time, command) in commands {
             has_end |= matches!(command, Command::EndFaults);
@@ -349,7 +346,7 @@ impl Sim {
 
     /// Returns the scripted client's current operation, if any.
     pub fn pending_operation(&self) -> Option<PendingOperation> {
-        self.workload.pending_operation(self.client_timers[0].map_or(self.now, |(time, _)| time))
+        self.workload.pending_operation()
     }
 
     /// Returns the node that the scripted client tries first, if one was set.
@@ -403,20 +400,7 @@ impl Sim {
                 let is_same_process = node.is_up() && node.starts == start;
                 if is_same_process { self.deliver(id, Input::JobDone(job.run())) } else { Ok(()) }
             }
-            Event::Client(client) => {
-                self.client_timers[client] = None;
-                let action = self.workload.on_timer(
-                    client,
-                    self.now,
-                    &self.nodes,
-                    &mut self.coverage.sometimes,
-                );
-                self.perform(client, action)
-            }
-            Event::StoreClient(client) => self.wake_store_client(client),
-            Event::WatchClient(watcher) => self.wake_watch_client(watcher),
-            Event::LockClient(id) => self.poll_lock_client(id),
-            Event::AcknowledgeWatch => self.acknowledge_watch(),
+            Event::Client(client) => self.poll_client(client),
             Event::Command(command) => self.execute(*command),
             Event::FuzzClient => self.wake_fuzz_client(),
             Event::LivenessCheck => self.check_liveness(),
@@ -440,6 +424,9 @@ impl Sim {
             let one_way = cut && !self.network.is_cut(to, from);
             self.coverage.on_drop(&flight, is_down, cut, one_way);
             let Flight { packet, .. } = flight;
+            if let Packet::Request { ticket, .. } = &packet {
+                self.clients.connections.routes.remove(ticket);
+            }
             self.trace.record(self.now, Some(to), TraceEvent::Lost { from, packet });
             self.counters.lost += 1;
             return Ok(());
@@ -451,12 +438,6 @@ impl Sim {
         }
         self.record_message_age(self.now - flight.sent_at);
         self.coverage.on_deliver(&self.nodes, &flight);
-        if let Packet::Request { ticket, request: Request::Read { consistency, .. } } =
-            &flight.packet
-            && *consistency == Consistency::Linearizable
-        {
-            self.checker.on_read_request(*ticket);
-        }
         self.trace.delivered(self.now, &flight);
         let Flight { packet, stamp, .. } = flight;
         match (to, packet) {
@@ -466,9 +447,7 @@ impl Sim {
                 self.deliver(node, Input::Peer(envelope))
             }
             (Endpoint::Node(node), Packet::Request { ticket, request }) => {
-                let caller = self.store_clients.take_caller(ticket);
-                self.checker.on_request(node, ticket, &caller, &request);
-                self.deliver(node, Input::Client { ticket, caller, request })
+                self.submit(node, ticket, request)
             }
             (Endpoint::Client(client), Packet::Response { response, .. })
                 if client == self.workload.operator() =>
@@ -476,28 +455,8 @@ impl Sim {
                 self.handle_operator_response(&response);
                 Ok(())
             }
-            (Endpoint::Client(client), Packet::Response { ticket, response })
-                if client > self.workload.operator() =>
-            {
-                if let Some(id) = LockClientId::from_number(client) {
-                    self.lock_clients[id as usize].0.on_response(ticket, response);
-                    return self.poll_lock_client(id);
-                }
-                self.answer_store_client(client, ticket, &response);
-                Ok(())
-            }
-            (Endpoint::Client(client), Packet::Response { ticket, response }) => {
-                let client = client as usize;
-                let outcome = self.workload.handle_response(client, self.now, ticket, &response);
-                let outcome = outcome
-                    .map_err(|facts| CheckFailure { property: Property::ExactlyOnce, facts })?;
-                let Some(ResponseOutcome { action, ended }) = outcome else { return Ok(()) };
-                if let Some((operation, newest)) = ended {
-                    let check = self.checker.on_response(&self.history()[operation], newest);
-                    self.tolerate(check)?;
-                    self.check_completed(operation, &response)?;
-                }
-                self.perform(client, action)
+            (Endpoint::Client(_), Packet::Response { ticket, response }) => {
+                self.receive(ticket, response)
             }
             (Endpoint::Node(_), Packet::Response { .. }) | (Endpoint::Client(_), _) => {
                 unreachable!("clients send only requests and receive only responses")
@@ -530,25 +489,6 @@ impl Sim {
             self.dispatch(flight);
         }
         Ok(())
-    }
-
-    fn perform(&mut self, client: usize, action: ClientAction) -> Check {
-        self.counters.operations = self.workload.history().len() as u64;
-        if let Some(at) = action.wake_at {
-            self.schedule_client(client, at);
-        }
-        match action.send {
-            Some((node, ticket, request)) => {
-                let from = Endpoint::Client(client as u64);
-                self.send(from, Endpoint::Node(node), Packet::Request { ticket, request })
-            }
-            None => Ok(()),
-        }
-    }
-
-    fn schedule_client(&mut self, client: usize, time: Instant) {
-        self.queue.cancel(self.client_timers[client].take());
-        self.client_timers[client] = Some(self.queue.at(time, Event::Client(client)));
     }
 
     /// Ends the run if `check` failed or the cluster is livelocked.

@@ -9,6 +9,7 @@
 //! [`checker`] and [`linearizability`] verify safety, and [`trace`] records what happened.
 
 pub mod checker;
+mod client;
 mod clock;
 pub mod cluster;
 mod coverage;

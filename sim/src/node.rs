@@ -25,6 +25,8 @@ pub struct Node {
     pub(crate) clock: Clock,
     /// The node is configured with the cluster's initial members, as opposed to joining later.
     pub(crate) has_initial_members: bool,
+    /// The node never finishes loading its snapshot.
+    pub(crate) load_hangs: bool,
     /// The next fsync will fail.
     pub(crate) sync_fails: bool,
     /// The last entry that the node had on disk before a backup was restored.
@@ -62,6 +64,7 @@ impl Node {
             replica: None,
             clock,
             has_initial_members: disk.is_initial_member(),
+            load_hangs: false,
             sync_fails: false,
             last_before_rollback: EntryId::default(),
             stale_response_term: Term::default(),

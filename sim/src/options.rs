@@ -6,6 +6,7 @@ use crate::random::{Purpose, Random};
 use crate::workload::requests::TTL_MAX;
 use raft_core::config::{Limits, Timing};
 use raft_core::id::NodeId;
+use raft_core::store::auth::Caller;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -117,6 +118,27 @@ pub struct FaultOptions {
     pub allow_quorum_loss: bool,
     /// Faults that the cluster's state triggers, in addition to the planned ones.
     pub targeted: TargetedFaults,
+    /// What befalls one node for good, after the cluster has recovered from all other faults.
+    pub sickness: Option<Sickness>,
+}
+
+/// Why a running node cannot serve its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Sickness {
+    /// Its disk is full.
+    FullDisk,
+    /// Its fsyncs do not return.
+    HungDisk,
+    /// It reaches no other node.
+    CutOff,
+    /// It reaches all nodes but the leader. A leader is cut off instead.
+    CutFromLeader,
+    /// It is no longer a member.
+    Removed,
+    /// Its process is paused.
+    Paused,
+    /// It restarts and, if it has a snapshot, never finishes loading it.
+    SlowLoad,
 }
 
 /// Faults that aim at rare states. The default disables them.
@@ -204,7 +226,7 @@ impl Fault {
 }
 
 /// Controls the random client load.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkloadOptions {
     /// Number of clients. Each has one operation in flight at a time.
     pub clients: u64,
@@ -216,7 +238,7 @@ pub struct WorkloadOptions {
     pub think_max: Duration,
     /// How long a client waits for a response before it retries on another node.
     pub timeout: Duration,
-    /// Probability that a client gives up instead of retrying.
+    /// Fraction of operations with a deadline, at which the client cancels them.
     pub give_up_ppm: u32,
     /// Fraction of operations that are reads.
     pub read_ppm: u32,
@@ -224,8 +246,10 @@ pub struct WorkloadOptions {
     pub delete_ppm: u32,
     /// Fraction of writes that are conditional.
     pub condition_ppm: u32,
-    /// Fraction of writes without a session. They are not idempotent, so they are never retried.
+    /// Fraction of operations that have no session, and that nobody retries.
     pub sessionless_ppm: u32,
+    /// Fraction of all clients' calls that are made as by etcd's clients, so that a node retries.
+    pub etcd_ppm: u32,
     /// Fraction of writes that ask how many replicas have them on disk.
     pub count_replicas_ppm: u32,
     /// Further clients that use the whole store.
@@ -239,6 +263,8 @@ pub struct StoreOptions {
     pub clients: u8,
     /// Number of clients with a watch stream.
     pub watchers: u8,
+    /// Number of clients that compete for a lock.
+    pub contenders: u8,
     /// Maximum time between two actions of a client.
     pub think_max: Duration,
     /// Probability that a watch client acknowledges its responses when it acts.
@@ -359,7 +385,11 @@ impl Options {
         if has_store_clients {
             options = options.with_store_clients(store_random);
         }
-        options.with_auth_and_state_checks().with_fuzz_client().with_timely_messages()
+        options
+            .with_auth_and_state_checks()
+            .with_fuzz_client()
+            .with_client_kinds()
+            .with_timely_messages()
     }
 
     /// Adds the fuzz client to half of the seeds with store clients, and makes some of those large.
@@ -386,6 +416,30 @@ impl Options {
             self.limits = limits::enlarge(self.limits, random);
         }
         self
+    }
+
+    /// Adds etcd's clients, contenders for a lock and a sick node, each to some seeds.
+    fn with_client_kinds(mut self) -> Self {
+        use Sickness::{CutFromLeader, CutOff, FullDisk, HungDisk, Paused, Removed, SlowLoad};
+        let random = &mut Random::new(self.seed, Purpose::ClientOptions);
+        let (Some(faults), Some(workload)) = (&mut self.faults, &mut self.workload) else {
+            return self;
+        };
+        let all = [FullDisk, HungDisk, CutOff, CutFromLeader, Removed, Paused, SlowLoad];
+        faults.sickness = random.chance(400_000).then(|| random.pick(&all));
+        workload.etcd_ppm = random.pick(&[0, 300_000, 900_000]);
+        if let Some(store) = workload.store.as_mut().filter(|_| random.chance(400_000)) {
+            store.contenders = random.pick(&[2, 2, 3]);
+            // The other clients slow down, so that the seed costs about the same.
+            store.think_max *= 2;
+            workload.think_max *= 2;
+        }
+        self
+    }
+
+    /// A caller that may do everything, for the clients whose checks expect no denials.
+    pub(crate) fn trusted_caller(&self) -> Caller {
+        if self.store().is_some_and(|it| it.has_auth) { Caller::Node } else { Caller::Anonymous }
     }
 
     /// Limits one AppendEntries to what a slow link carries in half an election timeout.
@@ -423,6 +477,7 @@ impl Options {
             job_max: heartbeat_interval * random.pick(&[1, 5, 20]) / 10,
             limits_differ: random.chance(500_000),
             quota_bytes: random.pick(&[None, None, None, Some(1_500), Some(3_000)]),
+            contenders: 0,
             has_auth: false,
             fuzz: None,
         });
@@ -556,6 +611,7 @@ fn faults(random: &mut Random, timing: &Timing) -> FaultOptions {
         abandon_ppm: random.pick(&[0, 500_000]),
         allow_quorum_loss: false,
         targeted: TargetedFaults::default(),
+        sickness: None,
     }
 }
 
@@ -572,6 +628,7 @@ fn workload(random: &mut Random, timing: &Timing) -> WorkloadOptions {
         condition_ppm: random.pick(&[0, 300_000]),
         sessionless_ppm: random.pick(&[0, 0, 100_000]),
         count_replicas_ppm: random.pick(&[0, 0, 300_000]),
+        etcd_ppm: 0,
         store: None,
     }
 }

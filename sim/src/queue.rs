@@ -2,7 +2,6 @@
 
 use crate::faults::Command;
 use crate::network::Flight;
-use crate::workload::lock_client::LockClientId;
 use raft_core::id::{NodeId, Ticket};
 use raft_core::replica::Job;
 use raft_core::time::Instant;
@@ -22,18 +21,10 @@ pub(crate) enum Event {
     Loaded(NodeId),
     /// A job finishes that a node began in its start with this number.
     JobDone(NodeId, u64, Job),
-    /// A node has encoded a large reply.
+    /// A node has encoded a large reply, or learns that a client has gone.
     Release(NodeId, Ticket),
     /// A client's think time, backoff or request timeout ends.
-    Client(usize),
-    /// The same for a client of the whole store.
-    StoreClient(usize),
-    /// A watch client acts.
-    WatchClient(usize),
-    /// A lock client repeats a request or renews its lease.
-    LockClient(LockClientId),
-    /// The scripted watcher acknowledges the responses that it has received.
-    AcknowledgeWatch,
+    Client(u64),
     /// A command is executed.
     Command(Box<Command>),
     /// A recovery period or the stability phase ends.

@@ -18,6 +18,7 @@ pub(crate) enum Purpose {
     Clocks = 7,
     StoreClients = 8,
     NodeLimits = 9,
+    ClientOptions = 10,
     FuzzOptions = 30,
     FuzzClient = 31,
     // With this value, the seeds that the page's lessons show get no targeted faults.

@@ -264,6 +264,25 @@ points! {
     ReplyTooLarge: "a read failed because its reply was too large",
     HashesCompared: "the hash of the same history was read twice",
 
+    // Calls, resumed watches and locks.
+    CallCanceled: "a client canceled a call that its node retries",
+    CallSentAway: "an unavailable node sent a call away",
+    RevisionUsedAtOnce: "a client took a new revision straight to the next node",
+    LeaseUsedAtOnce: "a client took a new lease straight to the next node",
+    UserUsedAtOnce: "a new or changed user went straight to the next node",
+    WatchResumed: "a watch was resumed",
+    WatchMovedMidRevision: "a watch lost its connection within a revision",
+    WatchSentAway: "a node that could not serve sent a watch away",
+    ProbeFailed: "a client moved its watches because a probe failed",
+    LockAcquired: "a client was told that it holds the lock",
+    LockLostWithLease: "a holder gave up its lock because it could not renew its lease",
+    LockDuringUnlock: "a client locked again while a write of its abandoned unlock was in flight",
+    WithdrawalAfterRetry: "an abandoned call withdrew while its retry held the lock",
+    RecipeDiedWithNode: "a node crashed while it ran a lock call",
+    ServedBesideSickNode: "clients were served while one node stayed sick",
+    SickLeader: "the node that stayed sick was the leader",
+    SickLearnerRemoved: "a learner was removed while it had clients",
+
     // Users, roles and permissions.
     AuthDisabled: "authentication was turned off again",
     UserWrote: "a user other than root changed keys while authentication was on",

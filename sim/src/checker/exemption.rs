@@ -32,6 +32,9 @@ pub(crate) enum Exemption {
     /// The time at which a lease ends is not checked once a command has set a clock, because leases
     /// rely on a bound on clock drift.
     ClockSetByCommand,
+    /// An abandoned Unlock starts no further write once its client has called Lock again. Its node
+    /// could not tell it from a new Unlock.
+    UnlockAfterNextLock,
     /// A tick that ends as many leases as it may leaves the other expired ones to the next tick.
     FullTick,
 

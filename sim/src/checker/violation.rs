@@ -71,11 +71,16 @@ pub enum Property {
     /// Whatever is done or shown is allowed by the permissions at that point of the log, and
     /// nothing allowed is refused.
     Access,
+    /// A lock has one holder, whose key is deleted only by its release or the end of its lease.
+    Lock,
+    /// With a healthy quorum, a client that knows all nodes is served in bounded time, and a node
+    /// that cannot apply entries does not keep its clients.
+    Availability,
 }
 
 impl Property {
     /// All properties, starting with those of Figure 3.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 32] = [
         Self::ElectionSafety,
         Self::LeaderAppendOnly,
         Self::LogMatching,
@@ -106,6 +111,8 @@ impl Property {
         Self::Watch,
         Self::Lease,
         Self::Access,
+        Self::Lock,
+        Self::Availability,
     ];
 }
 
@@ -142,6 +149,8 @@ impl fmt::Display for Property {
             Self::Watch => "Watch",
             Self::Lease => "Lease",
             Self::Access => "Access",
+            Self::Lock => "Lock",
+            Self::Availability => "Availability",
         })
     }
 }

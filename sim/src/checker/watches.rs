@@ -32,14 +32,14 @@ struct Stream {
 
 /// How far a watch has come in the model's history.
 #[derive(Clone, Debug)]
-struct Cursor {
+pub(super) struct Cursor {
     watch: Watch,
     /// The first change not yet passed: its revision, and its number within that.
     next: (Revision, usize),
     /// The compacted revision when the watch was requested, and when it was confirmed. Changes up
     /// to the one at its creation, which lies between these, lack their previous item.
     compacted_before: Revision,
-    compacted: Revision,
+    pub(super) compacted: Revision,
 }
 
 impl Watches {
@@ -182,6 +182,12 @@ impl Stream {
 }
 
 impl Cursor {
+    /// The start of a watch that a node has confirmed at `revision`.
+    pub(super) fn new(watch: Watch, revision: Revision) -> Self {
+        let next = (watch.from_revision.unwrap_or(revision.next()), 0);
+        Self { watch, next, compacted_before: Revision(0), compacted: Revision(0) }
+    }
+
     /// The next change that the watch must deliver, up to revision `last`, and its position.
     fn due<'a>(
         &self,
@@ -201,7 +207,7 @@ impl Cursor {
     }
 
     /// Moves past the changes of one response, from a node at revision `last`.
-    fn pass(
+    pub(super) fn pass(
         &mut self,
         changes: &[Arc<KeyChange>],
         is_partial: bool,

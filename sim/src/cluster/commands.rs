@@ -8,6 +8,7 @@ use crate::linearizability::Call;
 use crate::network::{Endpoint, Flight, Packet};
 use crate::queue::Event;
 use crate::trace::TraceEvent;
+use crate::workload::scripted_watcher::ScriptedWatcher;
 use raft_core::bytes::Bytes;
 use raft_core::id::NodeId;
 use raft_core::raft::membership::Configuration;
@@ -95,7 +96,6 @@ impl Sim {
                 Ok(())
             }
             Command::ReplayMessages => {
-                self.workload.expect_duplicates();
                 for flight in self.network.replay(self.now) {
                     self.counters.messages += 1;
                     self.queue.at(flight.arrives_at, Event::Arrive(Box::new(flight)));
@@ -131,7 +131,7 @@ impl Sim {
             }
             Command::Retry => {
                 if self.workload.abandon_attempt() {
-                    self.schedule_client(0, self.now);
+                    self.wake_client(0);
                 }
                 Ok(())
             }
@@ -164,12 +164,15 @@ impl Sim {
                 self.intercept(id, action);
                 Ok(())
             }
-            Command::Watch { key, node } => self.connect_watcher(key, node),
+            Command::Watch { key, node } => {
+                self.watcher.command = Some((key, node));
+                self.poll_client(ScriptedWatcher::NUMBER)
+            }
             // A run with a fault plan ends only when all leases have expired.
             Command::Lock { .. } if self.options.faults.is_some() => Ok(()),
             Command::Lock { client, action } => {
-                self.lock_clients[client as usize].0.on_action(action);
-                self.poll_lock_client(client)
+                self.lock_clients[client as usize].on_action(action);
+                self.poll_client(client.number())
             }
             Command::EndFaults => self.end_faults(),
         }
@@ -182,7 +185,7 @@ impl Sim {
     }
 
     /// Applies `action` to every node that matches `filter` before the first action runs.
-    fn for_each_node(
+    pub(super) fn for_each_node(
         &mut self,
         filter: fn(&Self, usize) -> bool,
         action: fn(&mut Self, usize) -> Check,
@@ -218,9 +221,8 @@ impl Sim {
         keys.into_iter().for_each(|key| self.queue.cancel(key));
         self.counters.crashes += 1;
         self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Crashed);
-        self.watcher.on_crash(id);
-        for client in self.workload.clients_waiting_for(id) {
-            self.schedule_client(client, self.now);
+        for client in self.clients.connections.clients_of(id) {
+            self.wake_client(client);
         }
         Ok(())
     }
@@ -371,7 +373,6 @@ impl Sim {
         if matches!(flight.packet, Packet::Peer(_)) {
             let copy = self.network.duplicate(self.now, flight);
             self.counters.messages += 1;
-            self.workload.expect_duplicates();
             self.schedule_arrival(copy);
         }
     }
@@ -423,7 +424,7 @@ impl Sim {
         let idle = self.workload.is_idle();
         self.workload.script(key, call);
         if idle {
-            self.schedule_client(0, self.now);
+            self.wake_client(0);
         }
     }
 
@@ -442,7 +443,6 @@ impl Sim {
         if self.options.faults.is_some() && !self.is_recovering {
             self.is_recovering = true;
             self.begin_recovery_period();
-            self.workload.stop();
             for key in self.workload.keys().collect::<Vec<_>>() {
                 let value = Bytes::from("after all");
                 self.script(key.clone(), Call::Set { value, condition: Condition::Any });

@@ -96,10 +96,10 @@ impl Sim {
         node.replica = Some(replica);
         node.loading = recovered.snapshot;
         let load_max = self.options.load_max;
-        if node.loading.is_some() && !load_max.is_zero() {
+        if node.loading.is_some() && !load_max.is_zero() && !node.load_hangs {
             let latency = self.disk_random.duration(Duration::ZERO, load_max);
             node.loaded = Some(self.queue.at(self.now + latency, Event::Loaded(node.id)));
-        } else {
+        } else if !node.load_hangs {
             node.load();
         }
         if node.disk_is_full {
@@ -228,12 +228,10 @@ impl Sim {
             let done_at = self.now + self.random.duration(Duration::ZERO, longest);
             self.queue.at(done_at, Event::JobDone(id, self.nodes[index].starts, job));
         }
-        for (stream, response) in &effects.watch {
-            self.fuzz_client.on_watch_response(*stream, response);
-            let watchers = self.store_clients.watchers.iter_mut();
-            watchers.for_each(|watcher| watcher.on_response(*stream, response));
-            if self.watcher.on_response(*stream, response) {
-                self.queue.at(self.now, Event::AcknowledgeWatch);
+        for (stream, response) in effects.watch {
+            self.fuzz_client.on_watch_response(stream, &response);
+            if let Some(client) = self.clients.connections.on_watched(stream, response) {
+                self.wake_client(client);
             }
         }
         for envelope in effects.send {
@@ -248,8 +246,7 @@ impl Sim {
             if FuzzClient::owns(ticket) {
                 continue;
             }
-            let client = Endpoint::Client(self.workload.client_of(ticket));
-            self.send(Endpoint::Node(id), client, Packet::Response { ticket, response })?;
+            self.respond(id, ticket, response)?;
         }
         self.trigger_faults(id, &effects.events);
         self.schedule_timer(index);

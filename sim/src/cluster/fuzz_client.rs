@@ -1,6 +1,6 @@
 //! Runs the fuzz client. Its requests bypass the network, so that a burst arrives as one.
 
-use crate::checker::Check;
+use crate::checker::{Check, Report};
 use crate::cluster::Sim;
 use crate::model::validity::TTL_MAX;
 use crate::queue::Event;
@@ -48,6 +48,7 @@ impl Sim {
         if let Request::Read { consistency: Consistency::Linearizable, .. } = request {
             self.checker.on_read_request(ticket);
         }
+        self.check_report(Report::Called(caller.clone(), request.clone()))?;
         self.checker.on_request(node, ticket, &caller, &request);
         self.deliver(node, Input::Client { ticket, caller, request })
     }

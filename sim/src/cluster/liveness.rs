@@ -1,7 +1,7 @@
 //! The end-of-run checks. After the fault phase, the cluster must elect a leader, converge and
 //! answer all pending requests in time, and the client history must be linearizable.
 
-use crate::checker::{Check, CheckFailure, Exemption, Property, View};
+use crate::checker::{Check, CheckFailure, Exemption, Property, View, ensure};
 use crate::cluster::Sim;
 use crate::linearizability::certificate::{Effect, certify};
 use crate::linearizability::{self, Operation};
@@ -12,6 +12,7 @@ use raft_core::raft::log::Log;
 use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
 use raft_core::request::StateCheckResult;
+use raft_core::time::ClusterTime;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
@@ -38,6 +39,29 @@ impl Sim {
         }
     }
 
+    /// Checks what must hold some time after the clients have stopped: every lease has ended, and
+    /// every watch has delivered what its node has applied.
+    fn check_store_settled(&self) -> Check {
+        for node in &self.nodes {
+            let is_settled = !node.is_up() || self.checker.have_watches_caught_up(node.id);
+            ensure(is_settled, Property::Watch, || {
+                format!("a watch at node {} never delivers its remaining changes", node.id)
+            })?;
+        }
+        let leases = self.leader().map_or(0, |leader| leader.store().lease_count());
+        ensure(leases == 0, Property::Lease, || format!("{leases} abandoned leases never end"))
+    }
+
+    /// Whether the leader will compact its history, now or when that ages within the run.
+    fn is_compaction_pending(&self) -> bool {
+        self.leader().is_some_and(|leader| {
+            let mut limits = self.options.limits_of(leader.raft().id());
+            let timeout = self.options.faults.as_ref().map(|faults| faults.recovery_timeout);
+            limits.history_retention.age.take_if(|age| Some(*age) >= timeout);
+            leader.store().compaction_target(&limits, ClusterTime(u64::MAX)).is_some()
+        })
+    }
+
     /// Starts a recovery period and schedules the liveness check at its end.
     pub(super) fn begin_recovery_period(&mut self) {
         if let Some(timeout) = self.options.faults.as_ref().map(|faults| faults.recovery_timeout) {
@@ -47,8 +71,11 @@ impl Sim {
         }
     }
 
-    /// Runs at the end of a recovery period or of the stability phase.
+    /// Runs at the end of a recovery period or of the stability phase, and in the sick-node phase.
     pub(super) fn check_liveness(&mut self) -> Check {
+        if let Some(phase) = self.sick_phase {
+            return self.check_sick_phase(phase);
+        }
         let has_halted = self.atlas().allows_quorum_loss() && self.has_halted();
         if Exemption::HaltAfterQuorumLoss.applies_if(has_halted) {
             self.counters.halts += 1;
@@ -92,9 +119,14 @@ impl Sim {
         newest.log().last_index().0 - commits.min().unwrap_or_default().0
     }
 
-    /// Ends the run with a full check of every member's log and disk, and of the client history.
-    pub(super) fn end(&mut self) -> Check {
+    /// Ends the run without a violation.
+    pub(super) fn pass(&mut self) {
         self.is_over = true;
+        self.trace.record(self.now, None, TraceEvent::Passed);
+    }
+
+    /// Checks every member's log and disk in full, and the client history.
+    pub(super) fn check_final_state(&mut self) -> Check {
         let members = self.leader().map(|leader| leader.raft().configuration().members.clone());
         for node in &self.nodes {
             let is_member = members.as_ref().is_some_and(|members| members.contains_key(&node.id));
@@ -110,9 +142,7 @@ impl Sim {
             let state = found.snapshot.map(|snapshot| snapshot.store).unwrap_or_default();
             self.checker.check_final(&View::of(replica), &found.durable, &state)?;
         }
-        self.check_history()?;
-        self.trace.record(self.now, None, TraceEvent::Passed);
-        Ok(())
+        self.check_history()
     }
 
     /// Checks linearizability after each response in an interactive run, which has no end. The
@@ -264,7 +294,7 @@ mod tests {
         };
         let check = |response: Response| {
             let (mut sim, ticket) = with_request_in_flight(Command::Read { key: "k".into() });
-            sim.workload.handle_response(0, sim.now, ticket, &response).expect("valid response");
+            _ = sim.receive(ticket, response);
             sim.check_history().map_err(|broken| broken.property)
         };
         let found = |items: Vec<Item>| {
@@ -280,7 +310,7 @@ mod tests {
     fn sequence_passed_for_the_latest_write_is_reported() {
         let outcome = |response: Response| {
             let (mut sim, ticket) = with_request_in_flight(write());
-            sim.workload.handle_response(0, sim.now, ticket, &response)
+            sim.receive(ticket, response)
         };
         assert!(outcome(Err(Error::SequencePassed)).is_err());
         assert!(outcome(Err(Error::OutcomeUnknown)).is_ok());
@@ -301,7 +331,7 @@ mod tests {
                     conflict: None,
                 }),
             });
-            sim.workload.handle_response(0, sim.now, ticket, &Ok(reply)).expect("valid response");
+            _ = sim.receive(ticket, Ok(reply));
             sim.check_history_so_far()
         };
         assert!(check(false).is_ok());

@@ -2,11 +2,12 @@
 //! goes to the current leader once and is never retried, since fault plans contain many of them.
 
 use crate::checker::Check;
+use crate::client::{Api, Route};
 use crate::cluster::{Sim, address};
 use crate::faults::Command;
 use crate::network::{Endpoint, Packet};
 use raft_core::error::Error;
-use raft_core::id::NodeId;
+use raft_core::id::{NodeId, Ticket};
 use raft_core::raft::membership::{Change, ConfChangeError, Member};
 use raft_core::request::{Reply, Request, Response};
 
@@ -47,9 +48,14 @@ impl Sim {
         };
         let Some(request) = request else { return Ok(()) };
         let operator = self.workload.operator();
-        let ticket = self.workload.ticket(operator);
+        let ticket = self.operator_ticket();
         let to = Endpoint::Node(self.nodes[index].id);
         self.send(Endpoint::Client(operator), to, Packet::Request { ticket, request })
+    }
+
+    pub(super) fn operator_ticket(&mut self) -> Ticket {
+        let (client, caller) = (self.workload.operator(), self.options.trusted_caller());
+        self.clients.connections.add_route(Route { client, caller, api: Api::Plain })
     }
 
     pub(super) fn handle_operator_response(&mut self, response: &Response) {

@@ -1,17 +1,9 @@
-//! Runs the scripted watcher and the lock clients. They are idle until a command addresses them,
+//! Exposes the scripted watcher and the lock clients. They are idle until a command addresses them,
 //! and the checker verifies their responses like those of any other client.
 
-use crate::checker::Check;
 use crate::cluster::Sim;
-use crate::network::{Endpoint, Packet};
-use crate::queue::Event;
 use crate::workload::lock_client::{LockClient, LockClientId};
 use crate::workload::scripted_watcher::ScriptedWatcher;
-use raft_core::bytes::Bytes;
-use raft_core::id::NodeId;
-use raft_core::replica::Input;
-use raft_core::store::auth::Caller;
-use raft_core::store::watch::WatchRequest;
 
 impl Sim {
     /// Returns the scripted watcher.
@@ -21,41 +13,7 @@ impl Sim {
 
     /// Returns a lock client.
     pub fn lock_client(&self, id: LockClientId) -> &LockClient {
-        &self.lock_clients[id as usize].0
-    }
-
-    /// Runs a lock client and resets its timer. Without a leader, its request times out.
-    pub(super) fn poll_lock_client(&mut self, id: LockClientId) -> Check {
-        let (client, timer) = &mut self.lock_clients[id as usize];
-        let attempt = client.poll(self.now, self.checker.committed());
-        self.queue.cancel(timer.take());
-        *timer = client.deadline().map(|at| self.queue.at(at, Event::LockClient(id)));
-        let leader = self.leader().map(|leader| leader.raft().id());
-        let (Some((ticket, request)), Some(leader)) = (attempt, leader) else { return Ok(()) };
-        let packet = Packet::Request { ticket, request };
-        self.send(Endpoint::Client(id.number()), Endpoint::Node(leader), packet)
-    }
-
-    /// Moves the scripted watcher to `node`, if that node is up.
-    pub(super) fn connect_watcher(&mut self, key: Bytes, node: NodeId) -> Check {
-        if key.is_empty() || !self.nodes.iter().any(|other| other.id == node && other.is_up()) {
-            return Ok(());
-        }
-        self.send_watch_request(WatchRequest::Close)?;
-        let request = self.watcher.connect(key, node, self.workload.ticket(0));
-        self.send_watch_request(request)
-    }
-
-    pub(super) fn acknowledge_watch(&mut self) -> Check {
-        let bytes = std::mem::take(&mut self.watcher.unacknowledged_bytes);
-        self.send_watch_request(WatchRequest::Acknowledge { bytes })
-    }
-
-    fn send_watch_request(&mut self, request: WatchRequest) -> Check {
-        let Some((node, stream)) = self.watcher.stream else { return Ok(()) };
-        let caller = Caller::Anonymous;
-        self.checker.on_watch_request(node, stream, &caller, &request);
-        self.deliver(node, Input::Watch { stream, caller, request })
+        &self.lock_clients[id as usize]
     }
 }
 
@@ -63,9 +21,14 @@ impl Sim {
 mod tests {
     use super::*;
     use crate::workload::lock_client::LockClientId::{A, B};
-    use crate::workload::lock_client::{LOCK_KEY, LockAction, PROTECTED_KEY};
+    use crate::workload::lock_client::{LockAction, PROTECTED_KEY};
     use crate::{Command, Options};
+    use raft_core::bytes::Bytes;
+    use raft_core::id::NodeId;
     use std::time::Duration;
+
+    /// The key of client A under its first lease.
+    const LOCK_KEY: &str = "demo/lock/1";
 
     /// Executes `command`, and runs long enough for an election or for a lease to expire.
     fn run(sim: &mut Sim, command: Command) {

@@ -1,4 +1,4 @@
-//! The stability phase, the last part of a run. The cluster has converged, and the only remaining
+//! The stability phase, which follows recovery. The cluster has converged, and the only remaining
 //! fault is that one voter stops receiving from the leader for a while. Neither that voter nor
 //! removed nodes may depose the leader (thesis §4.2.3).
 
@@ -35,7 +35,7 @@ impl Sim {
         let is_half_connected = self.nodes.iter().any(|node| node.abandoned && node.is_up());
         self.coverage.sometimes.hit_if(is_half_connected, Point::HalfConnected);
         if Exemption::SlowNetwork.applies_if(!is_network_timely(&self.options)) {
-            return self.end();
+            return self.check_final_state().map(|()| self.pass());
         }
         let timeout = self.options.timing.election_timeout_max;
         // Cut the link long enough for the slowest clock to time out, then allow time to reconnect.
@@ -95,7 +95,8 @@ impl Sim {
         }
         let kept_leader = self.counters.elections == elections;
         if kept_leader && self.has_converged() {
-            return self.end();
+            self.check_final_state()?;
+            return self.begin_sick_phase();
         }
         let is_disturbed = saw_stale_message
             || self.operator.transfer_campaigns > transfer_campaigns

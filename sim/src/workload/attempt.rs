@@ -12,7 +12,7 @@ use raft_core::store::command::Session;
 pub struct Attempt {
     node: NodeId,
     ticket: Ticket,
-    session: Option<Session>,
+    pub(super) session: Option<Session>,
     /// The ticket under which `node` forwarded the write.
     forward_ticket: Option<Ticket>,
     /// The attempt's last message that was delivered or lost.
@@ -74,7 +74,7 @@ impl Attempt {
 }
 
 /// Returns the session and sequence number of a write.
-pub(crate) fn session_of(request: &Request) -> Option<Session> {
+fn session_of(request: &Request) -> Option<Session> {
     match request {
         Request::Write { session, .. } => *session,
         _ => None,

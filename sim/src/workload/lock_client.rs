@@ -1,23 +1,26 @@
 //! Two scripted clients that share a lock, to demonstrate leases and fencing tokens.
 //!
-//! The lock is [`LOCK_KEY`], attached to its holder's lease, and it protects [`PROTECTED_KEY`]. The
-//! fencing token is the revision that created the lock key, as in etcd's lock recipe.
+//! The lock is [`LOCK_NAME`], and it protects [`PROTECTED_KEY`]. A client that finds the lock taken
+//! withdraws instead of waiting.
 
+use crate::client::{Api, Context, Lease, Requester, Runner};
 use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::{ClientId, Index, LeaseId, Revision, Sequence, Ticket};
-use raft_core::request::{Reply, Request, Response};
-use raft_core::store::command::{Session, Write};
-use raft_core::store::range::KeyRange;
-use raft_core::store::txn::{Compare, Op, Put, Relation, Target, Txn};
+use raft_core::client::Call;
+use raft_core::client::lock::{Acquire, Place};
+use raft_core::id::{LeaseId, Revision};
+use raft_core::request::Reply;
+use raft_core::store::txn::{Op, Put, Txn};
 use raft_core::text;
 use raft_core::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The key that exists while the lock is held. Its value is the holder's name.
-pub const LOCK_KEY: &str = "demo/lock";
+/// The prefix of all keys that these clients write.
+pub(super) const PREFIX: &str = "demo/";
+
+/// The name of the lock. The value of each contender's key is its name.
+pub const LOCK_NAME: &str = "demo/lock";
 
 /// The key that only the lock's holder should write.
 pub const PROTECTED_KEY: &str = "demo/file";
@@ -25,17 +28,11 @@ pub const PROTECTED_KEY: &str = "demo/file";
 /// The time to live of a client's lease, in seconds.
 pub const LEASE_TTL: u64 = 8;
 
-/// The time from one acknowledged renewal to the next request.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
-
 /// How long a client waits for a result before it repeats its request.
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Capacity of a client's queue. Further operations are dropped.
 const QUEUE_MAX: usize = 16;
-
-/// A ticket holds the client's number above this many bits. Other clients never count that high.
-const TICKET_BITS: u32 = 48;
 
 /// Identifies a lock client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,18 +62,9 @@ impl LockClientId {
         Self::ALL.into_iter().find(|id| id.number() == number)
     }
 
-    /// Returns the lock client that issued `ticket`, if one did.
-    pub(crate) fn from_ticket(ticket: Ticket) -> Option<Self> {
-        Self::from_number(ticket.0 >> TICKET_BITS)
-    }
-
     /// Returns the client's number, which is above those of all other clients.
     pub(crate) fn number(self) -> u64 {
         10_000 + self as u64
-    }
-
-    fn lease(self) -> LeaseId {
-        LeaseId(1 + self as u64)
     }
 }
 
@@ -107,33 +95,30 @@ pub enum LockOperation {
     Grant,
     /// Renews the lease.
     KeepAlive,
-    /// Creates the lock key, unless it exists.
+    /// Tries to take the lock.
     Acquire,
     /// Writes the protected key.
     Write {
         /// The new value.
         value: Bytes,
-        /// The fencing token, if the write is conditional on one.
-        token: Option<Revision>,
+        /// The place in the lock's queue on which the write is conditional, if any.
+        fence: Option<Place>,
     },
 }
 
-/// A client that sends one request at a time, and renews its lease while it is idle.
+/// A client that executes one command at a time, and renews its lease meanwhile.
 #[derive(Clone, Debug)]
 pub struct LockClient {
     id: LockClientId,
     /// The operation in progress, followed by the waiting ones.
     queue: VecDeque<LockOperation>,
-    session: Option<Session>,
-    attempts: u64,
-    /// When to repeat the operation in progress, if it has been attempted.
-    retry_at: Option<Instant>,
-    /// When to renew the lease, if the client believes that it has one.
-    renew_at: Option<Instant>,
-    /// The response to the last attempt, until the process runs and handles it.
-    response: Option<Response>,
+    lease: Lease,
+    grants: u64,
+    runner: Runner,
+    /// The attempt to take the lock, until it succeeds or withdraws.
+    acquire: Option<Acquire>,
     is_paused: bool,
-    token: Option<Revision>,
+    place: Option<Place>,
     last_result: Option<(LockOperation, bool)>,
 }
 
@@ -142,13 +127,12 @@ impl LockClient {
         Self {
             id,
             queue: VecDeque::new(),
-            session: None,
-            attempts: 0,
-            retry_at: None,
-            renew_at: None,
-            response: None,
+            lease: Lease::new(Requester::in_turn(Api::Native, TIMEOUT)),
+            grants: 0,
+            runner: Runner::new(Requester::in_turn(Api::Native, TIMEOUT)),
+            acquire: None,
             is_paused: false,
-            token: None,
+            place: None,
             last_result: None,
         }
     }
@@ -160,12 +144,14 @@ impl LockClient {
 
     /// Returns the fencing token while the client believes that it holds the lock.
     pub fn token(&self) -> Option<Revision> {
-        self.token
+        self.place.as_ref().map(|place| place.token)
     }
 
     /// Returns the oldest unfinished operation.
     pub fn pending(&self) -> Option<&LockOperation> {
-        self.queue.front()
+        self.queue
+            .front()
+            .or((!self.lease.requester.is_idle()).then_some(&LockOperation::KeepAlive))
     }
 
     /// Returns the last finished `Acquire` or `Write`, and whether it succeeded. Queuing another
@@ -179,110 +165,82 @@ impl LockClient {
             LockAction::Pause => self.is_paused = true,
             LockAction::Resume => self.is_paused = false,
             _ if self.queue.len() >= QUEUE_MAX => {}
-            LockAction::Acquire if self.token.is_none() => {
-                self.queue.extend(self.renew_at.is_none().then_some(LockOperation::Grant));
+            LockAction::Acquire if self.place.is_none() => {
+                self.queue.extend(self.lease.id().is_none().then_some(LockOperation::Grant));
                 self.queue.push_back(LockOperation::Acquire);
                 self.last_result = None;
             }
-            LockAction::Write { value, is_fenced } if self.token.is_some() => {
-                let token = self.token.filter(|_| is_fenced);
-                self.queue.push_back(LockOperation::Write { value, token });
+            LockAction::Write { value, is_fenced } if self.place.is_some() => {
+                let fence = self.place.clone().filter(|_| is_fenced);
+                self.queue.push_back(LockOperation::Write { value, fence });
                 self.last_result = None;
             }
             LockAction::Acquire | LockAction::Write { .. } => {}
         }
     }
 
-    /// Stores a response for [`Self::poll`], unless it is outdated or calls for a retry.
-    pub(crate) fn on_response(&mut self, ticket: Ticket, response: Response) {
-        let needs_retry = |error: &Error| error.is_retriable() || *error == Error::OutcomeUnknown;
-        if ticket == self.ticket() && !response.as_ref().is_err_and(needs_retry) {
-            self.response = Some(response);
-        }
-    }
-
-    /// Returns when [`Self::poll`] must be called next.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.retry_at.or(self.renew_at).filter(|_| !self.is_paused)
-    }
-
-    /// Runs the client and returns the request to send, if any. A new session is opened at the
-    /// index `committed`.
-    pub(crate) fn poll(&mut self, now: Instant, committed: Index) -> Option<(Ticket, Request)> {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
         if self.is_paused {
-            return None;
+            return;
         }
-        if let Some(response) = self.response.take() {
-            self.finish(now, &response);
+        // Requests go straight to the leader, so that a viewer has fewer messages to follow.
+        let leaders = cx.nodes.iter().filter(|node| node.is_leader());
+        let leader = leaders.max_by_key(|node| node.replica().map(|it| it.raft().term()));
+        self.lease.requester.preferred = leader.map(|node| node.id);
+        self.runner.requester.preferred = leader.map(|node| node.id);
+        if self.queue.front() == Some(&LockOperation::Grant) && self.lease.is_absent() {
+            self.lease.grant(cx, LeaseId(1 + self.id as u64 + 2 * self.grants), LEASE_TTL);
+            self.grants += 1;
         }
-        if self.retry_at.is_some_and(|at| now < at) {
-            return None;
-        }
-        if self.queue.is_empty() && self.renew_at.is_some_and(|at| at <= now) {
-            self.queue.push_back(LockOperation::KeepAlive);
-        }
-        let write = self.write_for(self.queue.front()?);
-        self.attempts += 1;
-        let client = ClientId(self.ticket().0);
-        let new_session = Session { client, opened: committed, sequence: Sequence(0) };
-        let session = self.session.get_or_insert(new_session);
-        if self.retry_at.replace(now + RETRY_INTERVAL).is_none() {
-            session.sequence = session.sequence.next();
-        }
-        let request = Request::Write { session: self.session, write, count_replicas: false };
-        Some((self.ticket(), request))
+        self.lease.poll(cx);
+        self.place.take_if(|_| self.lease.id().is_none());
+        let Some(operation) = self.queue.front().cloned() else { return };
+        let result = match &operation {
+            LockOperation::Acquire => self.try_lock(cx),
+            LockOperation::Write { value, fence } => self.write(cx, value, fence.as_ref()),
+            _ => self.lease.requester.is_idle().then_some(true),
+        };
+        let Some(succeeded) = result else { return };
+        self.queue.pop_front();
+        self.last_result = (operation != LockOperation::Grant).then_some((operation, succeeded));
+        cx.wake_at(cx.now);
     }
 
-    /// Returns the ticket of the last attempt.
-    fn ticket(&self) -> Ticket {
-        Ticket(self.id.number() << TICKET_BITS | self.attempts)
+    /// Returns whether the client has the lock, once that is decided.
+    fn try_lock(&mut self, cx: &mut Context<'_>) -> Option<bool> {
+        if self.acquire.is_none() && self.runner.requester.is_idle() {
+            let Some(lease) = self.lease.id() else { return Some(false) };
+            let (name, unique) = (self.id.name().into(), cx.connections.unique());
+            self.acquire = Some(Acquire::new(LOCK_NAME.as_bytes(), lease, Some(name), unique));
+        }
+        if let Some(acquire) = &mut self.acquire {
+            match self.runner.poll(cx, acquire) {
+                Ok(None) if !self.runner.is_waiting() => return None,
+                Ok(Some(held)) => {
+                    (self.acquire, self.place) = (None, Some(held.place));
+                    return Some(true);
+                }
+                Ok(None) | Err(_) => self.runner.cancel(cx),
+            }
+            self.runner.requester.start(cx, Call::new(acquire.withdrawal(), Instant::MAX));
+            self.acquire = None;
+        }
+        self.runner.requester.poll(cx).map(|_| false)
     }
 
-    fn write_for(&self, operation: &LockOperation) -> Write {
-        let lease = self.id.lease();
-        match operation {
-            LockOperation::Grant => Write::Grant { id: Some(lease), ttl: LEASE_TTL },
-            LockOperation::KeepAlive => Write::KeepAlive { id: lease },
-            LockOperation::Acquire => {
-                let put = Put::new(LOCK_KEY.into(), self.id.name().into());
-                // The create revision of an absent key is 0.
-                guarded_put(Put { lease: Some(lease), ..put }, Some(Revision(0)))
-            }
-            LockOperation::Write { value, token } => {
-                guarded_put(Put::new(PROTECTED_KEY.into(), value.clone()), *token)
-            }
+    /// Returns whether the store has accepted the write, once that is known.
+    fn write(
+        &mut self,
+        cx: &mut Context<'_>,
+        value: &Bytes,
+        fence: Option<&Place>,
+    ) -> Option<bool> {
+        let requester = &mut self.runner.requester;
+        if requester.is_idle() {
+            let put = Op::Put(Put::new(PROTECTED_KEY.into(), value.clone()));
+            let txn = Txn { compare: fence.map(Place::guard).into_iter().collect(), ..put.into() };
+            requester.start(cx, Call::new(txn.into(), Instant::MAX));
         }
+        Some(matches!(requester.poll(cx)?, Ok(Reply::Txn(txn)) if txn.succeeded))
     }
-
-    fn finish(&mut self, now: Instant, response: &Response) {
-        let Some(operation) = self.queue.pop_front() else { return };
-        self.retry_at = None;
-        match (&operation, response) {
-            (_, Ok(Reply::Lease(_))) => self.renew_at = Some(now + RENEWAL_INTERVAL),
-            (_, Err(Error::SessionExpired)) => self.session = None,
-            (_, Err(Error::LeaseNotFound)) => (self.renew_at, self.token) = (None, None),
-            (LockOperation::Acquire, Ok(Reply::Txn(txn))) if txn.succeeded => {
-                self.token = Some(txn.revision);
-            }
-            (LockOperation::Write { .. }, Ok(Reply::Txn(txn))) if !txn.succeeded => {
-                self.token = None;
-            }
-            _ => {}
-        }
-        if matches!(operation, LockOperation::Acquire | LockOperation::Write { .. }) {
-            let succeeded = matches!(response, Ok(Reply::Txn(txn)) if txn.succeeded);
-            self.last_result = Some((operation, succeeded));
-        }
-    }
-}
-
-/// Returns a transaction that executes `put` if the lock key was created at `lock_revision`, or
-/// unconditionally if that is `None`.
-fn guarded_put(put: Put, lock_revision: Option<Revision>) -> Write {
-    let compare = Vec::from_iter(lock_revision.map(|revision| Compare {
-        keys: KeyRange::Key(LOCK_KEY.into()),
-        relation: Relation::Equal,
-        target: Target::CreateRevision(revision.0 as i64),
-    }));
-    Write::Txn(Txn { compare, success: vec![Op::Put(put)], failure: Vec::new() })
 }

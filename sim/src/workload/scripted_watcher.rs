@@ -1,9 +1,10 @@
 //! A scripted client that watches one key, and resumes its watch at the node that a command names.
 
+use crate::client::{Api, Context, Stream};
 use raft_core::bytes::Bytes;
-use raft_core::id::{NodeId, Revision, Ticket};
+use raft_core::id::NodeId;
 use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::watch::{Watch, WatchEvent, WatchRequest, WatchResponse};
+use raft_core::store::watch::Watch;
 use std::collections::VecDeque;
 
 /// The number of received changes that the watcher retains.
@@ -14,63 +15,39 @@ const RECEIVED_MAX: usize = 64;
 pub struct ScriptedWatcher {
     /// The watched key. It is empty before the first command.
     pub key: Bytes,
-    /// The first revision that the watcher has not seen, once a node has confirmed the watch.
-    pub next_revision: Option<Revision>,
-    /// The latest changes in order of arrival, unfiltered, each with the node that sent it.
+    /// The latest changes in order of arrival, each with the node that sent it.
     pub received: VecDeque<(NodeId, Item)>,
-    /// The open stream and its node.
-    pub(crate) stream: Option<(NodeId, Ticket)>,
-    is_running: bool,
-    pub(crate) unacknowledged_bytes: usize,
+    /// The key and the node of a command, until the next poll.
+    pub(crate) command: Option<(Bytes, NodeId)>,
+    stream: Stream,
 }
 
 impl ScriptedWatcher {
+    /// The client's number, which is above those of the random clients.
+    pub(crate) const NUMBER: u64 = 9_999;
+
     /// Returns the node at which the watch is running, if any.
     pub fn node(&self) -> Option<NodeId> {
-        self.stream.filter(|_| self.is_running).map(|(node, _)| node)
+        self.stream.host().filter(|_| self.stream.is_running()).map(|host| host.node)
     }
 
-    /// Switches to a new stream and returns its first request. The watch resumes if `key` is
-    /// unchanged.
-    pub(crate) fn connect(&mut self, key: Bytes, node: NodeId, stream: Ticket) -> WatchRequest {
-        if key != self.key {
-            *self = Self { key: key.clone(), ..Self::default() };
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
+        if let Some(host) = self.stream.host() {
+            let changes = self.stream.receive(cx).into_iter().filter_map(|(_, it)| it.ok());
+            self.received.extend(changes.flatten().map(|change| (host.node, change.item.clone())));
+            self.received.drain(..self.received.len().saturating_sub(RECEIVED_MAX));
+            self.stream.acknowledge(cx);
         }
-        self.stream = Some((node, stream));
-        (self.is_running, self.unacknowledged_bytes) = (false, 0);
-        let watch = Watch { from_revision: self.next_revision, ..Watch::new(KeyRange::Key(key)) };
-        WatchRequest::Create { id: 1, watch }
-    }
-
-    pub(crate) fn on_crash(&mut self, crashed: NodeId) {
-        self.stream.take_if(|(node, _)| *node == crashed);
-    }
-
-    /// Handles a response. Returns `false` if it is for another stream.
-    pub(crate) fn on_response(&mut self, stream: Ticket, response: &WatchResponse) -> bool {
-        let Some((node, _)) = self.stream.filter(|(_, own)| *own == stream) else { return false };
-        self.unacknowledged_bytes += response.size();
-        match &response.event {
-            WatchEvent::Created { .. } => {
-                self.next_revision.get_or_insert(response.revision.next());
-                self.is_running = true;
+        if let Some((key, node)) = self.command.take().filter(|(key, _)| !key.is_empty())
+            && let Some(host) = cx.connect(node, Api::Native)
+        {
+            if key != self.key {
+                self.stream.close(cx);
+                self.stream.add(cx, Watch::new(KeyRange::Key(key.clone())));
+                (self.key, self.received) = (key, VecDeque::new());
             }
-            // A key changes at most once per revision, so partial responses need no special care.
-            WatchEvent::Changes { changes, .. } => {
-                for change in changes {
-                    self.next_revision = Some(change.item.mod_revision.next());
-                    if self.received.len() == RECEIVED_MAX {
-                        self.received.pop_front();
-                    }
-                    self.received.push_back((node, change.item.clone()));
-                }
-            }
-            WatchEvent::Progress { .. } => {}
-            WatchEvent::Rejected { .. }
-            | WatchEvent::Compacted { .. }
-            | WatchEvent::Canceled { .. }
-            | WatchEvent::Denied { .. } => self.is_running = false,
+            self.stream.move_to(cx, Some(host));
+            self.stream.resume(cx, &cx.options.trusted_caller());
         }
-        true
     }
 }

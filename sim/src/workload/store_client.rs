@@ -1,29 +1,23 @@
 //! A client that uses ranges, transactions, leases, compaction and local reads. It does not judge
 //! the responses: the checker compares each with the model as it leaves its node.
 
-use crate::node::Node;
-use crate::random::Random;
-use crate::workload::access;
+use crate::client::{Api, Context, Requester};
+use crate::sometimes::Point;
 use crate::workload::requests::Generator;
-use raft_core::error::Error;
-use raft_core::id::{ClientId, LeaseId, NodeId, Sequence, Ticket};
+use crate::workload::{THINK_MIN, access};
+use raft_core::client::{Call, LeaseTimer};
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::store::auth::{AuthChange, Caller};
-use raft_core::store::command::{Read, Session, Write};
+use raft_core::store::command::{Read, Write};
+use raft_core::store::range::{KeyRange, Range};
+use raft_core::store::txn::{Op, Put, Txn};
 use raft_core::time::Instant;
 use std::time::Duration;
 
-/// How often a request is sent before the client gives up.
-const ATTEMPTS_MAX: u32 = 4;
-
-/// How often a client renews its lease: a third of the shortest time to live.
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(660);
-
 /// The part that a client plays in authentication.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) enum Role {
     /// The run has no authentication.
-    #[default]
     Anonymous,
     /// Sends each request as a random caller.
     User,
@@ -31,96 +25,105 @@ pub(crate) enum Role {
     Administrator(usize),
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct StoreClient {
     role: Role,
-    /// The caller of the request in progress.
-    caller: Caller,
-    session: Option<Session>,
-    /// The request in progress, and the number of attempts sent.
-    request: Option<(Request, u32)>,
-    /// The attempt that awaits a response.
-    ticket: Option<Ticket>,
-    /// The node that has answered the last request.
-    node: Option<NodeId>,
-    /// The lease that the client holds, and when to renew it.
-    lease: Option<(LeaseId, Instant)>,
+    think_max: Duration,
+    requester: Requester,
+    /// The call in progress.
+    current: Option<(Caller, Request)>,
+    /// When that call started, or else when the next one does.
+    starts_at: Instant,
+    lease: Option<LeaseTimer>,
 }
 
 impl StoreClient {
-    pub(crate) fn new(role: Role) -> Self {
-        Self { role, ..Self::default() }
+    pub(crate) fn new(role: Role, think_max: Duration, timeout: Duration) -> Self {
+        let requester = Requester::new(Api::Native, timeout);
+        Self { role, think_max, requester, current: None, starts_at: Instant(0), lease: None }
     }
 
-    /// Whether the client is between two steps of [`access::setup`]. It then does not pause, so
-    /// that most of the run has authentication on.
-    pub(crate) fn is_setting_up(&self) -> bool {
-        self.request.is_none()
-            && matches!(self.role, Role::Administrator(step) if step < access::setup().len())
-    }
-
-    /// Handles the client's timer: retries its request or starts the next one. Returns what to send
-    /// under `ticket`, where and as whom, unless the chosen node is down.
-    pub(crate) fn on_timer(
-        &mut self,
-        now: Instant,
-        ticket: Ticket,
-        nodes: &[Node],
-        random: &mut Random,
-    ) -> Option<(NodeId, Caller, Request)> {
-        // Staying with a node makes local reads follow the client's own writes.
-        let stays = self.ticket.take().is_none() && self.request.is_none() && random.below(4) > 0;
-        let any = nodes[random.below(nodes.len() as u64) as usize].id;
-        let node = self.node.filter(|_| stays).unwrap_or(any);
-        let replica = nodes.iter().find(|it| it.id == node)?.replica()?;
-        self.request.take_if(|(_, attempts)| *attempts == ATTEMPTS_MAX);
-        if self.request.is_none() {
-            let store = replica.store();
-            let lease = self.lease.map(|(id, _)| id);
-            self.caller = match self.role {
-                Role::Anonymous => Caller::Anonymous,
-                Role::Administrator(_) if random.below(8) > 0 => access::root(),
-                Role::User | Role::Administrator(_) => access::caller(store.auth(), random),
-            };
-            let mut request = self.next_request(now, Generator::new(random, store, lease));
-            if let Request::Write { session, .. } = &mut request
-                && random.below(8) > 0
-            {
-                // Tickets are unique, and the offset avoids the IDs of the other clients.
-                let (client, opened) =
-                    (ClientId(1 << 32 | ticket.0), replica.raft().commit_index());
-                let own =
-                    self.session.get_or_insert(Session { client, opened, sequence: Sequence(0) });
-                own.sequence = own.sequence.next();
-                *session = Some(*own);
-            }
-            self.request = Some((request, 0));
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
+        if cx.is_stopped {
+            return self.requester.cancel(cx);
         }
-        let (request, attempts) = self.request.as_mut()?;
-        *attempts += 1;
-        (self.ticket, self.node) = (Some(ticket), Some(node));
-        Some((node, self.caller.clone(), request.clone()))
+        if self.current.is_none() && cx.is_due(self.starts_at) {
+            self.start_next(cx);
+        }
+        while let Some(response) = self.requester.poll(cx)
+            && let Some((caller, request)) = self.current.take()
+        {
+            self.on_result(cx.now, &request, &response);
+            let reply = response.ok().filter(|_| cx.random.below(4) == 0);
+            match reply.and_then(|reply| self.follow_up(cx, caller, request, &reply)) {
+                Some((caller, request)) => {
+                    let other = cx.connect_after(self.requester.last_node, Api::Native);
+                    self.requester.preferred = other.map(|host| host.node);
+                    let call = Call::new(request, deadline(cx));
+                    self.start(cx, caller, call);
+                }
+                None => self.think(cx),
+            }
+        }
     }
 
-    fn next_request(&mut self, now: Instant, mut generator: Generator<'_>) -> Request {
-        let write = |write| Request::Write { session: None, write, count_replicas: false };
+    /// The setup has no pauses, so that most of the run has authentication on.
+    fn think(&mut self, cx: &mut Context<'_>) {
+        let is_setting_up =
+            matches!(self.role, Role::Administrator(step) if step < access::setup().len());
+        let is_hurried = is_setting_up && self.requester.preferred.is_some();
+        let longest = if is_hurried { THINK_MIN } else { self.think_max };
+        self.starts_at = cx.now + cx.random.duration(THINK_MIN, longest);
+        cx.wake_at(self.starts_at);
+    }
+
+    fn start(&mut self, cx: &mut Context<'_>, caller: Caller, call: Call) {
+        (self.current, self.starts_at) = (Some((caller.clone(), call.request().clone())), cx.now);
+        self.requester.api = if cx.random.below(8) == 0 { Api::Plain } else { cx.random_api() };
+        self.requester.start_as(cx, caller, call);
+    }
+
+    fn start_next(&mut self, cx: &mut Context<'_>) {
+        // Staying with a node makes local reads follow the client's own writes.
+        let same = self.requester.preferred.take().filter(|_| cx.random.below(4) > 0);
+        let node = same.unwrap_or_else(|| cx.random_node());
+        let Some(replica) = cx.connect(node, Api::Native).and_then(|host| cx.replica(host)) else {
+            return self.think(cx);
+        };
+        self.requester.preferred = Some(node);
+        let caller = match self.role {
+            Role::Anonymous => Caller::Anonymous,
+            Role::Administrator(_) if cx.random.below(8) > 0 => access::root(),
+            Role::User | Role::Administrator(_) => {
+                access::caller(replica.store().auth(), cx.random)
+            }
+        };
+        let renewal = self.lease.as_mut().and_then(|timer| timer.renew(cx.now));
+        let lease = self.lease.map(|timer| timer.id());
+        // Some leases are abandoned, and must expire. A lost one may have outlived an outage.
+        let lost = self.lease.take_if(|timer| timer.is_lost(cx.now));
+        self.lease.take_if(|_| renewal.is_some() && cx.random.below(5) == 0);
+        let call = renewal.filter(|_| self.lease.is_some()).unwrap_or_else(|| {
+            let request = match lost {
+                Some(timer) => Write::KeepAlive { id: timer.id() }.into(),
+                None => self.next_request(Generator::new(cx.random, replica.store(), lease)),
+            };
+            Call::new(request, deadline(cx))
+        });
+        self.start(cx, caller, call);
+    }
+
+    fn next_request(&self, mut generator: Generator<'_>) -> Request {
         if let Role::Administrator(step) = self.role {
             let planned = access::setup().into_iter().nth(step);
-            return write(Write::Auth(planned.unwrap_or_else(|| access::change(generator.random))));
+            return Write::Auth(planned.unwrap_or_else(|| access::change(generator.random))).into();
         }
         let is_user = matches!(self.role, Role::User);
-        // Some leases are abandoned, and must expire.
-        if let Some((id, _)) = self.lease.take_if(|(_, renew_at)| *renew_at <= now)
-            && generator.random.below(5) > 0
-        {
-            self.lease = Some((id, now + RENEWAL_INTERVAL));
-            return write(Write::KeepAlive { id });
-        }
         let consistency = match generator.random.below(5) {
             0 => Consistency::Local,
             1 => Consistency::Linearizable,
-            2 if is_user => return write(generator.short_write()),
-            _ => return write(generator.write()),
+            2 if is_user => return generator.short_write().into(),
+            _ => return generator.write().into(),
         };
         let is_query = is_user && generator.random.below(8) == 0;
         let read =
@@ -128,38 +131,69 @@ impl StoreClient {
         Request::Read { read, consistency }
     }
 
-    /// Handles a response. Returns `false` if the client no longer waits for it.
-    pub(crate) fn on_response(
-        &mut self,
-        now: Instant,
-        ticket: Ticket,
-        response: &Response,
-    ) -> bool {
-        if self.ticket.take_if(|awaited| *awaited == ticket).is_none() {
-            return false;
-        }
-        let write = match &self.request {
-            Some((Request::Write { write, .. }, _)) => Some(write),
-            _ => None,
-        };
-        match (write, response) {
-            (_, Err(error)) if error.is_retriable() || *error == Error::OutcomeUnknown => {
-                return true;
+    fn on_result(&mut self, now: Instant, request: &Request, response: &Response) {
+        let is_served = !response.as_ref().is_err_and(raft_core::error::Error::is_transient);
+        self.requester.preferred = is_served.then_some(self.requester.last_node);
+        let Request::Write { write, .. } = request else { return };
+        match (write, response, &mut self.lease, &mut self.role) {
+            (Write::KeepAlive { .. }, _, Some(timer), _) => timer.on_response(now, response),
+            (_, Ok(Reply::Lease(lease)), ..) => {
+                self.lease = Some(LeaseTimer::new(lease, self.starts_at));
             }
-            (_, Err(Error::SessionExpired)) => self.session = None,
-            (Some(Write::Grant { .. }), Ok(Reply::Lease(lease))) => {
-                self.lease = Some((lease.id, now + RENEWAL_INTERVAL));
-            }
-            (Some(Write::KeepAlive { .. }), Err(Error::LeaseNotFound)) => self.lease = None,
-            (Some(Write::Auth(change)), _) => {
-                if let Role::Administrator(step) = &mut self.role {
-                    let is_off = *change == AuthChange::Disable && response.is_ok();
-                    *step = if is_off { 0 } else { *step + 1 };
-                }
+            (Write::Auth(change), _, _, Role::Administrator(step)) if is_served => {
+                let is_off = *change == AuthChange::Disable && response.is_ok();
+                *step = if is_off { 0 } else { *step + 1 };
             }
             _ => {}
         }
-        self.request = None;
-        true
     }
+
+    /// A request that relies on the revision, lease or user that a write has just created.
+    fn follow_up(
+        &self,
+        cx: &mut Context<'_>,
+        caller: Caller,
+        request: Request,
+        reply: &Reply,
+    ) -> Option<(Caller, Request)> {
+        use AuthChange::{AddUser, GrantRole, SetPassword};
+        let Request::Write { write, .. } = request else { return None };
+        let put = |lease| Txn::from(Op::Put(Put { lease, ..Put::new("b".into(), "x".into()) }));
+        let range = |revision| Range { revision, ..Range::new(KeyRange::Key("a".into())) };
+        let (point, caller, read, write) = match (write, reply) {
+            (_, Reply::Txn(result)) => {
+                let range = range(Some(result.revision));
+                (
+                    Point::RevisionUsedAtOnce,
+                    caller,
+                    Read::Range(range.clone()),
+                    Op::Range(range).into(),
+                )
+            }
+            (Write::Grant { .. }, Reply::Lease(lease)) => {
+                let read = Read::Lease { id: lease.id, keys: true };
+                (Point::LeaseUsedAtOnce, caller, read, put(Some(lease.id)))
+            }
+            (
+                Write::Auth(
+                    AddUser { user, .. } | SetPassword { user, .. } | GrantRole { user, .. },
+                ),
+                _,
+            ) => {
+                // The node that has answered issues the token.
+                let replica = cx.replica(cx.connect(self.requester.last_node, Api::Native)?)?;
+                let password_revision = Some(replica.store().auth().user(&user)?.password_revision);
+                let caller = Caller::User { name: user, password_revision };
+                (Point::UserUsedAtOnce, caller, Read::Range(range(None)), put(None))
+            }
+            _ => return None,
+        };
+        cx.sometimes.hit(point);
+        Some((caller, if cx.random.below(2) == 0 { read.into() } else { Write::Txn(write).into() }))
+    }
+}
+
+fn deadline(cx: &mut Context<'_>) -> Instant {
+    let patient = cx.now + cx.options.timing.election_timeout_max * 4;
+    if cx.random.below(8) == 0 { cx.random_deadline() } else { patient }
 }

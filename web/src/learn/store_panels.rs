@@ -7,7 +7,7 @@ use raft_core::store::range::Item;
 use raft_core::store::{Budget, Store};
 use raft_sim::display::Abbreviated;
 use raft_sim::workload::lock_client::{
-    LOCK_KEY, LockClient, LockClientId, LockOperation, PROTECTED_KEY,
+    LOCK_NAME, LockClient, LockClientId, LockOperation, PROTECTED_KEY,
 };
 use raft_sim::{Node, Sim};
 
@@ -55,7 +55,7 @@ pub(super) fn lock(sim: &Sim, shows_tokens: bool) -> VNode {
 
 fn client_tile(sim: &Sim, id: LockClientId, shows_tokens: bool) -> VNode {
     let client = sim.lock_client(id);
-    let current_token = get(sim, LOCK_KEY).map(|lock| lock.create_revision);
+    let current_token = holder(sim).map(|lock| lock.create_revision);
     let (class, belief) = match client.token() {
         None => ("", "No lock"),
         token if token == current_token => ("active", "Holds the lock"),
@@ -83,7 +83,7 @@ fn activity(client: &LockClient) -> &'static str {
 }
 
 fn lock_tile(sim: &Sim, shows_tokens: bool) -> VNode {
-    let Some(lock) = get(sim, LOCK_KEY) else { return tile("inactive", "Lock", "Free") };
+    let Some(lock) = holder(sim) else { return tile("inactive", "Lock", "Free") };
     tile("", "Lock", format!("Held by {}", value(&lock)))
         .children(shows_tokens.then(|| token_tag(lock.create_revision.0)))
         .children(countdown(sim, &lock))
@@ -140,6 +140,13 @@ fn value(item: &Item) -> String {
 fn newest_store(sim: &Sim) -> Option<&Store> {
     let replicas = sim.nodes().filter_map(Node::replica);
     Some(replicas.max_by_key(|replica| replica.applied_index())?.store())
+}
+
+/// Returns the first key in the lock's queue.
+fn holder(sim: &Sim) -> Option<Item> {
+    let queue =
+        newest_store(sim)?.items().filter(|item| item.key.starts_with(LOCK_NAME.as_bytes()));
+    queue.min_by_key(|item| item.create_revision)
 }
 
 fn get(sim: &Sim, key: &str) -> Option<Item> {

@@ -10,7 +10,7 @@ use raft_core::store::command::{Command, Condition, KeyWrite, Write};
 use raft_core::store::txn::{Op, Put, Txn};
 use raft_sim::Node;
 use raft_sim::display::Abbreviated;
-use raft_sim::workload::lock_client::{LOCK_KEY, PROTECTED_KEY};
+use raft_sim::workload::lock_client::PROTECTED_KEY;
 
 /// A node's log. A crashed node has only the part that reached its disk.
 pub(super) enum Log<'a> {
@@ -102,15 +102,16 @@ pub(super) fn entry_label(entry: &Entry) -> String {
 fn write_label(write: &Write) -> String {
     // A question mark flags a conditional write. It comes first, since a cell may clip the end.
     let flag = if condition(write).is_some() { "?" } else { "" };
-    let is_of_lock = |key: &[u8]| [LOCK_KEY, PROTECTED_KEY].map(str::as_bytes).contains(&key);
     match write {
-        Write::Txn(txn) => match write.as_key_write().filter(|it| !is_of_lock(it.key)) {
-            Some(KeyWrite { key, value: Some(value), .. }) => {
-                format!("{flag}{}={}", Abbreviated(key), Abbreviated(value))
+        Write::Txn(txn) => {
+            match write.as_key_write().filter(|it| **it.key != *PROTECTED_KEY.as_bytes()) {
+                Some(KeyWrite { key, value: Some(value), .. }) => {
+                    format!("{flag}{}={}", Abbreviated(key), Abbreviated(value))
+                }
+                Some(KeyWrite { key, value: None, .. }) => format!("{flag}−{}", Abbreviated(key)),
+                None => txn_label(txn),
             }
-            Some(KeyWrite { key, value: None, .. }) => format!("{flag}−{}", Abbreviated(key)),
-            None => txn_label(txn),
-        },
+        }
         Write::Compact { .. } => "compact".to_owned(),
         Write::Grant { .. } => "grant".to_owned(),
         Write::KeepAlive { .. } => "renew".to_owned(),

@@ -100,7 +100,7 @@ const GROUPS: [(&str, &[Property]); 7] = [
     ),
     (
         "Client guarantees",
-        &[Property::Linearizability, Property::FreshReads, Property::ExactlyOnce],
+        &[Property::Linearizability, Property::FreshReads, Property::ExactlyOnce, Property::Lock],
     ),
     (
         "Key-value store",
@@ -134,7 +134,10 @@ const GROUPS: [(&str, &[Property]); 7] = [
             Property::Bounds,
         ],
     ),
-    ("Liveness", &[Property::Liveness, Property::Stability, Property::CheckQuorum]),
+    (
+        "Liveness",
+        &[Property::Liveness, Property::Stability, Property::CheckQuorum, Property::Availability],
+    ),
     ("Simulation", &[Property::Frames, Property::Determinism]),
 ];
 
@@ -208,6 +211,8 @@ fn status(property: Property, sim: &Sim) -> Status {
         Property::Linearizability
         | Property::Liveness
         | Property::Stability
+        | Property::Availability
+        | Property::Lock
         | Property::NoLoss
         | Property::Determinism => Status::TestsOnly,
         _ if violated.is_some() => Status::Stopped,
@@ -249,6 +254,8 @@ fn description(property: Property) -> &'static str {
         Property::Watch => "A watch delivers every change once and in order.",
         Property::Lease => "A lease expires on time, and never early.",
         Property::Access => "Users can do exactly what their permissions allow.",
+        Property::Lock => "A lock has one holder, however its calls are canceled or retried.",
+        Property::Availability => "While a majority is healthy, one sick node blocks no client.",
     }
 }
 

@@ -1,0 +1,179 @@
+//! Checks what clients are told after all retries and resumptions, against the committed log.
+
+use crate::checker::watches::Cursor;
+use crate::checker::{Check, CheckFailure, Checker, Exemption, Property, ensure};
+use crate::model::Model;
+use crate::sometimes::{Point, Sometimes};
+use raft_core::bytes::Bytes;
+use raft_core::client::lock::Place;
+use raft_core::error::Error;
+use raft_core::id::{LeaseId, Revision};
+use raft_core::request::Request;
+use raft_core::store::auth::Caller;
+use raft_core::store::command::{Command, Write};
+use raft_core::store::watch::{KeyChange, Watch, WatchId};
+use raft_core::time::Instant;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Something that an application asks of its client library, or is told by it.
+#[derive(Clone, Debug)]
+pub(crate) enum Report {
+    Called(Caller, Request),
+    Failed(Caller, Request, Error),
+    WatchAdded(WatchId, Watch),
+    /// A node at this revision has confirmed the watch, for the first time or again.
+    WatchCreated(WatchId, Revision),
+    Delivered(WatchId, Vec<Arc<KeyChange>>),
+    WatchRemoved(WatchId),
+    /// The holder relies on its lease until this time.
+    LeaseValid(LeaseId, Instant),
+    /// The holder of this lease has the run's only lock.
+    Locked(LeaseId, Place),
+    Unlocking(LeaseId),
+    LockLost(Place),
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Clients {
+    /// For each distinct write, how many of its calls may still take effect. This does not rely on
+    /// sessions, because they are under test.
+    open_calls: BTreeMap<Bytes, u32>,
+    /// Whether calls are reported at all. They are not when a test drives the checker by hand.
+    has_calls: bool,
+    unconfirmed: BTreeMap<WatchId, Watch>,
+    watches: BTreeMap<WatchId, Cursor>,
+    leases: BTreeMap<LeaseId, Instant>,
+    /// The client that was told it holds the lock, until it unlocks or its lease ends.
+    holder: Option<(LeaseId, Place)>,
+}
+
+impl Checker {
+    /// Checks a client's report at true time `now`.
+    pub(crate) fn on_report(
+        &mut self,
+        now: Instant,
+        report: Report,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        self.clients.on_report(report, &self.reference.model, sometimes)?;
+        self.check_holders(now)
+    }
+
+    /// Checks the model's last entry against what clients have asked for and been told.
+    pub(super) fn check_entry_for_clients(&mut self, is_executed: bool) -> Check {
+        let model = &self.reference.model;
+        if let Some((Command { write, caller, .. }, Ok(_))) =
+            model.state(model.last()).command.as_deref()
+            && is_executed
+        {
+            ensure(self.clients.close_call(caller, write), Property::ExactlyOnce, || {
+                format!(
+                    "entry {} executes a call that has taken effect before, or was reported as not \
+                     executed: {write:?}",
+                    model.last()
+                )
+            })?;
+        }
+        self.check_holders(self.chains.now)
+    }
+
+    /// Checks that the leases and the lock on which clients rely still exist.
+    fn check_holders(&mut self, now: Instant) -> Check {
+        let (model, Clients { leases, holder, .. }) = (&self.reference.model, &mut self.clients);
+        let exists = |lease: &LeaseId| model.state(model.last()).leases.contains_key(lease);
+        let is_exempt =
+            Exemption::ClockSetByCommand.applies_if(self.leases.clock_skew_ppm.is_none());
+        leases.retain(|_, until| now < *until && !is_exempt);
+        for (lease, until) in leases {
+            ensure(exists(lease), Property::Lease, || {
+                format!("lease {lease} has ended, but its holder relies on it until {until} s")
+            })?;
+        }
+        holder.take_if(|(lease, _)| !exists(lease));
+        let Some((_, place)) = holder else { return Ok(()) };
+        ensure(is_in_queue(model, place), Property::Lock, || {
+            format!(
+                "a lock is gone, although its holder has its lease and has not unlocked: {place:?}"
+            )
+        })
+    }
+}
+
+impl Clients {
+    fn on_report(&mut self, report: Report, model: &Model, sometimes: &mut Sometimes) -> Check {
+        let state = model.state(model.last());
+        match report {
+            Report::Called(caller, Request::Write { write, .. }) => {
+                self.has_calls = true;
+                if let Some(key) = identify(&caller, &write) {
+                    *self.open_calls.entry(key).or_default() += 1;
+                }
+            }
+            Report::Failed(caller, Request::Write { write, .. }, error)
+                if !matches!(error, Error::OutcomeUnknown | Error::ResultOmitted { .. }) =>
+            {
+                return ensure(self.close_call(&caller, &write), Property::ExactlyOnce, || {
+                    format!("a call has taken effect, but fails with {error:?}: {write:?}")
+                });
+            }
+            Report::Called(..) | Report::Failed(..) => {}
+            Report::WatchAdded(id, watch) => _ = self.unconfirmed.insert(id, watch),
+            Report::WatchCreated(id, revision) => {
+                sometimes.hit_if(self.watches.contains_key(&id), Point::WatchResumed);
+                let first = self.unconfirmed.remove(&id);
+                self.watches.extend(first.map(|watch| (id, Cursor::new(watch, revision))));
+                self.watches.entry(id).and_modify(|cursor| cursor.compacted = state.compacted);
+            }
+            Report::Delivered(id, changes) => {
+                let cursor = self.watches.get_mut(&id).expect("a node has confirmed the watch");
+                return cursor.pass(&changes, false, model, state.revision).map_err(|fault| {
+                    let facts = format!("a client's watch {fault}: it delivers {changes:?}");
+                    CheckFailure { property: Property::Watch, facts }
+                });
+            }
+            Report::WatchRemoved(id) => {
+                _ = (self.unconfirmed.remove(&id), self.watches.remove(&id))
+            }
+            Report::LeaseValid(lease, until) => _ = self.leases.insert(lease, until),
+            // The Lease check judges a client that relies on an ended lease.
+            Report::Locked(lease, _) if !state.leases.contains_key(&lease) => {}
+            Report::Locked(lease, place) => {
+                sometimes.hit(Point::LockAcquired);
+                let other = self.holder.replace((lease, place.clone()));
+                return ensure(other.is_none(), Property::Lock, || {
+                    format!("two clients hold the lock: {place:?} and {other:?}")
+                });
+            }
+            Report::Unlocking(lease) => _ = self.holder.take_if(|(held, _)| *held == lease),
+            Report::LockLost(place) => {
+                return ensure(!is_in_queue(model, &place), Property::Lock, || {
+                    format!("a client is told that it has lost a lock that it holds: {place:?}")
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Settles one call of `write`. Returns `false` if none was open.
+    fn close_call(&mut self, caller: &Caller, write: &Write) -> bool {
+        let Some(key) = identify(caller, write).filter(|_| self.has_calls) else { return true };
+        let count = self.open_calls.remove(&key).unwrap_or(0);
+        if count > 1 {
+            self.open_calls.insert(key, count - 1);
+        }
+        count > 0
+    }
+}
+
+/// What all attempts of a call have in common, or `None` for a write that leaders propose too.
+fn identify(caller: &Caller, write: &Write) -> Option<Bytes> {
+    use Write::{Auth, Grant, KeepAlive, Revoke, Txn};
+    matches!(write, Txn(_) | Grant { .. } | KeepAlive { .. } | Revoke { .. } | Auth(_))
+        .then(|| Command { session: None, write: write.clone(), caller: caller.clone() }.encode())
+}
+
+fn is_in_queue(model: &Model, place: &Place) -> bool {
+    let keys = model.keys(model.state(model.last()).revision);
+    keys.get(&place.key).is_some_and(|item| item.create_revision == place.token)
+}
