@@ -4,7 +4,7 @@ mod socket;
 
 use crate::browser::{address, dom, handle};
 use raft_core::error::{AuthError, Error};
-use raft_core::id::ClusterId;
+use raft_core::id::{ClusterId, Index};
 use raft_core::store::auth::{Name, Secret};
 use raft_core::wire::{Credentials, Frame, Hello, VERSION};
 use socket::{Socket, SocketEvent};
@@ -27,7 +27,10 @@ const CONNECT_TIMEOUT_MS: i32 = 10_000;
 #[derive(Debug)]
 pub enum Event {
     /// The handshake and the log-in are complete. This repeats after each reconnection.
-    Opened,
+    Opened {
+        /// The commit index that the node has reported in the handshake.
+        commit_index: Index,
+    },
     /// The node has sent a frame.
     Frame(Frame),
     /// The connection was lost, or an attempt failed. Another attempt follows.
@@ -109,6 +112,7 @@ impl Pool {
             address: RefCell::new(address.to_owned()),
             socket: RefCell::default(),
             is_open: Cell::new(false),
+            commit_index: Cell::default(),
             needs_login: Cell::new(false),
             generation: Cell::new(0),
             retry_delay_ms: Cell::new(RETRY_DELAY_MIN_MS),
@@ -203,6 +207,7 @@ struct Link {
     address: RefCell<String>,
     socket: RefCell<Option<Socket>>,
     is_open: Cell<bool>,
+    commit_index: Cell<Index>,
     /// Whether the node ended the last attempt by demanding a log-in.
     needs_login: Cell<bool>,
     /// Counts the closures, to cancel the timers and probes of earlier attempts.
@@ -283,6 +288,7 @@ impl Link {
         match frame {
             Frame::Welcome(welcome) => {
                 self.pool.0.cluster.set(Some(welcome.cluster));
+                self.commit_index.set(welcome.commit_index);
                 let login = self.pool.0.login.borrow().clone();
                 if let Some((_, token)) = login.filter(|_| self.mode != Mode::Login) {
                     return self.send(&Frame::LogIn(Credentials::Token(token)));
@@ -293,7 +299,7 @@ impl Link {
             _ => return self.fail(Some("the handshake failed; check that this is a node")),
         }
         self.is_open.set(true);
-        (self.on_event)(Event::Opened);
+        (self.on_event)(Event::Opened { commit_index: self.commit_index.get() });
     }
 
     fn on_frame(self: &Rc<Self>, frame: Frame) {

@@ -103,7 +103,7 @@ impl Feed {
             return false;
         };
         match (channel, event) {
-            (Channel::Reports, Event::Opened) => endpoint.reports.send(&Frame::Observe),
+            (Channel::Reports, Event::Opened { .. }) => endpoint.reports.send(&Frame::Observe),
             (Channel::Reports, Event::Frame(Frame::StatusReport(report))) => {
                 (endpoint.node, endpoint.error) = (Some(report.status.node), None);
                 self.traffic.add(self.advanced_ms, &report);
@@ -114,7 +114,7 @@ impl Feed {
                 endpoint.node.inspect(|node| self.observer.disconnect(*node));
                 return true;
             }
-            (Channel::Queries, Event::Opened) => {
+            (Channel::Queries, Event::Opened { .. }) => {
                 endpoint.queries.send(&Frame::GetDiagnostics);
             }
             (Channel::Queries, Event::Frame(Frame::Diagnostics(diagnostics))) => {

@@ -65,7 +65,7 @@ impl Login {
     fn on_connection_event(&mut self, event: connection::Event) -> Result {
         let Some(Attempt { user, password, connection }) = &self.attempt else { return Ok(()) };
         match event {
-            connection::Event::Opened => {
+            connection::Event::Opened { .. } => {
                 let (user, password) = (user.clone(), password.clone());
                 connection.send(&Frame::LogIn(Credentials::Password { user, password }));
                 Ok(())

@@ -1,20 +1,29 @@
-//! Matches responses to requests, so that a sequence of reads can be an `async fn`.
+//! Drives a [`Call`] for each request, so that a sequence of reads can be an `async fn`.
 //!
 //! There is no executor: the model polls its few futures after every input.
 
+use super::query::TICKS_PER_SECOND;
 use raft_core::bytes::Bytes;
+use raft_core::client::{Call, Next, SessionPool};
 use raft_core::error::{AuthError, Error};
+use raft_core::id::Index;
 use raft_core::request::{Consistency, Request, Response};
 use raft_core::store::command::Read;
 use raft_core::store::range::{Item, RangeResult};
 use raft_core::store::watch::WatchRequest;
+use raft_core::time::Instant;
 use raft_core::wire::Frame;
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 pub(super) const PERMISSION_DENIED: Error = Error::Auth { reason: AuthError::PermissionDenied };
+
+/// For how long a call is retried. The heartbeat leaves a silent node well before that.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Requests in progress. Dropping the task discards their responses.
 pub(super) type Task<T> = Pin<Box<dyn Future<Output = Result<T, Error>>>>;
@@ -42,26 +51,48 @@ pub(super) fn describe(error: &Error) -> String {
 }
 
 /// The client side of the protocol. Clones share their state.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct Client(Rc<RefCell<State>>);
 
-#[derive(Default)]
 struct State {
-    is_open: bool,
+    /// Advances with each tick.
+    now: Instant,
+    /// The commit index that the node reported in the handshake, while the connection is open.
+    known_commit: Option<Index>,
+    should_reconnect: bool,
     last_id: u64,
-    pending: Vec<Pending>,
+    sessions: SessionPool,
+    calls: BTreeMap<u64, Pending>,
     outbox: Vec<Frame>,
 }
 
+/// A call. Its attempts share one ID, because a connection carries only one of them at a time.
 struct Pending {
-    id: u64,
-    request: Request,
-    response: Option<Response>,
+    call: Call,
+    /// `None` while an attempt is in flight.
+    next: Option<Next>,
 }
 
 impl Client {
+    /// `seed` must be random, because it determines the IDs of the sessions.
+    pub(super) fn new(seed: u64) -> Self {
+        Self(Rc::new(RefCell::new(State {
+            now: Instant(0),
+            known_commit: None,
+            should_reconnect: false,
+            last_id: 0,
+            sessions: SessionPool::new(seed),
+            calls: BTreeMap::new(),
+            outbox: Vec::new(),
+        })))
+    }
+
+    pub(super) fn now(&self) -> Instant {
+        self.0.borrow().now
+    }
+
     pub(super) fn is_open(&self) -> bool {
-        self.0.borrow().is_open
+        self.0.borrow().known_commit.is_some()
     }
 
     /// A new ID for a request or a watch.
@@ -72,15 +103,16 @@ impl Client {
     }
 
     /// Sends a request now, or when the connection opens.
-    pub(super) fn call(&self, request: Request) -> Call {
-        let id = self.next_id();
-        self.send(Frame::Request { id, request: request.clone() });
-        self.0.borrow_mut().pending.push(Pending { id, request, response: None });
-        Call { client: self.clone(), id }
+    pub(super) fn call(&self, request: Request) -> ResponseFuture {
+        let (id, now) = (self.next_id(), self.now());
+        let call = Call::new(request, now + CALL_TIMEOUT);
+        let next = Some(Next::Retry { at: now, same_node_at: now });
+        self.0.borrow_mut().calls.insert(id, Pending { call, next });
+        ResponseFuture { client: self.clone(), id }
     }
 
     /// Reads the node's own state. This agrees with its watches, and works without a quorum.
-    pub(super) fn read(&self, read: Read) -> Call {
+    pub(super) fn read(&self, read: Read) -> ResponseFuture {
         self.call(Request::Read { read, consistency: Consistency::Local })
     }
 
@@ -95,66 +127,84 @@ impl Client {
     }
 
     pub(super) fn watch(&self, request: WatchRequest) {
-        self.send(Frame::Watch(request));
-    }
-
-    fn send(&self, frame: Frame) {
         if self.is_open() {
-            self.0.borrow_mut().outbox.push(frame);
+            self.0.borrow_mut().outbox.push(Frame::Watch(request));
         }
     }
 
-    /// The frames to send.
+    /// The frames to send, including the attempts that are due.
     pub(super) fn take_frames(&self) -> Vec<Frame> {
-        std::mem::take(&mut self.0.borrow_mut().outbox)
+        let State { now, known_commit, sessions, calls, outbox, .. } = &mut *self.0.borrow_mut();
+        for (id, Pending { call, next }) in calls {
+            if let (Some(commit), Some(Next::Retry { same_node_at, .. })) = (*known_commit, &next)
+                && *same_node_at <= *now
+            {
+                outbox.push(Frame::Request { id: *id, request: call.attempt(sessions, commit) });
+                *next = None;
+            }
+        }
+        std::mem::take(outbox)
+    }
+
+    /// Advances the clock, and ends the writes that have timed out. Reads wait for a connection.
+    /// Returns whether a call needs a new connection.
+    pub(super) fn tick(&self) -> bool {
+        let State { now, calls, should_reconnect, .. } = &mut *self.0.borrow_mut();
+        *now = *now + Duration::from_secs(1) / TICKS_PER_SECOND;
+        for Pending { call, next } in calls.values_mut() {
+            let is_write = matches!(call.request(), Request::Write { .. });
+            if is_write && *now >= call.deadline() && !matches!(next, Some(Next::Done(_))) {
+                *next = Some(Next::Done(Err(call.give_up())));
+            }
+        }
+        std::mem::take(should_reconnect)
     }
 
     pub(super) fn on_response(&self, id: u64, response: Response) {
-        if let Some(pending) = self.0.borrow_mut().pending.iter_mut().find(|it| it.id == id) {
-            pending.response = Some(response);
-        }
-    }
-
-    /// Resends the reads that the last connection left unanswered.
-    pub(super) fn on_opened(&self) {
         let state = &mut *self.0.borrow_mut();
-        state.is_open = true;
-        for pending in state.pending.iter().filter(|pending| pending.response.is_none()) {
-            state.outbox.push(Frame::Request { id: pending.id, request: pending.request.clone() });
+        // An evicted session needs the recent commit index of a new handshake.
+        state.should_reconnect |= response == Err(Error::SessionExpired);
+        if let Some(Pending { call, next: next @ None }) = state.calls.get_mut(&id) {
+            *next = Some(call.on_response(state.now, response));
         }
     }
 
-    /// Fails the writes in flight. They have no session, so they are never resent.
+    pub(super) fn on_opened(&self, commit_index: Index) {
+        self.0.borrow_mut().known_commit = Some(commit_index);
+    }
+
     pub(super) fn on_closed(&self) {
-        let mut state = self.0.borrow_mut();
-        state.is_open = false;
+        let state = &mut *self.0.borrow_mut();
+        (state.known_commit, state.should_reconnect) = (None, false);
         state.outbox.clear();
-        for pending in &mut state.pending {
-            if matches!(pending.request, Request::Write { .. }) {
-                pending.response.get_or_insert(Err(Error::OutcomeUnknown));
-            }
+        for Pending { call, next } in state.calls.values_mut() {
+            next.get_or_insert_with(|| call.on_no_response(state.now));
         }
     }
 }
 
-/// The future response to one request.
-pub(super) struct Call {
+/// The result of one call. Dropping it ends the retries.
+pub(super) struct ResponseFuture {
     client: Client,
     id: u64,
 }
 
-impl Future for Call {
+impl Future for ResponseFuture {
     type Output = Response;
 
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Response> {
-        let mut state = self.client.0.borrow_mut();
-        let pending = state.pending.iter_mut().find(|pending| pending.id == self.id);
-        pending.and_then(|pending| pending.response.take()).map_or(Poll::Pending, Poll::Ready)
+        match &self.client.0.borrow().calls[&self.id].next {
+            Some(Next::Done(response)) => Poll::Ready(response.clone()),
+            _ => Poll::Pending,
+        }
     }
 }
 
-impl Drop for Call {
+impl Drop for ResponseFuture {
     fn drop(&mut self) {
-        self.client.0.borrow_mut().pending.retain(|pending| pending.id != self.id);
+        let mut state = self.client.0.borrow_mut();
+        if let Some(Pending { call, .. }) = state.calls.remove(&self.id) {
+            state.sessions.release(call);
+        }
     }
 }

@@ -10,6 +10,7 @@ use crate::browser::notice;
 use crate::browser::patch::Region;
 use crate::cluster::connection::{self, Connection, LoginState, Pool};
 use wasm_bindgen::JsCast;
+use web_sys::js_sys::Math;
 use web_sys::{Element, Event, HtmlDialogElement};
 
 /// The key browser. It is connected only while it is visible.
@@ -47,7 +48,7 @@ impl KeyBrowser {
                 root,
                 dialog: dialog.unchecked_into(),
                 actions: Vec::new(),
-                model: Model::new(),
+                model: Model::new(random_seed()),
                 pool: None,
                 connection: None,
                 is_ticking: false,
@@ -58,7 +59,7 @@ impl KeyBrowser {
 
     /// Discards everything shown, and uses `pool` from the next [`KeyBrowser::set_visible`] on.
     pub fn attach(&mut self, pool: Option<Pool>) -> Result {
-        (self.pool, self.connection, self.model) = (pool, None, Model::new());
+        (self.pool, self.connection, self.model) = (pool, None, Model::new(random_seed()));
         for field in ["#keys-prefix", "#editor-key", "#editor-value"] {
             dom::set_value(&self.find(field)?, "")?;
         }
@@ -111,8 +112,8 @@ impl KeyBrowser {
 
     fn on_connection_event(&mut self, event: connection::Event) -> Result {
         match event {
-            connection::Event::Opened => {
-                self.model.on_opened(self.pool.as_ref().and_then(Pool::user));
+            connection::Event::Opened { commit_index } => {
+                self.model.on_opened(self.pool.as_ref().and_then(Pool::user), commit_index);
             }
             connection::Event::Frame(frame) => self.model.on_frame(frame),
             connection::Event::Closed { .. } => self.model.on_closed(),
@@ -228,4 +229,8 @@ impl KeyBrowser {
     fn find(&self, selector: &str) -> Result<Element> {
         dom::find(&self.root, selector)
     }
+}
+
+fn random_seed() -> u64 {
+    Math::random().to_bits() ^ Math::random().to_bits().rotate_left(32)
 }

@@ -2,12 +2,14 @@
 //!
 //! A browser reads a WebSocket without backpressure, so a busy cluster would flood the page. A
 //! watch that exceeds its budget is therefore canceled, and created again in the next second.
+//! After any other interruption it resumes where it was.
 
 use super::client::Client;
 use super::query::TICKS_PER_SECOND;
+use raft_core::client::WatchCursor;
 use raft_core::error::Error;
 use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest};
+use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use std::sync::Arc;
 
 /// How many changes are kept.
@@ -23,9 +25,9 @@ pub(super) struct Feed {
     /// Why the node refuses the watch.
     pub error: Option<Error>,
     client: Client,
-    keys: KeyRange,
+    cursor: WatchCursor,
     watch: Option<WatchId>,
-    /// How many changes were recorded since the last interruption, if there was one.
+    /// How many changes were recorded since the last gap, if there was one.
     changes_since_gap: Option<usize>,
     received_bytes: usize,
     ticks: u32,
@@ -38,7 +40,7 @@ impl Feed {
             is_paused: false,
             error: None,
             client: client.clone(),
-            keys,
+            cursor: WatchCursor::new(Watch::new(keys)),
             watch: None,
             changes_since_gap: None,
             received_bytes: 0,
@@ -57,7 +59,7 @@ impl Feed {
     pub(super) fn start(&mut self) {
         if self.watch.is_none() && self.client.is_open() {
             let id = *self.watch.insert(self.client.next_id());
-            self.client.watch(WatchRequest::Create { id, watch: Watch::new(self.keys.clone()) });
+            self.client.watch(WatchRequest::Create { id, watch: self.cursor.resume() });
         }
     }
 
@@ -65,8 +67,14 @@ impl Feed {
     pub(super) fn interrupt(&mut self) {
         if let Some(id) = self.watch.take() {
             self.client.watch(WatchRequest::Cancel { id });
-            self.changes_since_gap = Some(0);
         }
+    }
+
+    /// Ends the watch until the next second, and gives up the changes until then.
+    fn skip(&mut self) {
+        self.interrupt();
+        self.cursor = WatchCursor::new(Watch { from_revision: None, ..self.cursor.resume() });
+        self.changes_since_gap = Some(0);
     }
 
     pub(super) fn tick(&mut self) {
@@ -79,17 +87,34 @@ impl Feed {
 
     /// Returns whether keys in the range may have changed. That includes each attempt to create
     /// the watch, which turns into polling if the user may not watch the whole range.
-    pub(super) fn on_event(&mut self, event: &WatchEvent) -> bool {
-        let is_own = |id: &WatchId| self.watch == Some(*id);
-        match event {
-            WatchEvent::Created { id } if is_own(id) => self.error = None,
-            WatchEvent::Changes { id, changes, .. } if is_own(id) => self.record(changes),
-            WatchEvent::Compacted { id, .. } if is_own(id) => self.interrupt(),
-            WatchEvent::Rejected { id, error } | WatchEvent::Denied { id, error } if is_own(id) => {
-                (self.watch, self.error) = (None, Some(error.clone()));
-                self.changes.clear();
+    pub(super) fn on_response(&mut self, response: &WatchResponse) -> bool {
+        use WatchEvent::{Changes, Compacted, Created, Denied, Rejected};
+        match response.event {
+            Created { id }
+            | Changes { id, .. }
+            | Compacted { id, .. }
+            | Rejected { id, .. }
+            | Denied { id, .. }
+                if self.watch == Some(id) =>
+            {
+                self.error = None
             }
             _ => return false,
+        }
+        match self.cursor.accept(response.clone()) {
+            Ok(changes) if changes.is_empty() => {}
+            Ok(changes) => self.record(&changes),
+            Err(Error::Compacted { .. }) => self.skip(),
+            Err(error) => {
+                if !error.is_retriable() {
+                    self.changes.clear();
+                }
+                (self.watch, self.error) = (None, Some(error));
+            }
+        }
+        self.received_bytes += response.size();
+        if self.received_bytes > BUDGET_BYTES_PER_SECOND {
+            self.skip();
         }
         true
     }
@@ -104,10 +129,6 @@ impl Feed {
             self.changes.truncate(CHANGES_MAX);
             self.changes_since_gap =
                 self.changes_since_gap.map(|count| count.saturating_add(changes.len()));
-        }
-        self.received_bytes += changes.iter().map(|change| change.item.size()).sum::<usize>();
-        if self.received_bytes > BUDGET_BYTES_PER_SECOND {
-            self.interrupt();
         }
     }
 }

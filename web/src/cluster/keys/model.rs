@@ -10,7 +10,7 @@ use super::listing::{Listing, Row, folder_length};
 use super::query::Query;
 use super::value::Format;
 use raft_core::bytes::Bytes;
-use raft_core::id::Revision;
+use raft_core::id::{Index, Revision};
 use raft_core::store::auth::Name;
 use raft_core::store::range::Item;
 use raft_core::wire::Frame;
@@ -57,8 +57,9 @@ pub(super) struct Model {
 }
 
 impl Model {
-    pub(super) fn new() -> Self {
-        let client = Client::default();
+    /// `seed` is as for [`Client::new`].
+    pub(super) fn new(seed: u64) -> Self {
+        let client = Client::new(seed);
         Self {
             listing: Listing::new(&client, Bytes::new()),
             client,
@@ -73,10 +74,10 @@ impl Model {
     }
 
     /// `user` has logged in with a password.
-    pub(super) fn on_opened(&mut self, user: Option<Name>) {
+    pub(super) fn on_opened(&mut self, user: Option<Name>, commit_index: Index) {
         self.user = user;
         self.reload();
-        self.client.on_opened();
+        self.client.on_opened(commit_index);
         self.heartbeat.on_opened(&self.client);
         self.for_each_feed(Feed::start);
     }
@@ -90,11 +91,11 @@ impl Model {
         match frame {
             Frame::Response { id, response } => self.client.on_response(id, response),
             Frame::Watched(response) => {
-                if self.listing.feed.on_event(&response.event) {
+                if self.listing.feed.on_response(&response) {
                     self.listing.page.invalidate();
                 }
                 if let Some(detail) = &mut self.detail
-                    && detail.feed.on_event(&response.event)
+                    && detail.feed.on_response(&response)
                 {
                     detail.versions.invalidate();
                 }
@@ -115,7 +116,7 @@ impl Model {
             page.invalidate();
             page.tick();
         }
-        self.client.is_open() && self.heartbeat.tick(&self.client)
+        self.client.tick() || (self.client.is_open() && self.heartbeat.tick(&self.client))
     }
 
     pub(super) fn perform(&mut self, action: Action) {
@@ -153,7 +154,7 @@ impl Model {
 
     /// Advances all requests, and returns the frames to send. Must follow every input.
     pub(super) fn poll(&mut self) -> Vec<Frame> {
-        self.heartbeat.poll();
+        self.heartbeat.poll(&self.client);
         self.poll_editor();
         self.listing.poll(&self.client, self.user.as_ref());
         if let Some(page) = self.listing.page.value()

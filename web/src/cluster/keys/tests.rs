@@ -7,10 +7,11 @@ use super::listing::Row;
 use super::model::Action;
 use super::query::TICKS_PER_SECOND;
 use fixture::Fixture;
-use raft_core::id::LeaseId;
+use raft_core::id::{Index, LeaseId};
 use raft_core::store::auth::{Access, AuthChange, Caller, Permission, Secret};
 use raft_core::store::command::Write;
 use raft_core::store::range::KeyRange;
+use raft_core::store::watch::WatchRequest;
 use raft_core::wire::Frame;
 
 fn rows(browser: &Fixture) -> Vec<String> {
@@ -176,8 +177,8 @@ fn edit_keeps_the_lease_and_the_exact_bytes() {
     assert_eq!((item.value, item.lease), (Some("a\r\nb".into()), Some(LeaseId(7))));
 }
 
-#[test]
-fn lost_response_is_an_unknown_outcome_and_a_retry_does_not_write_twice() {
+/// A browser whose edit of `k` was executed, but whose connection closed before the response.
+fn with_lost_response() -> Fixture {
     let mut browser = Fixture::new(&["k"]);
     browser.click("k");
     browser.click("Edit");
@@ -186,6 +187,28 @@ fn lost_response_is_an_unknown_outcome_and_a_retry_does_not_write_twice() {
         panic!("the write was not sent");
     };
     browser.execute(request).unwrap();
+    browser.model.on_closed();
+    browser
+}
+
+#[test]
+fn write_and_watch_continue_on_the_next_connection() {
+    let mut browser = with_lost_response();
+    browser.model.on_opened(None, Index(0));
+    let resumed = browser.model.poll().into_iter().filter_map(|frame| match frame {
+        Frame::Watch(WatchRequest::Create { watch, .. }) => watch.from_revision,
+        _ => None,
+    });
+    assert_eq!(resumed.collect::<Vec<_>>(), [browser.store.revision(); 2]);
+    browser.advance(1);
+    assert_eq!(browser.model.notice.as_deref(), Some("Saved at revision 3."));
+    assert_eq!(browser.store.get(b"k").unwrap().version, 2);
+}
+
+#[test]
+fn long_outage_is_an_unknown_outcome_and_a_new_attempt_does_not_write_twice() {
+    let mut browser = with_lost_response();
+    browser.advance(15);
     browser.reconnect();
     browser.assert_shows("Outcome unknown");
     assert_eq!(browser.watches.len(), 2);

@@ -34,7 +34,7 @@ impl Fixture {
     /// A connected key browser. Each key has the value `old`.
     pub(super) fn new(keys: &[impl AsRef<[u8]>]) -> Self {
         let mut fixture = Self {
-            model: Model::new(),
+            model: Model::new(0),
             store: Store::default(),
             caller: Caller::Anonymous,
             has_quorum: true,
@@ -49,17 +49,17 @@ impl Fixture {
     pub(super) fn reconnect(&mut self) {
         self.watches.clear();
         self.model.on_closed();
-        self.model.on_opened(self.caller.name().cloned());
+        self.model.on_opened(self.caller.name().cloned(), Index(0));
         self.settle();
     }
 
     /// Applies another client's write, without notifying any watch.
     pub(super) fn apply(&mut self, write: Write) {
-        self.apply_as(Caller::Node, write).unwrap();
+        self.apply_command(&Command { session: None, write, caller: Caller::Node }).unwrap();
     }
 
-    fn apply_as(&mut self, caller: Caller, write: Write) -> Result<Outcome, Error> {
-        self.store.apply(Index(1), ClusterTime(0), &Command { session: None, write, caller }).1
+    fn apply_command(&mut self, command: &Command) -> Result<Outcome, Error> {
+        self.store.apply(Index(1), ClusterTime(0), command).1
     }
 
     /// Applies another client's put, and notifies the watches.
@@ -104,8 +104,9 @@ impl Fixture {
                     found
                 })
             }
-            Request::Write { write, .. } => {
-                let outcome = self.apply_as(self.caller.clone(), write)?;
+            Request::Write { session, write, .. } => {
+                let outcome =
+                    self.apply_command(&Command { session, write, caller: self.caller.clone() })?;
                 let Outcome::Txn(outcome) = outcome else { panic!("unexpected {outcome:?}") };
                 let (revision, succeeded) = (outcome.revision, outcome.path == 1);
                 Ok(Reply::Txn(TxnResult {
