@@ -16,7 +16,7 @@ use std::time::Duration;
 pub struct WatchCursor {
     /// Its `from_revision` follows the deliveries.
     watch: Watch,
-    /// Whether the current node has created the watch.
+    /// Whether the current node has created the watch, and has not ended it.
     is_created: bool,
     /// The changes received so far of a revision that may continue.
     held: Vec<Arc<KeyChange>>,
@@ -61,9 +61,11 @@ impl WatchCursor {
                 *next = Some(response.revision.next()).max(*next);
             }
             WatchEvent::Compacted { compact_revision, .. } => {
+                self.is_created = false;
                 return Err(Error::Compacted { compact_revision });
             }
             WatchEvent::Rejected { error, .. } | WatchEvent::Denied { error, .. } => {
+                self.is_created = false;
                 return Err(error);
             }
             WatchEvent::Progress { .. } | WatchEvent::Canceled { .. } => {}
@@ -195,5 +197,15 @@ mod tests {
             cursor.accept(WatchResponse { revision, event }).unwrap();
             assert_eq!(cursor.next_revision(), Some(Revision(next)));
         }
+    }
+
+    #[test]
+    fn progress_of_the_stream_does_not_move_a_watch_that_has_ended() {
+        let mut cursor = cursor(5);
+        let ended = WatchEvent::Denied { id: 0, error: Error::Unavailable };
+        for event in [WatchEvent::Created { id: 0 }, ended, WatchEvent::Progress { id: None }] {
+            _ = cursor.accept(WatchResponse { revision: Revision(7), event });
+        }
+        assert_eq!(cursor.resume().from_revision, Some(Revision(5)));
     }
 }
