@@ -401,6 +401,8 @@ impl Sim {
                 if is_same_process { self.deliver(id, Input::JobDone(job.run())) } else { Ok(()) }
             }
             Event::Client(client) => self.poll_client(client),
+            // A late repair from the fault plan must not cure the sick node.
+            Event::Command(_) if self.sick_phase.is_some() => Ok(()),
             Event::Command(command) => self.execute(*command),
             Event::FuzzClient => self.wake_fuzz_client(),
             Event::LivenessCheck => self.check_liveness(),

@@ -24,7 +24,7 @@ pub(crate) struct Requester {
     pub(crate) preferred: Option<NodeId>,
     /// The node of the latest attempt.
     pub(crate) last_node: NodeId,
-    /// Whether to try the nodes in turn, as a real client does, instead of at random.
+    /// Whether to try the nodes in turn and stay with one that works, instead of picking at random.
     in_turn: bool,
     timeout: Duration,
     sessions: Option<SessionPool>,
@@ -88,6 +88,9 @@ impl Requester {
         let result = self.receive(cx).or_else(|| self.send(cx));
         if let Some(response) = &result {
             self.end(cx, response.as_ref().err());
+            if self.in_turn && self.api == Api::Native && response.is_ok() {
+                self.preferred = Some(self.last_node);
+            }
         } else if let Some(current) = &self.current {
             cx.wake_at(current.due_at.min(current.call.deadline()));
         }

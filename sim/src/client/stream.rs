@@ -138,17 +138,8 @@ impl Stream {
     }
 
     fn accept(&mut self, cx: &mut Context<'_>, response: &WatchResponse, out: &mut Vec<Delivery>) {
-        let addressee = match response.event {
-            WatchEvent::Progress { id } => id,
-            WatchEvent::Created { id }
-            | WatchEvent::Changes { id, .. }
-            | WatchEvent::Compacted { id, .. }
-            | WatchEvent::Rejected { id, .. }
-            | WatchEvent::Denied { id, .. }
-            | WatchEvent::Canceled { id } => Some(id),
-        };
         for (&id, (cursor, status)) in &mut self.watches {
-            if addressee.is_some_and(|addressee| addressee != id) {
+            if response.event.id().is_some_and(|addressee| addressee != id) {
                 continue;
             }
             match response.event {

@@ -94,7 +94,7 @@ impl Contender {
         }
         if let Some(told) = self.awaited.as_mut().and_then(|task| task.poll(cx)) {
             self.abandoned.extend(self.awaited.take());
-            self.due_at = cx.pause(self.timeout);
+            self.due_at = cx.pause(self.timeout / 4);
             self.on_result(cx, told);
         }
         self.abandoned.retain_mut(|task| {
@@ -111,7 +111,8 @@ impl Contender {
         match (told, self.lease.id()) {
             (Told::Held(place), Some(lease)) => {
                 cx.report(Report::Locked(lease, place.clone()));
-                (self.held, self.due_at) = (Some(place.clone()), cx.pause(self.timeout * 2));
+                let longest = self.timeout * cx.random.pick(&[1, 1, 1, 2, 12]) / 2;
+                (self.held, self.due_at) = (Some(place.clone()), cx.pause(longest));
                 if cx.random.below(4) == 0 {
                     self.spawn(cx, Api::Native, Work::AwaitLoss(AwaitLoss(place)));
                 }
@@ -137,7 +138,7 @@ impl Contender {
                 self.lease.requester.api = cx.random_api();
                 self.lease.grant(cx, LeaseId(LEASE_OFFSET + unique), TTL_MAX);
             }
-            self.due_at = cx.pause(self.timeout);
+            self.due_at = cx.pause(self.timeout / 4);
             return;
         };
         let is_election = cx.random.below(3) == 0;
@@ -160,14 +161,16 @@ impl Contender {
         let (api, node) = (cx.random_api(), cx.random_node());
         let host = cx.connect_after(node, api).filter(|_| api == Api::Etcd);
         self.spawn(cx, host.map_or(Api::Native, Api::Local), work);
-        self.due_at = cx.random_deadline();
+        let is_patient = cx.random.below(3) == 0;
+        self.due_at = if is_patient { cx.now + self.timeout * 4 } else { cx.random_deadline() };
         cx.wake_at(self.due_at);
     }
 
     fn spawn(&mut self, cx: &mut Context<'_>, api: Api, work: Work) {
         let is_delayed = api != Api::Native && cx.random.below(8) == 0;
         let starts_at = cx.pause(if is_delayed { self.timeout } else { Duration::ZERO });
-        let runner = Runner::new(Requester::new(api, self.timeout));
+        let mut runner = Runner::new(Requester::in_turn(api, self.timeout));
+        runner.requester.last_node = cx.random_node();
         self.awaited = Some(Task { work, runner, starts_at, ends_at: Instant::MAX });
     }
 }
