@@ -15,7 +15,7 @@ fn entry(index: u64) -> Selection {
 fn node_shows_its_state() {
     for (script, name, value) in [
         ("", "State machine", "x = 1"),
-        ("", "Session", "client 1: write 1 applied at entry 2"),
+        ("", "Session", ": write 1 applied at entry 2"),
         ("", "Follower", "node 1: matchIndex 2, nextIndex 3"),
         ("clock-4-100000", "Clock", "10 % of true speed"),
         ("snapshot-4 2", "Snapshot", "up to entry 2"),

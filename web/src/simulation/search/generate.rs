@@ -73,6 +73,7 @@ fn fault_options(changes_members: bool) -> FaultOptions {
         _ => 0,
     });
     FaultOptions {
+        sickness: None,
         phase_duration: SESSION_END - Instant(0),
         recovery_timeout: Duration::ZERO,
         interval_max: Duration::from_secs(5),
