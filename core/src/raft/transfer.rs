@@ -16,6 +16,9 @@ use crate::time::Instant;
 use rand_core::Rng as _;
 use std::time::Duration;
 
+/// For how many election timeouts a loading leader puts its read lease before its clients.
+const LOADING_TIMEOUTS: u32 = 3;
+
 /// The leader's state for a transfer in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Transfer {
@@ -175,16 +178,18 @@ impl Raft {
     }
 
     /// A leader that is still loading its snapshot cannot serve clients, so at each heartbeat it
-    /// sends TimeoutNow to a voter that may have finished loading. This is skipped when read leases
-    /// are enabled, because TimeoutNow would cost the leader its read lease for the whole term.
+    /// sends TimeoutNow to a voter that may have finished loading. With read leases it waits first,
+    /// because TimeoutNow costs the leader its read lease for the whole term.
     fn transfer_if_loading(&mut self) {
-        let is_leader = matches!(self.role, Role::Leader(_));
-        let uses_read_leases = self.config.timing.read_lease_drift_percent.is_some();
-        if is_leader
-            && self.is_loading
-            && !uses_read_leases
+        let (Role::Leader(leader), timing) = (&self.role, &self.config.timing) else { return };
+        let waits = timing.read_lease_drift_percent.is_some()
+            && self.now - leader.since() < timing.election_timeout_max * LOADING_TIMEOUTS;
+        if self.is_loading
+            && !waits
             && let Some(transferee) = self.random_transferee()
+            && let Role::Leader(leader) = &mut self.role
         {
+            leader.read_lease_revoked = true;
             self.send(transferee, Body::TimeoutNow);
         }
     }
