@@ -133,7 +133,7 @@ impl Clients {
                 });
             }
             Report::WatchRemoved(id) => {
-                _ = (self.unconfirmed.remove(&id), self.watches.remove(&id))
+                _ = (self.unconfirmed.remove(&id), self.watches.remove(&id));
             }
             Report::LeaseValid(lease, until) => _ = self.leases.insert(lease, until),
             // The Lease check judges a client that relies on an ended lease.

@@ -72,6 +72,9 @@ pub(crate) enum Exemption {
 
     /// A node that has failed permanently need not converge, and its final state is not checked.
     AbandonedNode,
+    /// A node that reaches no other voter counts as isolated, and still takes calls. It asks only
+    /// voters whether there is a leader elsewhere.
+    NoVoterInReach,
     /// A run that lets a majority lose its data may end without a leader. Committed entries may be
     /// gone, so halting is the correct behaviour.
     HaltAfterQuorumLoss,

@@ -37,6 +37,18 @@ mod tests {
         assert_eq!(sim.violation(), None);
     }
 
+    /// A holder gives up a lease that it cannot renew, so elections must be much shorter than that.
+    fn with_quick_elections() -> Sim {
+        let mut options = Options::playground(1, 3);
+        options.timing.election_timeout_min /= 3;
+        options.timing.election_timeout_max /= 3;
+        (options.network.delay_min, options.network.delay_max) =
+            (Duration::from_millis(1), Duration::from_millis(10));
+        let mut sim = Sim::new(options);
+        sim.run_until(sim.now() + Duration::from_secs(20));
+        sim
+    }
+
     fn lock(sim: &mut Sim, client: LockClientId, action: LockAction) {
         run(sim, Command::Lock { client, action });
     }
@@ -66,7 +78,7 @@ mod tests {
     #[test]
     fn only_a_fencing_token_stops_the_write_of_a_paused_holder() {
         for (is_fenced, expected) in [(false, "stale"), (true, "fresh")] {
-            let sim = &mut Sim::new(Options::playground(1, 3));
+            let sim = &mut with_quick_elections();
             let write = |value: &str| LockAction::Write { value: value.into(), is_fenced };
             lock(sim, A, LockAction::Acquire);
             lock(sim, A, LockAction::Pause);
@@ -85,7 +97,7 @@ mod tests {
 
     #[test]
     fn running_holder_keeps_the_lock_through_a_failover() {
-        let sim = &mut Sim::new(Options::playground(1, 3));
+        let sim = &mut with_quick_elections();
         lock(sim, A, LockAction::Acquire);
         run(sim, Command::CrashLeader);
         lock(sim, B, LockAction::Acquire);

@@ -2,7 +2,7 @@
 //! good, and the others are a healthy quorum. Clients that start at the sick node must be served in
 //! bounded time, and that node must stop taking calls.
 
-use crate::checker::{Check, Property, ensure};
+use crate::checker::{Check, Exemption, Property, ensure};
 use crate::client::Api;
 use crate::cluster::Sim;
 use crate::cluster::clients::Client;
@@ -141,12 +141,12 @@ impl Sim {
     fn keeps_clients_without(&self, phase: SickPhase, index: Index) -> bool {
         let node = &self.nodes[self.index_of(phase.node)];
         let Some(replica) = node.replica().filter(|_| !node.is_paused()) else { return false };
-        // A node that reaches no leader and no peer cannot know that others are better off.
-        let is_alone = self.nodes.iter().all(|it| it.id == node.id || self.is_cut(node.id, it.id));
+        let mut voters = replica.raft().configuration().all_voters();
+        let is_alone = voters.all(|voter| voter == node.id || self.is_cut(node.id, voter));
         replica.applied_index() < index
             && match replica.availability() {
                 Availability::Serving => true,
-                Availability::Isolated => !is_alone,
+                Availability::Isolated => !Exemption::NoVoterInReach.applies_if(is_alone),
                 Availability::Unavailable => replica.status().store.watches > 0,
             }
     }

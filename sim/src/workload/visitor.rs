@@ -109,7 +109,7 @@ impl Visitor {
         for (id, result) in self.stream.follow(cx, self.requester.api) {
             match result {
                 Ok(changes) => {
-                    self.seen = changes.last().map_or(self.seen, |it| it.item.mod_revision)
+                    self.seen = changes.last().map_or(self.seen, |it| it.item.mod_revision);
                 }
                 // This informs the client too, which would now read the key again.
                 Err(Error::Compacted { compact_revision }) => {
