@@ -17,6 +17,9 @@ use std::time::Duration;
 
 const ROUNDS: u32 = 3;
 
+/// After this many election timeouts, the client gives up on a call and makes a new one.
+const CALL_TIMEOUTS: u32 = 12;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Visitor {
     key: Bytes,
@@ -87,7 +90,9 @@ impl Visitor {
                 Stage::Read => Read::get(self.key.clone()).into(),
                 _ => Txn::from(Op::Put(Put { previous: self.rounds == 1, ..put })).into(),
             };
-            self.requester.start(cx, Call::new(request, Instant::MAX));
+            // No retry can return the previous value once that is compacted.
+            let deadline = cx.now + cx.options.timing.election_timeout_max * CALL_TIMEOUTS;
+            self.requester.start(cx, Call::new(request, deadline));
         }
         let Some(response) = self.requester.poll(cx) else { return };
         self.retry_at = cx.pause(cx.options.timing.heartbeat_interval);

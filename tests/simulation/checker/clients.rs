@@ -1,9 +1,9 @@
 //! The checker detects wrong responses to clients.
 
 use crate::checker::fixture::{Fixture, Node, set, violated, written};
-use raft_core::error::Error;
 use raft_core::id::{Revision, Ticket};
 use raft_core::replica::Effects;
+use raft_core::request::Reply;
 use raft_core::store::command::Condition;
 use raft_core::store::txn::ReplicaCount;
 use raft_sim::checker::Property;
@@ -103,7 +103,7 @@ fn a_read_served_before_earlier_commits_are_applied_is_detected() {
     let mut cluster = Fixture::new();
     cluster.commit(1, 2, &[2, 2]).unwrap();
     let response = |ticket| Effects {
-        reply: vec![(Ticket(ticket), Err(Error::NotFound))],
+        reply: vec![(Ticket(ticket), Ok(Reply::Done { revision: Revision(1) }))],
         ..Effects::default()
     };
     let follower = |applied| Node { commit: 2, applied, ..Node::new(2, 2, &[2, 2]) };

@@ -2,12 +2,12 @@
 
 use crate::checker::fixture::{Fixture, Node, send_effects, violated};
 use raft_core::config::Timing;
-use raft_core::error::Error;
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term, Ticket};
+use raft_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Round, StreamId, Term, Ticket};
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{AppendResult, Body};
 use raft_core::replica::{Effects, Envelope};
+use raft_core::request::Reply;
 use raft_core::time::Instant;
 use raft_sim::checker::{Check, Property, Stamp};
 use std::time::Duration;
@@ -66,7 +66,13 @@ fn exchange(cluster: &mut Fixture, term: u64) {
 }
 
 fn serve(cluster: &mut Fixture, node: Node) -> Check {
-    cluster.step(node, &Effects { reply: vec![(READ, Err(Error::NotFound))], ..Effects::default() })
+    cluster.step(
+        node,
+        &Effects {
+            reply: vec![(READ, Ok(Reply::Done { revision: Revision(1) }))],
+            ..Effects::default()
+        },
+    )
 }
 
 #[test]

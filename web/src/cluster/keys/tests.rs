@@ -104,7 +104,7 @@ fn flood_of_changes_suspends_the_watch_and_the_list_catches_up() {
     browser.work = 0;
     (0..5_000).for_each(|_| browser.put("k", "new"));
     assert_eq!((browser.watches.len(), browser.model.listing.feed.changes.len()), (0, 50));
-    assert_eq!(browser.work, 2, "the list is read once");
+    assert_eq!(browser.work, 1, "the list is read once");
     browser.assert_shows("may be skipped");
     browser.put("missed", "new");
     browser.advance(1);

@@ -26,7 +26,7 @@ pub(super) struct Fixture {
     pub caller: Caller,
     pub has_quorum: bool,
     pub watches: Vec<(WatchId, KeyRange)>,
-    /// The store's work for all reads. A scan costs 2 for each key that it visits.
+    /// The store's work for all reads. A range costs 1 for each key that it visits.
     pub work: usize,
 }
 
