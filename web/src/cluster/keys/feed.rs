@@ -97,7 +97,7 @@ impl Feed {
             | Denied { id, .. }
                 if self.watch == Some(id) =>
             {
-                self.error = None
+                self.error = None;
             }
             _ => return false,
         }
