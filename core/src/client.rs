@@ -6,7 +6,7 @@
 //!
 //! | Type | Decides |
 //! |---|---|
-//! | [`Call`], [`SessionPool`] | Whether to retry a request, and whether it may have been executed |
+//! | [`Call`], [`SessionPool`] | Whether to retry, and whether a request may have been executed |
 //! | [`WatchCursor`], [`Probe`] | Which changes to deliver, where to resume, and when to move on |
 //! | [`LeaseTimer`] | When to renew a lease, and when it counts as lost |
 //! | [`lock`] | Who holds a lock or leads an election |

@@ -230,10 +230,11 @@ impl Model {
     /// a range, as in etcd.
     fn transact(&self, state: &State, txn: &Txn) -> Result<(TxnResult, Draft), Error> {
         let (mut draft, mut range_error) = (self.draft(state), None);
-        for compare in txn.compare.iter().filter(|it| it.target == Target::CreateRevision(0)) {
-            if let KeyRange::Key(key) = &compare.keys {
-                draft.end_claim(key);
-            }
+        if let (Some(compare), Some(Op::Put(put))) = (txn.compare.first(), txn.success.first())
+            && compare.target == Target::CreateRevision(0)
+            && compare.keys == KeyRange::Key(put.key.clone())
+        {
+            draft.end_claim(&put.key);
         }
         let result = self.run(state, txn, &mut draft, &mut range_error)?;
         range_error.map_or_else(|| self.check_growth(state, &draft), Err)?;

@@ -245,8 +245,8 @@ impl Raft {
         }
     }
 
-    /// Whether this node has data, but is not a member and has no leader. Its state then stays stale
-    /// until an operator adds it again.
+    /// Whether this node has data, but is not a member and has no leader. Its state then stays
+    /// stale until an operator adds it again.
     pub fn is_removed(&self) -> bool {
         self.leader().is_none()
             && self.log.last_index() > Index(0)

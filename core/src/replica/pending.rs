@@ -209,13 +209,6 @@ impl Pending {
         (0..limit).map_while(|_| self.scans.pop_front()).collect()
     }
 
-    /// Removes the confirmed reads whose read index is above `last`.
-    pub(super) fn take_reads_beyond(&mut self, last: Index) -> Vec<Origin> {
-        let within = self.confirmed.iter().take_while(|read| read.index <= last).count();
-        let beyond = self.confirmed.drain(within..).filter_map(|read| self.reads.take(read.token));
-        beyond.map(|pending| pending.origin).collect()
-    }
-
     /// Removes the reads that have timed out or were started under another leader or term. Reads
     /// are in arrival order, so the scan stops at the first valid one.
     pub(super) fn take_expired_reads(

@@ -277,13 +277,6 @@ impl Replica {
 
     /// Serves the confirmed reads whose read index has been applied, and a batch of scans.
     pub(super) fn serve_reads(&mut self) {
-        if self.raft.disk_is_full() {
-            // A full disk accepts no entries, so redirect reads that need more than the log holds.
-            let hint = self.raft.leader();
-            for origin in self.pending.take_reads_beyond(self.raft.log().last_index()) {
-                self.respond(origin, Err(Error::NotLeader { hint }));
-            }
-        }
         let mut ready = self.pending.take_ready_reads(self.applied.index).into_iter();
         for count in 0.. {
             if count % Store::PREFETCH_BATCH == 0 {

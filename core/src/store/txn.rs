@@ -123,9 +123,9 @@ pub enum Op {
     /// Records which call is responsible for a key, if the key exists. [Locks](crate::client::lock)
     /// use it to tell a call from its retry. It adds no revision, so etcd's clients cannot see it.
     ///
-    /// A claim lasts until the key is claimed again, put or deleted. It also ends when the outer
-    /// transaction of a write compares the key's `create_revision` with 0, because that is how
-    /// etcd's own lock recipe adopts a key.
+    /// A claim lasts until the key is claimed again, put or deleted. It also ends with a
+    /// transaction that begins "if the key's `create_revision` is 0, then put it", because that is
+    /// how etcd's own lock recipe adopts a key.
     Claim {
         /// The key.
         #[serde(with = "text")]
@@ -333,6 +333,18 @@ impl Txn {
 
     fn branch(&self, succeeded: bool) -> &[Op] {
         if succeeded { &self.success } else { &self.failure }
+    }
+
+    /// The key, if this begins as "if the key's `create_revision` is 0, then put it".
+    fn key_to_create(&self) -> Option<&Bytes> {
+        let (
+            Compare { keys: KeyRange::Key(key), target: Target::CreateRevision(0), .. },
+            Op::Put(put),
+        ) = (self.compare.first()?, self.success.first()?)
+        else {
+            return None;
+        };
+        (put.key == *key).then_some(key)
     }
 
     /// Whether no branch can write.
@@ -624,12 +636,8 @@ impl Store {
         let (mut plan, mut replaced, unlimited) = (Plan::default(), 0, &mut Budget(usize::MAX));
         self.choose_branches(txn, &mut plan, unlimited).expect("the budget is unlimited");
         self.check_plan(&plan)?;
-        for compare in &txn.compare {
-            if let (KeyRange::Key(key), Target::CreateRevision(0)) =
-                (&compare.keys, &compare.target)
-            {
-                self.end_claim(&Key::new(key));
-            }
+        if let Some(key) = txn.key_to_create() {
+            self.end_claim(&Key::new(key));
         }
         for op in &*plan.operations {
             match op {

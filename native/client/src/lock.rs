@@ -119,7 +119,7 @@ impl Client {
         loop {
             match recipe.advance(reply.take())? {
                 Step::Call(read @ Request::Read { .. }) => {
-                    reply = Some(self.execute(Call::new(read, Instant::MAX)).await?)
+                    reply = Some(self.execute(Call::new(read, Instant::MAX)).await?);
                 }
                 Step::Call(write) => reply = Some(self.request(write).await?),
                 Step::Wait(watches) => {

@@ -53,6 +53,9 @@ fn lock(store: &mut Store, lease: u64, unique: u64, is_held: bool) -> Acquire {
 fn withdrawal_frees_a_lock_that_nobody_was_told_about() {
     let store = &mut store();
     let abandoned = lock(store, 1, 1, true);
+    // A user who may only read the key cannot prevent that.
+    let comparison = equals(abandoned.key(), Target::CreateRevision(0));
+    execute(store, when(comparison, delete(&"other".into())).into());
     execute(store, abandoned.withdrawal());
     lock(store, 2, 2, true);
 }
