@@ -1,7 +1,7 @@
 # Build from the root of the source tree:
-#   docker build -f deploy/docker/Dockerfile -t raft-kv:0.2.0 .
+#   docker build -f deploy/docker/Dockerfile -t raft-kv:0.3.0 .
 # Try one node, without TLS:
-#   docker run --rm -p 127.0.0.1:8001:8001 raft-kv:0.2.0 --insecure
+#   docker run --rm -p 127.0.0.1:8001:8001 raft-kv:0.3.0 --insecure
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /source

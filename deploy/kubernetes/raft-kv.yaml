@@ -101,7 +101,7 @@ spec:
       containers:
         - name: raft-kv
           # Built from deploy/docker/Dockerfile. Prefix the name with your registry.
-          image: raft-kv:0.2.0
+          image: raft-kv:0.3.0
           env:
             - name: NAMESPACE
               valueFrom:
