@@ -319,8 +319,8 @@ impl Model {
     }
 
     /// Whether a node may give `response` where `expected` is correct. It may omit the result of a
-    /// transaction whose ranges return far more items than there are keys, and must withhold a reply
-    /// that is too large.
+    /// transaction whose ranges return far more items than there are keys, and must withhold a
+    /// reply that is too large.
     pub(crate) fn allows(&self, expected: &Response, response: &Response) -> bool {
         let bytes = expected.as_ref().map_or(0, |reply| reply.size().memory());
         let is_too_large = bytes > self.limits.reply_bytes_max;

@@ -23,7 +23,7 @@ pub struct Job(Box<(Store, Task)>);
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 enum Task {
     Apply { id: EntryId, time: ClusterTime, command: Command },
-    Query { ticket: Ticket, query: Query, limits: Limits },
+    Query { ticket: Ticket, query: Query, limits: Limits, bytes_max: usize },
     Hash,
 }
 
@@ -35,7 +35,7 @@ pub struct JobResult(pub(super) Box<Done>);
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 pub(super) enum Done {
     Applied { id: EntryId, command: Command, result: Executed, store: Store },
-    Answered { ticket: Ticket, result: Result<(Reply, ReplySize), Error> },
+    Answered { ticket: Ticket, result: Option<Result<(Reply, ReplySize), Error>> },
     Hashed(u32),
 }
 
@@ -98,8 +98,15 @@ impl Job {
         Self(Box::new((store, Task::Apply { id, time, command })))
     }
 
-    pub(super) fn query(store: Store, ticket: Ticket, query: Query, limits: Limits) -> Self {
-        Self(Box::new((store, Task::Query { ticket, query, limits })))
+    /// The job discards a result that takes more memory than `bytes_max`.
+    pub(super) fn query(
+        store: Store,
+        ticket: Ticket,
+        query: Query,
+        limits: Limits,
+        bytes_max: usize,
+    ) -> Self {
+        Self(Box::new((store, Task::Query { ticket, query, limits, bytes_max })))
     }
 
     pub(super) fn hash(store: Store) -> Self {
@@ -115,9 +122,10 @@ impl Job {
                 Done::Applied { id, command, result, store }
             }
             Task::Hash => Done::Hashed(store.state_hash()),
-            Task::Query { ticket, query, limits } => {
+            Task::Query { ticket, query, limits, bytes_max } => {
                 let result = Budget::unlimited(|budget| query.run(&store, &limits, budget));
-                Done::Answered { ticket, result }
+                let exceeds = result.as_ref().is_ok_and(|(_, size)| size.memory() > bytes_max);
+                Done::Answered { ticket, result: (!exceeds).then_some(result) }
             }
         }))
     }

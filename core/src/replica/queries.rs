@@ -3,6 +3,9 @@
 //! A small result is sent at once. A large one takes its share of the *reply window* until the
 //! driver has encoded it, and waits while the window is full. A write reaches this point only after
 //! it has been applied, so nothing here ever waits for a commit.
+//!
+//! A *huge* result, of more than a quarter of the window, would block all others while the driver
+//! waits for memory. Huge results therefore bypass the window, and take turns among themselves.
 
 use crate::error::Error;
 use crate::id::Ticket;
@@ -17,13 +20,16 @@ use std::collections::BTreeMap;
 pub(super) struct Queries {
     /// The queries that are too much work for the main loop.
     awaiting_job: BTreeMap<Ticket, Deferred>,
-    /// The queries whose job is running or whose job's result waits for the window, each with
-    /// whether its client still wants it.
-    jobs: BTreeMap<Ticket, bool>,
+    /// The queries whose job is running. `None` marks a slot that is taken although the client has
+    /// gone, or by a result that waits for the window.
+    jobs: BTreeMap<Ticket, Option<Deferred>>,
     awaiting_window: BTreeMap<Ticket, Waiting>,
     /// The large replies that the driver has not released.
     window: BTreeMap<Ticket, ReplySize>,
     window_bytes: usize,
+    /// The query that may have a huge result, and the size of that once it is sent.
+    turn: Option<(Ticket, Option<ReplySize>)>,
+    awaiting_turn: BTreeMap<Ticket, Deferred>,
 }
 
 #[derive(Clone, Debug)]
@@ -42,11 +48,15 @@ enum Waiting {
 
 impl Queries {
     pub(super) fn len(&self) -> usize {
-        self.awaiting_job.len() + self.jobs.len() + self.awaiting_window.len()
+        self.awaiting_job.len()
+            + self.jobs.len()
+            + self.awaiting_window.len()
+            + self.awaiting_turn.len()
     }
 
     pub(super) fn contains(&self, ticket: Ticket) -> bool {
         self.awaiting_job.contains_key(&ticket)
+            || self.awaiting_turn.contains_key(&ticket)
             || self.jobs.contains_key(&ticket)
             || self.awaiting_window.contains_key(&ticket)
     }
@@ -58,7 +68,23 @@ impl Queries {
         if self.awaiting_window.remove(&ticket).is_some() {
             self.jobs.remove(&ticket);
         }
-        self.jobs.entry(ticket).and_modify(|is_wanted| *is_wanted = false);
+        self.awaiting_turn.remove(&ticket);
+        match self.jobs.get_mut(&ticket) {
+            Some(running) => *running = None,
+            None => self.end_turn(ticket),
+        }
+    }
+
+    /// Takes the turn if nobody has it or waits for it. Returns whether `ticket` has it.
+    fn take_turn(&mut self, ticket: Ticket) -> bool {
+        if self.awaiting_turn.is_empty() {
+            self.turn.get_or_insert((ticket, None));
+        }
+        self.turn.is_some_and(|(holder, _)| holder == ticket)
+    }
+
+    fn end_turn(&mut self, ticket: Ticket) {
+        self.turn.take_if(|(holder, _)| *holder == ticket);
     }
 }
 
@@ -66,7 +92,10 @@ impl Replica {
     /// The size of the reply to `ticket`, if it is large. The driver must then step
     /// [`Input::Release`](super::Input::Release) once it has encoded or dropped the reply.
     pub fn large_reply(&self, ticket: Ticket) -> Option<ReplySize> {
-        self.queries.window.get(&ticket).copied()
+        match self.queries.turn {
+            Some((holder, size)) if holder == ticket => size,
+            _ => self.queries.window.get(&ticket).copied(),
+        }
     }
 
     /// Responds with the result of `query` on the current state, at once or later.
@@ -92,45 +121,57 @@ impl Replica {
             let store = deferred.store.as_deref().unwrap_or(&this.store);
             deferred.query.run(store, &this.config.limits, budget)
         });
-        let needs_job = match result {
-            Ok((reply, size)) if has_room || !self.is_large(size) => {
+        let is_huge = result.as_ref().is_ok_and(|(_, size)| self.is_huge(*size));
+        let needs_job = matches!(result, Err(ReadError::OverBudget));
+        if !is_huge && !needs_job {
+            self.queries.end_turn(ticket);
+        }
+        let may_send = if is_huge { self.queries.take_turn(ticket) } else { has_room };
+        match result {
+            Ok((reply, size)) if may_send || !self.is_large(size) => {
                 return self.send_result(ticket, reply, size);
             }
-            Ok(_) => false,
             Err(ReadError::Failed(error)) => return self.reply(ticket, Err(error)),
-            Err(ReadError::OverBudget) => true,
-        };
+            Ok(_) | Err(ReadError::OverBudget) => {}
+        }
         if deferred.query.is_of_write() {
             deferred.store.get_or_insert_with(|| Box::new(self.store.clone()));
         }
         if needs_job {
             self.queries.awaiting_job.insert(ticket, deferred);
+        } else if is_huge {
+            self.queries.awaiting_turn.insert(ticket, deferred);
         } else {
             self.queries.awaiting_window.insert(ticket, Waiting::Query(deferred));
         }
     }
 
+    /// Handles a job's result, which is `None` if it was huge and the job did not have the turn.
     pub(super) fn on_query_done(
         &mut self,
         ticket: Ticket,
-        result: Result<(Reply, ReplySize), Error>,
+        result: Option<Result<(Reply, ReplySize), Error>>,
     ) {
-        if self.queries.jobs.remove(&ticket) != Some(true) {
-            return;
-        }
-        match result {
-            Ok((reply, size)) if self.is_large(size) => {
+        match (self.queries.jobs.remove(&ticket).flatten(), result) {
+            (None, _) => {}
+            (Some(deferred), None) => _ = self.queries.awaiting_turn.insert(ticket, deferred),
+            (_, Some(Ok((reply, size)))) if self.is_huge(size) => {
+                return self.send_result(ticket, reply, size);
+            }
+            (_, Some(Ok((reply, size)))) if self.is_large(size) => {
                 // The result keeps its job's slot, which bounds how many exist.
-                self.queries.jobs.insert(ticket, true);
+                self.queries.jobs.insert(ticket, None);
                 self.queries.awaiting_window.insert(ticket, Waiting::Built(reply, size));
             }
-            result => self.reply(ticket, result.map(|(reply, _)| reply)),
+            (_, Some(result)) => self.reply(ticket, result.map(|(reply, _)| reply)),
         }
+        self.queries.end_turn(ticket);
     }
 
-    /// Whether a waiting result fits into the window.
+    /// Whether a waiting result fits into the window, or can have the turn.
     pub(super) fn can_send_result(&self) -> bool {
-        !self.queries.awaiting_window.is_empty() && self.has_room_for_reply()
+        (!self.queries.awaiting_window.is_empty() && self.has_room_for_reply())
+            || (!self.queries.awaiting_turn.is_empty() && self.queries.turn.is_none())
     }
 
     /// Sends the results for which the window has room, and starts jobs in the free slots.
@@ -149,32 +190,55 @@ impl Replica {
                 break;
             }
         }
-        while self.queries.jobs.len() < self.config.limits.query_jobs_max
-            && let Some((ticket, Deferred { query, store })) = self.queries.awaiting_job.pop_first()
+        if self.queries.turn.is_none()
+            && let Some((ticket, deferred)) = self.queries.awaiting_turn.pop_first()
         {
-            let store = store.map_or_else(|| self.store.clone(), |store| *store);
-            self.queries.jobs.insert(ticket, true);
-            self.effects.jobs.push(Job::query(store, ticket, query, self.config.limits.clone()));
+            self.queries.turn = Some((ticket, None));
+            self.run_inline(ticket, deferred, self.has_room_for_reply());
+        }
+        while self.queries.jobs.len() < self.config.limits.query_jobs_max
+            && let Some((ticket, deferred)) = self.queries.awaiting_job.pop_first()
+        {
+            let store = deferred.store.as_deref().unwrap_or(&self.store).clone();
+            let bytes_max = if self.queries.take_turn(ticket) {
+                usize::MAX
+            } else {
+                self.window_reply_bytes_max()
+            };
+            let (query, limits) = (deferred.query.clone(), self.config.limits.clone());
+            self.queries.jobs.insert(ticket, Some(deferred));
+            self.effects.jobs.push(Job::query(store, ticket, query, limits, bytes_max));
         }
     }
 
     /// Fails all queries, because the store cannot be trusted. Some are the results of writes.
     pub(super) fn abandon_queries(&mut self) {
-        let Queries { awaiting_job, mut jobs, awaiting_window, .. } =
+        let Queries { awaiting_job, mut jobs, awaiting_window, awaiting_turn, .. } =
             std::mem::take(&mut self.queries);
-        let waiting = awaiting_job.into_keys().chain(awaiting_window.into_keys());
-        jobs.extend(waiting.map(|ticket| (ticket, true)));
-        for (ticket, _) in jobs.into_iter().filter(|(_, is_wanted)| *is_wanted) {
+        jobs.retain(|_, running| running.is_some());
+        let deferred = awaiting_job.into_keys().chain(awaiting_turn.into_keys());
+        for ticket in deferred.chain(jobs.into_keys()).chain(awaiting_window.into_keys()) {
             self.reply(ticket, Err(Error::OutcomeUnknown));
         }
     }
 
     fn send_result(&mut self, ticket: Ticket, reply: Reply, size: ReplySize) {
-        if self.is_large(size) {
+        if self.queries.turn == Some((ticket, None)) {
+            self.queries.turn = Some((ticket, Some(size)));
+        } else if self.is_large(size) {
             self.queries.window.insert(ticket, size);
             self.queries.window_bytes += size.memory();
         }
         self.reply(ticket, Ok(reply));
+    }
+
+    fn window_reply_bytes_max(&self) -> usize {
+        let limits = &self.config.limits;
+        limits.small_reply_bytes_max.max(limits.reply_window_bytes / 4)
+    }
+
+    fn is_huge(&self, size: ReplySize) -> bool {
+        size.memory() > self.window_reply_bytes_max()
     }
 
     fn is_large(&self, size: ReplySize) -> bool {
