@@ -7,6 +7,7 @@
 
 use crate::error::Error;
 use crate::id::Index;
+use crate::raft::disk::DiskHealth;
 use crate::raft::message::{Body, Message, VoteRejection};
 use crate::replica::Replica;
 use crate::store::auth::Caller;
@@ -128,6 +129,11 @@ impl Replica {
             self.raft.poll_voters_as_learner();
         }
         let is_cut_off = peer_has_leader_at.is_some_and(|at| now - at <= grace);
+        // A follower with a hung disk applies from memory for a while, so its calls can finish.
+        let is_behind = is_behind
+            || (self.raft.disk_health() == DiskHealth::Hung
+                && self.raft.leader() != Some(self.config.id)
+                && self.raft.known_commit() > self.raft.log().durable());
         let is_left_behind = if is_leaderless { is_cut_off } else { is_behind };
         self.monitor.current = if is_out || is_left_behind {
             Availability::Unavailable
