@@ -153,7 +153,7 @@ impl Store {
 
     fn execute(&mut self, index: Index, write: &Write) -> Result<Outcome, Failure> {
         match write {
-            Write::Txn(txn) => return self.apply_txn(txn).map(Outcome::Txn),
+            Write::Txn(txn) => return self.apply_txn(index, txn).map(Outcome::Txn),
             Write::Grant { id, ttl } => {
                 // The timestamp makes IDs differ between clusters.
                 let seed = index.0.rotate_left(40) ^ self.leases.clock.last_command.0;

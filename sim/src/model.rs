@@ -17,7 +17,7 @@ use crate::model::sessions::Sessions;
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::config::Limits;
 use raft_core::error::Error;
-use raft_core::id::{Index, LeaseId, Revision};
+use raft_core::id::{ClaimId, Index, LeaseId, Revision};
 use raft_core::request::{Reply, Response};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, History, LeaseList, Read, StoreHash, Write};
@@ -298,7 +298,8 @@ impl Model {
                 }
                 Op::Claim { key, id } => {
                     if draft.keys.get(key).is_some() {
-                        Arc::make_mut(&mut draft.claims).insert(key.clone(), *id);
+                        let id = if id.0 == 0 { ClaimId(self.last().next().0) } else { *id };
+                        Arc::make_mut(&mut draft.claims).insert(key.clone(), id);
                     }
                     OpResult::Claim
                 }

@@ -182,6 +182,30 @@ fn a_waiter_that_goes_away_leaves_the_queue_of_a_lock() {
 }
 
 #[test]
+fn a_gateway_client_that_has_closed_its_connection_does_not_keep_the_lock() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let address = cluster.address(1);
+    block_on(async {
+        let channel = connect(&cluster, 1).await;
+        for lease in 1..=3 {
+            grant(&channel, lease).await;
+        }
+        let mut client = LockClient::new(channel.clone());
+        let lock = |lease| LockRequest { name: "key".into(), lease };
+        let key = client.lock(lock(1)).await.unwrap().into_inner().key;
+        let mut events = watch(&channel, false).await;
+        let (mut quitter, body) =
+            (TcpStream::connect(address).unwrap(), r#"{"name":"a2V5","lease":2}"#);
+        let head = format!("POST /v3/lock/lock HTTP/1.1\r\nHost: {address}");
+        write!(quitter, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        next(&mut events).await.unwrap();
+        drop(quitter);
+        client.unlock(UnlockRequest { key }).await.unwrap();
+        client.lock(lock(3)).await.unwrap();
+    });
+}
+
+#[test]
 fn removed_node_refuses_etcd_clients_until_it_is_added_again() {
     let cluster = Cluster::start();
     let removed = follower(&cluster);

@@ -18,6 +18,12 @@ use crate::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, So
 use crate::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
 use crate::store::watch::{KeyChange, Watch};
 
+/// Set in the claims of [`Acquire`]. Those of [`Release`] are log indexes, which are lower.
+const ACQUIRE_BIT: u64 = 1 << 63;
+
+/// How often a release starts over, because a Lock call has claimed the key between its writes.
+const RELEASE_ROUNDS_MAX: u32 = 8;
+
 /// A sequence of calls and waits. Its driver stops advancing it as soon as its caller has gone.
 pub trait Recipe {
     /// The result.
@@ -28,7 +34,7 @@ pub trait Recipe {
     ///
     /// # Errors
     ///
-    /// [`Error::NotFound`] if the contender's key has been deleted, for example with its lease.
+    /// If the reply does not fit the call, or other calls with the same key keep interfering.
     fn advance(&mut self, reply: Option<Reply>) -> Result<Step<Self::Output>, Error>;
 }
 
@@ -77,6 +83,9 @@ pub struct Held {
 }
 
 /// Joins a queue, and waits until the contender is first.
+///
+/// If its key is deleted meanwhile, it joins again: an abandoned call that arrived late may have
+/// adopted and withdrawn the key. That fails with [`Error::LeaseNotFound`] if the lease has ended.
 #[derive(Clone, Debug)]
 pub struct Acquire {
     queue: KeyRange,
@@ -111,8 +120,8 @@ impl Acquire {
             key: [name, suffix.as_bytes()].concat().into(),
             lease,
             value,
-            as_creator: ClaimId(unique << 2 | 1),
-            as_adopter: ClaimId(unique << 2 | 2),
+            as_creator: ClaimId(ACQUIRE_BIT | unique << 1),
+            as_adopter: ClaimId(ACQUIRE_BIT | unique << 1 | 1),
             stage: Stage::Joining,
             joined: None,
         }
@@ -121,6 +130,11 @@ impl Acquire {
     /// The contender's key.
     pub fn key(&self) -> &Bytes {
         &self.key
+    }
+
+    /// Whether the contender has been in the queue.
+    pub fn has_joined(&self) -> bool {
+        self.joined.is_some()
     }
 
     /// The write that leaves the queue, for a call that has failed or whose caller has gone without
@@ -206,8 +220,7 @@ impl Recipe for Acquire {
             };
         };
         match (self.stage, result) {
-            (Stage::Proclaiming, Some(TxnResult { succeeded: false, .. })) => Ok(self.join()),
-            (Stage::Waiting, Some(TxnResult { succeeded: false, .. })) => Err(Error::NotFound),
+            (_, Some(TxnResult { succeeded: false, .. })) => Ok(self.join()),
             (Stage::Waiting, Some(mut result)) => {
                 let (place, revision) = (self.place(token), result.revision);
                 Ok(match pop_item(&mut result) {
@@ -222,27 +235,29 @@ impl Recipe for Acquire {
 
 /// Releases a lock, or resigns from an election. The result is the store's revision after that.
 ///
-/// It claims the key in one write and deletes it in a second. A single delete could be delayed
-/// until its caller has given up and acquired the lock again.
+/// A single delete could be delayed until its caller has given up and acquired the lock again. The
+/// first write therefore marks the key, by claiming it with the write's log index. The second
+/// deletes it if it still has a mark that is no later. Concurrent releases share the earliest mark.
 #[derive(Clone, Debug)]
 pub struct Release {
     key: Bytes,
-    /// Holds while there is something to release.
-    exists: Compare,
-    claim: ClaimId,
+    /// These hold while there is something to release.
+    exists: Vec<Compare>,
+    rounds: u32,
     is_deleting: bool,
 }
 
 impl Release {
     /// Prepares the release of `key`, provided that it was created at `token` if that is given.
-    /// `unique` is as for [`Acquire::new`].
-    pub fn new(key: Bytes, token: Option<Revision>, unique: u64) -> Self {
-        let exists = match token {
-            Some(token) if token > Revision(0) => Place { key: key.clone(), token }.guard(),
-            Some(_) => Compare { relation: Relation::Less, ..equals(&key, Target::Version(0)) },
-            None => Compare { relation: Relation::Greater, ..equals(&key, Target::Version(0)) },
-        };
-        Self { key, exists, claim: ClaimId(unique << 2 | 3), is_deleting: false }
+    pub fn new(key: Bytes, token: Option<Revision>) -> Self {
+        let mut exists = vec![compare(&key, Relation::Greater, Target::Version(0))];
+        exists.extend(token.map(|token| Place { key: key.clone(), token }.guard()));
+        Self { key, exists, rounds: 0, is_deleting: false }
+    }
+
+    fn is_marked_before(&self, index: u64) -> Vec<Compare> {
+        let claim = |relation, id| compare(&self.key, relation, Target::Claim(ClaimId(id)));
+        vec![claim(Relation::Greater, 0), claim(Relation::Less, index)]
     }
 }
 
@@ -250,18 +265,27 @@ impl Recipe for Release {
     type Output = Revision;
 
     fn advance(&mut self, reply: Option<Reply>) -> Result<Step<Revision>, Error> {
-        if let Some(result) = reply.map(TxnResult::try_from).transpose()? {
-            match (self.is_deleting, result.succeeded) {
-                (false, false) | (true, true) => return Ok(Step::Done(result.revision)),
-                (false, true) => self.is_deleting = true,
-                // Another call has claimed the key in between.
-                (true, false) => self.is_deleting = false,
+        let txn = match (reply.map(TxnResult::try_from).transpose()?, self.is_deleting) {
+            (Some(TxnResult { succeeded: false, revision, .. }), false)
+            | (Some(TxnResult { succeeded: true, revision, .. }), true) => {
+                return Ok(Step::Done(revision));
             }
-        }
-        let txn = if self.is_deleting {
-            when(equals(&self.key, Target::Claim(self.claim)), delete(&self.key))
-        } else {
-            when(self.exists.clone(), Op::Claim { key: self.key.clone(), id: self.claim })
+            (Some(marked), false) => {
+                // A key that is created later belongs to a later call.
+                let later = Target::CreateRevision(marked.revision.next().0.cast_signed());
+                self.exists.push(compare(&self.key, Relation::Less, later));
+                self.is_deleting = true;
+                let index = marked.receipt.ok_or(Error::OutcomeUnknown)?.index;
+                Txn { compare: self.is_marked_before(index.next().0), ..delete(&self.key).into() }
+            }
+            _ if self.rounds == RELEASE_ROUNDS_MAX => return Err(Error::OutcomeUnknown),
+            _ => {
+                (self.rounds, self.is_deleting) = (self.rounds + 1, false);
+                let failure = vec![Op::Claim { key: self.key.clone(), id: ClaimId(0) }];
+                let mark =
+                    Txn { compare: self.is_marked_before(ACQUIRE_BIT), failure, ..Txn::default() };
+                Txn { compare: self.exists.clone(), ..Op::Txn(mark).into() }
+            }
         };
         Ok(Step::Call(Write::Txn(txn).into()))
     }
@@ -333,7 +357,11 @@ fn first(queue: KeyRange) -> Range {
 }
 
 fn equals(key: &Bytes, target: Target) -> Compare {
-    Compare { keys: KeyRange::Key(key.clone()), relation: Relation::Equal, target }
+    compare(key, Relation::Equal, target)
+}
+
+fn compare(key: &Bytes, relation: Relation, target: Target) -> Compare {
+    Compare { keys: KeyRange::Key(key.clone()), relation, target }
 }
 
 fn when(compare: Compare, op: Op) -> Txn {

@@ -130,7 +130,7 @@ pub enum Op {
         /// The key.
         #[serde(with = "text")]
         key: Bytes,
-        /// The call.
+        /// The call. 0 stands for the index of the log entry that has this operation.
         id: ClaimId,
     },
 }
@@ -357,10 +357,13 @@ impl Txn {
     }
 
     /// Whether the result may depend on more than the [`TxnOutcome`]. It does not if each branch
-    /// has only puts, or a single delete, and asks for no previous items.
+    /// has only puts, a single delete or a single such transaction, and asks for no previous items.
     pub fn needs_history(&self) -> bool {
         let is_plain_put = |op: &Op| matches!(op, Op::Put(Put { previous: false, .. }));
-        let is_plain = |branch: &[Op]| branch.iter().all(is_plain_put) || is_plain_delete(branch);
+        let is_plain = |branch: &[Op]| match branch {
+            [Op::Txn(nested)] => !nested.needs_history(),
+            _ => branch.iter().all(is_plain_put) || is_plain_delete(branch),
+        };
         !is_plain(&self.success) || !is_plain(&self.failure)
     }
 
@@ -564,6 +567,8 @@ struct Replay {
     changed: bool,
     /// Whether the store has yet to apply the transaction.
     is_ahead: bool,
+    /// Whether every branch so far has had exactly one operation.
+    is_single: bool,
     /// How many more items the ranges may return.
     items_left: usize,
     outcome: TxnOutcome,
@@ -632,7 +637,7 @@ impl Store {
     }
 
     /// Executes a transaction's writes. An error leaves the store unchanged.
-    pub(super) fn apply_txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Failure> {
+    pub(super) fn apply_txn(&mut self, index: Index, txn: &Txn) -> Result<TxnOutcome, Failure> {
         let (mut plan, mut replaced, unlimited) = (Plan::default(), 0, &mut Budget(usize::MAX));
         self.choose_branches(txn, &mut plan, unlimited).expect("the budget is unlimited");
         self.check_plan(&plan)?;
@@ -643,7 +648,8 @@ impl Store {
             match op {
                 Op::Claim { key, id } => {
                     if let Some(current) = self.mvcc.get(key) {
-                        self.claims.insert(current.key.clone(), *id);
+                        let id = if id.0 == 0 { ClaimId(index.0) } else { *id };
+                        self.claims.insert(current.key.clone(), id);
                     }
                 }
                 Op::Put(put) => {
@@ -723,15 +729,12 @@ impl Store {
         limits: &Limits,
         budget: &mut Budget,
     ) -> Result<TxnResult, ReadError> {
-        let TxnOutcome { revision, changed, path, replaced, .. } = outcome;
-        let (succeeded, is_ahead) = (path & 1 == 1, revision > self.revision());
-        if is_plain_delete(txn.branch(succeeded)) {
-            let delete = OpResult::Delete { revision, deleted: replaced, previous: Vec::new() };
-            return Ok(TxnResult { revision, succeeded, results: vec![delete], receipt: None });
-        }
+        let TxnOutcome { revision, changed, path, .. } = outcome;
+        let is_ahead = revision > self.revision();
         let position = Position::start_of(if changed { revision } else { revision.next() });
         let items_left = limits.extra_items_max.saturating_add(2 * self.mvcc.index().len());
-        let mut replay = Replay { path, position, changed, is_ahead, items_left, outcome };
+        let mut replay =
+            Replay { path, position, changed, is_ahead, is_single: true, items_left, outcome };
         self.replay(txn, &mut replay, budget)
     }
 
@@ -743,6 +746,7 @@ impl Store {
     ) -> Result<TxnResult, ReadError> {
         let succeeded = replay.path & 1 == 1;
         replay.path >>= 1;
+        replay.is_single &= txn.branch(succeeded).len() == 1;
         let (before, is_ahead) = (replay.position.revision.prev(), replay.is_ahead);
         let check_intact = |revision: Revision| {
             let is_missing = is_ahead || revision < self.mvcc.floor();
@@ -772,6 +776,11 @@ impl Store {
                     }
                     replay.position = replay.position.next();
                     OpResult::Put { revision: replay.position.last_revision(), previous }
+                }
+                Op::Delete(Delete { previous: false, .. }) if replay.is_single => {
+                    let TxnOutcome { revision, replaced: deleted, .. } = replay.outcome;
+                    replay.position = Position::after(revision);
+                    OpResult::Delete { revision, deleted, previous: Vec::new() }
                 }
                 Op::Delete(delete) => {
                     if replay.changed {

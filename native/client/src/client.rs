@@ -27,6 +27,21 @@ pub struct Client {
     pub(crate) timeout: Duration,
 }
 
+/// Returns a call's session to the pool, also if the call is dropped. The next write then fences
+/// any attempt that is still in flight.
+struct Loan<'a> {
+    call: Option<Call>,
+    sessions: &'a Mutex<SessionPool>,
+}
+
+impl Drop for Loan<'_> {
+    fn drop(&mut self) {
+        if let Some(call) = self.call.take() {
+            lock(self.sessions).release(call);
+        }
+    }
+}
+
 impl Client {
     /// Creates a client for the nodes at `addresses` (`host:port`, all or some of the cluster),
     /// which are tried in order. `timeout` applies to each call, including its retries. The first
@@ -87,14 +102,13 @@ impl Client {
     }
 
     pub(crate) async fn execute(&self, call: Call) -> Result<Reply, ClientError> {
-        let mut call = if self.options().login.is_some() { call.with_login() } else { call };
+        let call = if self.options().login.is_some() { call.with_login() } else { call };
         if call.is_at_most_once() {
             // A connection that died while it was idle would needlessly leave the outcome unknown.
             self.endpoints.disconnect();
         }
-        let result = self.make_attempts(&mut call).await;
-        lock(&self.sessions).release(call);
-        result
+        let mut loan = Loan { call: None, sessions: &self.sessions };
+        self.make_attempts(loan.call.insert(call)).await
     }
 
     async fn make_attempts(&self, call: &mut Call) -> Result<Reply, ClientError> {

@@ -60,8 +60,8 @@ impl Client {
     /// background, and it is safe to call again at once.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`] if the lease is lost first, and [`Error::NotFound`] if the
-    /// contender's key is deleted. Once it is queued, the call outlasts outages of the cluster.
+    /// [`Error::LeaseNotFound`] if the lease is lost first. Once it is queued, the call outlasts
+    /// outages of the cluster.
     pub async fn lock(&self, name: impl Into<Bytes>, lease: &Lease) -> Result<Lock, ClientError> {
         self.campaign(name, Bytes::new(), lease).await
     }
@@ -171,7 +171,7 @@ impl Lock {
 
     /// Releases the lock, or resigns the leadership. The lease continues.
     pub async fn release(self) -> Result<(), ClientError> {
-        let mut recipe = Release::new(self.place.key, Some(self.place.token), random());
+        let mut recipe = Release::new(self.place.key, Some(self.place.token));
         self.client.run(&mut recipe, |_| ()).await.map(drop)
     }
 }

@@ -3,3 +3,4 @@
 pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod meter;
+pub(crate) mod presence;

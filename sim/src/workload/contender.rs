@@ -146,7 +146,7 @@ impl Contender {
         self.unreleased = self.held.take().or(retried);
         let work = if let Some(Place { key, token }) = self.unreleased.clone() {
             cx.report(Report::Unlocking(lease));
-            Work::Release(Release::new(key, is_election.then_some(token), unique))
+            Work::Release(Release::new(key, is_election.then_some(token)))
         } else {
             for task in &mut self.abandoned {
                 if Exemption::UnlockAfterNextLock.applies_if(matches!(task.work, Work::Release(_)))

@@ -2,23 +2,29 @@ use super::*;
 use crate::config::Limits;
 use crate::id::Index;
 use crate::store::command::{Command, Outcome};
+use crate::store::txn::Receipt;
 use crate::store::{Budget, Store};
 use crate::time::ClusterTime;
 
+/// A store and the index of its last entry.
+#[derive(Default)]
+struct Log(Store, Index);
+
 /// A store with the leases 1 and 2.
-fn store() -> Store {
-    let mut store = Store::default();
+fn store() -> Log {
+    let mut store = Log::default();
     for id in [1, 2] {
         apply(&mut store, Write::Grant { id: Some(LeaseId(id)), ttl: 60 });
     }
     store
 }
 
-fn apply(store: &mut Store, write: Write) -> Outcome {
-    store.apply(Index(1), ClusterTime(0), &Command::new(None, write)).1.unwrap()
+fn apply(Log(store, index): &mut Log, write: Write) -> Outcome {
+    *index = index.next();
+    store.apply(*index, ClusterTime(0), &Command::new(None, write)).1.unwrap()
 }
 
-fn execute(store: &mut Store, request: Request) -> Reply {
+fn execute(store: &mut Log, request: Request) -> Reply {
     let (Request::Write { write: Write::Txn(txn), .. }
     | Request::Read { read: Read::Txn(txn), .. }) = request
     else {
@@ -26,14 +32,15 @@ fn execute(store: &mut Store, request: Request) -> Reply {
     };
     txn.validate().unwrap();
     let Outcome::Txn(outcome) = apply(store, Write::Txn(txn.clone())) else { unreachable!() };
-    Reply::Txn(
-        Budget::unlimited(|budget| store.txn_result(&txn, outcome, &Limits::default(), budget))
-            .unwrap(),
-    )
+    let result =
+        Budget::unlimited(|budget| store.0.txn_result(&txn, outcome, &Limits::default(), budget));
+    let receipt =
+        Receipt { index: store.1, replicas: None, replaced: outcome.replaced, conflict: None };
+    Reply::Txn(TxnResult { receipt: Some(receipt), ..result.unwrap() })
 }
 
 /// Executes up to `calls` of the recipe's calls, and returns the step after them.
-fn run<R: Recipe>(store: &mut Store, recipe: &mut R, calls: usize) -> Step<R::Output> {
+fn run<R: Recipe>(store: &mut Log, recipe: &mut R, calls: usize) -> Step<R::Output> {
     let mut step = recipe.advance(None).unwrap();
     for _ in 0..calls {
         let Step::Call(request) = step else { break };
@@ -43,7 +50,7 @@ fn run<R: Recipe>(store: &mut Store, recipe: &mut R, calls: usize) -> Step<R::Ou
 }
 
 /// Runs a call until it holds the lock or waits, and checks which of the two it does.
-fn lock(store: &mut Store, lease: u64, unique: u64, is_held: bool) -> Acquire {
+fn lock(store: &mut Log, lease: u64, unique: u64, is_held: bool) -> Acquire {
     let mut call = Acquire::new(b"lock", LeaseId(lease), None, unique);
     assert_eq!(matches!(run(store, &mut call, 9), Step::Done(_)), is_held);
     call
@@ -64,7 +71,7 @@ fn withdrawal_frees_a_lock_that_nobody_was_told_about() {
 fn neither_of_two_calls_withdraws_the_key_that_the_other_holds() {
     let store = &mut store();
     let calls = [1, 2].map(|unique| lock(store, 1, unique, true));
-    assert_eq!(store.revision(), Revision(2), "as in etcd, the second call adds no revision");
+    assert_eq!(store.0.revision(), Revision(2), "as in etcd, the second call adds no revision");
     for call in calls {
         execute(store, call.withdrawal());
     }
@@ -77,9 +84,9 @@ fn only_the_latest_call_withdraws_a_waiting_key() {
     lock(store, 1, 1, true);
     let [earlier, later] = [2, 3].map(|unique| lock(store, 2, unique, false));
     execute(store, earlier.withdrawal());
-    assert_eq!(store.len(), 2);
+    assert_eq!(store.0.len(), 2);
     execute(store, later.withdrawal());
-    assert_eq!(store.len(), 1);
+    assert_eq!(store.0.len(), 1);
 }
 
 #[test]
@@ -96,12 +103,12 @@ fn withdrawal_spares_a_key_that_etcds_own_recipe_has_adopted() {
 fn no_step_of_an_abandoned_release_undoes_a_later_lock() {
     for calls in [0, 1] {
         let store = &mut store();
-        let mut release = Release::new(lock(store, 1, 1, true).key, None, 2);
+        let mut release = Release::new(lock(store, 1, 1, true).key, None);
         let Step::Call(delayed) = run(store, &mut release, calls) else { panic!() };
         let key = lock(store, 1, 3, true).key;
         execute(store, delayed);
         let mut waiter = lock(store, 2, 4, false);
-        run(store, &mut Release::new(key, None, 5), 9);
+        run(store, &mut Release::new(key, None), 9);
         assert!(matches!(run(store, &mut waiter, 9), Step::Done(_)));
     }
 }
@@ -115,6 +122,34 @@ fn no_step_of_an_abandoned_campaign_replaces_a_later_value() {
         let Step::Call(delayed) = run(store, &mut campaign("old", 2), calls) else { panic!() };
         run(store, &mut campaign("new", 3), 9);
         execute(store, delayed);
-        assert_eq!(store.get(b"lock/1").unwrap().value, Some("new".into()));
+        assert_eq!(store.0.get(b"lock/1").unwrap().value, Some("new".into()));
+    }
+}
+
+#[test]
+fn waiter_joins_again_after_a_late_call_has_withdrawn_its_key() {
+    let store = &mut store();
+    let holder = lock(store, 1, 1, true);
+    let [mut retry, late] = [2, 3].map(|unique| lock(store, 2, unique, false));
+    let Request::Write { write, .. } = late.withdrawal() else { panic!() };
+    assert!(!write.needs_history(), "a node that cannot apply must still forward it");
+    apply(store, write);
+    assert!(matches!(run(store, &mut retry, 9), Step::Wait(_)));
+    run(store, &mut Release::new(holder.key, None), 9);
+    assert!(matches!(run(store, &mut retry, 9), Step::Done(_)));
+}
+
+#[test]
+fn releases_share_a_mark_unless_a_lock_call_came_between_them() {
+    for is_locked_again in [false, true] {
+        let store = &mut store();
+        let release = Release::new(lock(store, 1, 1, true).key, None);
+        let Step::Call(delete) = run(store, &mut release.clone(), 1) else { panic!() };
+        if is_locked_again {
+            lock(store, 1, 2, true);
+        }
+        run(store, &mut { release }, 1);
+        execute(store, delete);
+        assert_eq!(store.0.len(), usize::from(is_locked_again));
     }
 }

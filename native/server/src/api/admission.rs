@@ -2,6 +2,7 @@
 
 use crate::api::Api;
 use crate::api::auth::Remote;
+use crate::net::presence::Presence;
 use crate::transport::PEER_PATH;
 use raft_core::error::Error;
 use raft_net::tls::{RemoteCertificate, Stream};
@@ -24,10 +25,11 @@ impl Channel {
     }
 
     /// Describes the client at `ip` for authentication.
-    pub(crate) fn remote(&self, api: &Api, ip: IpAddr) -> Remote {
+    pub(crate) fn remote(&self, api: &Api, ip: IpAddr, presence: Presence) -> Remote {
         let certificate = self.certificate();
         Remote {
             ip,
+            presence,
             certificate_name: certificate.and_then(RemoteCertificate::name).map(Into::into),
             is_server: certificate.is_some_and(RemoteCertificate::has_server_usage),
             must_log_in: matches!(self, Self::Tls(None)) && !api.allow_anonymous,

@@ -7,6 +7,7 @@ mod passwords;
 mod token;
 
 use crate::inbox::Responder;
+use crate::net::presence::Presence;
 use crate::transport::LocalNode;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -39,6 +40,8 @@ const PROBE: Read = Read::Auth(AuthQuery::Status);
 pub struct Remote {
     /// The client's address.
     pub ip: IpAddr,
+    /// Whether it is still connected.
+    pub(crate) presence: Presence,
     /// The common name of its verified certificate.
     pub certificate_name: Option<Name>,
     /// Whether that certificate could be a node's.
@@ -57,6 +60,7 @@ impl Remote {
     pub fn of(extensions: &Extensions) -> &Self {
         static UNKNOWN: Remote = Remote {
             ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            presence: Presence::ALWAYS,
             certificate_name: None,
             is_server: false,
             must_log_in: false,

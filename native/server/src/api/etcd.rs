@@ -120,7 +120,7 @@ where
             backend.api.auth.identify(request.headers(), remote).await
         };
         let mut server = match caller {
-            Ok(caller) => server(Backend { caller, ..backend }),
+            Ok(caller) => server(Backend { caller, presence: remote.presence.clone(), ..backend }),
             Err(error) => return rejection(error),
         };
         let is_gateway = request.extensions().get::<Usage>().is_none();

@@ -263,7 +263,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
     let connection = Arc::new(Connection {
         shared: shared.clone(),
         permit,
-        remote: channel.remote(&shared.api, address.ip()),
+        remote: channel.remote(&shared.api, address.ip(), stream.presence()),
         log,
         channel,
         refusals: AtomicUsize::new(0),

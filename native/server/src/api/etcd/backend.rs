@@ -4,6 +4,7 @@ use super::{errors, framing};
 use crate::api::Api;
 use crate::inbox::Hold;
 use crate::net::limits::Usage;
+use crate::net::presence::Presence;
 use axum::http::HeaderMap;
 use futures_util::stream;
 use raft_client::{Client, ClientError, ConnectOptions, Login};
@@ -46,6 +47,7 @@ pub(super) struct Backend {
     pub(super) api: Arc<Api>,
     /// On whose behalf all requests are made.
     pub(super) caller: Caller,
+    pub(super) presence: Presence,
 }
 
 /// The sending end of a response stream.
@@ -81,7 +83,7 @@ pub(super) fn requires_leader(metadata: &HeaderMap) -> bool {
 
 impl Backend {
     pub(super) fn new(api: Arc<Api>) -> Self {
-        Self { api, caller: Caller::Untrusted { has_token: false } }
+        Self { api, caller: Caller::Untrusted { has_token: false }, presence: Presence::ALWAYS }
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {

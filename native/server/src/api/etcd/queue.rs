@@ -1,6 +1,7 @@
 //! Drives the [recipes](raft_core::client::lock) behind the Lock and Election services.
 //!
-//! The server drops the future of a call whose client has gone, which stops its recipe.
+//! The server drops the future of a call whose client has gone, which stops its recipe. For
+//! HTTP/1.1 that can take seconds, so each step also checks the connection.
 
 use super::backend::Backend;
 use super::{convert, errors};
@@ -68,9 +69,15 @@ impl Backend {
         let recipe = Acquire::new(name, lease, value, u64::from_le_bytes(random_bytes()));
         let mut contender = Contender { backend: self, recipe, is_held: false };
         let held = tokio::select! {
-            held = self.run(&mut contender.recipe) => held.map_err(status)?,
+            held = self.run(&mut contender.recipe) => held,
             status = self.interrupted(requires_leader) => return Err(status),
         };
+        let held = held.map_err(|error| match error {
+            Error::LeaseNotFound if contender.recipe.has_joined() => {
+                Status::unknown("mutex: session is expired")
+            }
+            error => status(error),
+        })?;
         contender.is_held = true;
         Ok((held, lease))
     }
@@ -82,14 +89,18 @@ impl Backend {
         token: Option<Revision>,
     ) -> Result<Revision, Status> {
         let key = convert::key(key).map_err(errors::as_unknown)?;
-        let mut recipe = Release::new(key, token, u64::from_le_bytes(random_bytes()));
+        let mut recipe = Release::new(key, token);
         self.run(&mut recipe).await.map_err(status)
     }
 
     async fn run<R: Recipe>(&self, recipe: &mut R) -> Result<R::Output, Error> {
         let mut reply = None;
         loop {
-            match recipe.advance(reply.take())? {
+            let step = recipe.advance(reply.take())?;
+            if self.presence.has_left() {
+                return Err(Error::OutcomeUnknown);
+            }
+            match step {
                 Step::Call(request) => reply = Some(self.api.call(&self.caller, request).await?.0),
                 Step::Wait(watches) => {
                     _ = next_changes(&mut self.open_watches(watches).await).await?;
@@ -125,8 +136,5 @@ pub(super) async fn next_changes(
 }
 
 fn status(error: Error) -> Status {
-    match error {
-        Error::NotFound => Status::unknown("mutex: session is expired"),
-        error => errors::as_unknown(errors::status(error)),
-    }
+    errors::as_unknown(errors::status(error))
 }

@@ -1,7 +1,7 @@
 //! A connection that can be checked for a disconnect while hyper owns it.
 
 use super::http2::Http2Filter;
-use futures_util::FutureExt as _;
+use crate::net::presence::Presence;
 use raft_net::tls::Stream;
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, ErrorKind, IoSlice};
@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 
 /// The idle time before a TCP keepalive probe, and between probes. They detect a dead machine
@@ -19,7 +19,7 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 /// How often [`SharedStream::closed`] checks the connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// An accepted connection. Only its own task takes the lock.
+/// An accepted connection.
 pub(super) struct SharedStream {
     stream: Arc<Mutex<Stream>>,
     http2: Option<Http2Filter>,
@@ -35,13 +35,17 @@ impl SharedStream {
         Ok(Self { stream: Arc::new(Mutex::new(stream)), http2 })
     }
 
+    pub(super) fn presence(&self) -> Presence {
+        Presence::of(&self.stream)
+    }
+
     /// Resolves some time after the client has closed its side, or the connection has failed.
     pub(super) fn closed(&self) -> impl Future<Output = ()> + use<> {
-        let stream = Arc::downgrade(&self.stream);
+        let presence = self.presence();
         async move {
             loop {
                 sleep(CHECK_INTERVAL).await;
-                if !stream.upgrade().is_some_and(|stream| is_open(&lock(&stream))) {
+                if presence.has_left() {
                     return;
                 }
             }
@@ -57,12 +61,6 @@ impl SharedStream {
 
 fn lock(stream: &Mutex<Stream>) -> MutexGuard<'_, Stream> {
     stream.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn is_open(stream: &Stream) -> bool {
-    // Peeking would not do: a TLS client sends a last record before it closes.
-    let ready = stream.tcp().ready(Interest::READABLE).now_or_never();
-    ready.is_none_or(|ready| ready.is_ok_and(|ready| !ready.is_read_closed()))
 }
 
 impl AsyncRead for SharedStream {
