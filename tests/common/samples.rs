@@ -119,7 +119,7 @@ fn auth_frames() -> Vec<(String, Frame)> {
         AuthInfo::Permissions(vec![permission]),
     ];
     let answers = answers.map(|info| Frame::Response { id: 7, response: Ok(Reply::Auth(info)) });
-    let event = WatchEvent::Denied { id: 3, error: AuthError::InvalidToken.into() };
+    let event = WatchEvent::Ended { id: 3, error: AuthError::InvalidToken.into() };
     let others = [
         Frame::LogIn(Credentials::Password { user: user(), password: secret() }),
         Frame::LogIn(Credentials::Token(secret())),

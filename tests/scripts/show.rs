@@ -297,7 +297,7 @@ pub(crate) fn watched(WatchResponse { revision, event }: &WatchResponse) -> Stri
         WatchEvent::Compacted { id, compact_revision } => {
             format!("watch {id} ends, compacted to revision {compact_revision}")
         }
-        WatchEvent::Denied { id, error } => format!("watch {id} ended: {error}"),
+        WatchEvent::Ended { id, error } => format!("watch {id} ended: {error}"),
         WatchEvent::Canceled { id } => format!("watch {id} canceled"),
     }
 }

@@ -64,7 +64,7 @@ impl WatchCursor {
                 self.is_created = false;
                 return Err(Error::Compacted { compact_revision });
             }
-            WatchEvent::Rejected { error, .. } | WatchEvent::Denied { error, .. } => {
+            WatchEvent::Rejected { error, .. } | WatchEvent::Ended { error, .. } => {
                 self.is_created = false;
                 return Err(error);
             }
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn progress_of_the_stream_does_not_move_a_watch_that_has_ended() {
         let mut cursor = cursor(5);
-        let ended = WatchEvent::Denied { id: 0, error: Error::Unavailable };
+        let ended = WatchEvent::Ended { id: 0, error: Error::Unavailable };
         for event in [WatchEvent::Created { id: 0 }, ended, WatchEvent::Progress { id: None }] {
             _ = cursor.accept(WatchResponse { revision: Revision(7), event });
         }

@@ -168,7 +168,7 @@ pub enum WatchEvent {
     },
     /// The watch has ended, because its creator may no longer read its keys or, if the error is
     /// retriable, because the node cannot serve it.
-    Denied {
+    Ended {
         /// The watch.
         id: WatchId,
         /// The reason.
@@ -185,7 +185,7 @@ impl WatchEvent {
             | Self::Changes { id, .. }
             | Self::Compacted { id, .. }
             | Self::Canceled { id }
-            | Self::Denied { id, .. } => Some(id),
+            | Self::Ended { id, .. } => Some(id),
             Self::Progress { id } => id,
         }
     }
@@ -518,7 +518,7 @@ impl Watchers {
         for (ticket, id, error) in denied {
             self.remove((ticket, id));
             let stream = self.streams.entry(ticket).or_default();
-            stream.send(ticket, store.revision(), WatchEvent::Denied { id, error }, out);
+            stream.send(ticket, store.revision(), WatchEvent::Ended { id, error }, out);
         }
     }
 

@@ -134,7 +134,7 @@ impl WatchAccess {
                 (id, false, Err(error.clone()))
             }
             WatchEvent::Changes { id, .. } => (id, true, Ok(())),
-            WatchEvent::Denied { id, error } if !(error.is_retriable() && view.is_unavailable) => {
+            WatchEvent::Ended { id, error } if !(error.is_retriable() && view.is_unavailable) => {
                 sometimes.hit(Point::WatchRevoked);
                 (id, true, Err(error.clone()))
             }

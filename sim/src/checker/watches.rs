@@ -131,7 +131,7 @@ impl Stream {
                 };
                 self.running.insert(*id, cursor);
             }
-            WatchEvent::Denied { id, .. } => _ = self.running.remove(id).ok_or(unknown)?,
+            WatchEvent::Ended { id, .. } => _ = self.running.remove(id).ok_or(unknown)?,
             WatchEvent::Rejected { id, error } => {
                 let (watch, _) = self.requested.remove(id).ok_or("is rejected unasked")?;
                 let flaws = watch_flaws(&watch, self.running.contains_key(id), &model.limits);

@@ -144,10 +144,7 @@ fn watch_ends_before_the_first_change_after_a_revocation() {
     apply(&mut store, &user(ROOT), None, set("a", Condition::Any)).unwrap();
     watchers.dispatch(&store, &limits, &mut out);
     let events: Vec<_> = out.into_iter().map(|(_, response)| response.event).collect();
-    assert_eq!(
-        events,
-        [WatchEvent::Created { id: 1 }, WatchEvent::Denied { id: 1, error: DENIED }]
-    );
+    assert_eq!(events, [WatchEvent::Created { id: 1 }, WatchEvent::Ended { id: 1, error: DENIED }]);
 }
 
 #[test]

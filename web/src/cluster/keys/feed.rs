@@ -88,13 +88,13 @@ impl Feed {
     /// Returns whether keys in the range may have changed. That includes each attempt to create
     /// the watch, which turns into polling if the user may not watch the whole range.
     pub(super) fn on_response(&mut self, response: &WatchResponse) -> bool {
-        use WatchEvent::{Changes, Compacted, Created, Denied, Rejected};
+        use WatchEvent::{Changes, Compacted, Created, Ended, Rejected};
         match response.event {
             Created { id }
             | Changes { id, .. }
             | Compacted { id, .. }
             | Rejected { id, .. }
-            | Denied { id, .. }
+            | Ended { id, .. }
                 if self.watch == Some(id) =>
             {
                 self.error = None;

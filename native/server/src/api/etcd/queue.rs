@@ -127,7 +127,7 @@ pub(super) async fn next_changes(
         match stream.receive().await.ok_or(Error::Unavailable)?.event {
             WatchEvent::Changes { changes, .. } => return Ok(Some(changes)),
             WatchEvent::Compacted { .. } => return Ok(None),
-            WatchEvent::Rejected { error, .. } | WatchEvent::Denied { error, .. } => {
+            WatchEvent::Rejected { error, .. } | WatchEvent::Ended { error, .. } => {
                 return Err(error);
             }
             _ => {}

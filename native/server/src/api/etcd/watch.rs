@@ -195,7 +195,7 @@ impl Session {
                 return self.on_changes(id, WatchResponse { revision, event }).await;
             }
             // Clients treat a cancellation as final, but reopen a failed stream at another node.
-            WatchEvent::Denied { error, .. } if error.is_retriable() => {
+            WatchEvent::Ended { error, .. } if error.is_retriable() => {
                 return Err(Status::unavailable(error.to_string()));
             }
             WatchEvent::Rejected { error, .. } => return self.on_rejected(error).await,
@@ -222,7 +222,7 @@ impl Session {
                 let response = self.response(id, Revision(0));
                 pb::WatchResponse { canceled: true, compact_revision, ..response }
             }
-            WatchEvent::Denied { id, error } => {
+            WatchEvent::Ended { id, error } => {
                 self.watches.remove(&id);
                 let cancel_reason = errors::cancel_reason(error);
                 pb::WatchResponse { canceled: true, cancel_reason, ..self.response(id, revision) }

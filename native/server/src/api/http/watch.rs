@@ -165,7 +165,7 @@ impl Encoder {
                 }
             }
             WatchEvent::Progress { .. } if self.open.is_none() => text = progress(revision),
-            WatchEvent::Denied { error, .. } => {
+            WatchEvent::Ended { error, .. } => {
                 let data =
                     serde_json::json!({ "code": error.code(), "message": error.to_string() });
                 text = self.end(if error.is_retriable() { "unavailable" } else { "denied" }, &data);
