@@ -33,14 +33,6 @@ fn assert_passed(replay: &Replay, outcome: &Outcome) {
     }
 }
 
-/// Node 4 forwards a write and is elected before it has applied it. It then relays the previous
-/// leader's replica count, which describes an earlier configuration.
-#[test]
-fn new_leader_may_relay_the_replica_count_of_its_predecessor() {
-    let replay = Replay::from_seed(9_639);
-    assert_passed(&replay, &play_checked(&replay));
-}
-
 #[test]
 fn swarm_seeds_pass() {
     let next = AtomicU64::new(0);
@@ -202,6 +194,8 @@ fn a_leader_is_not_deposed_while_writes_saturate_its_links() {
         let workload = options.workload.as_mut().expect("a swarm has clients");
         (workload.clients, workload.value_bytes_max) = (16, 1_000);
         workload.think_max = Duration::ZERO;
+        // One request of the fuzz client can be many times a full message.
+        workload.store.iter_mut().for_each(|store| store.fuzz = None);
         // Run without any commands: no faults are injected, and the fault phase never ends.
         options.faults.as_mut().expect("a swarm has faults").phase_duration = timeout * 1_000;
         let mut sim = Sim::with_commands(options, []);

@@ -5,6 +5,7 @@ use raft_core::id::Revision;
 use raft_sim::linearizability::certificate::{Effect, certify};
 use raft_sim::linearizability::{Call, Operation, Outcome, check};
 use raft_sim::{Options, Sim};
+use std::collections::BTreeSet;
 
 /// Enough histories for each mutation to apply in many places.
 const SEEDS: u64 = 60;
@@ -149,7 +150,11 @@ fn histories() -> impl Iterator<Item = (u64, Vec<Operation>, Vec<Effect>)> {
     (0..SEEDS).map(|seed| {
         let mut sim = Sim::new(Options::swarm(seed));
         while sim.step() {}
-        (seed, sim.history().iter().cloned().collect(), sim.effects().iter().cloned().collect())
+        let history: Vec<Operation> = sim.history().iter().cloned().collect();
+        // The clients that keep no history have keys of their own.
+        let keys: BTreeSet<_> = history.iter().map(|operation| operation.key.clone()).collect();
+        let effects = sim.effects().iter().filter(|effect| keys.contains(&effect.key));
+        (seed, history, effects.cloned().collect())
     })
 }
 

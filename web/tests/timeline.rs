@@ -260,6 +260,7 @@ fn busy(timeout: Duration, give_up_ppm: u32) -> Branches {
         think_max,
         timeout,
         give_up_ppm,
+        read_ppm: 0,
         ..base
     });
     let faults = swarm.faults.map(|base| FaultOptions { phase_duration, ..base });

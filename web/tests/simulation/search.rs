@@ -165,7 +165,9 @@ fn is_reached(name: &str, observed: &Observation) -> bool {
             let is_voter = |sim: &Sim, id| {
                 running(sim)
                     .filter(|node| is_leader(node))
-                    .all(|node| node.raft().configuration().is_voter(id))
+                    // A deposed leader may still be running.
+                    .max_by_key(|node| node.raft().term())
+                    .is_some_and(|node| node.raft().configuration().is_voter(id))
             };
             let lost = observed.lines.iter().filter_map(|line| match line.raft_event().cloned() {
                 Some(Event::MemberLost { node }) => Some(node),

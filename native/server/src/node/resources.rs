@@ -126,7 +126,11 @@ mod tests {
 
     #[test]
     fn limits_are_lowered_only_on_a_small_machine() {
-        assert_eq!(MemoryPlan::new(4 << 30).limits(), Limits::default());
+        let reply_bytes_max = 672 << 20;
+        assert_eq!(
+            MemoryPlan::new(4 << 30).limits(),
+            Limits { reply_bytes_max, ..Limits::default() }
+        );
         let small = MemoryPlan::new(400 << 20);
         let Limits { snapshot_log_bytes, log_keep_bytes, uncommitted_bytes_max, .. } =
             small.limits();
