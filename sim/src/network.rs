@@ -292,6 +292,11 @@ impl Network {
         !self.cuts.is_empty()
     }
 
+    /// When the last message that is queued on an in-order link arrives.
+    pub(crate) fn busy_until(&self) -> Option<Instant> {
+        self.last_arrival.values().max().copied()
+    }
+
     pub(crate) fn cut(&mut self, from: NodeId, to: NodeId) {
         self.cuts.insert((from, to));
     }

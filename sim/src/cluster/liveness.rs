@@ -65,7 +65,9 @@ impl Sim {
     /// Starts a recovery period and schedules the liveness check at its end.
     pub(super) fn begin_recovery_period(&mut self) {
         if let Some(timeout) = self.options.faults.as_ref().map(|faults| faults.recovery_timeout) {
-            self.recovery_deadline = self.now + timeout;
+            // Losses on a slow link cause a backlog of retransmissions that outlasts the faults.
+            let backlog = self.network.busy_until().filter(|_| self.lags.is_empty());
+            self.recovery_deadline = self.now.max(backlog.unwrap_or(self.now)) + timeout;
             self.lags.push(self.lag());
             self.queue.at(self.recovery_deadline, Event::LivenessCheck);
         }
