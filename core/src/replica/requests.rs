@@ -67,11 +67,11 @@ impl Replica {
             | Request::Write { .. }
             | Request::Change { .. }
             | Request::Transfer { .. } => {
-                let is_stranger =
+                let is_unknown_writer =
                     matches!((&request, origin), (Request::Write { .. }, Origin::Client(_)))
                         && self.store.auth().require_login(&caller).is_err();
                 let pending_count = match request {
-                    _ if is_stranger => self.pending.read_count(),
+                    _ if is_unknown_writer => self.pending.read_count(),
                     Request::Read { .. } => self.pending.read_count(),
                     _ => self.pending.non_read_count(),
                 };
@@ -88,7 +88,7 @@ impl Replica {
                     }
                     // The store would refuse this write only after it had taken space in the log.
                     // This node may not know a new user yet, so it checks as for a read.
-                    (_, Some(leader), _) if is_stranger => {
+                    (_, Some(leader), _) if is_unknown_writer => {
                         self.start_read(leader, origin, ClientRead { caller, read: None });
                     }
                     (request, Some(leader), _) if leader == self.config.id => {

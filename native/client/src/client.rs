@@ -113,7 +113,7 @@ impl Client {
 
     async fn make_attempts(&self, call: &mut Call) -> Result<Reply, ClientError> {
         let (clock, deadline) = (self.clock, call.deadline());
-        let mut patience =
+        let mut wait =
             if call.is_at_most_once() { self.timeout } else { attempt_timeout(self.timeout) };
         // The attempts without a response. A node that is merely slow answers the oldest first.
         let mut unanswered = FuturesUnordered::new();
@@ -122,7 +122,7 @@ impl Client {
         for number in 0_u64.. {
             let connect_by = clock.timer(deadline.min(clock.now() + self.timeout));
             let (visit, link) = self.endpoints.link(connect_by, self.timeout).await;
-            let answer_by = clock.timer(deadline.min(clock.now() + patience));
+            let answer_by = clock.timer(deadline.min(clock.now() + wait));
             let (mut leader, mut should_move) = (None, true);
             let attempt = match link {
                 Ok(link) => {
@@ -142,7 +142,7 @@ impl Client {
                             Ok(Some(_)) => {}
                             Ok(None) | Err(_) => {
                                 // A large request can be slow to transfer.
-                                patience = patience.max(self.timeout.min(patience * 2));
+                                wait = wait.max(self.timeout.min(wait * 2));
                                 break Err("timed out".to_owned());
                             }
                         }

@@ -94,8 +94,8 @@ impl Endpoints {
             return (visit, Ok(link));
         }
         // A call with little time, such as a renewal, does not wait for one with more.
-        let patience = Instant::now() + attempt_timeout(timeout);
-        let _connecting = timeout_at(deadline.min(patience), self.connecting.lock()).await;
+        let wait_until = Instant::now() + attempt_timeout(timeout);
+        let _connecting = timeout_at(deadline.min(wait_until), self.connecting.lock()).await;
         let (visit, link) = self.open_link();
         if let Some(link) = link {
             return (visit, Ok(link));

@@ -1,4 +1,4 @@
-//! The way back from the driver to whoever made a request.
+//! The way back from the driver to the task that made a request.
 
 use crate::net::limits::Charge;
 use raft_core::id::Ticket;
