@@ -30,6 +30,8 @@ pub struct Progress {
     pub match_index: Index,
     /// The round of the reply that set `match_index`.
     match_round: Round,
+    /// The leader's round when a rejection last made it back off.
+    pub(super) back_off_round: Round,
     /// The index of the next entry to send.
     pub next_index: Index,
     /// How the leader currently replicates to this follower.
@@ -91,6 +93,7 @@ impl Progress {
             log_reverted: false,
             is_full: false,
             match_round: Round(0),
+            back_off_round: Round(0),
             match_index: Index(0),
             next_index: last.next(),
             mode: Mode::Probe { sent: false },

@@ -334,7 +334,8 @@ impl Raft {
         if injected(Bug::HintDoesNotMove) {
             probe_at = rejected;
         }
-        let Some(progress) = self.follower(from) else { return };
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(progress) = leader.followers.get_mut(&from) else { return };
         // The hint can point at the rejected index itself, if the entry there has an earlier term.
         if progress.is_log_reversion(hint.index.min(rejected.prev()), round) {
             return progress.on_log_reverted();
@@ -342,13 +343,16 @@ impl Raft {
         // Ignore rejections of anything but the latest probe.
         let is_stale = match progress.mode {
             Mode::Probe { .. } => rejected != progress.next_index.prev(),
-            Mode::Replicate => false,
+            // One lost message gets all that follow it rejected. Resending the window for each of
+            // them would clog a slow link for minutes.
+            Mode::Replicate => round < progress.back_off_round,
             Mode::Snapshot { .. } => true,
         };
         // The leader never backs off below `match_index`. Reacting to a rejection at or below it
         // would resend the same probe in a tight loop.
         if !is_stale && rejected > progress.match_index {
             progress.back_off(probe_at);
+            progress.back_off_round = leader.reads.round();
         }
     }
 
