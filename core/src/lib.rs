@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! Replica::restore(config, durable, now) -> Replica
-//! replica.load_snapshot(snapshot) // once, if the node has a snapshot
+//! replica.load_snapshot(now, snapshot) // once, if the node has a snapshot
 //! replica.step(now, input)        // a message, a request, a completed write, or a timer
 //! replica.effects() -> Effects    // what to write, send, reply and run, and what happened
 //! replica.deadline() -> Instant   // the latest time to step Input::Wake

@@ -265,7 +265,9 @@ impl Replica {
     ///
     /// Until then the node can vote, store entries and lead, but applies nothing. The snapshot is
     /// discarded if a leader has installed a newer one in the meantime.
-    pub fn load_snapshot(&mut self, snapshot: Snapshot) {
+    pub fn load_snapshot(&mut self, now: Instant, snapshot: Snapshot) {
+        // Waiting calls are proposed next, and a renewal must not get an earlier timestamp.
+        self.now = self.now.max(now);
         if self.raft.is_loading() {
             self.raft.snapshot_loaded();
             self.snapshot_bytes = snapshot.store.bytes();

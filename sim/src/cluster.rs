@@ -388,7 +388,7 @@ impl Sim {
                 self.nodes[index].loaded = None;
                 let is_needed = self.nodes[index].replica().is_some_and(|r| r.raft().is_loading());
                 self.coverage.sometimes.hit_if(!is_needed, Point::LoadedObsoleteSnapshot);
-                self.nodes[index].load();
+                self.nodes[index].load(self.now);
                 self.run(index, false)
             }
             Event::Release(id, ticket) if self.nodes[self.index_of(id)].is_up() => {

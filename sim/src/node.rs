@@ -213,9 +213,9 @@ impl Node {
     }
 
     /// Finishes loading the snapshot into the replica.
-    pub(crate) fn load(&mut self) {
+    pub(crate) fn load(&mut self, now: Instant) {
         if let (Some(replica), Some(snapshot)) = (&mut self.replica, self.loading.take()) {
-            replica.load_snapshot(snapshot);
+            replica.load_snapshot(self.clock.read(now), snapshot);
         }
     }
 

@@ -295,7 +295,7 @@ impl DurableState {
         let meta = snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
         let durable = Durable { hard_state, snapshot: meta, entries, commit };
         let mut replica = Replica::restore(config, durable, now);
-        snapshot.into_iter().for_each(|snapshot| replica.load_snapshot(snapshot));
+        snapshot.into_iter().for_each(|snapshot| replica.load_snapshot(now, snapshot));
         replica
     }
 }

@@ -363,7 +363,7 @@ impl Cluster {
         snapshot
             .filter(|_| is_loaded)
             .into_iter()
-            .for_each(|snapshot| replica.load_snapshot(snapshot));
+            .for_each(|snapshot| replica.load_snapshot(now, snapshot));
         node.replica = Some(replica);
         self.record(format!("n{id} restarts with {shown}"));
         Ok(())
@@ -371,10 +371,11 @@ impl Cluster {
 
     /// Loads a node's snapshot into its state machine, if it has one.
     pub(crate) fn load(&mut self, id: NodeId) -> Result<(), String> {
+        let now = self.now;
         let node = self.node(id)?;
         let ((_, snapshot), replica) = (node.disk.recover()?, node.replica.as_mut());
         if let (Some(snapshot), Some(replica)) = (snapshot, replica) {
-            replica.load_snapshot(snapshot);
+            replica.load_snapshot(now, snapshot);
             self.record(format!("n{id} loaded its snapshot"));
         }
         Ok(())

@@ -100,7 +100,7 @@ impl Sim {
             let latency = self.disk_random.duration(Duration::ZERO, load_max);
             node.loaded = Some(self.queue.at(self.now + latency, Event::Loaded(node.id)));
         } else if !node.load_hangs {
-            node.load();
+            node.load(self.now);
         }
         if node.disk_is_full {
             node.receive(Input::DiskFull(true));

@@ -228,7 +228,7 @@ impl Driver {
                 }
                 Inbound::CloneState(reply) => drop(reply.send(self.replica.clone_state())),
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
-                Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load_snapshot(*snapshot),
+                Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load_snapshot(now, *snapshot),
                 Inbound::SnapshotLoaded(Err(error)) if self.replica.raft().is_loading() => {
                     match error {
                         RecoveryError::Corrupt(reason) => drop(self.node.data_loss.set(reason)),
