@@ -282,7 +282,9 @@ pub(crate) fn openssl() -> Result<PathBuf> {
 pub(crate) fn postgresql() -> Result<PathBuf> {
     let locate = || {
         let dir = env::var_os("PG_BIN").map(PathBuf::from);
-        let dir = dir.or_else(|| Some(on_path(Path::new("initdb"))?.parent()?.to_owned()));
+        // The `initdb` on the PATH may be a link that has none of the other programs beside it.
+        let initdb = on_path(Path::new("initdb")).and_then(|path| path.canonicalize().ok());
+        let dir = dir.or_else(|| Some(initdb?.parent()?.to_owned()));
         // Debian keeps the server programs off the PATH.
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let has_server = |dir: &PathBuf| dir.join("initdb").exists();
