@@ -199,6 +199,11 @@ impl Requester {
         if known.is_empty() {
             known.extend(cx.nodes.iter().filter(|node| node.has_started()));
         }
+        // Some errors are definite only at the leader, and random picks could miss it for long.
+        if cx.is_stopped && current.sent > 0 {
+            let next = known.iter().find(|node| node.id > self.last_node).unwrap_or(&known[0]);
+            return cx.connect(next.id, self.api);
+        }
         // The playground's client should look sensible: it avoids the node that has just timed out.
         let index = cx.random.below(known.len() as u64) as usize;
         let skips =
