@@ -25,7 +25,7 @@ fn node_returns_its_errors_restarts_and_leaves_nothing_behind() {
     let dir = tempfile::tempdir().unwrap();
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let options = NodeOptions::initial_member(1, &[address], dir.path().join("data"));
-    // The first thread and the first runtime set up state that stays for the life of the process.
+    // The first thread and the first runtime set up state that stays until the process exits.
     runtime().block_on(async { tokio::task::spawn_blocking(|| ()).await.unwrap() });
     let (threads, files, signals) = footprint();
 

@@ -76,7 +76,7 @@ impl Terminal {
         let was_forwarded = self.forwarded.take() == Some(Signal::TSTP);
         let was_in_foreground = tcgetpgrp(&self.device) == Ok(self.command);
         if signal == Signal::STOP && !was_forwarded && !was_in_foreground {
-            // This is not job control, and whoever has stopped the command will continue it.
+            // This is not job control, so the process that stopped the command will continue it.
             return false;
         }
         // No shell controls the first group of a session, as under `ssh -t`.

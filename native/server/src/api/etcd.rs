@@ -34,7 +34,6 @@ pub use gateway::calls;
 use crate::api::Api;
 use crate::api::auth::Remote;
 use crate::inbox::Hold;
-use crate::net::limits::Usage;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -123,7 +122,6 @@ where
             Ok(caller) => server(Backend { caller, presence: remote.presence.clone(), ..backend }),
             Err(error) => return rejection(error),
         };
-        let is_gateway = request.extensions().get::<Usage>().is_none();
         let (request, _charge) = framing::check_request(request);
         let time_limit = time_limit(request.headers());
         // A generated server is always ready.
@@ -142,11 +140,8 @@ where
             }
             Some(status) => errors::from_transport(status).into_http(),
             None => {
-                if let Some(hold) = response.extensions_mut().remove::<Hold>() {
-                    // The gateway needs the hold until it has converted the response.
-                    if is_gateway {
-                        response.extensions_mut().insert(hold.clone());
-                    }
+                // The response keeps a hold until its body is charged.
+                if let Some(hold) = response.extensions().get::<Hold>().cloned() {
                     return framing::encode_large(response, hold).await;
                 }
                 let encoded = response.extensions().get().and_then(EncodedStream::take);

@@ -19,6 +19,7 @@ use crate::api::http::response::{HttpResponse, rejection};
 use crate::api::websocket::{CLIENT_READ_BUFFER_BYTES, serve_client};
 use crate::api::{Api, etcd, http};
 use crate::error::StartupError;
+use crate::inbox::Hold;
 use crate::net::limits::{Capacity, Charge, ConnectionPermit, InUse};
 use crate::net::listener::Listener;
 use crate::net::meter::{self, Meter};
@@ -357,7 +358,7 @@ impl Connection {
             Err(error) => (usage.start(), Charge::default(), Err(error)),
         };
         let upgraded = admitted.and_then(|()| self.upgrade(&mut request));
-        let response = match upgraded.inspect_err(|error| self.log.rejected(error)) {
+        let mut response = match upgraded.inspect_err(|error| self.log.rejected(error)) {
             Ok(Some(switching)) => switching,
             Ok(None) => self.shared.router.clone().call(request).await?,
             Err(error) if is_grpc => {
@@ -382,7 +383,11 @@ impl Connection {
             timer.finish(&response);
         }
         let in_use = Arc::new(in_use);
-        let mut response = response.map(|body| Body::new(ChargedBody { body, usage, in_use }));
+        // The next large reply may be admitted as soon as the hold ends, so the charge comes first.
+        let hold = response.extensions_mut().remove::<Hold>();
+        let unsent = hold.map(|hold| usage.force_charge(hold.size.encoded_bytes));
+        let mut response =
+            response.map(|body| Body::new(ChargedBody { body, usage, in_use, unsent }));
         if let Some(unread) = unread {
             unread.discarded().await;
             return Ok(response);

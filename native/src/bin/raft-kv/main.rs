@@ -38,7 +38,7 @@ fn main() -> ExitCode {
 
 async fn run() -> Result<(), StartupError> {
     // A closed terminal, log rotation or a request to reload must not kill the process. Tokio's
-    // handlers stay installed for its life, and the Rust runtime already ignores SIGPIPE.
+    // handlers stay installed until it exits, and the Rust runtime already ignores SIGPIPE.
     for kind in [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()] {
         let _ = signal(kind);
     }

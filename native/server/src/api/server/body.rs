@@ -37,6 +37,8 @@ pub(super) struct ChargedBody {
     pub(super) body: Body,
     pub(super) usage: Usage,
     pub(super) in_use: Arc<InUse>,
+    /// The charge for a large reply that is encoded already. It passes to the reply's chunk.
+    pub(super) unsent: Option<Charge>,
 }
 
 /// A chunk that hyper drops once it has written it, which may be long after it dropped the body.
@@ -68,7 +70,8 @@ impl hyper::body::Body for ChargedBody {
             if bytes.len() <= UNCHARGED_BYTES_MAX {
                 return bytes;
             }
-            let _held = (self.usage.force_charge(bytes.len()), self.in_use.clone());
+            let charge = self.unsent.take().unwrap_or_else(|| self.usage.force_charge(bytes.len()));
+            let _held = (charge, self.in_use.clone());
             Bytes::from_owner(Chunk { bytes, _held })
         };
         Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(charged))))

@@ -1,7 +1,7 @@
 //! Reads the rest of a failed gRPC call's request, so that its error gets through proxies.
 //!
 //! h2 resets a stream whose request is dropped unread. That is legal, but nginx and HAProxy
-//! then often pass on the reset instead of the response. The client would never see an error such
+//! then often forward the reset instead of the response. The client would never see an error such
 //! as `invalid auth token`, on which it must act.
 
 use axum::body::{Body, Bytes};
