@@ -126,7 +126,7 @@ where
         let time_limit = time_limit(request.headers());
         // A generated server is always ready.
         let calling = server.call(request);
-        let Ok(mut response) = match time_limit {
+        let Ok(response) = match time_limit {
             None => calling.await,
             // The client's cancellation may be stuck in the network.
             Some(limit) => timeout(limit, calling).await.unwrap_or_else(|_| {
