@@ -185,6 +185,7 @@ pub struct Limits {
     pub apply_entries_max: usize,
     /// A snapshot is taken after this many bytes of entries have been applied since the last one.
     /// If the last snapshot is several times this size, both thresholds grow by that factor.
+    /// Half of the quota is the most in any case.
     pub snapshot_log_bytes: usize,
     /// A snapshot is also taken after this many entries have been applied since the last one.
     pub snapshot_log_entries: u64,
@@ -224,27 +225,35 @@ pub struct Limits {
     pub watch_work_max: usize,
     /// How much history the leader keeps before it proposes a compaction.
     pub history_retention: Retention,
-    /// Maximum number of changes that one automatic compaction covers, which bounds the search for
-    /// its revision.
-    pub compaction_changes_max: usize,
-    /// The least by which the history must exceed its share of the quota before the leader slows
-    /// down writes, in bytes.
+    /// The log and the compacted history in memory are each bounded by a fraction of the quota, but
+    /// may always take this many bytes.
     pub backlog_bytes_min: u64,
 }
 
-/// Bounds on the store's history. It is compacted when either is exceeded.
+/// Bounds on the store's history. It is compacted when `age` or `bytes` is exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     /// How long a replaced version stays readable.
     pub age: Option<Duration>,
     /// How much memory the replaced versions may take, in bytes.
     pub bytes: Option<u64>,
+    /// How long a replaced version stays readable in any case, unless the quota has no room for it.
+    pub age_min: Option<Duration>,
+}
+
+impl Retention {
+    /// The default for [`Retention::age_min`].
+    pub const AGE_MIN: Duration = Duration::from_secs(10 * 60);
 }
 
 impl Default for Retention {
     /// Kubernetes needs up to 10 minutes of history, and compacts the rest itself.
     fn default() -> Self {
-        Self { age: Some(Duration::from_secs(60 * 60)), bytes: Some(256 << 20) }
+        Self {
+            age: Some(Duration::from_secs(60 * 60)),
+            bytes: Some(256 << 20),
+            age_min: Some(Self::AGE_MIN),
+        }
     }
 }
 
@@ -287,7 +296,6 @@ impl Default for Limits {
             watch_window_bytes: 960 << 10,
             watch_work_max: 16_384,
             history_retention: Retention::default(),
-            compaction_changes_max: 32_768,
             backlog_bytes_min: 4 << 20,
         }
     }

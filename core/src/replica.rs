@@ -9,6 +9,7 @@ mod access;
 mod apply;
 mod availability;
 mod calls;
+mod garbage;
 mod jobs;
 mod maintenance;
 mod pending;
@@ -16,10 +17,12 @@ mod queries;
 mod quota;
 mod requests;
 mod state_check;
+mod ticks;
 mod version;
 
 pub use availability::Availability;
 pub use jobs::{Job, JobResult};
+pub use quota::QuotaMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 
 use crate::collections::chunked_vec::ChunkedVec;
@@ -35,10 +38,13 @@ use crate::raft::snapshot::{Chunk, ChunkRequest};
 use crate::raft::{Output, Raft};
 use crate::replica::availability::Monitor;
 use crate::replica::calls::Calls;
+use crate::replica::garbage::Garbage;
 use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
 use crate::replica::pending::{Origin, Pending};
 use crate::replica::queries::Queries;
+use crate::replica::quota::Quotas;
 use crate::replica::state_check::StateChecks;
+use crate::replica::ticks::Ticks;
 use crate::replica::version::Versions;
 use crate::request::{Applied, FollowerStatus, Request, Resources, Response, Status, StoreStatus};
 use crate::store::Store;
@@ -52,6 +58,12 @@ use rand_pcg::Pcg32;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The memory of a log entry beyond [`Entry::size`], in bytes.
+const ENTRY_OVERHEAD_BYTES: usize = 32;
+
+/// A leader slows down puts so that a snapshot transfer has at least this long to finish.
+const TRANSFER_TIME: Duration = Duration::from_secs(20);
 
 /// An input to [`Replica::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -148,6 +160,8 @@ pub enum PeerBody {
     Subscribe,
     /// A step in the comparison of the members' stores.
     StateCheck(StateCheckMessage),
+    /// A report of disk space, or the refusal of a learner.
+    Quota(QuotaMessage),
 }
 
 /// Work for the driver. The fields can be handled independently of each other; see the [driver
@@ -207,8 +221,11 @@ pub struct Replica {
     maintenance: Maintenance,
     versions: Versions,
     state_checks: StateChecks,
-    /// The quota in bytes that each node has reported, including this one.
-    quotas: BTreeMap<NodeId, u64>,
+    quotas: Quotas,
+    garbage: Garbage,
+    ticks: Ticks,
+    /// Since when followers have been receiving the latest snapshot.
+    sending_since: Option<Instant>,
     /// Whether an [`Input::Snapshot`] is waiting to be handled.
     snapshot_requested: bool,
     /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
@@ -230,6 +247,7 @@ impl Replica {
         let raft = Raft::restore(config.clone(), durable, now);
         Self {
             restored_commit: raft.commit_index(),
+            ticks: Ticks::new(raft.log().last()),
             raft,
             config,
             now,
@@ -245,7 +263,9 @@ impl Replica {
             maintenance: Maintenance::default(),
             versions: Versions::default(),
             state_checks: StateChecks::default(),
-            quotas: BTreeMap::new(),
+            quotas: Quotas::default(),
+            garbage: Garbage::default(),
+            sending_since: None,
             snapshot_requested: false,
             snapshot: None,
             wanted_chunks: BTreeMap::new(),
@@ -377,6 +397,9 @@ impl Replica {
         }
         match body {
             PeerBody::Raft(message) => {
+                if self.refuse_if_too_small(from, message.term) {
+                    return;
+                }
                 self.monitor.on_message(self.now, &message);
                 self.raft.step(self.now, from, incarnation, message);
                 self.receive_chunk();
@@ -394,6 +417,7 @@ impl Replica {
                 }
             }
             PeerBody::Subscribe => self.raft.announce_commits_to(from, self.now + SUBSCRIPTION),
+            PeerBody::Quota(message) => self.on_quota_message(from, message),
             PeerBody::StateCheck(message) => {
                 self.on_state_check_message(from, incarnation, message);
             }
@@ -425,6 +449,7 @@ impl Replica {
         let limits = &self.config.limits;
         let entries = self.applied.index.0 - self.raft.snapshot_last().index.0;
         let is_sending = self.raft.is_sending_snapshot();
+        self.sending_since = self.sending_since.or(Some(self.now)).filter(|_| is_sending);
         let is_missing = is_sending && self.snapshot.is_none();
         if is_missing
             && entries == 0
@@ -441,22 +466,44 @@ impl Replica {
         let has_grown = entries / scale as u64 >= limits.snapshot_log_entries
             || self.applied_bytes / scale >= limits.snapshot_log_bytes;
         // After a compaction, the old snapshot and the log may hold mostly data that is gone.
-        let has_shrunk = std::mem::take(&mut self.maintenance.has_collected)
+        let has_shrunk = std::mem::take(&mut self.garbage.has_collected)
             && (self.snapshot_bytes + self.applied_bytes).saturating_sub(3 * self.store.bytes())
                 > limits.snapshot_log_bytes / 8;
+        let bytes_max = self.store.log_bytes_max(limits);
+        let is_too_long = self.log_memory() >= bytes_max;
         let should_snapshot = if is_missing {
             // A follower cannot catch up without a snapshot, so take one even if the disk is full.
             true
-        } else if is_sending && !self.raft.exceeds_retention_limit(entries, self.applied_bytes) {
+        } else if is_sending
+            && !is_too_long
+            && !self.raft.exceeds_retention_limit(entries, self.applied_bytes)
+        {
             // A new snapshot would restart the running transfer. Postpone it, unless the log has
             // grown far beyond its limit.
             false
         } else {
-            (is_requested || has_grown || has_shrunk) && !self.raft.disk_is_full()
+            (is_requested || has_grown || has_shrunk || is_too_long) && !self.raft.disk_is_full()
         };
-        if should_snapshot && let Some(meta) = self.raft.compact(self.now, self.applied.index) {
+        if should_snapshot
+            && let Some(meta) = self.raft.compact(self.now, self.applied.index, bytes_max)
+        {
             self.set_snapshot(Snapshot { meta, store: self.store.clone() });
         }
+    }
+
+    /// The approximate memory of the entries that were applied since the latest snapshot, in bytes.
+    fn log_memory(&self) -> usize {
+        let entries = self.applied.index.0 - self.raft.snapshot_last().index.0;
+        self.applied_bytes + entries as usize * ENTRY_OVERHEAD_BYTES
+    }
+
+    /// Whether the log grows so fast that it would force a new snapshot, and so restart a transfer,
+    /// within [`TRANSFER_TIME`]. The first third of its limit is free to use.
+    fn is_outrunning_transfer(&self) -> bool {
+        let Some(since) = self.sending_since else { return false };
+        let third = self.store.log_bytes_max(&self.config.limits) as u128 / 3;
+        let paced = 2 * third * (self.now - since).as_millis() / TRANSFER_TIME.as_millis();
+        self.log_memory() as u128 > third + paced && self.raft.has_responsive_snapshot_receiver()
     }
 
     /// Sends one snapshot chunk to one waiting follower. Encoding only one chunk per call keeps
@@ -514,7 +561,7 @@ impl Replica {
         if let Some(old) = self.snapshot.replace(newest) {
             self.effects.dropped.push(Dropped::Store(Box::new(old.into_store())));
         }
-        self.applied_bytes = 0;
+        (self.applied_bytes, self.sending_since) = (0, None);
     }
 
     /// Drops the snapshot once neither the disk nor a follower needs it. While it is held, every
@@ -559,6 +606,7 @@ impl Replica {
                 .heard_at
                 .map(|at| u64::try_from((self.now - at).as_millis()).unwrap_or(u64::MAX)),
         };
+        let (history_evictions, reach) = self.early_evictions();
         Status {
             node: raft.id(),
             role: raft.role_name(),
@@ -573,12 +621,14 @@ impl Replica {
             store: StoreStatus {
                 revision: self.store.revision(),
                 compact_revision: self.store.compact_revision(),
-                bytes: self.store.used_bytes() + self.store.history_bytes(),
+                bytes: self.store.total_bytes(),
                 used_bytes: self.store.used_bytes(),
                 quota_bytes: self.store.quota(),
                 leases: self.store.lease_count() as u64,
                 watches: self.watchers.len() as u64,
                 cluster_version: self.cluster_version(),
+                history_evictions,
+                history_cut_to_seconds: reach.map(|reach| reach.as_secs()),
             },
             disk: raft.disk_health(),
             resources: Resources::default(),

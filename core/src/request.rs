@@ -228,6 +228,12 @@ pub struct StoreStatus {
     pub watches: u64,
     /// The version of the command set that every member can apply.
     pub cluster_version: u32,
+    /// How often the quota has forced out history before its time, since the node started.
+    #[serde(default)]
+    pub history_evictions: u64,
+    /// If that happened in the last 10 minutes, how far back the history then reached.
+    #[serde(default)]
+    pub history_cut_to_seconds: Option<u64>,
 }
 
 impl StoreStatus {

@@ -12,6 +12,7 @@
 //! | [`auth`] | Users, roles and permissions |
 //! | [`session`], `digest`, `failure` | Deduplication of retried writes, and what it stores |
 //! | `quota` | The bound on the store's memory |
+//! | `history` | How much history is kept |
 //! | [`restore`] | Prepares a store for a new cluster |
 //! | `mvcc` | The versions of keys, and compaction |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
@@ -20,6 +21,7 @@ pub mod auth;
 pub mod command;
 mod digest;
 mod failure;
+mod history;
 mod key;
 pub mod lease;
 mod mvcc;
@@ -32,6 +34,7 @@ pub(crate) mod state;
 pub mod txn;
 pub mod watch;
 
+pub use history::Evictions;
 pub use mvcc::{Budget, ReadError};
 
 use crate::bytes::Bytes;
@@ -39,14 +42,14 @@ use crate::collections::cow_map::CowMap;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
-use crate::time::{ClusterTime, micros};
+use crate::time::ClusterTime;
 use auth::Auth;
 use command::{Command, Outcome, Settings, Write};
 use digest::Digest;
 use failure::Failure;
 use key::Key;
 use lease::{Leases, TTL_MIN};
-use mvcc::{Mvcc, Position};
+use mvcc::Mvcc;
 use session::{CachedResponse, Sessions};
 use std::hint::black_box;
 use std::sync::Arc;
@@ -71,6 +74,8 @@ pub struct Store {
     settings: Settings,
     auth: Auth,
     quota: Option<u64>,
+    /// Local to this node, like garbage.
+    history_notes: history::Notes,
 }
 
 impl Store {
@@ -147,11 +152,19 @@ impl Store {
                 let expired = self.leases.expired(self.leases.clock.advanced_to(time));
                 expired.take(EXPIRIES_MAX).try_for_each(charge_lease)
             }
+            Write::RenewAll => budget.spend(self.lease_count()),
             _ => Ok(()),
         }
     }
 
     fn execute(&mut self, index: Index, write: &Write) -> Result<Outcome, Failure> {
+        let before = self.total_bytes();
+        let outcome = self.execute_write(index, write)?;
+        self.fit_history(before);
+        Ok(outcome)
+    }
+
+    fn execute_write(&mut self, index: Index, write: &Write) -> Result<Outcome, Failure> {
         match write {
             Write::Txn(txn) => return self.apply_txn(index, txn).map(Outcome::Txn),
             Write::Grant { id, ttl } => {
@@ -177,6 +190,7 @@ impl Store {
                 let expired = self.leases.expired(self.leases.clock).take(EXPIRIES_MAX);
                 expired.collect::<Vec<_>>().into_iter().for_each(|id| self.revoke(id));
             }
+            Write::RenewAll => self.leases.renew_all(),
             Write::Compact { revision } => self.mvcc.compact(*revision)?,
             Write::Configure(settings) => self.settings = *settings,
             Write::Auth(change) => self.auth.apply(change).map_err(Failure::Auth)?,
@@ -187,7 +201,7 @@ impl Store {
 
     /// Puts or deletes one key and updates its lease. Returns whether the key existed.
     fn write_key(&mut self, key: Key, value: Option<Bytes>, lease: LeaseId) -> bool {
-        let replaced = self.mvcc.write(key.clone(), value, lease, self.leases.clock.last_command);
+        let (key, replaced) = self.mvcc.write(key, value, lease, self.leases.clock.last_command);
         self.leases.move_key(&key, replaced.as_ref().map_or(LeaseId::NONE, |old| old.lease), lease);
         self.end_claim(&key);
         replaced.is_some()
@@ -249,37 +263,9 @@ impl Store {
         self.mvcc.collect_garbage(pinned, count.max(1));
     }
 
-    /// When the leader must propose the next [`Write::Tick`], or `None` if there are no leases.
-    pub fn next_tick(&self) -> Option<ClusterTime> {
-        self.leases.next_tick()
-    }
-
-    /// The revision to compact to, if the history exceeds its retention at `now` or the quota.
-    ///
-    /// A limit must be exceeded by a tenth before it triggers a compaction, so that compactions are
-    /// batched.
-    pub fn compaction_target(&self, limits: &Limits, now: ClusterTime) -> Option<Revision> {
-        let retention = limits.history_retention;
-        // The size of the history is accurate only once earlier compactions are collected.
-        if self.has_garbage(self.compact_revision()) {
-            return None;
-        }
-        let changes = self.mvcc.history().iter_from(&Position::after(self.compact_revision()));
-        let mut changes = changes.peekable();
-        let age = |time: ClusterTime| now.0.saturating_sub(time.0);
-        let age_max = retention.age.map_or(u64::MAX, micros);
-        let bytes_max = retention.bytes.unwrap_or(u64::MAX).min(self.history_bytes_max());
-        let mut bytes = self.history_bytes();
-        let exceeds = |value: u64, limit: u64| value > limit.saturating_add(limit / 10);
-        if !exceeds(age(changes.peek()?.1.time), age_max) && !exceeds(bytes, bytes_max) {
-            return None;
-        }
-        let excess = changes.take(limits.compaction_changes_max).take_while(|(_, change)| {
-            let is_excess = bytes > bytes_max || age(change.time) > age_max;
-            bytes = bytes.saturating_sub(change.garbage_bytes() as u64);
-            is_excess
-        });
-        excess.last().map(|(position, _)| position.revision)
+    /// When a [`Write::Tick`] can end the next lease, or `None` if there are no leases.
+    pub fn next_expiry(&self) -> Option<ClusterTime> {
+        self.leases.next_expiry()
     }
 }
 

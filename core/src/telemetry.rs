@@ -135,9 +135,10 @@ impl SentMessage {
     fn of(envelope: &Envelope) -> Option<Self> {
         let kind = match &envelope.body {
             PeerBody::Raft(message) => MessageKind::of(&message.body),
-            PeerBody::Forward { .. } | PeerBody::Forwarded { .. } | PeerBody::Subscribe => {
-                MessageKind::Forwarded
-            }
+            PeerBody::Forward { .. }
+            | PeerBody::Forwarded { .. }
+            | PeerBody::Subscribe
+            | PeerBody::Quota(_) => MessageKind::Forwarded,
             PeerBody::StateCheck(_) => return None,
         };
         Some(Self { to: envelope.to, kind })

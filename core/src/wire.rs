@@ -226,6 +226,7 @@ impl PeerBody {
             | Self::Forward { .. }
             | Self::Forwarded { .. }
             | Self::Subscribe
+            | Self::Quota(_)
             | Self::StateCheck(_) => 6,
         }
     }

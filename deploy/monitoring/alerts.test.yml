@@ -188,6 +188,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: raft_kv_history_evictions_total{job="raft-kv", instance="db1"}
+        values: 0 0 0 4x20
+    alert_rule_test:
+      - {alertname: RaftKvHistoryEvicted, eval_time: 2m, exp_alerts: []}
+      - {alertname: RaftKvHistoryEvicted, eval_time: 15m, exp_alerts: []}
+      - alertname: RaftKvHistoryEvicted
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv}
+            exp_annotations:
+              summary: The quota of raft-kv forces out recent history
+              description: Paged lists and resumed watches may fail. Raise --quota on every node.
+
+  - interval: 1m
+    input_series:
       - series: raft_kv_store_used_bytes{job="raft-kv", instance="db1"}
         values: 70 70 90x18
       - series: raft_kv_store_quota_bytes{job="raft-kv", instance="db1"}

@@ -117,6 +117,14 @@ groups:
           summary: "{{ $labels.job }} has used more than 80 % of its quota"
           description: Delete keys, or raise --quota on every node.
 
+      - alert: RaftKvHistoryEvicted
+        expr: max by (job) (increase(raft_kv_history_evictions_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The quota of {{ $labels.job }} forces out recent history"
+          description: Paged lists and resumed watches may fail. Raise --quota on every node.
+
       - alert: RaftKvSlowFsync
         expr: histogram_quantile(0.99, rate(raft_kv_fsync_duration_seconds_bucket[5m])) > 0.25
         for: 5m

@@ -214,6 +214,11 @@ impl Checker {
         self.leases.clock_skew_ppm = ppm;
     }
 
+    /// Records that all nodes are down.
+    pub fn on_blackout(&mut self) {
+        self.leases.on_blackout();
+    }
+
     /// Records the true time, ahead of [`Checker::on_step`].
     pub fn on_true_time(&mut self, now: Instant) {
         self.chains.now = now;
@@ -251,6 +256,7 @@ impl Checker {
         self.responses.on_start(node);
         self.watches.on_start(node);
         self.watch_access.on_start(node);
+        self.leases.on_start(node, self.chains.now);
         let tracked = self.nodes.entry(node).or_default();
         let restart = tracked.disk.restarted(node, found)?;
         let base = found.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
@@ -284,6 +290,7 @@ impl Checker {
         let last = self.nodes.get(&view.node).map(|tracked| tracked.last).unwrap_or_default();
         let applied = self.applied(view.node);
         self.check_node(view, sometimes)?;
+        self.leases.on_step(view, applied, &effects.events);
         if view.followers.is_some() {
             let before = membership::configuration_at(last, &self.chains, &self.initial_config);
             self.evidence.confirm_leader(view, before);
@@ -291,7 +298,10 @@ impl Checker {
         for Envelope { to, body, .. } in &effects.send {
             match body {
                 PeerBody::Raft(message) => self.check_message(view, *to, message)?,
-                PeerBody::Forward { .. } | PeerBody::Subscribe | PeerBody::StateCheck(_) => {}
+                PeerBody::Forward { .. }
+                | PeerBody::Subscribe
+                | PeerBody::Quota(_)
+                | PeerBody::StateCheck(_) => {}
                 PeerBody::Forwarded { response, .. } => {
                     let index = response.as_ref().ok().map(|applied| applied.index);
                     promises::check_response(view, index, self.committed())?;

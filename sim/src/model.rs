@@ -42,9 +42,14 @@ pub(crate) const EXPIRIES_MAX: usize = 1_000;
 
 const TTL_MIN: u64 = 2;
 
-/// What the quota counts for a key apart from its bytes, and for a lease.
+/// What the quota counts for a key apart from its bytes, for a lease and for a claim.
 const KEY_BYTES: usize = 256;
 const LEASE_BYTES: usize = 128;
+const CLAIM_BYTES: usize = 64;
+
+/// What the history counts for a change, and for a replaced version or a tombstone.
+const CHANGE_BYTES: usize = 48;
+const VERSION_BYTES: usize = 160;
 
 /// Every state that the committed log has passed through.
 #[derive(Clone, Debug)]
@@ -150,6 +155,7 @@ impl Model {
         if let Some(session) = session.filter(|_| is_executed) {
             self.sessions.record(session, write, caller.name(), index, response.clone());
         }
+        self.evict(&mut state);
         state.command = Some(Arc::new((command.clone(), response.clone())));
         self.states.push(state);
         (response, is_executed)
@@ -194,6 +200,11 @@ impl Model {
                 expired.retain(|id| state.leases[id].left_us <= 0);
                 expired.sort_by_key(|id| state.leases[id].left_us);
                 expired.into_iter().take(EXPIRIES_MAX).for_each(|id| self.end_lease(state, id));
+            }
+            Write::RenewAll => {
+                for (id, lease) in &*state.leases.clone() {
+                    state.start_lease(*id, lease.ttl);
+                }
             }
             Write::Compact { revision } if *revision <= state.compacted => {
                 return Err(Error::Compacted { compact_revision: state.compacted });
@@ -244,9 +255,34 @@ impl Model {
     /// Fails if the keys and leases have reached the quota.
     fn check_space(&self, state: &State) -> Result<(), Error> {
         let Some(quota) = state.quota else { return Ok(()) };
+        if self.used(state) < quota { Ok(()) } else { Err(Error::QuotaExceeded { quota }) }
+    }
+
+    fn used(&self, state: &State) -> u64 {
         let keys: usize = self.keys(state.revision).values().map(size).sum();
-        let used = (keys + state.leases.len() * LEASE_BYTES) as u64;
-        if used < quota { Ok(()) } else { Err(Error::QuotaExceeded { quota }) }
+        (keys + state.leases.len() * LEASE_BYTES + state.claims.len() * CLAIM_BYTES) as u64
+    }
+
+    /// If the history exceeds its room in the quota, compacts it to 15/16 of that room.
+    fn evict(&self, state: &mut State) {
+        let Some(quota) = state.quota else { return };
+        let room = quota.saturating_sub(self.used(state)).max(quota / 16);
+        let version =
+            |it: &Item| VERSION_BYTES + it.key.len() + it.value.as_ref().map_or(0, |it| it.len());
+        let (mut bytes, mut oldest_fitting) = (0, state.revision);
+        for revision in (state.compacted.0..=state.revision.0).rev().map(Revision) {
+            let changes = self.changes(revision);
+            let tombstones = changes.iter().map(|it| &it.item).filter(|it| it.value.is_none());
+            bytes += (changes.len() * CHANGE_BYTES + tombstones.map(version).sum::<usize>()) as u64;
+            if bytes > room {
+                state.compacted = oldest_fitting;
+                return;
+            } else if bytes <= room - room / 16 {
+                oldest_fitting = revision;
+            }
+            // The replaced versions belong to the revision before.
+            bytes += changes.iter().flat_map(|it| &it.previous).map(version).sum::<usize>() as u64;
+        }
     }
 
     /// Fails if the store is full and the draft adds a key or makes one larger.

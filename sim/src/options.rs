@@ -476,7 +476,7 @@ impl Options {
             acknowledge_ppm: random.pick(&[50_000, 500_000, 1_000_000]),
             job_max: heartbeat_interval * random.pick(&[1, 5, 20]) / 10,
             limits_differ: random.chance(500_000),
-            quota_bytes: random.pick(&[None, None, None, Some(1_500), Some(3_000)]),
+            quota_bytes: random.pick(&[None, None, Some(6_000), Some(1_500), Some(3_000)]),
             contenders: 0,
             has_auth: false,
             fuzz: None,

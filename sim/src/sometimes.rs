@@ -165,6 +165,8 @@ points! {
     FullFollower: "a follower reported a full disk to its leader",
     FullLeaderTransferred: "a leader with a full disk started a leadership transfer",
     WriteRejectedDiskFull: "a write was rejected because disks were full",
+    HistoryEvicted: "the quota forced history out",
+    LeasesRenewedAfterOutage: "a new leader renewed all leases after an outage",
     QuotaExceeded: "a write was rejected because the store had reached its quota",
     SnapshotUnreferenced: "recovery found a snapshot that the log does not refer to",
     SegmentOpened: "a second log segment was opened",

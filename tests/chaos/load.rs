@@ -357,7 +357,10 @@ impl Worker {
                 None => self.report_anomaly(&format!("unexpected reply: {reply:?}")),
             },
             Err(ClientError::Api(Error::OutcomeUnknown)) => Err(()),
-            Err(ClientError::Unreachable { .. } | ClientError::Api(Error::DiskFull)) => Ok(None),
+            Err(
+                ClientError::Unreachable { .. }
+                | ClientError::Api(Error::DiskFull | Error::QuotaExceeded { .. }),
+            ) => Ok(None),
             Err(ClientError::Api(error)) if error.is_retriable() => Ok(None),
             other => self.report_anomaly(&format!("unexpected response: {other:?}")),
         }

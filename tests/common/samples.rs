@@ -12,7 +12,7 @@ use raft_core::raft::message::{
     AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
 };
 use raft_core::raft::readiness::NotReady;
-use raft_core::replica::{Envelope, PeerBody, StateCheckId, StateCheckMessage};
+use raft_core::replica::{Envelope, PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
 use raft_core::request::{
     Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,
     StateCheckResult, StateCheckStatus, Status, StoreStatus,
@@ -258,6 +258,8 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
         ));
     }
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
+    bodies.push(("disk quota".to_owned(), PeerBody::Quota(QuotaMessage::Disk(8192))));
+    bodies.push(("quota refusal".to_owned(), PeerBody::Quota(QuotaMessage::Refused(8192))));
     let check = StateCheckId { index: Index(901), time: ClusterTime(7) };
     for (name, message) in [
         ("request", StateCheckMessage::Request),
@@ -442,6 +444,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("revoke", write(Write::Revoke { id: LEASE }, None)),
         ("set quota", write(Write::SetQuota { bytes: 8192 }, None)),
         ("tick", write(Write::Tick, None)),
+        ("renew all", write(Write::RenewAll, None)),
         (
             "configure",
             write(Write::Configure(Settings { cluster_version: 1, sessions_max: 9 }), None),
@@ -714,6 +717,8 @@ fn status() -> Status {
             leases: 2,
             watches: 3,
             cluster_version: 1,
+            history_evictions: 3,
+            history_cut_to_seconds: Some(40),
         },
         configuration: configuration(),
         not_ready: vec![NotReady::CatchingUp],

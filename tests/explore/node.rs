@@ -261,7 +261,7 @@ impl Node {
                 let _ = self.raft.read(now, u64::from(token));
             }
             Input::Snapshot => {
-                if let Some(meta) = self.raft.compact(now, self.raft.commit_index()) {
+                if let Some(meta) = self.raft.compact(now, self.raft.commit_index(), usize::MAX) {
                     let chain =
                         self.chain_at(meta.last.index).expect("committed entries are in the log");
                     self.snapshot_data = Some((meta, chain));

@@ -10,10 +10,44 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// The active segment and two preallocated ones take 48 MiB, so two more segments fill this disk.
-const DISK_BYTES: &str = "size=90m";
+/// The active segment and three preallocated ones take 64 MiB.
+const DISK_BYTES: &str = "size=128m";
 
 const VALUE_BYTES: usize = 1 << 19;
+
+/// Writes large values until one is rejected for lack of space. Returns how many were written.
+fn fill_store(cluster: &Cluster) -> usize {
+    block_on(async {
+        let client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(20));
+        let value = "x".repeat(VALUE_BYTES);
+        for number in 0..1_000 {
+            match set(&client, &format!("key-{number}"), &value).await {
+                Ok(_) => {}
+                Err(ClientError::Api(Error::DiskFull | Error::QuotaExceeded { .. })) => {
+                    return number;
+                }
+                Err(failure) => panic!("{failure}"),
+            }
+        }
+        panic!("the store is larger than its disk");
+    })
+}
+
+#[test]
+fn keys_that_fill_the_disk_can_be_deleted_whatever_the_quota_flag_says() {
+    let mut cluster = Cluster::with_size(1, 0);
+    let Some(disk) = SmallDisk::mount(&cluster.data_dir(1)) else { return };
+    cluster.add_flags(["--quota", "1GiB"]);
+    cluster.start_node(1);
+    cluster.leader();
+    for round in 0..8 {
+        assert!(fill_store(&cluster) >= 8, "round {round}");
+        if round == 2 {
+            disk.fill();
+        }
+        assert_eq!(cluster.cli(["delete", "key-", "--prefix"]).code, 0, "round {round}");
+    }
+}
 
 #[test]
 fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
@@ -21,26 +55,22 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     let Some(disk) = SmallDisk::mount(&cluster.data_dir(1)) else { return };
     cluster.start_node(1);
     cluster.leader();
-    let written = block_on(async {
-        let client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(20));
-        let value = "x".repeat(VALUE_BYTES);
-        for number in 0..200 {
-            match set(&client, &format!("key-{number}"), &value).await {
-                Ok(_) => {}
-                Err(ClientError::Api(Error::DiskFull)) => return number,
-                Err(failure) => panic!("{failure}"),
-            }
-        }
-        panic!("100 MiB fit on a disk of 90 MiB");
-    });
+    assert_eq!(cluster.cli(["set", "key-0", "value"]).code, 0);
+    // Only a node that has lost most of its reserve runs out of space for so little data.
+    wait_until("the reserve is complete", || disk.spares().len() == 3);
+    cluster.kill(1);
+    fs::remove_file(&disk.spares()[0]).unwrap();
+    disk.fill();
+    cluster.start_node(1);
+    cluster.leader();
+    let full = |line: &str| line.ends_with("] Disk full: read-only until space is freed");
+    cluster.lines(1).wait_for("the full disk", full);
     let rejected = cluster.cli(["set", "name", "Alice"]);
     assert_eq!((rejected.code, rejected.stdout.as_str()), (8, ""), "{rejected:?}");
     assert!(
         rejected.stderr.starts_with("error: disk full: the request was not executed; "),
         "{rejected:?}"
     );
-    let full = |line: &str| line == "[LEADER] Disk full: read-only until space is freed";
-    cluster.lines(1).wait_for("the full disk", full);
     assert_eq!(cluster.cli(["get", "key-0"]).code, 0);
     let status = cluster.cli(["status"]).stdout;
     let expected = "  No writes: too few healthy disks. Full disk on node 1; free some space\n";
@@ -52,7 +82,7 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     cluster.leader();
     cluster.lines(1).wait_for("the full disk", |line| line.contains("] Disk full: "));
     let keys = cluster.cli(["list", "--keys-only"]).stdout;
-    assert_eq!(keys.lines().count(), written);
+    assert_eq!(keys.lines().count(), 1);
     // An observer that connects later is told about the full disk, exactly once.
     let events = Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).arg("events"));
     let is_disk_full = |line: &str| line.ends_with("has a full disk and takes no writes");
@@ -71,6 +101,7 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
 fn leader_with_full_disk_transfers_leadership_and_catches_up_later() {
     let mut cluster = Cluster::prepare();
     let Some(disk) = SmallDisk::mount(&cluster.data_dir(1)) else { return };
+    cluster.add_flags(["--quota", "1GiB"]);
     (1..=3).for_each(|id| cluster.start_node(id));
     if cluster.leader() != 1 {
         assert_eq!(cluster.cli(["transfer", "1"]).all(), (0, "OK (node 1 is the leader)\n", ""));
@@ -122,6 +153,13 @@ impl SmallDisk {
         Some(Self { path: data_dir.to_owned() })
     }
 
+    fn spares(&self) -> Vec<PathBuf> {
+        let names = fs::read_dir(&self.path).unwrap().map(|entry| entry.unwrap().file_name());
+        let names = names.map(|name| name.into_string().unwrap());
+        let spares = names.filter(|name| name.starts_with("spare-") && !name.contains(".tmp"));
+        spares.map(|name| self.path.join(name)).collect()
+    }
+
     /// Uses up all remaining free space.
     fn fill(&self) {
         let mut filler = File::create(self.path.join("filler")).unwrap();
@@ -130,7 +168,7 @@ impl SmallDisk {
 
     fn grow(&self) {
         let mut remount = Command::new("mount");
-        remount.args(["-o", "remount,size=400m"]).arg(&self.path);
+        remount.args(["-o", "remount,size=800m"]).arg(&self.path);
         assert!(remount.status().unwrap().success());
     }
 }

@@ -95,8 +95,10 @@ fn valid_command(tape: &mut Tape) -> Option<Command> {
     };
     let command = Command::decode(&bytes.into())?;
     assert_eq!(Command::decode(&command.encode()).as_ref(), Some(&command));
-    let is_leaders =
-        matches!(command.write, Write::Tick | Write::Configure(_) | Write::SetQuota { .. });
+    let is_leaders = matches!(
+        command.write,
+        Write::Tick | Write::RenewAll | Write::Configure(_) | Write::SetQuota { .. }
+    );
     (is_leaders || command.write.validate().is_ok()).then_some(command)
 }
 

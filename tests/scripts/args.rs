@@ -281,6 +281,7 @@ impl<'a> Args<'a> {
         for (name, limit) in [
             ("snapshot_log_entries", &mut limits.snapshot_log_entries),
             ("log_keep_entries", &mut limits.log_keep_entries),
+            ("backlog_bytes_min", &mut limits.backlog_bytes_min),
             ("promotion_lag_max", &mut limits.promotion_lag_max),
         ] {
             *limit = self.named(name)?.unwrap_or(*limit);
@@ -288,6 +289,7 @@ impl<'a> Args<'a> {
         let retention = &mut limits.history_retention;
         retention.age = self.text("history_age").map(duration).transpose()?.or(retention.age);
         retention.bytes = self.named("history_bytes")?.or(retention.bytes);
+        retention.age_min = None;
         Ok(limits)
     }
 }

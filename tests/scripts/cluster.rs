@@ -141,6 +141,15 @@ impl Cluster {
         Ok(())
     }
 
+    /// Tells all running nodes the quota of node `id`, as its hello would.
+    pub(crate) fn set_quota(&mut self, id: NodeId, bytes: u64) -> Result<(), String> {
+        let incarnation = self.node(id)?.config.incarnation;
+        for replica in self.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
+            replica.set_quota(id, incarnation, bytes);
+        }
+        Ok(())
+    }
+
     /// Passes an input to a node. [`Cluster::settle`] collects the effects.
     pub(crate) fn step(&mut self, id: NodeId, input: Input) -> Result<(), String> {
         let now = self.now;

@@ -67,9 +67,16 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 cluster.step(id, Input::Release(ticket))?;
             }
             "watch" | "progress" | "acknowledge" => watch(cluster, name, &mut args)?,
+            "quota" => {
+                let (id, bytes) = (args.node()?, parse(args.word("a number of bytes")?)?);
+                cluster.set_quota(id, bytes)?;
+                if let Some(bytes) = args.named("disk")? {
+                    cluster.replica(id)?.set_disk_quota(bytes);
+                }
+            }
             "lead" => lead(cluster, args.node()?, duration(args.word("a duration")?)?)?,
             "status" | "logs" | "log" | "store" | "members" | "incarnations" | "deadline"
-            | "ready" | "history" | "availability" => {
+            | "ready" | "history" | "availability" | "space" => {
                 inspect(cluster, name, &args.nodes()?);
             }
             other => return Err(format!("unknown command: {other}")),
@@ -269,6 +276,7 @@ fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
         },
         "availability" => vec![format!("{:?}", replica.availability())],
         "history" => vec![show::history(replica)],
+        "space" => vec![show::space(replica)],
         "logs" => vec![show::terms(replica)],
         "log" => show::entries(replica.raft().log()),
         "members" => vec![replica.raft().configuration().to_string()],

@@ -121,6 +121,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
             format!("Forwarded applied at index {index}{failed}{}", replica_count(*replicas))
         }
         PeerBody::Subscribe => "Subscribe".to_owned(),
+        PeerBody::Quota(message) => format!("Quota {message:?}"),
         PeerBody::StateCheck(message) => format!("StateCheck {message:?}"),
     }
 }
@@ -191,6 +192,7 @@ fn change(write: &Write) -> String {
         Write::Auth(change) => change.to_string(),
         Write::SetQuota { bytes } => format!("set_quota {bytes}"),
         Write::Tick => "tick".to_owned(),
+        Write::RenewAll => "renew all leases".to_owned(),
         Write::Configure(settings) => format!("configure sessions_max={}", settings.sessions_max),
     }
 }
@@ -348,4 +350,19 @@ pub(crate) fn history(replica: &Replica) -> String {
 pub(crate) fn store(replica: &Replica) -> String {
     let items: Vec<String> = replica.store().items().map(|one| item(&one)).collect();
     if items.is_empty() { "empty".to_owned() } else { items.join(", ") }
+}
+
+/// The quota, and the memory that the store takes.
+pub(crate) fn space(replica: &Replica) -> String {
+    let store = replica.status().store;
+    match (replica.refused_for_quota(), store.quota_bytes) {
+        (Some(quota), _) => format!("is too small for a quota of {quota}"),
+        (None, None) => "has no quota".to_owned(),
+        (None, Some(quota)) => {
+            format!(
+                "holds {} bytes, quota {quota}, {} evictions",
+                store.bytes, store.history_evictions
+            )
+        }
+    }
 }

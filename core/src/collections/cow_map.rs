@@ -175,6 +175,13 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
+    fn first_key(&self) -> Option<&K> {
+        match self {
+            Self::Leaf { keys, .. } => keys.first(),
+            Self::Branch { children, .. } => children.first()?.first_key(),
+        }
+    }
+
     /// Returns the previous value, and the new sibling if this node has split. `is_last` says
     /// whether this is the rightmost node of its level.
     fn insert(
@@ -242,6 +249,13 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
             Self::Branch { separators, children } => {
                 let at = child_index(separators, key);
                 let value = Arc::make_mut(&mut children[at]).remove(key)?;
+                // A separator must not keep a removed key alive, because keys can be large.
+                if at > 0
+                    && separators[at - 1] == *key
+                    && let Some(first) = children[at].first_key()
+                {
+                    separators[at - 1] = first.clone();
+                }
                 // Drop an empty child, and merge a small one into a neighbour that has room.
                 let lower = at.saturating_sub(1);
                 if children[at].len() == 0 {
@@ -355,6 +369,16 @@ mod tests {
     use rand_core::{Rng as _, SeedableRng as _};
     use rand_pcg::Pcg32;
     use std::collections::BTreeMap;
+
+    #[test]
+    fn removed_keys_are_freed() {
+        let (keys, mut map) = (Vec::from_iter((0..3_000).map(Arc::new)), CowMap::default());
+        keys.iter().for_each(|key| _ = map.insert(key.clone(), ()));
+        for key in (0..3_000).map(|number| &keys[number * 7 % 3_000]) {
+            map.remove(key).unwrap();
+            assert_eq!(Arc::strong_count(key), 1, "{key}");
+        }
+    }
 
     #[test]
     fn behaves_like_a_btree_map_and_clones_are_isolated() {

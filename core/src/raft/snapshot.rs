@@ -55,7 +55,14 @@ impl Raft {
     /// Records a snapshot of the state at index `applied` and returns its metadata. Compacts the
     /// log up to there, except for entries that followers may still need. Returns `None` if no
     /// snapshot can be taken at that index, for example because the latest one already covers it.
-    pub fn compact(&mut self, now: Instant, applied: Index) -> Option<SnapshotMeta> {
+    ///
+    /// At most `keep_bytes_max` bytes of the entries that it covers are retained.
+    pub fn compact(
+        &mut self,
+        now: Instant,
+        applied: Index,
+        keep_bytes_max: usize,
+    ) -> Option<SnapshotMeta> {
         let before = self.begin_step(now);
         if applied <= self.snapshot_last().index || applied > self.commit {
             return None;
@@ -72,7 +79,7 @@ impl Raft {
         self.snapshot = Some(meta.clone());
         self.disk.snapshot_changed = true;
         self.output.events.push(Event::SnapshotTaken { last });
-        let compacted = self.log.compact(self.compaction_index(applied));
+        let compacted = self.log.compact(self.compaction_index(applied, keep_bytes_max));
         self.output.compacted.push(compacted);
         self.configurations.0 = self.configurations.since(self.log.base().index).to_vec();
         before.check(self);
@@ -84,7 +91,7 @@ impl Raft {
     /// A tail of recent entries is retained for followers that are slightly behind. More is
     /// retained for a follower that is catching up after a snapshot: under constant writes it would
     /// otherwise need one snapshot after another and never finish.
-    fn compaction_index(&self, applied: Index) -> Index {
+    fn compaction_index(&self, applied: Index, bytes_max: usize) -> Index {
         let limits = &self.config.limits;
         let is_catching_up = |&(node, p): &(&NodeId, &Progress)| {
             p.snapshot_bytes.is_some() && !p.is_in_snapshot() && !p.is_full && self.is_up(*node)
@@ -96,7 +103,8 @@ impl Raft {
             (entries, bytes) = (entries + 1, bytes + entry.size());
             let is_recent = entries <= limits.log_keep_entries && bytes <= limits.log_keep_bytes;
             let is_needed = slowest.is_some_and(|matched| index > matched);
-            if !is_recent && (!is_needed || self.exceeds_retention_limit(entries, bytes)) {
+            let is_kept = is_recent || (is_needed && !self.exceeds_retention_limit(entries, bytes));
+            if !is_kept || bytes > bytes_max {
                 break;
             }
             index = index.prev();
@@ -128,6 +136,11 @@ impl Raft {
                 && !follower.is_full
         };
         leader.followers.values().any(needs_snapshot)
+    }
+
+    /// Whether a follower that is receiving a snapshot has responded recently.
+    pub fn has_responsive_snapshot_receiver(&self) -> bool {
+        self.followers().any(|(node, progress)| progress.is_in_snapshot() && self.is_up(*node))
     }
 
     /// Sends `data` as the chunk for `request`; `done` marks the last chunk. Returns the next

@@ -20,7 +20,7 @@ impl Replica {
     /// Applies a bounded number of committed entries, so that heartbeats are not delayed.
     pub(super) fn apply(&mut self) {
         for count in 0..self.config.limits.apply_entries_max {
-            if !self.can_apply() || self.is_out_of_work() {
+            if !self.can_apply() || self.is_out_of_work() || self.must_collect() {
                 return;
             }
             let index = self.applied.index.next();
@@ -114,6 +114,9 @@ impl Replica {
         (executed_at, result): (Index, Result<Outcome, Error>),
     ) {
         self.advance_applied(id);
+        if result.is_ok() {
+            self.note_applied(id, &command);
+        }
         let Some((origin, count_replicas)) = self.pending.take_write(id) else { return };
         let applied = match result {
             Ok(outcome) => Applied { index: executed_at, outcome, replicas: None },

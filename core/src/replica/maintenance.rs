@@ -1,7 +1,7 @@
-//! What a node does without being asked: the leader expires leases, compacts history and replicates
-//! its settings, and every node frees compacted history and serves its watches.
+//! What a node does without being asked: the leader compacts history and replicates its settings,
+//! and every node serves its watches.
 
-use crate::id::{EntryId, Revision, Term};
+use crate::id::{EntryId, Term};
 use crate::raft::message::Payload;
 use crate::replica::{PeerBody, Replica};
 use crate::store::auth::Caller;
@@ -18,68 +18,70 @@ pub(super) const SUBSCRIPTION: Duration = Duration::from_secs(3);
 /// The timers of a node's maintenance.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Maintenance {
-    /// The leader's last proposal. It makes the next one only after that is applied.
-    proposed: EntryId,
+    /// The last proposal of each of the [`TASKS`], which makes no other until that is applied.
+    proposed: [EntryId; TASKS.len()],
     /// When the leader next checks whether a command is due.
     check_at: Instant,
     /// The term and time of this follower's last subscription.
     subscribed: Option<(Term, Instant)>,
-    /// Set when garbage collection finishes, until the node has considered taking a snapshot.
-    pub(super) has_collected: bool,
 }
 
+/// Each returns the command that a leader should propose, if any. None waits for another.
+const TASKS: [fn(&mut Replica) -> Option<Write>; 3] =
+    [Replica::next_settings, Replica::next_quota, Replica::next_compaction];
+
 impl Replica {
-    /// As leader, proposes the maintenance command that is due, if any. Heartbeats wake a leader
-    /// often enough that this needs no deadline of its own.
+    /// As leader, proposes the maintenance commands that are due. Heartbeats wake a leader often
+    /// enough that this needs no deadline of its own.
     pub(super) fn propose_maintenance(&mut self) {
-        let Some(time) = self.raft.cluster_time(self.now) else { return };
-        // Decide only from a state that includes all earlier terms and this leader's last proposal.
-        let is_current =
-            self.applied.term == self.raft.term() && self.applied >= self.maintenance.proposed;
-        if !is_current || self.now < self.maintenance.check_at {
+        self.poll_ticks();
+        self.report_disk_quota();
+        if !self.is_current_leader() || self.now < self.maintenance.check_at {
             return;
         }
-        let sessions_max = u32::try_from(self.config.limits.sessions_max).unwrap_or(u32::MAX);
-        let settings = Settings { cluster_version: self.next_cluster_version(), sessions_max };
-        let write = if settings != self.store.settings() {
-            Some(Write::Configure(settings))
-        } else if let Some(bytes) = self.next_quota() {
-            Some(Write::SetQuota { bytes })
-        } else if self.store.next_tick().is_some_and(|due| due <= time) {
-            Some(Write::Tick)
-        } else {
-            self.store
-                .compaction_target(&self.config.limits, time)
-                .map(|revision| Write::Compact { revision })
-        };
-        let command = write.map(|write| Command { session: None, write, caller: Caller::Node });
-        let payload = command.map(|command| Payload::Command(command.encode()));
-        match payload.map(|payload| self.raft.propose(self.now, payload)) {
-            Some(Ok(id)) => self.maintenance.proposed = id,
-            None | Some(Err(_)) => {
-                self.maintenance.check_at = self.now + self.config.timing.heartbeat_interval / 2;
+        self.maintenance.check_at = self.now + self.config.timing.heartbeat_interval / 2;
+        for (number, task) in TASKS.into_iter().enumerate() {
+            if self.applied >= self.maintenance.proposed[number]
+                && let Some(id) = task(self).and_then(|write| self.propose_own(write))
+            {
+                self.maintenance.proposed[number] = id;
             }
         }
     }
 
-    /// The oldest revision that a watch or a forwarded transaction may still need.
-    fn pinned_revision(&self) -> Revision {
-        let pins = [self.watchers.pinned_revision(), self.pending.pinned_revision()];
-        pins.into_iter().flatten().min().unwrap_or(Revision(u64::MAX))
+    /// Whether this node is the leader, and its state includes all earlier terms.
+    pub(super) fn is_current_leader(&self) -> bool {
+        self.raft.leader() == Some(self.config.id) && self.applied.term == self.raft.term()
     }
 
-    pub(super) fn has_garbage(&self) -> bool {
-        // The result of a job replaces the store, and would undo the collection.
-        self.applying.is_none()
-            && self.store.has_garbage(Revision(u64::MAX))
-            && self.store.has_garbage(self.pinned_revision())
+    /// Proposes a command of the leader itself. Returns `None` if it has to be tried again.
+    pub(super) fn propose_own(&mut self, write: Write) -> Option<EntryId> {
+        let command = Command { session: None, write, caller: Caller::Node };
+        self.raft.propose(self.now, Payload::Command(command.encode())).ok()
     }
 
-    /// Frees a bounded part of the compacted history.
-    pub(super) fn collect_garbage(&mut self) {
-        if self.has_garbage() {
-            self.store.collect_garbage(self.pinned_revision(), self.config.limits.inline_work_max);
-            self.maintenance.has_collected |= !self.store.has_garbage(Revision(u64::MAX));
+    fn next_settings(&mut self) -> Option<Write> {
+        let sessions_max = self.store.sessions_max(&self.config.limits);
+        let settings = Settings { cluster_version: self.next_cluster_version(), sessions_max };
+        (settings != self.store.settings()).then_some(Write::Configure(settings))
+    }
+
+    fn next_compaction(&mut self) -> Option<Write> {
+        let time = self.raft.cluster_time(self.now)?;
+        Some(Write::Compact { revision: self.store.compaction_target(&self.config.limits, time)? })
+    }
+
+    /// Takes note of a command that has been applied successfully.
+    pub(super) fn note_applied(&mut self, id: EntryId, command: &Command) {
+        match command.write {
+            Write::Tick | Write::RenewAll => self.ticks.on_applied(id, self.raft.term()),
+            // A client that compacts wants the memory back, whatever that means for watches.
+            Write::Compact { revision }
+                if command.session.is_some() || command.caller != Caller::Node =>
+            {
+                self.garbage.release(revision);
+            }
+            _ => {}
         }
     }
 

@@ -133,9 +133,10 @@ impl Replica {
             return self.complete_write(origin, applied, Some(txn.clone()));
         }
         match request {
-            Request::Write { write, .. }
-                if self.store.has_compaction_backlog(&self.config.limits) && write.can_put() =>
-            {
+            Request::Write { write, .. } if self.is_short_of_disk() && write.can_put() => {
+                self.respond(origin, Err(Error::DiskFull));
+            }
+            Request::Write { write, .. } if self.has_compaction_backlog() && write.can_put() => {
                 self.respond(origin, Err(OVERLOADED));
             }
             Request::Write { session, write, count_replicas } => {

@@ -71,6 +71,8 @@ pub enum Write {
         /// The limit on [`Store::used_bytes`](crate::store::Store::used_bytes).
         bytes: u64,
     },
+    /// Gives every lease its full time to live again, after an outage. Only leaders propose it.
+    RenewAll,
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -211,6 +213,7 @@ impl Write {
             | Self::Revoke { .. }
             | Self::SetQuota { .. }
             | Self::Tick
+            | Self::RenewAll
             | Self::Configure(_)
             | Self::Auth(_) => 1,
         }
@@ -250,7 +253,7 @@ impl Write {
             }
             Self::Compact { .. } | Self::Grant { .. } => Ok(()),
             Self::KeepAlive { .. } | Self::Revoke { .. } => Ok(()),
-            Self::Tick | Self::Configure(_) | Self::SetQuota { .. } => {
+            Self::Tick | Self::RenewAll | Self::Configure(_) | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")
             }
         }

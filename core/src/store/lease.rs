@@ -5,7 +5,7 @@
 //!
 //! Leases run on the *lease clock*, which advances with the timestamps of applied commands and
 //! never faster than real time. It pauses during an election, so a failover extends each
-//! lease by the outage and no more. While leases exist, the leader writes at least every
+//! lease by its own duration and no more. While leases exist, the leader proposes a tick every
 //! [`TICK_INTERVAL`]. A longer gap means that it could not accept renewals either (it was paused,
 //! or disks were full), so a gap counts as at most [`GAP_MAX`].
 
@@ -24,7 +24,7 @@ pub const TTL_MIN: u64 = 2;
 /// The longest time to live in seconds, as in etcd.
 pub const TTL_MAX: u64 = 9_000_000_000;
 
-/// The longest time between two commands while leases exist.
+/// The time between two ticks while leases exist.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most that the lease clock advances between two commands.
@@ -102,6 +102,13 @@ impl Leases {
         self.insert(id, Lease { ttl, expires_at });
     }
 
+    /// Gives every lease its full time to live.
+    pub(crate) fn renew_all(&mut self) {
+        for (id, lease) in self.by_id.clone().iter() {
+            self.start(*id, lease.ttl);
+        }
+    }
+
     pub(crate) fn insert(&mut self, id: LeaseId, lease: Lease) {
         if let Some(old) = self.by_id.insert(id, lease) {
             self.by_expiry.remove(&(old.expires_at, id));
@@ -149,10 +156,10 @@ impl Leases {
         lease.expires_at.saturating_sub(now) / 1_000_000
     }
 
-    /// When the leader must propose the next tick, or `None` if there are no leases.
-    pub(crate) fn next_tick(&self) -> Option<ClusterTime> {
+    /// When the first lease runs out if the clock does not pause, or `None` if there are no leases.
+    pub(crate) fn next_expiry(&self) -> Option<ClusterTime> {
         let ((first_expiry, _), ()) = self.by_expiry.iter().next()?;
-        let delay = first_expiry.saturating_sub(self.clock.now).min(micros(TICK_INTERVAL));
+        let delay = first_expiry.saturating_sub(self.clock.now);
         Some(ClusterTime(self.clock.last_command.0.saturating_add(delay)))
     }
 }

@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The approximate memory of a version apart from its key and value, in bytes.
-const VERSION_OVERHEAD_BYTES: usize = 160;
+pub(super) const VERSION_OVERHEAD_BYTES: usize = 160;
 
 /// The approximate memory of a history entry in bytes.
-const CHANGE_BYTES: usize = 40;
+const CHANGE_BYTES: usize = 48;
 
 /// A position in the history. A read at a position sees the changes before it.
 #[derive(
@@ -99,6 +99,8 @@ pub(crate) struct Change {
     pub(crate) previous: Option<Arc<Version>>,
     /// When the change was proposed, for retention by age.
     pub(crate) time: ClusterTime,
+    /// [`Mvcc::freeable_total`] before this change.
+    freeable_before: u64,
 }
 
 impl Change {
@@ -110,8 +112,12 @@ impl Change {
     /// The memory that compacting this change frees.
     pub(crate) fn garbage_bytes(&self) -> usize {
         let replaced = self.previous.as_ref().filter(|old| old.is_live());
-        let tombstone = if self.new.is_live() { 0 } else { self.new.size() };
-        CHANGE_BYTES + tombstone + replaced.map_or(0, |old| old.size())
+        self.own_bytes() + replaced.map_or(0, |old| old.size())
+    }
+
+    /// The memory of the history entry and of its tombstone, if it has one.
+    fn own_bytes(&self) -> usize {
+        CHANGE_BYTES + if self.new.is_live() { 0 } else { self.new.size() }
     }
 }
 
@@ -176,6 +182,11 @@ pub(crate) struct Mvcc {
     live_keys: usize,
     live_bytes: usize,
     history_bytes: usize,
+    /// A running total of the bytes that a compaction to the current revision frees. Only the
+    /// difference between two readings has a meaning.
+    freeable_total: u64,
+    /// The bytes of the current revision's entries and tombstones, which no compaction can free.
+    newest_bytes: u64,
 }
 
 impl Default for Mvcc {
@@ -198,6 +209,8 @@ impl Mvcc {
             live_keys: 0,
             live_bytes: 0,
             history_bytes: 0,
+            freeable_total: 0,
+            newest_bytes: 0,
         }
     }
 
@@ -228,6 +241,23 @@ impl Mvcc {
 
     pub(crate) fn history_bytes(&self) -> usize {
         self.history_bytes
+    }
+
+    /// The bytes of history that remain after a compaction to `revision`, which must be intact.
+    /// The result does not depend on garbage collection, so it is the same on every replica.
+    pub(crate) fn history_bytes_from(&self, revision: Revision) -> u64 {
+        let next = self.first_change_after(revision);
+        self.newest_bytes + next.map_or(0, |it| self.freeable_total - it.freeable_before)
+    }
+
+    /// When the revision after `revision` was proposed, if there is one.
+    pub(crate) fn replaced_at(&self, revision: Revision) -> Option<ClusterTime> {
+        self.first_change_after(revision).map(|change| change.time)
+    }
+
+    fn first_change_after(&self, revision: Revision) -> Option<&Change> {
+        // The first revision has no changes.
+        self.history.get(&Position::after(revision.max(Revision(1))))
     }
 
     pub(crate) fn index(&self) -> &CowMap<Key, Arc<Version>> {
@@ -362,14 +392,15 @@ impl Mvcc {
     }
 
     /// Writes a version of `key`, or a tombstone if `value` is `None`, as part of the next
-    /// revision. Returns the version that it replaces, if the key existed.
+    /// revision. Returns the stored copy of the key, and the version that it replaces if the key
+    /// existed.
     pub(crate) fn write(
         &mut self,
         key: Key,
         value: Option<Bytes>,
         lease: LeaseId,
         time: ClusterTime,
-    ) -> Option<Arc<Version>> {
+    ) -> (Key, Option<Arc<Version>>) {
         let position = self.next;
         self.next = position.next();
         let mut new = None;
@@ -384,15 +415,26 @@ impl Mvcc {
             new.insert(Arc::new(version)).clone()
         });
         let new = new.expect("insert_with has called the closure");
-        self.record(Change { new, previous, time })
+        (new.key.clone(), self.record(new, previous, time))
     }
 
     /// Appends a change whose new version is already in the index.
-    fn record(&mut self, change: Change) -> Option<Arc<Version>> {
+    fn record(
+        &mut self,
+        new: Arc<Version>,
+        previous: Option<Arc<Version>>,
+        time: ClusterTime,
+    ) -> Option<Arc<Version>> {
+        let change = Change { new, previous, time, freeable_before: self.freeable_total };
+        if change.new.position.sub == 0 {
+            self.freeable_total += std::mem::take(&mut self.newest_bytes);
+        }
+        self.newest_bytes += change.own_bytes() as u64;
         let replaced = change.previous.clone().filter(|old| old.is_live());
         if let Some(old) = &replaced {
             self.live_keys -= 1;
             self.live_bytes -= old.size();
+            self.freeable_total += old.size() as u64;
         }
         if change.new.is_live() {
             self.live_keys += 1;
@@ -425,6 +467,7 @@ impl Mvcc {
     /// Advances to the later `revision` without any change, and compacts there.
     pub(crate) fn skip_to(&mut self, revision: Revision) {
         (self.next, self.compacted) = (Position::after(revision), revision);
+        self.freeable_total += std::mem::take(&mut self.newest_bytes);
     }
 
     /// Whether [`Mvcc::collect_garbage`] has work to do with this `pinned` revision.
@@ -472,17 +515,21 @@ impl Mvcc {
             && self.index.insert(version.key.clone(), version).is_none()
     }
 
-    /// Replays a change from a snapshot, and returns the version that it replaces if the key
-    /// existed. Fails if the change is invalid; the store must then be discarded.
+    /// Replays a change from a snapshot, with the same result as [`Mvcc::write`].
+    /// Fails if the change is invalid; the store must then be discarded.
     pub(crate) fn restore_change(
         &mut self,
-        new: Arc<Version>,
+        mut new: Arc<Version>,
         time: ClusterTime,
-    ) -> Result<Option<Arc<Version>>, ()> {
-        let previous = self.index.insert(new.key.clone(), new.clone());
+    ) -> Result<(Key, Option<Arc<Version>>), ()> {
+        let previous = self.index.insert_with(new.key.clone(), |stored, _| {
+            // All versions share one copy of the key, as they did before the snapshot.
+            Arc::make_mut(&mut new).key = stored.clone();
+            new.clone()
+        });
         let is_valid = (Position::start_of(self.compacted)..self.next).contains(&new.position)
             && (new.position.revision > self.compacted || previous.is_none())
             && (new.is_live() || new.lease == LeaseId::NONE);
-        if is_valid { Ok(self.record(Change { new, previous, time })) } else { Err(()) }
+        if is_valid { Ok((new.key.clone(), self.record(new, previous, time))) } else { Err(()) }
     }
 }

@@ -1,17 +1,18 @@
 //! The quota, which bounds the memory of the store.
 //!
-//! The quota counts the current keys and the leases. That sum is the same on every replica, whereas
-//! the size of the history depends on how much garbage a node has collected. Once the sum reaches
-//! the quota, the store is *full* and rejects the writes that would add to it. No alarm is stored,
-//! so none has to be cleared.
+//! The quota counts the current keys, the leases and the claims. Once their sum reaches it, the
+//! store is *full* and rejects the writes that would add to it. No alarm is stored, so none has to
+//! be cleared.
 //!
-//! The history gets the part of the quota that is unused, and the leader compacts the rest. A
-//! delete therefore frees space at once.
+//! The [history](super::history) gets the part of the quota that is unused, so a delete frees space
+//! at once. The log and the sessions are bounded in proportion to the quota.
 
-use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::store::Store;
 use crate::store::failure::Failure;
+use crate::store::key::Key;
+use crate::store::mvcc::VERSION_OVERHEAD_BYTES;
+use crate::store::txn::{Op, Put};
 
 /// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
 /// headers of allocations, and an entry in the index of leases.
@@ -20,8 +21,18 @@ const KEY_OVERHEAD_BYTES: u64 = 96;
 /// What a lease counts for, in bytes.
 const LEASE_BYTES: u64 = 128;
 
-/// The history may always take this fraction of the quota, so that watches work in a full store.
-const HISTORY_DIVISOR: u64 = 16;
+/// What a claim counts for, in bytes.
+const CLAIM_BYTES: u64 = 64;
+
+/// How far a write may take the store beyond its quota, in bytes. Any single put can cross it, so
+/// the store is full, and says so, before it rejects one.
+const OVERSHOOT_BYTES_MAX: u64 = 2 << 20;
+
+/// The quota allows one session for this many bytes, which is about 16 times a session's size.
+const QUOTA_BYTES_PER_SESSION: u64 = 4 << 10;
+
+/// The number of sessions that every quota allows.
+const SESSIONS_MIN: u64 = 8_192;
 
 impl Store {
     /// The replicated quota in bytes, or `None` if no leader has set one.
@@ -29,11 +40,12 @@ impl Store {
         self.quota
     }
 
-    /// The bytes that count against the quota: the approximate memory of the keys and leases.
+    /// The bytes that count against the quota: the approximate memory of keys, leases and claims.
     pub fn used_bytes(&self) -> u64 {
         self.mvcc.live_bytes() as u64
             + self.len() as u64 * KEY_OVERHEAD_BYTES
             + self.lease_count() as u64 * LEASE_BYTES
+            + self.claims.len() as u64 * CLAIM_BYTES
     }
 
     /// The approximate memory of the history in bytes, including garbage. It differs between nodes.
@@ -46,6 +58,12 @@ impl Store {
         self.check_space().is_err()
     }
 
+    /// The most bytes that one write may add, or `None` if the store rejects every put.
+    pub(crate) fn room(&self) -> Option<u64> {
+        let limit = self.quota.unwrap_or(u64::MAX).saturating_add(OVERSHOOT_BYTES_MAX);
+        limit.checked_sub(self.used_bytes())
+    }
+
     /// Fails if the store is full.
     pub(super) fn check_space(&self) -> Result<(), Failure> {
         match self.quota {
@@ -54,25 +72,52 @@ impl Store {
         }
     }
 
-    /// Fails if the store is full, unless `key` already has a value at least as long as `value`.
-    pub(super) fn check_space_for(&self, key: &[u8], value: &Bytes) -> Result<(), Failure> {
-        self.check_space().or_else(|error| {
-            let current = self.mvcc.get(key).and_then(|current| current.value.as_ref());
-            current.filter(|current| current.len() >= value.len()).map(drop).ok_or(error)
-        })
+    /// Fails if the store is full and a put adds a key or lengthens a value. Also fails if the
+    /// operations have a put or a new claim, and would leave the store far beyond its quota. A
+    /// store whose quota has shrunk thus keeps its remaining disk space for deletes.
+    pub(super) fn check_space_for(&self, operations: &[Op]) -> Result<(), Failure> {
+        let Some(quota) = self.quota else { return Ok(()) };
+        let room = self.room();
+        let size = |put: &Put| {
+            let bytes = put.key.len() + put.value.as_ref().map_or(0, |value| value.len());
+            KEY_OVERHEAD_BYTES + (VERSION_OVERHEAD_BYTES + bytes) as u64
+        };
+        // Most writes fit even if they replace nothing, which saves the lookups.
+        let most = |op: &Op| if let Op::Put(put) = op { size(put) } else { CLAIM_BYTES };
+        if !self.is_full() && Some(operations.iter().map(most).sum()) <= room {
+            return Ok(());
+        }
+        let mut total = 0;
+        for op in operations {
+            total += match op {
+                Op::Put(put) => {
+                    let old = self.mvcc.get(&put.key);
+                    let old = old.map_or(0, |old| KEY_OVERHEAD_BYTES + old.size() as u64);
+                    if size(put) > old {
+                        self.check_space()?;
+                    }
+                    size(put).saturating_sub(old)
+                }
+                Op::Claim { key, .. } if self.claims.get(&Key::new(key)).is_none() => CLAIM_BYTES,
+                _ => continue,
+            };
+            if Some(total) > room {
+                return Err(Failure::QuotaExceeded { quota });
+            }
+        }
+        Ok(())
     }
 
-    /// How many bytes of history the quota leaves room for.
-    pub(super) fn history_bytes_max(&self) -> u64 {
-        let unused = |quota: u64| quota.saturating_sub(self.used_bytes());
-        self.quota.map_or(u64::MAX, |quota| unused(quota).max(quota / HISTORY_DIVISOR))
+    /// After how many bytes of log a node must take a snapshot. The log is in memory, also at a
+    /// restart, and even a write that changes nothing adds to it.
+    pub(crate) fn log_bytes_max(&self, limits: &Limits) -> usize {
+        let bytes = self.quota.map(|quota| limits.backlog_bytes_min.max(quota / 2));
+        bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
     }
 
-    /// Whether writes add history faster than compaction frees it.
-    pub(crate) fn has_compaction_backlog(&self, limits: &Limits) -> bool {
-        let Some(quota) = self.quota else { return false };
-        let excess = self.history_bytes().saturating_sub(self.history_bytes_max());
-        // The changes of the current revision cannot be freed before there is another one.
-        excess > limits.backlog_bytes_min.max(quota / 8) && self.mvcc.floor() < self.revision()
+    /// The limit on sessions that a leader should replicate.
+    pub(crate) fn sessions_max(&self, limits: &Limits) -> u32 {
+        let fitting = self.quota.unwrap_or(u64::MAX) / QUOTA_BYTES_PER_SESSION;
+        fitting.max(SESSIONS_MIN).min(limits.sessions_max as u64).try_into().unwrap_or(u32::MAX)
     }
 }

@@ -32,9 +32,7 @@ impl Store {
         if bump > 0 {
             self.mvcc.skip_to(Revision(revision));
         }
-        for (id, lease) in self.leases.by_id().clone().iter() {
-            self.leases.start(*id, lease.ttl);
-        }
+        self.leases.renew_all();
         Some(self)
     }
 }

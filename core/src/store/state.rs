@@ -264,9 +264,10 @@ impl Builder {
     }
 
     fn push_change(&mut self, new: Arc<Version>, time: ClusterTime) -> bool {
-        let Ok(replaced) = self.store.mvcc.restore_change(new.clone(), time) else { return false };
+        let lease = new.lease;
+        let Ok((key, replaced)) = self.store.mvcc.restore_change(new, time) else { return false };
         let old_lease = replaced.map_or(LeaseId::NONE, |old| old.lease);
-        self.store.leases.move_key(&new.key, old_lease, new.lease);
+        self.store.leases.move_key(&key, old_lease, lease);
         true
     }
 

@@ -184,9 +184,9 @@ fn a_lease_expires_after_its_time_to_live_and_a_long_gap_counts_as_one_second() 
     it.tick_after(900);
     it.write(Write::KeepAlive { id }).unwrap();
     [60_000, 1_000, 999].into_iter().for_each(|gap| it.tick_after(gap));
-    assert_eq!((it.store.len(), it.store.next_tick()), (3, Some(ClusterTime(it.time.0 + 1_000))));
+    assert_eq!((it.store.len(), it.store.next_expiry()), (3, Some(ClusterTime(it.time.0 + 1_000))));
     it.tick_after(1);
-    assert_eq!((it.at(4).unwrap().as_str(), it.store.next_tick()), ("b=detached", None));
+    assert_eq!((it.at(4).unwrap().as_str(), it.store.next_expiry()), ("b=detached", None));
     assert_eq!(it.write(Write::KeepAlive { id }), Err(Error::LeaseNotFound));
 }
 
@@ -198,7 +198,7 @@ fn history_is_compacted_by_age_and_by_size() {
         it.txn(put("a", &"x".repeat(10_000))).unwrap();
     }
     let target = |age: Option<u64>, bytes| {
-        let retention = Retention { age: age.map(Duration::from_secs), bytes };
+        let retention = Retention { age: age.map(Duration::from_secs), bytes, age_min: None };
         it.store
             .compaction_target(
                 &Limits { history_retention: retention, ..Limits::default() },
@@ -228,9 +228,71 @@ fn a_full_store_rejects_only_the_writes_that_add_to_it() {
     it.write(Write::KeepAlive { id }).unwrap();
     it.txn(delete(key("a"))).unwrap();
     it.txn(put("c", "")).unwrap();
-    let unlimited = Retention { age: None, bytes: None };
-    let limits = Limits { history_retention: unlimited, ..Limits::default() };
-    assert_eq!(it.store.compaction_target(&limits, it.time), Some(Revision(5)));
+    assert_eq!(it.store.compact_revision(), Revision(5));
+}
+
+#[test]
+fn by_default_a_revision_is_kept_for_ten_minutes_whatever_its_size() {
+    let mut it = Fixture::default();
+    it.txn(put("a", &"x".repeat(1 << 20))).unwrap();
+    for _ in 0..500 {
+        it.time.0 += 1_000_000;
+        it.txn(touch("a")).unwrap();
+    }
+    let target = |second: u64| {
+        it.store.compaction_target(&Limits::default(), ClusterTime(second * 1_000_000))
+    };
+    assert_eq!(target(600), None);
+    assert_eq!(target(700), Some(Revision(101)), "replaced at second 100");
+    assert_eq!(target(2_000), Some(Revision(247)), "255 replaced values remain");
+}
+
+fn touch(key: &str) -> Op {
+    Op::Put(Put { value: None, ..Put::new(key.into(), Bytes::new()) })
+}
+
+/// Encodes and decodes the state as a snapshot does. Also returns the encoded length.
+fn reload(store: &Store) -> (Store, usize) {
+    let (mut builder, mut length) = (state::Builder::new(store.header()).unwrap(), 0);
+    for part in store.parts_after(&state::Cursor::Start).filter_map(|(_, part)| part) {
+        let bytes = postcard::to_allocvec(&part).unwrap();
+        length += bytes.len();
+        assert!(builder.push(postcard::from_bytes(&bytes).unwrap()));
+    }
+    (builder.finish(), length)
+}
+
+#[test]
+fn every_state_fits_its_quota_in_a_snapshot_and_evicts_alike_after_a_restart() {
+    let (mut it, mut restarted) = (Fixture::default(), Fixture::default());
+    let long = "x".repeat(10_000);
+    it.write(Write::SetQuota { bytes: 100_000 }).unwrap();
+    it.txn(ops([put("a", &long), put("b", &long)])).unwrap();
+    let txns = [ops([touch("a"), touch("b")]), ops([put(&long, "")]), ops([delete(key(&long))])];
+    for txn in txns.iter().cycle().take(60) {
+        let (store, length) = reload(&it.store);
+        assert!(length <= 100_000 && store.total_bytes() <= 100_000, "{length}");
+        assert_eq!(store.total_bytes(), it.store.retained_bytes());
+        restarted.store = store;
+        assert_eq!(it.txn(txn.clone()).unwrap(), restarted.txn(txn.clone()).unwrap());
+        assert!(it.store == restarted.store);
+    }
+}
+
+#[test]
+fn no_transaction_leaves_the_store_far_beyond_its_quota() {
+    let mut it = Fixture::default();
+    let (large, quota) = ("x".repeat(1 << 20), 1 << 20);
+    it.write(Write::SetQuota { bytes: quota }).unwrap();
+    let puts = ["a", "b", "c"].map(|key| put(key, &large));
+    assert_eq!(it.txn(ops(&puts[..])), Err(Error::QuotaExceeded { quota }));
+    it.txn(ops(&puts[..2])).unwrap();
+    it.txn(ops(&puts[..2])).unwrap();
+    it.write(Write::SetQuota { bytes: 1 }).unwrap();
+    for op in [touch("a"), Op::Claim { key: "a".into(), id: ClaimId(1) }] {
+        assert_eq!(it.txn(op), Err(Error::QuotaExceeded { quota: 1 }));
+    }
+    it.txn(delete(all())).unwrap();
 }
 
 #[test]

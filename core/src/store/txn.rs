@@ -592,12 +592,7 @@ impl Store {
                 self.mvcc.check_readable(*revision)?;
             }
         }
-        for op in &*plan.operations {
-            if let Op::Put(Put { key, value: Some(value), .. }) = op {
-                self.check_space_for(key, value)?;
-            }
-        }
-        Ok(())
+        self.check_space_for(&plan.operations)
     }
 
     /// Evaluates the comparisons, and adds the operations that they select to `plan`.

@@ -325,6 +325,18 @@ impl Watchers {
         (self.count > 0).then(|| self.cursor.revision.prev())
     }
 
+    /// The oldest revision that a watch needs and can still get, with the number of the change
+    /// that it needs next. Visits every lagging watch.
+    pub(crate) fn slowest(&self, store: &Store) -> Option<(Revision, u64)> {
+        let streams = self.streams.values();
+        let lagging = streams.flat_map(|it| it.lagging.iter().filter_map(|id| it.watchers.get(id)));
+        let needs = lagging.filter(|watcher| !watcher.is_compacted(store)).map(|watcher| {
+            let Position { revision, sub } = watcher.next;
+            (if watcher.wants_previous(revision) { revision.prev() } else { revision }, sub)
+        });
+        needs.chain(self.pinned_revision().map(|revision| (revision, self.cursor.sub))).min()
+    }
+
     /// Handles a request. `available` is the reason, if any, why this node cannot create watches.
     pub(crate) fn on_request(
         &mut self,

@@ -125,13 +125,13 @@ struct Args {
 
     /// How much history to keep for watches and reads at earlier revisions: a duration (30s, 10m,
     /// 2h, 7d), a size (256MiB, 1GB), or one of each. `off` keeps it until a client compacts it.
-    /// The leader's value applies [default: 1h,256MiB]
+    /// The leader's value applies [default: 1h,256MiB, but at least 10 minutes]
     #[arg(long, value_name = "DURATION|SIZE", value_delimiter = ',')]
     history_retention: Vec<Bound>,
 
     /// The size of the keys and leases, such as 2GiB, at which writes that add to them are
-    /// rejected. History is compacted to fit too. The smallest value among the members applies
-    /// [default: about a quarter of the memory that the process may use]
+    /// rejected. History is compacted to fit too. The smallest value among the voters applies, or
+    /// less if disk space is short [default: about a quarter of the memory or of the disk]
     #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
     quota: Option<u64>,
 
@@ -373,7 +373,8 @@ mod tests {
             (vec![flag, "30s", flag, "4kib"], Some(30), Some(4_096)),
             (vec![flag, "off"], None, None),
         ] {
-            let expected = Retention { age: seconds.map(Duration::from_secs), bytes };
+            let age_min = args.is_empty().then_some(Duration::from_secs(600));
+            let expected = Retention { age: seconds.map(Duration::from_secs), bytes, age_min };
             assert_eq!(options(&args).history_retention, expected, "{args:?}");
         }
     }

@@ -8,7 +8,7 @@ pub(crate) use responder::{Answer, Hold, Ready, Replies};
 use crate::storage::recovery::RecoveryError;
 use raft_core::config::{Limits, Timing};
 use raft_core::error::Error;
-use raft_core::id::{NodeId, Ticket};
+use raft_core::id::{Incarnation, NodeId, Ticket};
 use raft_core::replica::{Envelope, JobResult};
 use raft_core::request::{ReplySize, Request, Response};
 use raft_core::store::auth::Caller;
@@ -36,6 +36,8 @@ pub enum Inbound {
     PeerConnected {
         /// The peer's id.
         node: NodeId,
+        /// The peer's incarnation.
+        incarnation: Incarnation,
         /// The address that the peer advertises, as `host:port`.
         address: String,
         /// The highest cluster version that the peer supports.
@@ -43,6 +45,8 @@ pub enum Inbound {
         /// The peer's quota in bytes, if it has reported one.
         quota_bytes: Option<u64>,
     },
+    /// The disk has space for a quota of this many bytes.
+    DiskQuota(u64),
     /// Messages from a peer. Their sender and recipient have been validated.
     Peer(Vec<Envelope>),
     /// Requests from one caller.

@@ -13,6 +13,7 @@ mod init;
 pub(crate) mod loader;
 mod memory;
 mod monitor;
+mod quota;
 pub(crate) mod resources;
 mod restored;
 mod systemd;
@@ -154,7 +155,8 @@ async fn run_incarnation(
         bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
     };
     let plan = MemoryPlan::new(options.memory_bytes.unwrap_or_else(memory_bytes));
-    let quota_bytes = options.quota_bytes.unwrap_or(plan.quota_bytes());
+    let quota_bytes =
+        options.quota_bytes.unwrap_or_else(|| quota::default_bytes(plan, &options.data_dir));
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
     let node = Arc::new(LocalNode {
@@ -176,7 +178,7 @@ async fn run_incarnation(
     let snapshot = opened.snapshot.take();
     let (mut replica, writer, disk_state, thread) =
         restore(options, &node, opened, clock, is_marked)?;
-    replica.set_quota(options.id, quota_bytes);
+    replica.set_quota(options.id, node.identity.incarnation, quota_bytes);
     threads.writer = Some(thread);
 
     if data_loss.is_none() {
@@ -194,7 +196,7 @@ async fn run_incarnation(
     let load = |snapshot| SnapshotLoader::start(snapshot, node.inbox.clone(), node.fatal.clone());
     let loader = snapshot.map(load).transpose().map_err(StartupError::cannot_start)?;
     threads.server = Some(Server::start(&api, listener)?);
-    tokio::spawn(resources::measure_disk(options.data_dir.clone(), node.disk_free_bytes.clone()));
+    tokio::spawn(quota::measure_disk(options.data_dir.clone(), node.clone()));
     if let Some(release) = control.hooks.release_memory {
         tokio::spawn(memory::release_periodically(release));
     }

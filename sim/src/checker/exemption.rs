@@ -37,6 +37,9 @@ pub(crate) enum Exemption {
     UnlockAfterNextLock,
     /// A tick that ends as many leases as it may leaves the other expired ones to the next tick.
     FullTick,
+    /// A restart of all nodes need not renew the leases if a delayed message of the old leader
+    /// arrives afterwards. Its receiver cannot tell that from a restart of itself alone.
+    LeaderHeardAfterBlackout,
 
     /// A leader may serve a read without a new confirmation while it holds a read lease. The lease
     /// is measured on the leader's clock; if that drifts too far, the read is reported as stale.

@@ -5,13 +5,16 @@
 //! time between consecutive entries of the same term. A lease must last for its time to live in
 //! service time, so it never ends early and an outage does not count against it. It must also end
 //! soon after that, so a failover does not give it its time again.
+//! A restart of all nodes does, and so may a leader that has not seen a recent tick.
 
 use crate::checker::exemption::Exemption;
+use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use crate::clock::TRUE_RATE_PPM;
 use crate::model::{EXPIRIES_MAX, LEASE_GAP_MAX_US, Model};
 use crate::sometimes::{Point, Sometimes};
-use raft_core::id::{LeaseId, Term};
+use raft_core::id::{Index, LeaseId, NodeId, Term};
+use raft_core::raft::event::Event;
 use raft_core::request::Reply;
 use raft_core::store::command::Write;
 use raft_core::time::{Instant, micros};
@@ -22,6 +25,9 @@ const ROUNDING_US: u64 = 100;
 
 /// How far a tick's timestamp may lag: a node reads its clock only when it gets an input.
 const TICK_LAG_MAX_US: u64 = 500_000;
+
+/// A node that has seen a tick this recently knows that there was no outage.
+const RECENT_US: u64 = 3_000_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leases {
@@ -34,6 +40,14 @@ pub(super) struct Leases {
     last_entry: (Term, Instant),
     /// The service time since the last command.
     gap_us: u64,
+    /// The term of the last leader before all nodes were down together.
+    blackout: Option<Term>,
+    /// The index, term and creation time of the last committed tick.
+    last_tick: (Index, Term, Instant),
+    /// When each node started, and when the last tick was created that it has seen since.
+    nodes: BTreeMap<NodeId, (Instant, Option<Instant>)>,
+    /// The second of these times, for each recent leader at its election.
+    leaders: BTreeMap<Term, Option<Instant>>,
 }
 
 /// The last committed grant or renewal of a lease. Acknowledged ones are among these, and were
@@ -50,6 +64,33 @@ struct Renewal {
 }
 
 impl Leases {
+    pub(super) fn on_start(&mut self, node: NodeId, now: Instant) {
+        self.nodes.insert(node, (now, None));
+    }
+
+    pub(super) fn on_blackout(&mut self) {
+        self.blackout = self.leaders.keys().next_back().copied();
+    }
+
+    /// Notes what a node has seen in a step, before which it had `applied` this index.
+    pub(super) fn on_step(&mut self, view: &View<'_>, applied: Index, events: &[Event]) {
+        let (started_at, seen) = self.nodes.entry(view.node).or_default();
+        let (index, term, at) = self.last_tick;
+        let has_applied = applied.max(view.snapshot.index) < index && index <= view.applied;
+        if has_applied && term == view.term && at > *started_at {
+            *seen = Some(at);
+        }
+        if view.followers.is_some() {
+            self.leaders.entry(view.term).or_insert(*seen);
+        }
+        for event in events {
+            if let Event::LeaderKnown { term, .. } = event {
+                self.blackout
+                    .take_if(|old| Exemption::LeaderHeardAfterBlackout.applies_if(*term <= *old));
+            }
+        }
+    }
+
     /// Checks the model's last entry, which a leader of `term` created at true time `at`.
     pub(super) fn on_commit(
         &mut self,
@@ -59,6 +100,7 @@ impl Leases {
         sometimes: &mut Sometimes,
     ) -> Check {
         let (last_term, last_at) = std::mem::replace(&mut self.last_entry, (term, at));
+        self.leaders.retain(|of, _| *of >= term);
         self.gap_us += if term == last_term { micros(at - last_at) } else { 0 };
         let (index, state) = (model.last(), model.state(model.last()));
         let Some((command, response)) = state.command.as_deref() else { return Ok(()) };
@@ -85,7 +127,28 @@ impl Leases {
                     format!("entry {index} revokes lease {id}, although no client asked for that")
                 })?;
             }
+            (Write::RenewAll, _) => {
+                let seen = self.leaders.get(&term).copied().flatten();
+                let is_needless =
+                    self.last_tick.1 == term || seen.is_some_and(|it| micros(at - it) < RECENT_US);
+                ensure(!is_needless || is_exempt, Property::Lease, || {
+                    format!("entry {index} renews all leases, although there was no outage")
+                })?;
+                sometimes.hit(Point::LeasesRenewedAfterOutage);
+                for renewal in self.renewals.values_mut() {
+                    sometimes.hit_if(
+                        micros(at - renewal.at) > renewal.ttl_us,
+                        Point::LeaseOutlivedOutage,
+                    );
+                    *renewal = Renewal { term, at, served_us: 0, counted_us: 0, ..*renewal };
+                }
+            }
             (Write::Tick, _) => {
+                self.last_tick = (index, term, at);
+                let is_older = |old| term > old && self.renewals.values().any(|it| it.term <= old);
+                ensure(!self.blackout.is_some_and(is_older), Property::Lease, || {
+                    format!("entry {index} ticks before the leases are renewed after a restart")
+                })?;
                 let is_full = self.renewals.len() == state.leases.len() + EXPIRIES_MAX;
                 sometimes.hit_if(is_full, Point::TickFull);
                 for (id, renewal) in &self.renewals {

@@ -90,7 +90,9 @@ impl Reference {
     ) -> Result<bool, CheckFailure> {
         let (index, before) =
             (self.model.last().next(), self.model.state(self.model.last()).revision);
+        let evictions = self.store.evictions();
         let (_, result) = self.store.apply(index, entry.time, command);
+        sometimes.hit_if(self.store.evictions() != evictions, Point::HistoryEvicted);
         let chosen_id = if let Ok(Applied::Lease { id, .. }) = result { id } else { LeaseId::NONE };
         let (expected, is_executed) = self.model.apply(entry.time, command, chosen_id);
         access::record_coverage(&self.model, sometimes);
@@ -109,6 +111,10 @@ impl Reference {
         ensure(agrees(&result, &expected) && self.store.revision() == revision, property, || {
             let kind = if is_executed { "is a new write" } else { "retries a write" };
             format!("entry {index} {kind} and has the result {result:?}, expected {expected:?}")
+        })?;
+        let compacted = (self.store.compact_revision(), self.model.state(index).compacted);
+        ensure(compacted.0 == compacted.1, Property::Model, || {
+            format!("entry {index} compacts to revision {}, not {}", compacted.0, compacted.1)
         })?;
         let sessions = (self.store.sessions().len(), self.model.session_count());
         ensure(sessions.0 == sessions.1, Property::Bounds, || {
@@ -206,7 +212,7 @@ impl Reference {
         }
         access::check_restored(node, applied, store, &self.model)?;
         let is_same = store.len() == self.model.keys(state.revision).len()
-            && store.next_tick().is_none() == state.leases.is_empty()
+            && store.next_expiry().is_none() == state.leases.is_empty()
             && self.check_same_state(node, applied, store).is_ok();
         ensure(is_same, Property::Restore, || {
             format!("a snapshot has changed the state of node {node} at entry {applied}")

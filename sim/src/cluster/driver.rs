@@ -25,6 +25,10 @@ impl Sim {
     /// Starts a node from its disk, as the native node does: it reads the data directory, probes
     /// its peers, and becomes a new incarnation if the directory is corrupt or stale.
     pub(super) fn start(&mut self, index: usize) -> Check {
+        self.checker.on_true_time(self.now);
+        if !self.nodes.iter().any(|node| node.is_up()) {
+            self.checker.on_blackout();
+        }
         let node = &self.nodes[index];
         let found = match node.disk.read() {
             Err(error) if node.disk.is_corrupt() => {
@@ -112,9 +116,15 @@ impl Sim {
     fn report_quotas(&mut self, index: usize) {
         let Some(quota) = self.options.store().and_then(|store| store.quota_bytes) else { return };
         let bytes = if self.is_recovering { u64::MAX } else { quota };
-        let ids = (1..=self.nodes.len() as u64).map(NodeId);
-        if let Some(replica) = &mut self.nodes[index].replica {
-            ids.for_each(|id| replica.set_quota(id, bytes));
+        let nodes: Vec<_> = self.nodes.iter().map(|node| (node.id, node.incarnation())).collect();
+        let node = &mut self.nodes[index];
+        if let Some(replica) = &mut node.replica {
+            nodes
+                .into_iter()
+                .for_each(|(id, incarnation)| replica.set_quota(id, incarnation, bytes));
+            // Nodes with odd IDs are short of disk space, so the quota changes with the quorum.
+            let is_short = node.id.0 % 2 == 1 && !self.is_recovering;
+            replica.set_disk_quota(if is_short { bytes - bytes / 8 } else { bytes });
         }
     }
 

@@ -140,7 +140,7 @@ impl<'a> Review<'a> {
             Write::Txn(txn) => self.outer_txn(txn),
             Write::Grant { ttl, .. } => self.flag(*ttl > TTL_MAX, Flaw::LongTtl),
             Write::Auth(change) => self.auth_change(change),
-            Write::Tick | Write::Configure(_) | Write::SetQuota { .. } => {
+            Write::Tick | Write::RenewAll | Write::Configure(_) | Write::SetQuota { .. } => {
                 self.flaws.push(Flaw::LeaderOnly);
             }
             Write::Compact { .. } | Write::KeepAlive { .. } | Write::Revoke { .. } => {}

@@ -35,7 +35,7 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         log_keep_bytes: raft.pick(&[200, 16 << 20]),
         snapshot_chunk_bytes: raft.pick(&[128, 1 << 10, 16 << 10]),
         // The age depends on the timing, so the caller chooses it.
-        history_retention: Retention { age: None, bytes: Some(history_bytes) },
+        history_retention: Retention { age: None, age_min: None, bytes: Some(history_bytes) },
         // A single-key client sends up to two values of 1,000 bytes.
         request_bytes_max: vary!(request_bytes_max: 2_100, 3_000),
         list_keys_max: vary!(list_keys_max: 1, 3),
@@ -56,7 +56,6 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         scans_max: vary!(scans_max: 1, 2),
         extra_items_max: vary!(extra_items_max: 4, 100),
         prefetch_keys_min: vary!(prefetch_keys_min: 0),
-        compaction_changes_max: vary!(compaction_changes_max: 8),
         backlog_bytes_min: vary!(backlog_bytes_min: 0, 1 << 10),
     }
 }
@@ -82,7 +81,6 @@ pub(super) fn enlarge(limits: Limits, random: &mut Random) -> Limits {
         watches_max: limits.watches_max.max(100),
         watch_window_bytes: random.pick(&[64 << 10, 1 << 20]),
         watch_work_max: random.pick(&[500, 16_384]),
-        compaction_changes_max: limits.compaction_changes_max.max(200),
         ..limits
     }
 }

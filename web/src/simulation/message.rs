@@ -52,7 +52,10 @@ pub fn classify(sim: &Sim, flight: &Flight) -> (MessageKind, Option<bool>, Term)
         Packet::Peer(envelope) => match &envelope.body {
             PeerBody::Raft(message) => return classify_raft(sim, flight, message),
             PeerBody::Forwarded { response, .. } => Some(response.is_ok()),
-            PeerBody::Forward { .. } | PeerBody::Subscribe | PeerBody::StateCheck(_) => None,
+            PeerBody::Forward { .. }
+            | PeerBody::Subscribe
+            | PeerBody::Quota(_)
+            | PeerBody::StateCheck(_) => None,
         },
     };
     (MessageKind::Forward, reply, Term(0))

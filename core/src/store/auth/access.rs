@@ -152,6 +152,7 @@ impl Store {
             Write::KeepAlive { id } | Write::Revoke { id } => user.lease(WRITE, &self.leases, *id),
             Write::Compact { .. }
             | Write::Tick
+            | Write::RenewAll
             | Write::Configure(_)
             | Write::SetQuota { .. }
             | Write::Auth(_) => Err(AuthError::PermissionDenied),

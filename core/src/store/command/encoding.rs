@@ -18,6 +18,10 @@ use std::borrow::Cow;
 /// The variants of [`Form`] before this one start with the key.
 const FULL_FORM_TAG: u8 = 3;
 
+/// A value shares the buffer of its command if the rest takes at most this many bytes, plus a
+/// sixteenth of the value. The value keeps that rest alive, and the quota does not count it.
+const SHARED_EXTRA_BYTES: usize = 48;
+
 /// A write in the log. Variant order is part of the log format: only append.
 #[derive(Serialize, Deserialize)]
 enum Form<'a> {
@@ -106,7 +110,7 @@ impl<'a> Form<'a> {
         let success = match value {
             None => vec![Op::Delete(Delete { keys: KeyRange::Key(key), previous: false })],
             Some(Slice(value)) => {
-                let is_most = value.len() > bytes.len() / 2;
+                let is_most = bytes.len() - value.len() <= SHARED_EXTRA_BYTES + value.len() / 16;
                 let value =
                     if is_most { bytes.slice_ref(value) } else { Bytes::copy_from_slice(value) };
                 vec![Op::Put(Put { lease, ..Put::new(key, value) })]
@@ -138,8 +142,8 @@ impl Command {
 
     /// Decodes a command from the log, or returns `None` if `bytes` are malformed.
     ///
-    /// The value of a single put shares `bytes` if it makes up most of them, so that the log and
-    /// the store hold one copy.
+    /// The value of a single put shares `bytes` if it makes up nearly all of them, so that the log
+    /// and the store hold one copy.
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let ((session, form), rest): ((_, Form<'_>), _) = postcard::take_from_bytes(bytes).ok()?;
         let caller = if rest.is_empty() {
@@ -171,7 +175,7 @@ mod tests {
             (Condition::Absent.put(Put { lease: Some(LeaseId(5)), ..put() }), true, true),
             (Condition::Revision(Revision(0)).put(put()), true, true),
             (Txn { failure: vec![get(&key)], ..update(put()) }, true, true),
-            (Condition::Value(long.clone()).put(put()), true, false),
+            (Condition::Value(long.slice(0..200)).put(put()), true, false),
             (Condition::Any.delete(key.clone()), true, false),
             (Txn { failure: vec![get(&"other".into())], ..update(put()) }, false, false),
             (Txn { compare: elsewhere, ..update(put()) }, false, false),

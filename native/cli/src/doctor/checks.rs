@@ -56,6 +56,7 @@ pub(super) fn run(cluster: &Cluster<'_>) -> Vec<(&'static str, Finding)> {
         ("timeouts", timeouts(cluster)),
         ("versions", versions(cluster)),
         ("quota", quota(cluster)),
+        ("history", history(cluster)),
         ("connections", connections(cluster)),
         ("certificates", certificates(cluster)),
         ("ports", ports(cluster)),
@@ -258,6 +259,17 @@ fn quota(cluster: &Cluster<'_>) -> Finding {
         Level::Warn.because(found, advice)
     } else {
         ok(found)
+    }
+}
+
+/// Whether the quota has recently forced out history.
+fn history(cluster: &Cluster<'_>) -> Finding {
+    match cluster.most_recent.store.history_cut_to_seconds {
+        Some(seconds) => Level::Warn.because(
+            format!("the quota has forced out history older than {seconds} s"),
+            "raise --quota on every node, or paged lists and resumed watches may fail as compacted",
+        ),
+        None => ok("the quota has room for the retained history".to_owned()),
     }
 }
 

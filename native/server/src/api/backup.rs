@@ -23,7 +23,7 @@ use tokio::task::yield_now;
 use tracing::info;
 
 /// How many backups a node streams at once. Each keeps the versions alive that are replaced while
-/// it runs.
+/// it runs, so a store that takes more than half of its quota allows only one.
 const BACKUPS_MAX: usize = 2;
 
 /// How many encoded chunks may wait for the client.
@@ -66,7 +66,10 @@ impl BackupStream {
         api.node.inbox.send(Inbound::CloneState(sender)).await;
         let snapshot = snapshot.await.map_err(|_| Error::NoQuorum)?;
         snapshot.store.auth().require_root(caller)?;
-        let permit = api.backups.0.clone().try_acquire_owned().map_err(|_| BUSY)?;
+        let is_large =
+            snapshot.store.quota().is_some_and(|it| snapshot.store.total_bytes() > it / 2);
+        let permits = if is_large { BACKUPS_MAX as u32 } else { 1 };
+        let permit = api.backups.0.clone().try_acquire_many_owned(permits).map_err(|_| BUSY)?;
         let revision = snapshot.store.revision();
         info!(%revision, "sending a backup to {caller}");
         let backup = Backup::new(Source::Cluster, api.node.identity.cluster, snapshot);

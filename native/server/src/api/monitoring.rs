@@ -194,6 +194,8 @@ fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     ] {
         out.gauge(name, help, value)?;
     }
+    let help = "Times that the quota forced out history before its retention ended.";
+    out.counters("raft_kv_history_evictions_total", help, [(Vec::new(), store.history_evictions)])?;
     let quota = store.quota_bytes.map(|bytes| (Vec::new(), bytes as f64));
     out.gauges("raft_kv_store_quota_bytes", "The cluster's quota.", quota)
 }

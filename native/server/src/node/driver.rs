@@ -14,7 +14,7 @@ use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Responder};
 use crate::node::control::Console;
 use crate::node::loader::SnapshotLoader;
 use crate::node::monitor::{Monitor, RequestKind};
-use crate::node::resources::QuotaLog;
+use crate::node::quota::{QuotaLog, stop_if_too_small};
 use crate::node::transcript::Transcript;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::{RecoveryError, unsupported_error};
@@ -141,12 +141,14 @@ impl Driver {
             }
             let effects = self.replica.effects();
             self.stop_if_outdated();
+            stop_if_too_small(self.replica.refused_for_quota(), &self.node);
             if self.node.fatal.check().is_err() {
                 return;
             }
             self.execute(effects);
             if self.replica.has_complete_state() {
-                self.quota_log.update(self.replica.store(), self.node.quota_bytes);
+                let evictions = self.replica.early_evictions();
+                self.quota_log.update(self.replica.store(), evictions, self.node.quota_bytes);
             }
             let raft = self.replica.raft();
             self.writer.set_commit(raft.durable_commit());
@@ -203,13 +205,20 @@ impl Driver {
         inbound.take_ready(batch);
         for input in batch.drain(..) {
             match input {
-                Inbound::PeerConnected { node, address, cluster_version_max, quota_bytes } => {
+                Inbound::PeerConnected {
+                    node,
+                    incarnation,
+                    address,
+                    cluster_version_max,
+                    quota_bytes,
+                } => {
                     if let Some(bytes) = quota_bytes {
-                        self.replica.set_quota(node, bytes);
+                        self.replica.set_quota(node, incarnation, bytes);
                     }
                     self.replica.set_supported_version(node, cluster_version_max);
                     self.links.peer_connected(node, &address);
                 }
+                Inbound::DiskQuota(bytes) => self.replica.set_disk_quota(bytes),
                 Inbound::Peer(envelopes) => {
                     for envelope in envelopes {
                         self.replica.step(now, Input::Peer(envelope));

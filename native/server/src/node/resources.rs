@@ -1,16 +1,7 @@
-//! Divides the node's memory between its consumers, and reports on the quota and the disk.
+//! Divides the node's memory between its consumers.
 
 use crate::net::limits::Capacity;
-use crate::storage::capacity::free_disk_bytes;
-use crate::throttle::Throttle;
 use raft_core::config::Limits;
-use raft_core::store::Store;
-use std::path::PathBuf;
-use std::time::Duration;
-use tokio::sync::watch;
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
-use tracing::{info, warn};
 
 /// The memory of an empty node in bytes: threads, buffers for peers and the disk, and sessions.
 const BASE_BYTES: u64 = 64 << 20;
@@ -21,13 +12,10 @@ const DIVIDED_BYTES_MIN: u64 = 128 << 20;
 /// The approximate memory of an idle connection, and of an HTTP/2 stream, in bytes.
 const CONNECTION_BYTES: usize = 32 << 10;
 
-/// The time between two measurements of the free disk space.
-const DISK_INTERVAL: Duration = Duration::from_secs(2);
-
 /// The memory that a node divides between the store, the log and its connections.
 ///
 /// The store gets only a quarter, because it is in memory twice while a snapshot is saved or
-/// received, and because the log may grow as large as the latest snapshot.
+/// received, and because the log may grow to half of the quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryPlan {
     bytes: usize,
@@ -70,53 +58,6 @@ impl MemoryPlan {
             streams_max: self.bytes / 8 / CONNECTION_BYTES,
             buffer_bytes_max: self.bytes / 6,
         }
-    }
-}
-
-/// Logs when the quota changes, and when its alarm is raised or cleared.
-#[derive(Debug, Default)]
-pub(super) struct QuotaLog {
-    quota: Option<u64>,
-    is_full: bool,
-    /// A store at its quota may fill up again after every delete.
-    throttle: Throttle,
-}
-
-impl QuotaLog {
-    /// Compares `store` with what was last logged. `own_quota` is this node's value.
-    pub(super) fn update(&mut self, store: &Store, own_quota: Option<u64>) {
-        let Some(quota) = store.quota() else { return };
-        if self.quota.replace(quota) != Some(quota) && own_quota.is_some_and(|own| quota < own) {
-            info!(
-                "the cluster's quota is {quota} bytes, less than this node's; it rises once every \
-                 member has connected with a higher --quota or more memory"
-            );
-        }
-        match (self.is_full, store.is_full()) {
-            (false, true) if self.throttle.allows() => {
-                self.is_full = true;
-                warn!(
-                    "alarm NOSPACE raised: the store has reached its quota of {quota} bytes and \
-                     rejects writes that add data; delete keys, or raise --quota on every node"
-                );
-            }
-            (true, false) => {
-                self.is_full = false;
-                info!("alarm NOSPACE cleared: the store is below its quota of {quota} bytes");
-            }
-            _ => {}
-        }
-    }
-}
-
-/// Measures the free space of `data_dir` forever. Another thread does that, because a hung disk
-/// must not stop the driver.
-pub(super) async fn measure_disk(data_dir: PathBuf, free_bytes: watch::Sender<Option<u64>>) {
-    loop {
-        let path = data_dir.clone();
-        free_bytes
-            .send_replace(spawn_blocking(move || free_disk_bytes(&path)).await.ok().flatten());
-        sleep(DISK_INTERVAL).await;
     }
 }
 

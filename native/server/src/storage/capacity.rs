@@ -1,9 +1,11 @@
 //! How much memory the process may use, and how much disk space is free.
 
+use crate::storage::name::Name;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
-use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::{fs, io};
 
 /// The memory that is assumed where the system does not report any, in bytes.
 const MEMORY_BYTES_DEFAULT: u64 = 8 << 30;
@@ -19,10 +21,37 @@ pub(crate) fn memory_bytes() -> u64 {
     limits.into_iter().flatten().fold(physical, u64::min)
 }
 
-/// The bytes that an unprivileged process can still write to the file system of `path`. Blocks for
-/// as long as that file system does.
-pub(crate) fn free_disk_bytes(path: &Path) -> Option<u64> {
-    statvfs(path).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+/// The space on the file system of a data directory, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskSpace {
+    pub(crate) total: u64,
+    /// What an unprivileged process can still write.
+    pub(crate) free: u64,
+    /// A lower and an upper bound on the node's own files, which change during the measurement.
+    pub(crate) own: [u64; 2],
+}
+
+impl DiskSpace {
+    /// Returns `None` if the file system reports no size. Blocks for as long as that does.
+    pub(crate) fn measure(data_dir: &Path) -> Option<Self> {
+        let before = own_bytes(data_dir);
+        let disk = statvfs(data_dir).ok().filter(|disk| disk.f_blocks > 0)?;
+        let own =
+            before.zip(own_bytes(data_dir)).map_or([0, u64::MAX], |(a, b)| [a.min(b), a.max(b)]);
+        let [total, free] =
+            [disk.f_blocks, disk.f_bavail].map(|it| it.saturating_mul(disk.f_frsize));
+        Some(Self { total, free, own })
+    }
+}
+
+/// The size of the files whose space the node can reuse, or `None` if one has just been renamed.
+fn own_bytes(data_dir: &Path) -> Option<u64> {
+    let size = |entry: io::Result<fs::DirEntry>| {
+        let entry = entry.ok()?;
+        let is_own = Name::of(&entry.path()).is_some_and(|name| name != Name::Quarantined);
+        Some(if is_own { entry.metadata().ok()?.blocks() * 512 } else { 0 })
+    };
+    fs::read_dir(data_dir).ok()?.map(size).sum()
 }
 
 fn physical_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {

@@ -18,12 +18,16 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The number of spares to keep ready: one for the next segment, and one for while its replacement
-/// is created.
+/// The number of spares that commands need: one for the next segment, and one for while its
+/// replacement is created.
 ///
 /// The disk counts as full while there are fewer and no space for another. Writes in flight, terms
 /// and votes still fit into the remaining spare.
-pub(super) const SPARES_TARGET: usize = 2;
+const SPARES_MIN: usize = 2;
+
+/// The number of spares to keep ready. If the free space vanishes, the additional one takes the
+/// writes until the quota has followed, and then the deletes.
+const SPARES_TARGET: usize = SPARES_MIN + 1;
 
 /// Maximum number of spares kept for recycling. About this many segments fill up between two
 /// snapshots, so a busy log neither creates nor deletes files.
@@ -55,8 +59,10 @@ pub(super) struct Preallocator {
     retirement: Option<Retirement>,
     /// Files to delete. Recovery does not require files with these names to be complete.
     obsolete: Vec<PathBuf>,
-    /// Set while the disk is full: when to retry creating a spare.
+    /// Set while there is no space for a spare: when to retry creating a spare.
     retry_at: Option<Instant>,
+    /// Whether a snapshot is using the space of spares, which must not be taken back meanwhile.
+    is_lending: bool,
     /// When a spare was last taken.
     taken_at: Instant,
     tasks: SyncSender<Task>,
@@ -109,6 +115,7 @@ impl Preallocator {
             retirement: None,
             obsolete: Vec::new(),
             retry_at: None,
+            is_lending: false,
             taken_at: Instant::now(),
             tasks,
             done,
@@ -140,11 +147,14 @@ impl Preallocator {
     /// # Errors
     /// `StorageFull` if there is no spare and no space for one, or the error of a failed task.
     pub(super) fn take(&mut self) -> io::Result<PathBuf> {
+        if self.is_lending && self.ready.len() < SPARES_MIN {
+            self.end_loan();
+        }
         if self.ready.is_empty() {
             self.retry_at = self.retry_at.map(|_| Instant::now());
             self.schedule();
         }
-        while self.ready.len() < SPARES_TARGET && self.running.is_some() {
+        while self.ready.len() < SPARES_MIN && self.running.is_some() {
             let done = self.done.recv().map_err(|_| thread_died())?;
             self.finish_task(done)?;
             self.schedule();
@@ -157,12 +167,32 @@ impl Preallocator {
 
     /// Whether the reserve is incomplete and there is no space to refill it.
     pub(super) fn is_full(&self) -> bool {
-        self.retry_at.is_some()
+        self.retry_at.is_some() && self.ready.len() < SPARES_MIN
+    }
+
+    /// Deletes spares to free `bytes` for a snapshot, which will free segments in turn. Returns
+    /// `false`, and does nothing, if that would take the last spare.
+    pub(super) fn lend(&mut self, bytes: u64) -> bool {
+        let count = bytes.div_ceil(SEGMENT_BYTES).max(1) as usize;
+        if count >= self.ready.len() {
+            return false;
+        }
+        for spare in self.ready.drain(..count) {
+            let _ = fs::remove_file(spare);
+        }
+        self.is_lending = true;
+        true
+    }
+
+    /// Lets the spares that [`Self::lend`] has deleted be created again.
+    pub(super) fn end_loan(&mut self) {
+        self.is_lending = false;
+        self.schedule();
     }
 
     /// Whether there is outstanding work, so that [`Self::poll`] should be called again soon.
     pub(super) fn needs_polling(&self) -> bool {
-        self.running.is_some() || !self.obsolete.is_empty() || self.is_full()
+        self.running.is_some() || !self.obsolete.is_empty() || self.retry_at.is_some()
     }
 
     /// Returns a spare that was taken but not used.
@@ -259,7 +289,7 @@ impl Preallocator {
             let recycled = self.ready.extract_if(.., |path| !created.contains(path));
             self.obsolete.extend(recycled.take(excess));
         }
-        let may_create = self.retry_at.is_none_or(|at| at <= Instant::now());
+        let may_create = !self.is_lending && self.retry_at.is_none_or(|at| at <= Instant::now());
         if self.ready.len() >= SPARES_TARGET || !may_create {
             if let Some(path) = self.obsolete.pop() {
                 self.start_task(Task::DeleteChunk(path));
@@ -275,7 +305,7 @@ impl Preallocator {
     /// The names for new spares. Segment numbers start at 1 and never reach the maximum, so no
     /// recycled spare has them.
     fn created_names(&self) -> [PathBuf; SPARES_TARGET] {
-        [0, u64::MAX].map(|number| self.dir.spare(number))
+        [0, u64::MAX, u64::MAX - 1].map(|number| self.dir.spare(number))
     }
 }
 

@@ -5,7 +5,8 @@
 //! node: the state after a failed fsync is unknown, and a retry can falsely succeed. So
 //! does the removal of a file that recovery needs, which is checked after every fsync.
 
-use crate::background;
+mod saves;
+
 use crate::descriptors;
 use crate::error::StartupError;
 use crate::fatal::Fatal;
@@ -15,12 +16,12 @@ use crate::storage::live_files::{Fingerprint, LiveFiles};
 use crate::storage::name::{IDENTITY, Name};
 use crate::storage::preallocate::Preallocator;
 use raft_core::id::{EntryId, Index, WriteSeq};
-use raft_core::raft::message::SnapshotMeta;
-use raft_core::wal::snapshot::Encoder;
-use raft_core::wal::{Op, Snapshot, Wal, Write};
+use raft_core::raft::message::Entry;
+use raft_core::wal::{Op, Wal, Write};
+use saves::{Saves, store_snapshot};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,13 +39,6 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The retry interval for a write that failed on a full disk.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
-
-/// The retry interval for a local snapshot that failed on a full disk. The log grows meanwhile.
-const SNAPSHOT_RETRY: Duration = Duration::from_secs(10);
-
-/// How much of a snapshot is written per fsync. It takes a disk a few milliseconds, which is how
-/// long a log fsync may be delayed.
-const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
 /// The size of a page in the page cache on most machines.
 const PAGE_BYTES: u64 = 4 << 10;
@@ -136,7 +130,7 @@ pub(crate) fn start(
         deferred: VecDeque::new(),
         report,
         fsyncs,
-        snapshot_save: SnapshotSave::Idle,
+        saves: Saves::default(),
         is_marked: false,
         has_unsynced: false,
         is_dir_dirty: false,
@@ -163,7 +157,7 @@ struct Writer {
     last_written: Option<Fingerprint>,
     last_synced: Option<Fingerprint>,
     preallocator: Preallocator,
-    snapshot_save: SnapshotSave,
+    saves: Saves,
     /// Whether the log ends in a sync marker that covers all entries as committed. The marker lets
     /// recovery tell corruption of the last record from a torn tail.
     is_marked: bool,
@@ -176,18 +170,6 @@ struct Writer {
     retire: Option<(u64, Option<EntryId>)>,
 }
 
-/// The state of saving a local snapshot in the background.
-enum SnapshotSave {
-    Idle,
-    /// A background thread is writing the snapshot.
-    Running(JoinHandle<SaveResult>),
-    /// The disk was full. Retry at this time.
-    DiskFull(Box<Snapshot>, Instant),
-}
-
-/// The result of the background thread. A failure returns the snapshot for a retry.
-type SaveResult = Result<SnapshotMeta, Box<(Snapshot, Failure)>>;
-
 impl Writer {
     fn run(mut self, fatal: &Fatal) {
         match fatal.catch_panic(|| self.run_batches()) {
@@ -199,9 +181,7 @@ impl Writer {
             None => self.preallocator.abort(),
         }
         // That thread shares the lock on the directory.
-        if let SnapshotSave::Running(thread) = self.snapshot_save {
-            let _ = thread.join();
-        }
+        let _ = self.saves.abandon();
     }
 
     /// Runs until shutdown or the first failure.
@@ -280,7 +260,7 @@ impl Writer {
             return (Some(job), false, false);
         }
         let must_poll = self.preallocator.needs_polling()
-            || !matches!(self.snapshot_save, SnapshotSave::Idle)
+            || !self.saves.is_idle()
             || (!self.is_marked && !self.preallocator.is_full());
         match self.jobs.recv_timeout(if must_poll { POLL_INTERVAL } else { IDLE_CHECK_INTERVAL }) {
             Ok(job) => (Some(job), false, false),
@@ -292,15 +272,12 @@ impl Writer {
     fn append(&mut self, mut write: Write) -> Result<(), Failure> {
         if write.replaces_log {
             // A local snapshot in progress is older than the leader's, so it is never logged.
-            if let SnapshotSave::Running(thread) =
-                std::mem::replace(&mut self.snapshot_save, SnapshotSave::Idle)
-                && let Err((_, failure)) = join_snapshot(thread).map_err(|failed| *failed)
-            {
-                failure.ignore_if_full()?;
-            }
+            self.saves.abandon()?;
+            self.preallocator.end_loan();
         } else if let Some(snapshot) = write.snapshot.take() {
-            self.save_in_background(*snapshot);
+            self.save_in_background(snapshot);
         }
+        self.saves.pace(write.entries.iter().map(Entry::size).sum());
         let ops = self.wal.append(&write);
         self.execute(ops)
     }
@@ -310,7 +287,7 @@ impl Writer {
             match op {
                 Op::StoreSnapshot(snapshot) => {
                     let dir = self.dir.clone();
-                    self.retry_while_full(|_| store_snapshot(&dir, &snapshot))?;
+                    self.retry_while_full(|_| store_snapshot(&dir, &snapshot, |_| true))?;
                 }
                 Op::OpenSegment { number, header, .. } => {
                     let header = padded(0, header);
@@ -430,57 +407,6 @@ impl Writer {
             *state != before
         });
     }
-
-    /// Saves a local snapshot on a background thread. If one is already in progress, this one is
-    /// skipped, which only postpones log compaction.
-    fn save_in_background(&mut self, snapshot: Snapshot) {
-        if matches!(self.snapshot_save, SnapshotSave::Running(_)) {
-            return;
-        }
-        let dir = self.dir.clone();
-        let store = move || {
-            match store_snapshot(&dir, &snapshot) {
-                // The snapshot is large, so it is dropped here, off the critical path.
-                Ok(()) => Ok(snapshot.meta),
-                Err(failure) => Err(Box::new((snapshot, failure))),
-            }
-        };
-        // If no thread can be spawned, skip this snapshot too.
-        if let Ok(thread) = background::spawn("snapshot", store) {
-            self.snapshot_save = SnapshotSave::Running(thread);
-        }
-    }
-
-    /// Logs a snapshot whose background save has finished, or retries a failed one. On shutdown,
-    /// waits for the save.
-    fn poll_snapshot_save(&mut self, is_shutdown: bool) -> Result<(), Failure> {
-        match std::mem::replace(&mut self.snapshot_save, SnapshotSave::Idle) {
-            SnapshotSave::Running(thread) if is_shutdown || thread.is_finished() => {
-                match join_snapshot(thread).map_err(|failed| *failed) {
-                    Ok(meta) => {
-                        let ops = self.wal.append_stored_snapshot(meta);
-                        self.execute(ops)
-                    }
-                    Err((snapshot, failure)) if failure.is_full() => {
-                        self.snapshot_save = SnapshotSave::DiskFull(
-                            Box::new(snapshot),
-                            Instant::now() + SNAPSHOT_RETRY,
-                        );
-                        Ok(())
-                    }
-                    Err((_, failure)) => Err(failure),
-                }
-            }
-            SnapshotSave::DiskFull(snapshot, at) if at <= Instant::now() && !is_shutdown => {
-                self.save_in_background(*snapshot);
-                Ok(())
-            }
-            snapshot_save => {
-                self.snapshot_save = snapshot_save;
-                Ok(())
-            }
-        }
-    }
 }
 
 /// Pads a write at `offset`, the end of the log, with zeros up to a page boundary. A partial page
@@ -491,32 +417,6 @@ fn padded(offset: u64, mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.reserve_exact(length - bytes.len());
     bytes.resize(length, 0);
     bytes
-}
-
-fn join_snapshot(thread: JoinHandle<SaveResult>) -> SaveResult {
-    thread.join().expect("the snapshot thread does not panic")
-}
-
-fn store_snapshot(dir: &DataDir, snapshot: &Snapshot) -> Result<(), Failure> {
-    let path = dir.snapshot(snapshot.meta.last);
-    let stored = dir.store(&path, |file| write_snapshot(snapshot, file));
-    stored.map_err(|error| Failure::new(&path, error))
-}
-
-/// Writes and fsyncs a snapshot in chunks. The encoded snapshot is never in memory as a whole, and
-/// a log fsync, which clients wait for, is delayed by at most one chunk.
-fn write_snapshot(snapshot: &Snapshot, file: &mut File) -> io::Result<()> {
-    let mut encoder = Encoder::new(snapshot.clone(), SNAPSHOT_CHUNK_BYTES);
-    let mut offset = 0;
-    loop {
-        let Some((chunk, is_last)) = encoder.chunk(offset) else { continue };
-        file.write_all(&chunk)?;
-        file.sync_data()?;
-        offset += chunk.len() as u64;
-        if is_last {
-            return Ok(());
-        }
-    }
 }
 
 /// The reason why an operation of the writer did not complete.

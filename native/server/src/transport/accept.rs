@@ -116,6 +116,7 @@ async fn receive_batches(
     node.inbox
         .send(Inbound::PeerConnected {
             node: peer.node,
+            incarnation: peer.incarnation,
             address: peer.address.clone(),
             cluster_version_max: peer.cluster_version_max,
             quota_bytes: peer.quota_bytes,

@@ -410,7 +410,10 @@ pub(super) fn is_bulk(envelope: &Envelope) -> bool {
             Request::Write { write, .. } => write.size() > BULK_VALUE_BYTES,
             _ => false,
         },
-        PeerBody::Forwarded { .. } | PeerBody::Subscribe | PeerBody::StateCheck(_) => false,
+        PeerBody::Forwarded { .. }
+        | PeerBody::Subscribe
+        | PeerBody::Quota(_)
+        | PeerBody::StateCheck(_) => false,
     }
 }
 

@@ -39,6 +39,7 @@ impl Generator<'_> {
         match self.random.below(8) {
             0 => self.random.pick(&[
                 Write::Tick,
+                Write::RenewAll,
                 Write::Configure(Settings::default()),
                 Write::SetQuota { bytes: 0 },
             ]),

@@ -87,6 +87,7 @@ fn each_problem_is_found_by_its_own_check() {
     let status = |change: fn(&mut Status)| problems(3, |it| change(it.status.as_mut().unwrap()));
     assert_eq!(status(|it| it.store.used_bytes = 81), "warn quota");
     assert_eq!(status(|it| it.store.used_bytes = 100), "fail quota");
+    assert_eq!(status(|it| it.store.history_cut_to_seconds = Some(9)), "warn history");
     assert_eq!(status(|it| it.applied_index = Index(8)), "fail quorum, fail nodes");
     assert_eq!(status(|it| it.disk = DiskHealth::Hung), "fail disk");
     assert_eq!(status(|it| it.resources.connections = 1), "warn connections");

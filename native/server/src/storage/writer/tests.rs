@@ -6,7 +6,8 @@ use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
 use raft_core::store::Store;
 use raft_core::time::ClusterTime;
-use raft_core::wal::SEGMENT_BYTES;
+use raft_core::wal::{SEGMENT_BYTES, Snapshot};
+use std::io::Write as _;
 
 const VALUE_BYTES: usize = 1 << 20;
 

@@ -1,0 +1,104 @@
+//! Drives the [lease clock](crate::store::lease), so that it runs exactly while holders can renew.
+//!
+//! The leader does not wait for one tick before it proposes the next, so slow disks do not slow the
+//! clock. It pauses only while a tick takes much longer than the previous one did.
+
+use crate::id::{EntryId, Term};
+use crate::replica::Replica;
+use crate::store::command::Write;
+use crate::store::lease::{GAP_MAX, TICK_INTERVAL};
+use crate::time::Instant;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// After this long without a leader, holders may have backed off for more than their leases have
+/// left, so the next leader renews them all.
+const OUTAGE: Duration = Duration::from_secs(5);
+
+/// The most ticks that may wait to be applied.
+const IN_FLIGHT_MAX: usize = 64;
+
+/// The state of a node's ticks.
+#[derive(Clone, Debug)]
+pub(super) struct Ticks {
+    /// The end of the log at startup. Entries up to it say nothing about the present.
+    restored: EntryId,
+    /// Whether the node has not seen the lease clock run since its start or since an outage. If it
+    /// is elected like that, the whole cluster may have been down.
+    suspects_outage: bool,
+    schedule: Schedule,
+}
+
+/// A leader's timers, for one term.
+#[derive(Clone, Debug, Default)]
+struct Schedule {
+    term: Term,
+    /// The proposals that are not applied yet, with their times.
+    in_flight: VecDeque<(EntryId, Instant)>,
+    /// When the next regular tick is due, if there are leases.
+    due: Option<Instant>,
+    /// How long the latest tick took to be applied.
+    latency: Duration,
+    /// No lease ends before this time, so that its holder can renew it after a stall.
+    grace_until: Instant,
+}
+
+impl Ticks {
+    pub(super) fn new(restored: EntryId) -> Self {
+        Self { restored, suspects_outage: true, schedule: Schedule::default() }
+    }
+
+    /// Notes that the node has applied a tick or a renewal of all leases, while it is in `term`.
+    pub(super) fn on_applied(&mut self, id: EntryId, term: Term) {
+        self.suspects_outage &= id.term < term || id <= self.restored;
+    }
+}
+
+impl Schedule {
+    /// Forgets the proposals that are applied. Returns whether the oldest was or is overdue.
+    fn update(&mut self, now: Instant, applied: EntryId) -> bool {
+        let patience = GAP_MAX + 2 * self.latency;
+        let Some(&(oldest, at)) = self.in_flight.front() else { return false };
+        if now - at > patience {
+            self.grace_until = now + GAP_MAX;
+        }
+        if oldest <= applied {
+            self.latency = now - at;
+            self.in_flight.retain(|(id, _)| *id > applied);
+        }
+        now - at > patience || self.in_flight.len() >= IN_FLIGHT_MAX
+    }
+}
+
+impl Replica {
+    /// As leader, proposes a tick or the renewal of all leases, if one is due.
+    pub(super) fn poll_ticks(&mut self) {
+        let (now, term) = (self.now, self.raft.term());
+        let is_current = self.applied.term == term && self.applied > self.ticks.restored;
+        self.ticks.suspects_outage |= self.leaderless_for() > OUTAGE;
+        let Ticks { suspects_outage, schedule, .. } = &mut self.ticks;
+        if schedule.term != term {
+            *schedule = Schedule { term, ..Schedule::default() };
+        }
+        let is_stalled = schedule.update(now, self.applied);
+        let Some(expiry) = self.store.next_expiry() else {
+            *suspects_outage &= !is_current;
+            schedule.due = None;
+            return;
+        };
+        let Some(time) = self.raft.cluster_time(now) else { return };
+        let is_idle = schedule.in_flight.is_empty();
+        let (write, is_due) = if *suspects_outage {
+            (Write::RenewAll, is_idle)
+        } else {
+            let due = *schedule.due.get_or_insert(now + TICK_INTERVAL);
+            let is_due = now >= due || (is_idle && expiry <= time);
+            let is_grace = now < schedule.grace_until && expiry <= time;
+            (Write::Tick, is_due && is_current && !is_stalled && !is_grace)
+        };
+        if is_due && let Some(id) = self.propose_own(write) {
+            self.ticks.schedule.in_flight.push_back((id, now));
+            self.ticks.schedule.due = Some(now + TICK_INTERVAL);
+        }
+    }
+}

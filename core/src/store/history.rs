@@ -1,0 +1,141 @@
+//! How much history the store keeps.
+//!
+//! The leader proposes compactions according to its [retention](crate::config::Retention). The
+//! quota needs no proposal: a command that leaves more history than the quota has room for *evicts*
+//! the oldest revisions as part of being applied. Every version counts in full, even if it shares
+//! its value in memory, so no state is larger in a snapshot or after a restart.
+//!
+//! A node may keep a bounded *backlog* of compacted history for its own clients.
+
+use crate::config::{Limits, Retention};
+use crate::id::Revision;
+use crate::store::Store;
+use crate::time::{ClusterTime, micros};
+use std::time::Duration;
+
+/// The history may always take this fraction of the quota, so that watches work in a full store.
+const HISTORY_DIVISOR: u64 = 16;
+
+/// An eviction leaves this fraction of the history's room free, so that evictions are batched.
+const EVICTION_DIVISOR: u64 = 16;
+
+/// The backlog may take this fraction of the quota.
+const BACKLOG_DIVISOR: u64 = 4;
+
+/// The compactions that the quota has forced since the store was created or read from a snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Evictions {
+    /// How many there were.
+    pub count: u64,
+    /// How far back the history reached after the latest one.
+    pub reach: Duration,
+}
+
+/// What a node remembers about its history. It does not affect the result of any command.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Notes {
+    evictions: Evictions,
+    /// The most bytes that one recent command has added, and the revision after it.
+    largest_growth: (u64, Revision),
+}
+
+impl Store {
+    /// The compactions that the quota has forced.
+    pub fn evictions(&self) -> Evictions {
+        self.history_notes.evictions
+    }
+
+    /// The approximate memory of the keys, the leases and the history, including garbage.
+    pub fn total_bytes(&self) -> u64 {
+        self.used_bytes() + self.history_bytes()
+    }
+
+    /// Like [`Store::total_bytes`], but without garbage: what they take after a restart.
+    pub fn retained_bytes(&self) -> u64 {
+        self.used_bytes() + self.mvcc.history_bytes_from(self.compact_revision())
+    }
+
+    /// How many bytes of history the quota leaves room for.
+    fn history_bytes_max(&self) -> u64 {
+        let unused = |quota: u64| quota.saturating_sub(self.used_bytes());
+        self.quota.map_or(u64::MAX, |quota| unused(quota).max(quota / HISTORY_DIVISOR))
+    }
+
+    /// Evicts the history that no longer fits after a command. `bytes_before` is the result of
+    /// [`Store::total_bytes`] before that command.
+    pub(super) fn fit_history(&mut self, bytes_before: u64) {
+        let growth = self.total_bytes().saturating_sub(bytes_before);
+        if growth >= self.largest_growth() {
+            self.history_notes.largest_growth = (growth, self.revision());
+        }
+        let (room, compacted) = (self.history_bytes_max(), self.compact_revision());
+        if self.history_bytes() <= room || self.mvcc.history_bytes_from(compacted) <= room {
+            return;
+        }
+        let target = self.oldest_within_bytes(compacted, room - room / EVICTION_DIVISOR);
+        if self.mvcc.compact(target).is_ok() {
+            let reach = Duration::from_micros(self.age(target.prev(), self.last_command_time()));
+            self.history_notes.evictions = Evictions { count: self.evictions().count + 1, reach };
+        }
+    }
+
+    fn largest_growth(&self) -> u64 {
+        let (bytes, revision) = self.history_notes.largest_growth;
+        if revision > self.mvcc.floor() { bytes } else { 0 }
+    }
+
+    /// How many bytes of history may be in memory with this fraction of the full backlog. The
+    /// largest command does not count, because no watch can deliver it before it is applied.
+    fn bytes_with_backlog(&self, limits: &Limits, divisor: u64) -> u64 {
+        let backlog = limits.backlog_bytes_min.max(self.quota.unwrap_or(0) / BACKLOG_DIVISOR);
+        self.history_bytes_max().saturating_add(backlog / divisor + self.largest_growth())
+    }
+
+    /// Whether a quarter of the backlog is in use. The rest is for the writes in flight.
+    pub(crate) fn has_backlog(&self, limits: &Limits) -> bool {
+        self.history_bytes() > self.bytes_with_backlog(limits, 4)
+    }
+
+    /// If the backlog is exceeded, the oldest revision that may stay in memory.
+    pub(crate) fn oldest_affordable(&self, limits: &Limits) -> Option<Revision> {
+        let bytes = self.bytes_with_backlog(limits, 1);
+        (self.history_bytes() > bytes).then(|| self.oldest_within_bytes(self.mvcc.floor(), bytes))
+    }
+
+    /// The revision to compact to, if the history exceeds its retention at `now`.
+    ///
+    /// A limit must be exceeded by a tenth before it triggers a compaction, so that compactions are
+    /// batched.
+    pub fn compaction_target(&self, limits: &Limits, now: ClusterTime) -> Option<Revision> {
+        let Retention { age, bytes, age_min } = limits.history_retention;
+        let is_kept = |revision, tenths: u64| {
+            let exceeds = |value, limit: u64| value > limit.saturating_add(limit / 10 * tenths);
+            let (since, size) = (self.age(revision, now), self.mvcc.history_bytes_from(revision));
+            let is_excess = age.is_some_and(|age| exceeds(since, micros(age)))
+                || bytes.is_some_and(|bytes| exceeds(size, bytes));
+            !is_excess || age_min.is_some_and(|age| !exceeds(since, micros(age)))
+        };
+        let oldest = self.compact_revision();
+        (oldest < self.revision() && !is_kept(oldest, 1))
+            .then(|| self.first_revision(oldest, |revision| is_kept(revision, 0)))
+    }
+
+    /// For how many microseconds `revision` has not been the current one.
+    fn age(&self, revision: Revision, now: ClusterTime) -> u64 {
+        self.mvcc.replaced_at(revision).map_or(0, |time| now.0.saturating_sub(time.0))
+    }
+
+    fn oldest_within_bytes(&self, from: Revision, bytes: u64) -> Revision {
+        self.first_revision(from, |revision| self.mvcc.history_bytes_from(revision) <= bytes)
+    }
+
+    /// Bisects for the first revision from `from` on that `holds` for, or else the current one.
+    fn first_revision(&self, from: Revision, holds: impl Fn(Revision) -> bool) -> Revision {
+        let (mut low, mut high) = (from, self.revision());
+        while low < high {
+            let middle = Revision(low.0.midpoint(high.0));
+            (low, high) = if holds(middle) { (low, middle) } else { (middle.next(), high) };
+        }
+        low
+    }
+}
