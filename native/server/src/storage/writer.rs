@@ -40,6 +40,11 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry interval for a write that failed on a full disk.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
+/// After an fsync this slow, the writer pauses briefly. The entries that were waiting for a free
+/// write then join the next fsync, instead of the one after it.
+const SLOW_SYNC: Duration = Duration::from_millis(500);
+const SLOW_SYNC_PAUSE: Duration = Duration::from_millis(25);
+
 /// The size of a page in the page cache on most machines.
 const PAGE_BYTES: u64 = 4 << 10;
 
@@ -236,7 +241,9 @@ impl Writer {
                 }
             }
         }
+        let started_at = Instant::now();
         self.sync()?;
+        let was_slow = started_at.elapsed() > SLOW_SYNC;
         // A sync marker is optional, so it must not use up the reserve of a full disk.
         if (is_idle || is_shutdown) && !self.preallocator.is_full() {
             let commit = Index(self.commit.load(Ordering::Relaxed));
@@ -247,6 +254,9 @@ impl Writer {
             self.is_marked = self.wal.is_fully_committed();
         }
         self.publish(durable, self.preallocator.is_full());
+        if was_slow {
+            thread::sleep(SLOW_SYNC_PAUSE);
+        }
         Ok(!is_shutdown)
     }
 
