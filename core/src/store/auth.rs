@@ -53,7 +53,7 @@ pub enum Caller {
         /// The user's name.
         name: Name,
         /// The [`User::password_revision`] at the log-in, or `None` for a client certificate. The
-        /// caller is refused once the user has another password.
+        /// caller is refused once that has changed, even while authentication is off.
         password_revision: Option<u64>,
     },
     /// A client that was admitted only so that it can log in, and has not. It may do nothing, even
@@ -281,7 +281,8 @@ pub enum AuthInfo {
 pub struct User {
     /// The hash of the password, which only the driver interprets.
     pub password_hash: Option<Secret>,
-    /// The auth revision at which the user was added or last got a new password.
+    /// The auth revision at which the user was added or last got a new password, or at which
+    /// authentication was last turned off. Each of these ends all earlier log-ins.
     pub password_revision: u64,
     roles: BTreeSet<Name>,
 }
@@ -356,7 +357,12 @@ impl Auth {
         let is_protected = |name: &str| is_enabled && name == ROOT;
         match change {
             AuthChange::Enable { .. } => unreachable!("handled by apply"),
-            AuthChange::Disable => self.token_key = None,
+            AuthChange::Disable => {
+                self.token_key = None;
+                for user in Arc::make_mut(&mut self.users).values_mut() {
+                    user.password_revision = password_revision;
+                }
+            }
             AuthChange::AddUser { user, password_hash } => {
                 ensure(!user.is_empty(), AuthError::EmptyUserName)?;
                 let (password_hash, roles) = (password_hash.clone(), BTreeSet::new());

@@ -9,8 +9,8 @@ use raft_core::store::auth::Secret;
 const MEMORY_KIB: u32 = 19 << 10;
 const PASSES: u32 = 2;
 
-/// A stored hash may demand at most this many times the memory and passes. Clients supply hashes,
-/// so without a bound one log-in could exhaust a node.
+/// A stored hash may demand this many times the passes and lanes, but no more memory. Clients
+/// supply hashes, so without a bound one log-in could exhaust a node.
 const COST_FACTOR_MAX: u32 = 4;
 
 fn hasher() -> Argon2<'static> {
@@ -46,10 +46,9 @@ pub fn verify(password: &Secret, stored: Option<&Secret>) -> bool {
 
 fn parse(stored: &Secret) -> Option<PasswordHash<'_>> {
     let hash = PasswordHash::new(str::from_utf8(stored.expose()).ok()?).ok()?;
-    let at_most = |name: &str, usual| {
-        hash.params.get_decimal(name).is_some_and(|cost| cost <= usual * COST_FACTOR_MAX)
-    };
-    (at_most("m", MEMORY_KIB) && at_most("t", PASSES) && at_most("p", 1)).then_some(hash)
+    let at_most = |name: &str, max| hash.params.get_decimal(name).is_some_and(|cost| cost <= max);
+    let is_quick = at_most("t", PASSES * COST_FACTOR_MAX) && at_most("p", COST_FACTOR_MAX);
+    (is_quick && at_most("m", MEMORY_KIB)).then_some(hash)
 }
 
 #[cfg(test)]
@@ -63,7 +62,7 @@ mod tests {
         assert!(!verify(&Secret::new("wrong"), Some(&stored)));
         assert!(!verify(&Secret::new(""), None));
 
-        let costly = str::from_utf8(stored.expose()).unwrap().replace("m=19456", "m=99999999");
+        let costly = str::from_utf8(stored.expose()).unwrap().replace("m=19456", "m=19457");
         assert!(parse(&stored).is_some() && parse(&Secret::new(costly)).is_none());
     }
 }

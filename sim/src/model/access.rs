@@ -91,6 +91,9 @@ impl Rules {
         let (name, token) = match caller {
             Caller::Untrusted { has_token: false } => return Err(AuthError::LoginRequired),
             Caller::Untrusted { has_token: true } => return Err(AuthError::InvalidToken),
+            Caller::User { password_revision: Some(_), .. } if !self.is_enabled => {
+                return Err(AuthError::InvalidToken);
+            }
             _ if !self.is_enabled => return Ok(()),
             Caller::Node => return Ok(()),
             Caller::Anonymous => return Err(AuthError::LoginRequired),
@@ -128,7 +131,10 @@ impl Rules {
                 require(root.roles.contains(ROOT), AuthError::RootRoleMissing)?;
                 (next.is_enabled, next.changes) = (true, self.changes);
             }
-            AuthChange::Disable if self.is_enabled => next.is_enabled = false,
+            AuthChange::Disable if self.is_enabled => {
+                next.is_enabled = false;
+                next.users.values_mut().for_each(|user| user.password_revision = password_revision);
+            }
             AuthChange::Disable => next.changes = self.changes,
             AuthChange::AddUser { user, .. } => {
                 require(!user.is_empty(), AuthError::EmptyUserName)?;

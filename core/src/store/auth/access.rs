@@ -29,7 +29,8 @@ struct Restricted<'a> {
 }
 
 impl Auth {
-    /// Checks that `caller` is logged in, if authentication is on.
+    /// Checks that `caller` is logged in, if authentication is on. A log-in by password or token
+    /// that has ended fails for good, whether authentication is on or off.
     ///
     /// # Errors
     ///
@@ -62,16 +63,17 @@ impl Auth {
         let user = match caller {
             Caller::Untrusted { has_token: false } => return Err(AuthError::LoginRequired),
             Caller::Untrusted { has_token: true } => return Err(AuthError::InvalidToken),
+            // An ended log-in must not gain full access while authentication is off.
+            Caller::User { name, password_revision: Some(revision) } => {
+                let user = self.user(name).filter(|user| user.password_revision == *revision);
+                user.filter(|_| self.is_enabled()).ok_or(AuthError::InvalidToken)?
+            }
             _ if !self.is_enabled() => return Ok(None),
             Caller::Node => return Ok(None),
             Caller::Anonymous => return Err(AuthError::LoginRequired),
             Caller::Unverified => return Err(AuthError::InvalidToken),
             Caller::User { name, password_revision: None } => {
                 self.user(name).ok_or(AuthError::PermissionDenied)?
-            }
-            Caller::User { name, password_revision: Some(revision) } => {
-                let user = self.user(name).filter(|user| user.password_revision == *revision);
-                user.ok_or(AuthError::InvalidToken)?
             }
         };
         Ok((!user.roles.contains(ROOT)).then_some(Restricted { auth: self, user }))

@@ -100,13 +100,24 @@ fn lease_needs_access_to_all_its_keys() {
 }
 
 #[test]
-fn log_in_ends_with_the_password() {
-    let mut store = store_with(&[]);
-    let password_revision = store.auth().user("ann").map(|ann| ann.password_revision);
-    let ann = Caller::User { name: "ann".into(), password_revision };
-    assert_eq!(store.auth().require_login(&ann), Ok(()));
-    change(&mut store, AuthChange::SetPassword { user: "ann".into(), password_hash: None });
-    assert_eq!(store.auth().require_login(&ann), Err(AuthError::InvalidToken));
+fn log_in_ends_for_good_with_its_password_its_user_or_the_token_key() {
+    use AuthChange::{AddUser, DeleteUser, Disable, Enable, SetPassword};
+    let name = || Name::from("ann");
+    for changes in [
+        vec![SetPassword { user: name(), password_hash: None }, Disable],
+        vec![DeleteUser { user: name() }, AddUser { user: name(), password_hash: None }],
+        vec![Disable, Enable { token_key: Secret::new("new") }],
+    ] {
+        let mut store = store_with(&[]);
+        let password_revision = store.auth().user("ann").map(|ann| ann.password_revision);
+        let ann = Caller::User { name: name(), password_revision };
+        assert_eq!(store.auth().require_login(&ann), Ok(()));
+        for step in changes {
+            change(&mut store, step);
+            assert_eq!(store.auth().require_login(&ann), Err(AuthError::InvalidToken));
+        }
+        assert_eq!(store.auth().require_login(&user("ann")), Ok(()), "a certificate stays valid");
+    }
 }
 
 #[test]

@@ -3,7 +3,9 @@
 //! The result is a [`Caller`], which accompanies each request to the replica. The replica decides
 //! what the caller may do, so every API enforces the same rules.
 
+mod hashing;
 mod passwords;
+mod rounds;
 mod token;
 
 use crate::inbox::Responder;
@@ -14,12 +16,13 @@ use base64::prelude::BASE64_STANDARD;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use hyper::http::Extensions;
-use passwords::{Passwords, Recalled};
+use passwords::Passwords;
 use raft_core::error::{AuthError, Error};
 use raft_core::request::{Consistency, Request};
 use raft_core::store::auth::{Auth, AuthQuery, Caller, NAME_BYTES_MAX, Name, Secret};
 use raft_core::store::command::Read;
 use raft_core::wire::Credentials;
+use rounds::Rounds;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,6 +37,17 @@ pub(crate) const ANONYMOUS_BYTES_MAX: usize = 8 << 10;
 
 /// A read that costs nothing but its consistency.
 const PROBE: Read = Read::Auth(AuthQuery::Status);
+
+/// How [`PROBE`] is read.
+#[derive(Clone, Copy)]
+enum Probe {
+    /// From this node's state, if it has any.
+    Local,
+    /// Linearizably. It fails as soon as the node has no leader.
+    Linearizable,
+    /// Linearizably, with retries across an election.
+    Retried,
+}
 
 /// The other end of a connection. The server adds it to the extensions of each request.
 #[derive(Clone, Debug)]
@@ -91,12 +105,15 @@ pub struct Authenticator {
     node: Arc<LocalNode>,
     passwords: Passwords,
     tokens: Tokens,
+    /// One for each kind of [`Probe`].
+    probes: [Rounds; 3],
 }
 
 impl Authenticator {
     /// Creates the authenticator of `node`.
     pub fn new(node: Arc<LocalNode>) -> Self {
-        Self { passwords: Passwords::default(), tokens: Tokens::new(node.identity.cluster), node }
+        let tokens = Tokens::new(node.identity.cluster);
+        Self { node, passwords: Passwords::default(), tokens, probes: Default::default() }
     }
 
     /// The caller of an HTTP or gRPC request. A header takes precedence over the certificate.
@@ -113,7 +130,7 @@ impl Authenticator {
             Some(Credentials::Token(token)) => {
                 let (mut caller, is_behind) = self.identify_token(&token).await;
                 if is_behind {
-                    self.node.inbox.submit(Caller::Node, PROBE.into(), Responder::Call).await.0?;
+                    self.probe(Probe::Retried).await?;
                     (caller, _) = self.identify_token(&token).await;
                 }
                 return Ok(if caller.name().is_some() { caller } else { remote.unverified() });
@@ -121,12 +138,10 @@ impl Authenticator {
             Some(Credentials::Password { user, password }) => (user, password),
         };
         // Basic credentials come with every request, so a known password needs no catching up.
-        let is_counted = match self.passwords.recall(&self.users(), remote.ip, &user, &password)? {
-            Recalled::Right(caller) => return Ok(caller),
-            Recalled::Wrong => true,
-            Recalled::Unknown => false,
-        };
-        match self.verify_password(remote.ip, &user, &password, is_counted).await {
+        if let Some(caller) = self.passwords.recall(&self.users(), remote.ip, &user, &password)? {
+            return Ok(caller);
+        }
+        match self.verify_password(remote.ip, &user, &password).await {
             Err(Error::Auth { reason: AuthError::NotEnabled }) => Ok(remote.unverified()),
             result => result,
         }
@@ -177,7 +192,7 @@ impl Authenticator {
                 Ok((caller, token.clone()))
             }
             Credentials::Password { user, password } => {
-                let caller = self.verify_password(remote.ip, user, password, false).await?;
+                let caller = self.verify_password(remote.ip, user, password).await?;
                 let token = self.token_for(&caller);
                 Ok((caller, token))
             }
@@ -189,25 +204,15 @@ impl Authenticator {
         ip: IpAddr,
         user: &Name,
         password: &Secret,
-        is_counted: bool,
     ) -> Result<Caller, Error> {
         let (users, is_current) = self.latest_users().await?;
         if users.token_key().is_none() {
-            return Err(self.unless_starting(AuthError::NotEnabled));
+            return Err(unless_starting(&self.node, AuthError::NotEnabled));
         }
-        match self.passwords.verify(&users, ip, user, password, is_counted).await {
+        match self.passwords.verify(&users, ip, user, password).await {
             // The user or the password may be newer than this node's state.
             Err(Error::Auth { .. }) if !is_current => Err(Error::NoQuorum),
             result => result,
-        }
-    }
-
-    /// A starting node may not have the latest users, so its refusals are not final.
-    fn unless_starting(&self, reason: AuthError) -> Error {
-        if self.node.is_starting.load(Ordering::Acquire) {
-            Error::Incomplete
-        } else {
-            reason.into()
         }
     }
 
@@ -219,7 +224,10 @@ impl Authenticator {
         else {
             return Secret::default();
         };
-        let claims = Claims::new(name.clone(), *password_revision, users.generation(), now());
+        // The token for a certificate ends like any other.
+        let current = users.user(name).map(|user| user.password_revision);
+        let Some(revision) = password_revision.or(current) else { return Secret::default() };
+        let claims = Claims::new(name.clone(), revision, users.generation(), now());
         self.tokens.sign(key, &claims)
     }
 
@@ -236,7 +244,25 @@ impl Authenticator {
     /// # Errors
     /// As [`Auth::require_login`].
     pub fn require_login(&self, caller: &Caller) -> Result<(), Error> {
-        self.node.auth.borrow().require_login(caller).map_err(|it| self.unless_starting(it))
+        self.node.auth.borrow().require_login(caller).map_err(|it| unless_starting(&self.node, it))
+    }
+
+    /// Resolves with the error of [`Authenticator::require_login`] as soon as there is one: when
+    /// this node applies the change that ends the credential, or at once if it is not valid now.
+    /// The credential of an anonymous caller ends when authentication is turned on.
+    ///
+    /// The caller may have made that change itself, and still be waiting for the response.
+    pub fn ended(&self, caller: &Caller) -> impl Future<Output = Error> + Send + use<> {
+        let (node, caller) = (self.node.clone(), caller.clone());
+        async move {
+            let mut users = node.auth.subscribe();
+            loop {
+                if let Err(reason) = users.borrow_and_update().require_login(&caller) {
+                    return unless_starting(&node, reason);
+                }
+                users.changed().await.expect("the node holds the sender");
+            }
+        }
     }
 
     /// Checks that `caller` is an administrator, for a request that does not reach the replica.
@@ -244,7 +270,11 @@ impl Authenticator {
     /// # Errors
     /// As [`Auth::require_root`], or [`Error::Incomplete`].
     pub async fn require_root(&self, caller: &Caller) -> Result<(), Error> {
-        self.latest_users().await?.0.require_root(caller).map_err(|it| self.unless_starting(it))
+        self.latest_users()
+            .await?
+            .0
+            .require_root(caller)
+            .map_err(|it| unless_starting(&self.node, it))
     }
 
     /// This node's copy of the users and roles.
@@ -255,19 +285,35 @@ impl Authenticator {
     /// The current users and `true`, or without a quorum those that this node knows and `false`.
     async fn latest_users(&self) -> Result<(Auth, bool), Error> {
         let is_current = self.catch_up().await;
-        let is_known = is_current || self.probe(Consistency::Local).await;
+        let is_known = is_current || self.probe(Probe::Local).await.is_ok();
         if is_known { Ok((self.users(), is_current)) } else { Err(Error::Incomplete) }
     }
 
     /// Waits until this node has applied every acknowledged change. Returns `false` as soon as it
     /// has no leader.
     async fn catch_up(&self) -> bool {
-        self.probe(Consistency::Linearizable).await
+        self.probe(Probe::Linearizable).await.is_ok()
     }
 
-    async fn probe(&self, consistency: Consistency) -> bool {
-        self.node.inbox.call(Caller::Node, Request::Read { read: PROBE, consistency }).await.is_ok()
+    /// Anyone can cause a probe, so concurrent callers share one.
+    async fn probe(&self, probe: Probe) -> Result<(), Error> {
+        let (consistency, responder): (_, fn(_) -> _) = match probe {
+            Probe::Local => (Consistency::Local, Responder::Attempt),
+            Probe::Linearizable => (Consistency::Linearizable, Responder::Attempt),
+            Probe::Retried => (Consistency::Linearizable, Responder::Call),
+        };
+        let node = self.node.clone();
+        let read = move || {
+            let (node, request) = (node.clone(), Request::Read { read: PROBE, consistency });
+            async move { node.inbox.submit(Caller::Node, request, responder).await.0.map(drop) }
+        };
+        self.probes[probe as usize].join(read).await
     }
+}
+
+/// A starting node may not have the latest users, so its refusals are not final.
+fn unless_starting(node: &LocalNode, reason: AuthError) -> Error {
+    if node.is_starting.load(Ordering::Acquire) { Error::Incomplete } else { reason.into() }
 }
 
 /// The credentials in a request's headers. Malformed ones count as a token, which is invalid.

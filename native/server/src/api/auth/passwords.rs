@@ -1,72 +1,79 @@
-//! Verifies passwords with bounded CPU and memory, and limits the rate of guesses.
+//! Verifies passwords, and limits the rate of guesses.
 //!
-//! Failures are counted per address and user name, so an attacker cannot lock a user out at other
-//! addresses, nor other users at the attacker's own. Addresses take turns at hashing. A password
-//! that has been verified once is recognized by a keyed digest, and waits for nobody.
+//! Guesses are counted per address and user name, so an attacker cannot lock a user out at other
+//! addresses, nor other users at the attacker's own. Repeating a guess reveals nothing, so it is
+//! not counted again: a client with a stale password locks nobody out. A password that has been
+//! hashed once is recognized by a keyed digest, and waits for nobody.
 
+use super::hashing::{BUSY, Hashing, Owner};
 use hashbrown::HashMap;
 use raft_core::error::{AuthError, Error};
-use raft_core::store::auth::{Auth, Caller, NAME_BYTES_MAX, Name, Secret};
+use raft_core::store::auth::{Auth, Caller, Name, Secret};
 use raft_net::password;
 use ring::hmac;
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{self, Semaphore};
-use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use tracing::warn;
 
-/// How many passwords a node hashes at once. Each takes one core and 19 MiB.
-const HASHES_MAX: usize = 2;
+/// After a burst of this many wrong guesses, a source gets one per [`GUESS_INTERVAL`].
+const GUESS_BURST: u32 = 20;
+const GUESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a password may wait for its turn.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How many of its latest guesses a source can repeat without being counted.
+const REPEATABLE_MAX: usize = 4;
 
-/// The number of queues over which addresses are spread.
-const QUEUES: usize = 256;
+/// The most sources whose guesses are remembered. They take about 2 MiB.
+const SOURCES_MAX: usize = 14_000;
 
-/// After a burst of this many failures, a user name gets one attempt per [`FAILURE_INTERVAL`].
-const FAILURE_BURST: u32 = 20;
-const FAILURE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The most pairs of address and user name whose failures are remembered.
-const SOURCES_MAX: usize = 16_384;
-
-const BUSY: Error = Error::Overloaded { retry_after_ms: 1_000 };
+/// A truncated HMAC. Clients do not know its key, so the time of a comparison tells them nothing.
+type Digest = [u8; 16];
 
 /// An address, and the name that it tries.
-type Source = (IpAddr, Name);
+type Source = (IpAddr, Digest);
 
 pub(super) struct Passwords {
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     /// Random, so that the digests are of no use outside this process.
     digest_key: hmac::Key,
-    hashes: Arc<Semaphore>,
-    queues: Vec<sync::Mutex<()>>,
-    queue_of: RandomState,
+    hashing: Hashing,
 }
 
 #[derive(Default)]
 struct State {
-    /// When all failures of each source will be forgiven (the generic cell rate algorithm).
-    forgiven_at: HashMap<Source, Instant>,
-    /// The password revision and the digest of each user who has logged in here.
-    verified: HashMap<Name, (u64, hmac::Tag)>,
+    guesses: HashMap<Source, Guesses>,
+    /// The password of each user who has logged in here.
+    verified: HashMap<Name, Digest>,
     /// The generation of the users for which `verified` was last pruned.
     generation: u64,
+}
+
+struct Guesses {
+    /// When all of them will be forgiven (the generic cell rate algorithm).
+    forgiven_at: Instant,
+    /// The latest ones, oldest first, and whether each has been hashed and found wrong.
+    latest: Vec<(Digest, bool)>,
+    is_for_user: bool,
+}
+
+/// One attempt to log in.
+struct Attempt {
+    source: Source,
+    name: Name,
+    /// `None` if there is no such user.
+    password_revision: Option<u64>,
+    /// Covers the password revision too, so that a verdict ends when the password changes.
+    password: Digest,
 }
 
 impl Default for Passwords {
     fn default() -> Self {
         Self {
-            state: Mutex::default(),
+            state: Arc::default(),
             digest_key: hmac::Key::new(hmac::HMAC_SHA256, &password::random_bytes::<32>()),
-            hashes: Arc::new(Semaphore::new(HASHES_MAX)),
-            queues: (0..QUEUES).map(|_| sync::Mutex::new(())).collect(),
-            queue_of: RandomState::new(),
+            hashing: Hashing::default(),
         }
     }
 }
@@ -77,149 +84,157 @@ impl fmt::Debug for Passwords {
     }
 }
 
-/// What the digests say about a password.
-pub(super) enum Recalled {
-    Right(Caller),
-    /// The user's password is known, and is another.
-    Wrong,
-    Unknown,
-}
-
 impl Passwords {
-    /// Returns the caller if the password has been verified before. Otherwise the next step must be
-    /// [`Passwords::verify`].
+    /// Returns the caller if the password has been verified before. Otherwise it counts as a guess,
+    /// because a client that gets no answer at once knows that it was wrong.
     pub(super) fn recall(
         &self,
         users: &Auth,
         ip: IpAddr,
         user: &Name,
         password: &Secret,
-    ) -> Result<Recalled, Error> {
-        let source = (network(ip), user.clone());
-        let recalled = self.look_up(users, &source, password)?;
-        // A client that gets no answer at once knows that it was wrong, so that counts before it
-        // can disconnect.
-        if matches!(recalled, Recalled::Wrong) {
-            self.count_failure(users, &source);
+    ) -> Result<Option<Caller>, Error> {
+        if !users.is_enabled() {
+            return Ok(None);
         }
-        Ok(recalled)
+        let attempt = self.attempt(users, ip, user, password);
+        let verdict = lock(&self.state).admit(&attempt, Instant::now())?;
+        Ok(attempt.conclude(verdict == Some(true)).ok())
     }
 
-    /// Checks a password. A wrong one is always hashed, whether or not the user exists.
-    /// `is_counted` says that [`Passwords::recall`] has just counted it as a failure.
+    /// Checks a password. A new guess is always hashed, whether or not the user exists.
     pub(super) async fn verify(
         &self,
         users: &Auth,
         ip: IpAddr,
         user: &Name,
         password: &Secret,
-        is_counted: bool,
     ) -> Result<Caller, Error> {
-        if user.len() > NAME_BYTES_MAX {
-            return Err(AuthError::LoginFailed.into());
+        let attempt = self.attempt(users, ip, user, password);
+        if let Some(is_right) = lock(&self.state).admit(&attempt, Instant::now())? {
+            return attempt.conclude(is_right);
         }
-        let (source, deadline) = ((network(ip), user.clone()), Instant::now() + QUEUE_TIMEOUT);
-        let is_counted = is_counted
-            || match self.recall(users, ip, user, password)? {
-                Recalled::Right(caller) => return Ok(caller),
-                Recalled::Wrong => true,
-                Recalled::Unknown => false,
-            };
-        let _turn = self.wait_for_turn(ip, deadline).await?;
-        if !is_counted {
-            // Many connections of one client log in at once, and only the first needs the hash.
-            if let Recalled::Right(caller) = self.look_up(users, &source, password)? {
-                return Ok(caller);
+        let owner = users.user(user).map_or(Owner::Unknown, |_| Owner::User(user.clone()));
+        let turn = self.hashing.enter(network(ip), owner).await?;
+        // Many connections of one client log in at once, and only the first needs the hash.
+        if let Some(is_right) = lock(&self.state).verdict(&attempt) {
+            return attempt.conclude(is_right);
+        }
+        let (state, users, password) = (self.state.clone(), users.clone(), password.clone());
+        let check = move || {
+            let user = users.user(&attempt.name);
+            let stored = user.and_then(|user| user.password_hash.as_ref());
+            let is_right = password::verify(&password, stored);
+            lock(&state).record(&users, &attempt, is_right);
+            if !is_right {
+                // An unknown name may be a password that was typed into the wrong field.
+                let user = user.map_or("(unknown)", |_| &attempt.name);
+                warn!(?user, from = %ip, "log-in failed");
             }
-            self.count_failure(users, &source);
-        }
-        let known = users.user(user);
-        let (guess, stored) = (password.clone(), known.and_then(|it| it.password_hash.clone()));
-        let is_right =
-            self.run(deadline, move || password::verify(&guess, stored.as_ref())).await?;
-        let Some(known) = known.filter(|_| is_right) else {
-            // An unknown name may be a password that was typed into the wrong field.
-            let user = if known.is_some() { &**user } else { "(unknown)" };
-            warn!(?user, from = %ip, "log-in failed");
-            return Err(AuthError::LoginFailed.into());
+            attempt.conclude(is_right)
         };
-        let digest = hmac::sign(&self.digest_key, password.expose());
-        let mut state = self.lock();
-        state.forgiven_at.entry(source).and_modify(|at| *at -= FAILURE_INTERVAL);
-        if std::mem::replace(&mut state.generation, users.generation()) != users.generation() {
-            state.verified.retain(|name, _| users.user(name).is_some());
-        }
-        state.verified.insert(user.clone(), (known.password_revision, digest));
-        Ok(Caller::User { name: user.clone(), password_revision: Some(known.password_revision) })
+        self.hashing.run(turn, check).await?
     }
 
     /// Hashes a new password.
     pub(super) async fn hash(&self, ip: IpAddr, password: Secret) -> Result<Secret, Error> {
-        let deadline = Instant::now() + QUEUE_TIMEOUT;
-        let _turn = self.wait_for_turn(ip, deadline).await?;
-        self.run(deadline, move || password::hash(&password)).await
+        let turn = self.hashing.enter(network(ip), Owner::New).await?;
+        self.hashing.run(turn, move || password::hash(&password)).await
     }
 
-    /// Fails if `source` has no attempts left, even for the right password.
-    fn look_up(&self, users: &Auth, source: &Source, password: &Secret) -> Result<Recalled, Error> {
-        let (name, state) = (&source.1, self.lock());
-        let limit = Instant::now() + FAILURE_INTERVAL * (FAILURE_BURST - 1);
-        if state.forgiven_at.get(source).is_some_and(|at| *at > limit) {
-            return Err(BUSY);
-        }
-        let user = users.user(name).filter(|_| users.is_enabled());
-        let password_revision = user.map(|user| user.password_revision);
-        let verified = state.verified.get(name).copied();
-        drop(state);
-        let Some((_, digest)) = verified.filter(|it| Some(it.0) == password_revision) else {
-            return Ok(Recalled::Unknown);
+    fn attempt(&self, users: &Auth, ip: IpAddr, name: &Name, password: &Secret) -> Attempt {
+        let digest = |number: u64, bytes: &[u8]| -> Digest {
+            let mut context = hmac::Context::with_key(&self.digest_key);
+            context.update(&number.to_le_bytes());
+            context.update(bytes);
+            *context.sign().as_ref().first_chunk().expect("SHA-256 has 32 bytes")
         };
-        Ok(match hmac::verify(&self.digest_key, password.expose(), digest.as_ref()) {
-            Ok(()) => Recalled::Right(Caller::User { name: name.clone(), password_revision }),
-            Err(_) => Recalled::Wrong,
-        })
+        let password_revision = users.user(name).map(|user| user.password_revision);
+        Attempt {
+            source: (network(ip), digest(0, name.as_bytes())),
+            name: name.clone(),
+            password_revision,
+            password: digest(password_revision.unwrap_or(0), password.expose()),
+        }
     }
+}
 
-    fn count_failure(&self, users: &Auth, source: &Source) {
-        let (now, forgiven_at) = (Instant::now(), &mut self.lock().forgiven_at);
-        if forgiven_at.len() >= SOURCES_MAX {
-            // Made-up names must not push out the failures against real users.
-            forgiven_at.retain(|(_, name), at| *at > now && users.user(name).is_some());
-            if forgiven_at.len() >= SOURCES_MAX / 2 {
-                forgiven_at.clear();
+impl Attempt {
+    fn conclude(self, is_right: bool) -> Result<Caller, Error> {
+        let revision = self.password_revision.filter(|_| is_right).ok_or(AuthError::LoginFailed)?;
+        Ok(Caller::User { name: self.name, password_revision: Some(revision) })
+    }
+}
+
+impl State {
+    /// Counts `attempt` if it is a new guess, and returns its [verdict](State::verdict). Fails if
+    /// its source has no guesses left, even for the right password.
+    fn admit(&mut self, attempt: &Attempt, now: Instant) -> Result<Option<bool>, Error> {
+        let verdict = self.verdict(attempt);
+        if let Some(guesses) = self.guesses.get(&attempt.source) {
+            if guesses.latest.iter().any(|(guess, _)| *guess == attempt.password) {
+                return Ok(verdict);
+            }
+            if guesses.forgiven_at > now + GUESS_INTERVAL * (GUESS_BURST - 1) {
+                return Err(BUSY);
             }
         }
-        let at = forgiven_at.entry(source.clone()).or_insert(now);
-        *at = now.max(*at) + FAILURE_INTERVAL;
+        if verdict.is_none() {
+            self.count(attempt, now);
+        }
+        Ok(verdict)
     }
 
-    async fn wait_for_turn(
-        &self,
-        ip: IpAddr,
-        deadline: Instant,
-    ) -> Result<sync::MutexGuard<'_, ()>, Error> {
-        let queue = &self.queues[self.queue_of.hash_one(network(ip)) as usize % QUEUES];
-        timeout_at(deadline, queue.lock()).await.map_err(|_| BUSY)
+    /// Whether the password is right, if it has been hashed before.
+    fn verdict(&self, attempt: &Attempt) -> Option<bool> {
+        if self.verified.get(&attempt.name) == Some(&attempt.password) {
+            return Some(true);
+        }
+        let guesses = self.guesses.get(&attempt.source)?;
+        guesses.latest.contains(&(attempt.password, true)).then_some(false)
     }
 
-    /// Runs `work` on a blocking thread. It keeps its permit even if the client goes away.
-    async fn run<T: Send + 'static>(
-        &self,
-        deadline: Instant,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Error> {
-        let permit = timeout_at(deadline, self.hashes.clone().acquire_owned()).await;
-        let permit = permit.ok().and_then(Result::ok).ok_or(BUSY)?;
-        let work = move || {
-            let _permit = permit;
-            work()
-        };
-        spawn_blocking(work).await.map_err(|_| BUSY)
+    fn count(&mut self, attempt: &Attempt, now: Instant) {
+        if self.guesses.len() >= SOURCES_MAX {
+            // Made-up names must not push out the guesses against real users.
+            self.guesses.retain(|_, guesses| guesses.forgiven_at > now && guesses.is_for_user);
+            if self.guesses.len() >= SOURCES_MAX / 2 {
+                self.guesses.clear();
+            }
+        }
+        let none = Guesses { forgiven_at: now, latest: Vec::new(), is_for_user: false };
+        let guesses = self.guesses.entry(attempt.source).or_insert(none);
+        guesses.is_for_user = attempt.password_revision.is_some();
+        guesses.forgiven_at = now.max(guesses.forgiven_at) + GUESS_INTERVAL;
+        if guesses.latest.len() == REPEATABLE_MAX {
+            guesses.latest.remove(0);
+        }
+        guesses.latest.push((attempt.password, false));
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Remembers the result of a hash. The right password no longer counts as a guess.
+    fn record(&mut self, users: &Auth, attempt: &Attempt, is_right: bool) {
+        if let Some(guesses) = self.guesses.get_mut(&attempt.source)
+            && let Some(at) = guesses.latest.iter().position(|it| it.0 == attempt.password)
+        {
+            if is_right {
+                guesses.latest.remove(at);
+                guesses.forgiven_at -= GUESS_INTERVAL;
+            } else {
+                guesses.latest[at].1 = true;
+            }
+        }
+        if is_right {
+            if std::mem::replace(&mut self.generation, users.generation()) != users.generation() {
+                self.verified.retain(|name, _| users.user(name).is_some());
+            }
+            self.verified.insert(attempt.name.clone(), attempt.password);
+        }
     }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// One host may own a whole IPv6 /64, so that counts as one address.
@@ -234,21 +249,42 @@ fn network(ip: IpAddr) -> IpAddr {
 mod tests {
     use super::super::token::tests::users;
     use super::*;
+    use futures_util::FutureExt as _;
+    use futures_util::future::join_all;
+
+    #[test]
+    fn guesses_block_only_their_address_and_name() {
+        let (passwords, users, now) = (Passwords::default(), users(None), Instant::now());
+        let attempt = |host, name: &str, password: &str| {
+            passwords.attempt(&users, [10, 0, 0, host].into(), &name.into(), &Secret::new(password))
+        };
+        let (mut state, right) = (State::default(), attempt(1, "root", "right"));
+        state.record(&users, &right, true);
+        for guess in 0..GUESS_BURST {
+            assert_eq!(state.admit(&right, now), Ok(Some(true)));
+            assert_eq!(state.admit(&attempt(1, "root", &guess.to_string()), now), Ok(None));
+        }
+        for name in 0..=SOURCES_MAX {
+            assert_eq!(state.admit(&attempt(1, &name.to_string(), "right"), now), Ok(None));
+        }
+        assert!(state.guesses.len() <= SOURCES_MAX);
+        assert_eq!(state.admit(&right, now), Err(BUSY));
+        assert_eq!(state.admit(&attempt(2, "root", "right"), now), Ok(Some(true)));
+        assert_eq!(state.admit(&right, now + GUESS_INTERVAL), Ok(Some(true)));
+    }
 
     #[tokio::test]
-    async fn failures_block_only_their_address_and_name() {
-        let (right, wrong) = (Secret::new("right"), Secret::new("wrong"));
+    async fn stale_password_is_counted_and_hashed_once() {
+        let (right, stale) = (Secret::new("right"), Secret::new("stale"));
         let (passwords, users) = (Passwords::default(), users(Some(password::hash(&right))));
-        let (attacker, other, root) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into(), "root".into());
-        let failed = Err(AuthError::LoginFailed.into());
-        assert_eq!(passwords.verify(&users, attacker, &root, &wrong, false).await, failed);
-        assert!(passwords.lock().forgiven_at.contains_key(&(attacker, Name::clone(&root))));
-        for _ in 0..1_000 {
-            passwords.count_failure(&users, &(attacker, Name::clone(&root)));
+        let (ip, root, failed) = ([10, 0, 0, 1].into(), "root".into(), AuthError::LoginFailed);
+        // This verdict must end when the user is added.
+        assert_eq!(passwords.verify(&Auth::default(), ip, &root, &right).await, Err(failed.into()));
+        let verify = |password| passwords.verify(&users, ip, &root, password);
+        for result in join_all((0..100).map(|_| verify(&stale))).await {
+            assert_eq!(result, Err(failed.into()));
         }
-        assert!(passwords.verify(&users, other, &root, &right, false).await.is_ok());
-        assert_eq!(passwords.verify(&users, attacker, &root, &right, false).await, Err(BUSY));
-        assert_eq!(passwords.verify(&users, attacker, &"ann".into(), &right, false).await, failed);
-        assert_eq!(passwords.verify(&users, other, &root, &wrong, false).await, failed);
+        assert!(verify(&right).await.is_ok());
+        assert_eq!(verify(&stale).now_or_never(), Some(Err(failed.into())));
     }
 }

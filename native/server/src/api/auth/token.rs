@@ -1,7 +1,7 @@
 //! Tokens: claims signed with HMAC-SHA256 under the cluster's replicated key.
 //!
 //! A token needs no state of its own, so it is valid at every node and across restarts. The replica
-//! refuses it once its user is deleted or has a new password.
+//! refuses it once its user is deleted or has a new password, or the key has been discarded.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -33,23 +33,17 @@ pub(super) struct Claims {
     generation: u64,
     /// In seconds since 1970.
     expires_at: u64,
-    password_revision: Option<u64>,
+    password_revision: u64,
     user: Name,
 }
 
 impl Claims {
-    pub(super) fn new(
-        user: Name,
-        password_revision: Option<u64>,
-        generation: u64,
-        now: u64,
-    ) -> Self {
+    pub(super) fn new(user: Name, password_revision: u64, generation: u64, now: u64) -> Self {
         Self { generation, expires_at: now + LIFETIME_SECS, password_revision, user }
     }
 
-    /// Password revisions start above 0, so 0 can stand for none.
     fn encode(&self) -> Vec<u8> {
-        let numbers = [self.generation, self.expires_at, self.password_revision.unwrap_or(0)];
+        let numbers = [self.generation, self.expires_at, self.password_revision];
         [numbers.map(u64::to_le_bytes).as_flattened(), self.user.as_bytes()].concat()
     }
 
@@ -59,9 +53,9 @@ impl Claims {
             bytes = rest;
             Some(u64::from_le_bytes(*first))
         };
-        let (generation, expires_at, revision) = (number()?, number()?, number()?);
-        let (password_revision, user) = ((revision > 0).then_some(revision), str::from_utf8(bytes));
-        Some(Self { generation, expires_at, password_revision, user: user.ok()?.into() })
+        let (generation, expires_at, password_revision) = (number()?, number()?, number()?);
+        let user = str::from_utf8(bytes).ok()?.into();
+        Some(Self { generation, expires_at, password_revision, user })
     }
 }
 
@@ -111,10 +105,13 @@ impl Tokens {
         let is_signed =
             |key: &Secret| hmac::verify(&hmac_key(key), &self.message(signed), &tag[..]).is_ok();
         let Claims { generation, expires_at, password_revision, user: name } = claims;
-        let is_valid =
-            users.token_key().is_some_and(is_signed) && self.record_use(tag, expires_at, now);
-        let caller =
-            if is_valid { Caller::User { name, password_revision } } else { Caller::Unverified };
+        let caller = Caller::User { name, password_revision: Some(password_revision) };
+        // The revision must hold under this key. Otherwise a thief of the key could claim one that
+        // becomes valid after the key has been replaced.
+        let is_valid = users.token_key().is_some_and(is_signed)
+            && users.require_login(&caller).is_ok()
+            && self.record_use(tag, expires_at, now);
+        let caller = if is_valid { caller } else { Caller::Unverified };
         (caller, generation > users.generation())
     }
 
@@ -170,7 +167,7 @@ pub(super) mod tests {
     }
 
     fn sign(tokens: &Tokens, users: &Auth) -> Secret {
-        let claims = Claims::new(ROOT.into(), Some(2), users.generation(), 0);
+        let claims = Claims::new(ROOT.into(), 2, users.generation(), 0);
         tokens.sign(users.token_key().unwrap(), &claims)
     }
 
@@ -188,6 +185,16 @@ pub(super) mod tests {
             for forged in [&changed[..], &token.expose()[..at]] {
                 assert_eq!(tokens.verify(&users, &Secret::new(forged), 0).0, Caller::Unverified);
             }
+        }
+    }
+
+    #[test]
+    fn signed_token_with_another_password_revision_proves_nothing() {
+        let (tokens, users) = (Tokens::new(ClusterId(1)), users(None));
+        for revision in [0, 1, 3] {
+            let claims = Claims::new(ROOT.into(), revision, 0, 0);
+            let token = tokens.sign(users.token_key().unwrap(), &claims);
+            assert_eq!(tokens.verify(&users, &token, 0).0, Caller::Unverified);
         }
     }
 
