@@ -2,7 +2,7 @@
 //! keys, so that the other clients' histories stay complete.
 
 mod leases;
-mod nodes;
+pub(crate) mod nodes;
 mod watches;
 
 use crate::cluster::HEAL_TIMEOUT;

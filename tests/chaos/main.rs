@@ -5,6 +5,8 @@
 //! cluster. [`faults`] are injected through [`cluster`], [`links`] and [`volume`]. [`load`] runs
 //! the clients, [`history`] records and checks their operations, and [`audit`] compares the
 //! acknowledged writes with the final state. [`grpc`] runs and audits watches and leases.
+//!
+//! With `--overload`, [`overload`] runs hostile clients instead of faults.
 
 mod audit;
 mod certificates;
@@ -18,6 +20,7 @@ mod load;
 mod machine;
 mod membership;
 mod node;
+mod overload;
 mod random;
 mod value;
 mod volume;
@@ -53,21 +56,31 @@ struct Options {
     #[arg(hide_default_value = true)]
     seed: u64,
     /// The initial size of every cluster.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "overload")]
     #[arg(value_parser = PossibleValuesParser::new(["3", "5"]).try_map(|n| n.parse::<usize>()))]
     nodes: Option<usize>,
-    /// Whether clusters use TLS. By default, every other one does.
+    /// Whether clusters use TLS. By default, every other one does, or most with --overload.
     #[arg(long, value_parser = PossibleValuesParser::new(["yes", "no"]).map(|tls| tls == "yes"))]
     tls: Option<bool>,
-    /// Restricts the run to faults whose names contain this text.
+    /// Restricts the run to faults, or with --overload to methods, whose names contain this text.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
+    /// Runs hostile clients against nodes with little memory, instead of faults.
+    #[arg(long)]
+    overload: bool,
+    #[command(flatten)]
+    search: overload::Options,
 }
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    machine::isolate();
-    match run(&options) {
+    let result = if options.overload {
+        run_dir(options.seed).and_then(|dir| overload::run(&options, &dir))
+    } else {
+        machine::isolate();
+        run(&options)
+    };
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");

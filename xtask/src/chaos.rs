@@ -6,6 +6,8 @@ use std::process::Command;
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask chaos --minutes M [--seed S] [--nodes 3|5] [--tls yes|no] [--only TEXT]
+       cargo xtask chaos --overload --minutes M [--seed S] [--tls yes|no] [--only TEXT]
+                         [--attack FLOOD,...] [--binary FILE] [--keep-going]
 
 Runs clusters of release-built nodes under client load and injects faults:
 kill -9, SIGSTOP, cut, delayed and broken links, full, slow and failing disks,
@@ -21,10 +23,27 @@ names the directory with the histories and the nodes' output.
   cargo xtask chaos --minutes 10
   cargo xtask chaos --minutes 2 --seed 7                repeat a fault sequence
   cargo xtask chaos --minutes 0.5 --only 'power cut'    only faults with this name
+
+With --overload, hostile clients attack three nodes of 256 MiB instead. It fails
+if a node dies, if a well-behaved bystander loses a lease or an event or waits
+for 5 seconds, or if the cluster cannot restart and rebuild a member afterwards.
+It needs Linux, but no privileges.
+
+An attack is a few floods at once. Its line gives for each flood
+  CALLER API METHOD CONNECTIONSxSTREAMSxMESSAGESxSIZE MANNER (SENT > RECEIVED)
+and then the largest node's peak resident memory and the bystander's latency.
+
+  --seed S             start with the cluster that was printed with this seed
+  --attack FLOOD,...   run only these floods on it; omit some to find the cause
+  --only TEXT          only methods with this name, such as 'grpc KV' or ws-json
+  --binary FILE        attack another build of raft-kv
+  --keep-going         continue with a new cluster after a failure
 ";
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
-    tools::fault_injection()?;
+    if !arguments.contains(&"--overload") {
+        tools::fault_injection()?;
+    }
     let packages = ["--package", "raft-native", "--package", "raft-tests"];
     run::run(
         cargo(["build", "--release"]).args(packages).args(["--bin", "raft-kv", "--bin", "chaos"]),

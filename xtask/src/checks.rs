@@ -43,6 +43,7 @@ change to the core, and before a release.
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
   chaos           1 minute of real nodes under real faults
+  overload        1 minute of hostile clients against nodes with 256 MiB
   browser         the released page: at most 2 MB gzipped; all end-to-end tests
   mutants         mutation tests of the quorum arithmetic
   compat          etcd's clients, Kubernetes and Patroni on real nodes
@@ -72,6 +73,7 @@ const VERIFY: &[Step] = &[
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
     Step { name: "store-bugs", run: || store_bugs::run(&[]) },
     Step { name: "chaos", run: || chaos::run(&["--minutes", "1", "--seed", "1"]) },
+    Step { name: "overload", run: || chaos::run(&["--overload", "--minutes", "1", "--seed", "1"]) },
     Step { name: "browser", run: released_page },
     Step { name: "mutants", run: || mutants::run(&["--slice"]) },
     Step { name: "compat", run: || compat::run(&[]) },

@@ -36,7 +36,7 @@ usage: cargo xtask COMMAND
   explore        model-check small clusters exhaustively, within bounds
   injected-bugs  check that the simulator catches known Raft bugs
   store-bugs     check that the simulator catches known bugs of other stores
-  chaos          run real nodes under crashes, power loss, full disks and partitions
+  chaos          run real nodes under crashes, power loss, full disks, partitions or overload
   compat         run etcdctl, Kubernetes, Patroni and other etcd clients on real nodes
   mutants        mutation-test the core
   fuzz           fuzz every decoder

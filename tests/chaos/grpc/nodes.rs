@@ -5,6 +5,7 @@ use raft_client::ConnectOptions;
 use raft_etcd_api::etcdserverpb::RangeRequest;
 use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_etcd_api::mvccpb::KeyValue;
+use raft_net::tls::Connector;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -20,17 +21,9 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Connections are opened on first use, and again after they break.
     pub(super) fn new(addresses: &[String], options: &ConnectOptions, random: Random) -> Self {
-        let channel = |address| {
-            let endpoint = Endpoint::from_shared(format!("http://{address}"));
-            let endpoint = endpoint.expect("a node's address is valid");
-            match &options.tls {
-                Some(tls) => endpoint.connect_with_connector_lazy(tls.clone()),
-                None => endpoint.connect_lazy(),
-            }
-        };
-        Self { channels: addresses.iter().map(channel).collect(), random }
+        let channels = addresses.iter().map(|address| channel(address, options.tls.as_ref()));
+        Self { channels: channels.collect(), random }
     }
 
     /// Returns the same connections for another client.
@@ -61,6 +54,16 @@ impl Nodes {
         let (key, range_end) = (prefix.to_owned().into(), prefix_end(prefix).into());
         let request = RangeRequest { key, range_end, revision, ..Default::default() };
         Ok(call(self.kv().range(request)).await?.kvs)
+    }
+}
+
+/// Returns a connection that is opened on first use, and again after it breaks.
+pub(crate) fn channel(address: &str, tls: Option<&Connector>) -> Channel {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"));
+    let endpoint = endpoint.expect("a node's address is valid");
+    match tls {
+        Some(tls) => endpoint.connect_with_connector_lazy(tls.clone()),
+        None => endpoint.connect_lazy(),
     }
 }
 

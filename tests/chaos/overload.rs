@@ -1,0 +1,262 @@
+//! The overload mode: searches for a client that can take the service down.
+//!
+//! A seed gives a [`cluster`] with little memory, its [`data`], and a series of attacks. An attack
+//! is a few [`flood`]s at once. Each flood calls one of the [`methods`], with requests that
+//! [`protobuf`], [`frames`] or [`routes`] build from [`values`]. They are encoded once, as a
+//! [`payload`], and the [`attacker`] sends them. The [`bystander`] must be served all the while.
+
+mod attacker;
+mod bystander;
+mod cluster;
+mod data;
+mod flood;
+mod frames;
+mod methods;
+mod payload;
+mod protobuf;
+mod routes;
+mod values;
+
+use crate::random::Random;
+use attacker::Attacker;
+use bystander::Bystander;
+use cluster::Cluster;
+use data::Data;
+use flood::Flood;
+use methods::Methods;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::task::LocalSet;
+use tokio::time::{Instant, sleep};
+
+/// The most attacks on one cluster.
+const ATTACKS_MAX: usize = 8;
+
+/// The usual length of an attack. It goes on, up to the maximum, while connections are being
+/// opened, the nodes' memory is growing, or the bystander is kept waiting.
+const ATTACK: Duration = Duration::from_secs(2);
+const ATTACK_MAX: Duration = Duration::from_secs(10);
+
+/// An attack that changes the store's size by this many bytes is its cluster's last. So the restart
+/// sees what it has left, and every attack starts from the data of its seed.
+const CHANGE_BYTES: u64 = 1 << 20;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(clap::Args)]
+#[group(id = "overload-options")]
+pub(crate) struct Options {
+    /// Runs only this attack on the seed's first cluster.
+    #[arg(long, value_name = "FLOOD,...", value_delimiter = ',')]
+    #[arg(requires_all = ["overload", "seed"])]
+    attack: Vec<u32>,
+    /// The `raft-kv` binary to attack, instead of this build's.
+    #[arg(long, value_name = "FILE", requires = "overload")]
+    binary: Option<PathBuf>,
+    /// Continues with a new cluster after a failure.
+    #[arg(long, requires = "overload")]
+    keep_going: bool,
+}
+
+struct Search<'a> {
+    options: &'a crate::Options,
+    methods: Methods,
+    end: Instant,
+    /// The bystander's p99 beside an ordinary saturating load.
+    baseline: Option<Duration>,
+    /// Its p99 beside each attack.
+    p99s: Vec<Duration>,
+    called: BTreeSet<String>,
+    /// The floods of the latest attack on the current cluster, as `--attack` takes them.
+    latest: Option<String>,
+}
+
+pub(crate) fn run(options: &crate::Options, dir: &Path) -> Result<(), String> {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let mut search = Search {
+        options,
+        methods: Methods::all(&options.only)?,
+        end: Instant::now() + options.duration,
+        baseline: None,
+        p99s: Vec::new(),
+        called: BTreeSet::new(),
+        latest: None,
+    };
+    let is_replay = !options.search.attack.is_empty();
+    println!("Seed {}. `cargo xtask help chaos` explains the lines.", options.seed);
+    if !is_replay {
+        block_on(search.measure_baseline(&dir.join("baseline")))?;
+    }
+    let (mut seed, mut failures) = (options.seed, 0);
+    loop {
+        let (mut random, dir) = (Random::new(seed), dir.join(format!("cluster-{seed}")));
+        let next_seed = random.below(1 << 32);
+        search.latest = None;
+        match block_on(search.test_cluster(seed, random, &dir)) {
+            Ok(()) => drop(fs::remove_dir_all(dir)),
+            Err(failure) => {
+                failures += 1;
+                println!("  FAILED: {failure}\n  Repeat: {}", search.command(seed));
+            }
+        }
+        seed = next_seed;
+        if is_replay || Instant::now() >= search.end || failures > 0 && !options.search.keep_going {
+            break;
+        }
+    }
+    search.report(failures);
+    if failures > 0 {
+        return Err(format!("{failures} failures; logs and data are kept in {}", dir.display()));
+    }
+    let _ = fs::remove_dir_all(dir);
+    Ok(())
+}
+
+/// Runs `work` in a runtime of its own. All its tasks and connections end with it.
+fn block_on<T>(work: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    LocalSet::new().block_on(&runtime.expect("the runtime starts"), work)
+}
+
+impl Search<'_> {
+    async fn start_cluster(&self, dir: &Path, has_tls: bool) -> Result<Cluster, String> {
+        let binary = self.options.search.binary.clone();
+        let binary = binary.unwrap_or_else(|| raft_launcher::binary("raft-kv"));
+        Cluster::start(dir, binary, self.options.tls.unwrap_or(has_tls)).await
+    }
+
+    async fn measure_baseline(&mut self, dir: &Path) -> Result<(), String> {
+        let mut cluster = self.start_cluster(dir, true).await?;
+        let bystander = Bystander::start(&cluster).await?;
+        let attacker = Attacker::start(cluster.target().await?, || vec![Flood::ordinary()]).await;
+        println!("An ordinary saturating load");
+        self.observe("load", attacker, &mut cluster, &bystander).await?;
+        self.baseline = self.p99s.pop();
+        Ok(())
+    }
+
+    async fn test_cluster(
+        &mut self,
+        seed: u64,
+        mut random: Random,
+        dir: &Path,
+    ) -> Result<(), String> {
+        let mut cluster = self.start_cluster(dir, random.chance(80)).await?;
+        let mut data = Data::draw(&mut random);
+        let transport = if cluster.tls.is_some() { "TLS" } else { "no TLS" };
+        println!("Cluster --seed {seed}: {transport}, {data}");
+        let result = async {
+            let bystander = Bystander::start(&cluster).await?;
+            data.load(&cluster).await?;
+            bystander.check().await?;
+            self.attack(&mut cluster, data, &bystander, random).await?;
+            drop(bystander);
+            cluster.recover().await
+        };
+        let result = result.await;
+        // A dead node is the cause of whatever else went wrong.
+        cluster.check_alive().and(result)
+    }
+
+    async fn attack(
+        &mut self,
+        cluster: &mut Cluster,
+        data: Data,
+        bystander: &Bystander,
+        mut random: Random,
+    ) -> Result<(), String> {
+        let (given, size) = (&self.options.search.attack, cluster.store_bytes().await?);
+        for _ in 0..ATTACKS_MAX {
+            let seeds = if given.is_empty() {
+                self.methods.draw_attack(&mut random)
+            } else {
+                given.clone()
+            };
+            let label = seeds.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+            self.latest = Some(label.clone());
+            let plan: Vec<_> = seeds.iter().map(|it| (*it, self.methods.of(*it).clone())).collect();
+            self.called.extend(plan.iter().map(|(_, method)| method.to_string()));
+            let floods =
+                move || plan.iter().map(|(seed, it)| Flood::draw(*seed, it, data)).collect();
+            let attacker = Attacker::start(cluster.target().await?, floods).await;
+            self.observe(&format!("--attack {label}"), attacker, cluster, bystander).await?;
+            let has_changed = cluster.store_bytes().await?.abs_diff(size) > CHANGE_BYTES;
+            if has_changed || !given.is_empty() || Instant::now() >= self.end {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets an attack run, checks the nodes and the bystander, and prints the attack's line.
+    async fn observe(
+        &mut self,
+        label: &str,
+        attacker: Attacker,
+        cluster: &mut Cluster,
+        bystander: &Bystander,
+    ) -> Result<(), String> {
+        bystander.take_service();
+        let began = Instant::now();
+        let (mut end, mut peak, mut grown_to) = (began + ATTACK, 0, cluster.resident_mib());
+        while Instant::now() < end && cluster.check_alive().is_ok() && !bystander.has_failed() {
+            sleep(POLL_INTERVAL).await;
+            peak = cluster.resident_mib().max(peak);
+            let is_starting = attacker.is_connecting() && began.elapsed() < 2 * ATTACK;
+            if is_starting || peak >= grown_to + 4 || bystander.longest_wait() > ATTACK / 2 {
+                grown_to = peak;
+                end = (Instant::now() + ATTACK / 2).clamp(end, began + ATTACK_MAX);
+            }
+        }
+        let (seconds, attack) = (began.elapsed().as_secs_f64(), attacker.stop().await);
+        let verdict = async {
+            cluster.check_alive()?;
+            bystander.check().await
+        };
+        let (verdict, service) = (verdict.await, bystander.take_service());
+        println!("  {label}: {attack} in {seconds:.0} s | peak {peak} MiB | {service}");
+        self.p99s.push(service.percentile(99));
+        verdict
+    }
+
+    fn command(&self, seed: u64) -> String {
+        let flags = [
+            self.latest.as_ref().map(|floods| format!(" --attack {floods}")),
+            self.options.tls.map(|tls| format!(" --tls {}", if tls { "yes" } else { "no" })),
+            self.options.search.binary.as_ref().map(|it| format!(" --binary {}", it.display())),
+        ];
+        let flags: String = flags.into_iter().flatten().collect();
+        format!("cargo xtask chaos --overload --minutes 1 --seed {seed}{flags}")
+    }
+
+    fn report(&mut self, failures: u32) {
+        let (attacks, called, all) = (self.p99s.len(), self.called.len(), self.methods.count());
+        let seed = self.options.seed;
+        println!(
+            "\n{attacks} attacks on {called} of {all} methods, {failures} failures; seed {seed}"
+        );
+        self.p99s.sort();
+        let (Some(baseline), Some(worst)) = (self.baseline, self.p99s.last()) else { return };
+        println!(
+            "The bystander's p99: {} ms beside the ordinary load, {:.1} times that beside the \
+             median attack, {:.1} times beside the worst; over 5 times beside {} attacks",
+            baseline.as_millis(),
+            self.p99s[attacks / 2].div_duration_f64(baseline),
+            worst.div_duration_f64(baseline),
+            self.p99s.iter().filter(|p99| **p99 > baseline * 5).count(),
+        );
+    }
+}
+
+/// A number of bytes, rounded down to its unit.
+fn size(bytes: usize) -> String {
+    match bytes {
+        ..2_000 => format!("{bytes} B"),
+        2_000..2_000_000 => format!("{} kB", bytes / 1_000),
+        _ => format!("{} MB", bytes / 1_000_000),
+    }
+}

@@ -1,0 +1,235 @@
+//! One hostile behaviour, drawn from a seed: who calls a method, how often at once, and how badly.
+
+use super::data::{Data, PREFIX};
+use super::methods::Method;
+use super::payload::Payload;
+use super::values::Values;
+use super::{protobuf, routes, size};
+use crate::random::Random;
+use prost::Message as _;
+use raft_etcd_api::etcdserverpb::PutRequest;
+use std::fmt;
+use std::ops::Range;
+use std::time::Duration;
+
+/// A flood has no more different messages once it reaches one of these.
+const MESSAGES_MAX: usize = 5_000;
+const PAYLOAD_BYTES_MAX: usize = 1 << 20;
+const CHOICES_MAX: usize = 30_000;
+
+/// The most HTTP/2 streams of a flood, over all its connections.
+const STREAMS_MAX: usize = 4_096;
+
+pub(super) struct Flood {
+    name: String,
+    pub(super) caller: Caller,
+    pub(super) transport: Transport,
+    pub(super) payload: Payload,
+    /// The nodes under attack. The leader is 0.
+    pub(super) nodes: Range<usize>,
+    pub(super) connections: usize,
+    /// The concurrent streams of an HTTP/2 connection. Any other connection is one stream.
+    pub(super) streams: usize,
+    /// How many messages or requests a stream sends at once.
+    pub(super) burst: usize,
+    pub(super) reading: Reading,
+    pub(super) ending: Ending,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Caller {
+    Anonymous,
+    /// Has a token that is not genuine.
+    Forger,
+    /// Has a wrong password.
+    Guesser,
+    User(&'static str),
+}
+
+pub(super) enum Transport {
+    Http1(Head),
+    Http2(Head),
+    WebSocket { is_json: bool },
+}
+
+pub(super) struct Head {
+    pub(super) method: &'static str,
+    pub(super) target: String,
+    pub(super) content_type: &'static str,
+    /// Whether a burst is the body of one request.
+    pub(super) is_streaming: bool,
+    /// The length of a header that means nothing.
+    pub(super) padding_bytes: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    Fast,
+    Slow,
+    Never,
+    /// Reads for a moment, with the largest windows, and then no longer serves its socket.
+    Freezes,
+}
+
+/// What a stream does about its burst.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// Sends the next one.
+    Repeats,
+    /// Stays open after it.
+    Holds,
+    /// Withholds its last byte.
+    Unfinished,
+    /// Gives up after this time, and starts again. HTTP/2 keeps the connection.
+    Abandons(Duration),
+    /// Closes the connection after this time, and starts again.
+    Disconnects(Duration),
+}
+
+impl Flood {
+    pub(super) fn draw(seed: u32, method: &Method, data: Data) -> Self {
+        let mut random = Random::new(seed.into());
+        let caller = match random.below(20) {
+            0..4 => Caller::Anonymous,
+            4 => Caller::Forger,
+            5 => Caller::Guesser,
+            6..11 => Caller::User("reader"),
+            _ => Caller::User("writer"),
+        };
+        let (mut values, messages) = loop {
+            let mut values =
+                Values::new(&mut random, data, matches!(caller, Caller::User("writer")));
+            let messages = encode(method, &mut values);
+            if !messages.is_empty() {
+                break (values, messages);
+            }
+        };
+        let transport = Transport::draw(method, &mut values, &mut random);
+        // Many handshakes leave little time for the method.
+        let choices = if random.chance(15) { [300, 300, 300, 2_000] } else { [1, 4, 8, 32] };
+        let connections = random.pick(&choices);
+        let streams = random.pick(&[1, 16, 200, 1_000]).min(STREAMS_MAX / connections);
+        let burst = random.pick(&[1, 16, 500, 500, 5_000, 50_000]);
+        let (streams, burst) = match &transport {
+            Transport::Http2(head) => (streams, if head.is_streaming { burst } else { 1 }),
+            _ => (1, burst),
+        };
+        let patience = Duration::from_millis(random.pick(&[5, 100, 500]));
+        let ending = match random.below(10) {
+            0..4 => Ending::Repeats,
+            4..6 => Ending::Holds,
+            6 => Ending::Unfinished,
+            7..9 => Ending::Abandons(patience),
+            _ => Ending::Disconnects(patience),
+        };
+        let reading = match random.below(7) {
+            0..3 => Reading::Fast,
+            3 => Reading::Slow,
+            4..6 => Reading::Never,
+            _ => Reading::Freezes,
+        };
+        let nodes = random.pick(&[&(0..1), &(0..1), &(1..2), &(0..3)]).clone();
+        let (name, payload) = (method.to_string(), Payload::new(&messages));
+        Self {
+            name,
+            caller,
+            transport,
+            payload,
+            nodes,
+            connections,
+            streams,
+            burst,
+            reading,
+            ending,
+        }
+    }
+
+    /// 384 callers, each of which puts a small value and waits for the answer.
+    pub(super) fn ordinary() -> Self {
+        let put = |number| {
+            let (key, value) = (format!("{PREFIX}{number}").into(), vec![b'v'; 256].into());
+            protobuf::framed(&PutRequest { key, value, ..Default::default() }.encode_to_vec())
+        };
+        Self {
+            name: "grpc KV.Put".to_owned(),
+            caller: Caller::User("writer"),
+            transport: Transport::Http2(Head {
+                method: "POST",
+                target: "/etcdserverpb.KV/Put".to_owned(),
+                content_type: GRPC,
+                is_streaming: false,
+                padding_bytes: 0,
+            }),
+            payload: Payload::new(&(0..1_000).map(put).collect::<Vec<_>>()),
+            nodes: 0..3,
+            connections: 12,
+            streams: 32,
+            burst: 1,
+            reading: Reading::Fast,
+            ending: Ending::Repeats,
+        }
+    }
+}
+
+fn encode(method: &Method, values: &mut Values) -> Vec<Vec<u8>> {
+    let (mut messages, mut bytes) = (Vec::new(), 0);
+    while messages.len() < MESSAGES_MAX
+        && bytes < PAYLOAD_BYTES_MAX
+        && values.choices < CHOICES_MAX
+        && let Some(message) = method.encode(values)
+    {
+        bytes += message.len();
+        messages.push(message);
+    }
+    messages
+}
+
+pub(super) const GRPC: &str = "application/grpc";
+
+impl Transport {
+    fn draw(called: &Method, values: &mut Values, random: &mut Random) -> Self {
+        let ((method, target), content_type) = match called {
+            Method::Frame { is_json, .. } => return Self::WebSocket { is_json: *is_json },
+            Method::Ping => return Self::WebSocket { is_json: false },
+            Method::Grpc { path, .. } => (("POST", path.clone()), GRPC),
+            Method::Gateway { path, .. } => (("POST", path.clone()), "application/json"),
+            Method::Http { route } => (routes::line(route, values), "application/octet-stream"),
+        };
+        let padding_bytes =
+            if random.chance(8) { random.pick(&[7_000, 15_000, 60_000]) } else { 0 };
+        let is_streaming = called.is_client_streaming();
+        let head = Head { method, target, content_type, is_streaming, padding_bytes };
+        if content_type == GRPC || random.chance(50) {
+            Self::Http2(head)
+        } else {
+            Self::Http1(head)
+        }
+    }
+}
+
+impl fmt::Display for Flood {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, connections, streams, burst, .. } = self;
+        let caller = match self.caller {
+            Caller::Anonymous => "anonymous",
+            Caller::Forger => "forger",
+            Caller::Guesser => "guesser",
+            Caller::User(name) => name,
+        };
+        let reading = match self.reading {
+            Reading::Fast => "",
+            Reading::Slow => " slow",
+            Reading::Never => " unread",
+            Reading::Freezes => " frozen",
+        };
+        let ending = match self.ending {
+            Ending::Repeats => "repeated",
+            Ending::Holds => "held",
+            Ending::Unfinished => "unfinished",
+            Ending::Abandons(_) => "abandoned",
+            Ending::Disconnects(_) => "disconnected",
+        };
+        let size = size(self.payload.mean_bytes());
+        write!(f, "{caller} {name} {connections}x{streams}x{burst}x{size}{reading} {ending}")
+    }
+}

@@ -1,0 +1,169 @@
+//! Every method of every API, and how often the search tries each.
+
+use super::values::Values;
+use super::{frames, protobuf, routes};
+use crate::random::Random;
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, MethodDescriptor};
+use std::fmt;
+
+#[derive(Clone)]
+pub(super) enum Method {
+    Grpc { path: String, descriptor: MethodDescriptor },
+    Gateway { path: String, descriptor: MethodDescriptor },
+    Http { route: &'static str },
+    Frame { path: frames::Path, is_json: bool },
+    Ping,
+}
+
+pub(super) struct Methods {
+    /// Each method with the checksum of its name.
+    all: Vec<(Method, u32)>,
+    /// The positions of the methods that the run is restricted to.
+    selected: Vec<usize>,
+}
+
+impl Methods {
+    /// Attacks will use only the methods whose names contain `only`.
+    pub(super) fn all(only: &str) -> Result<Self, String> {
+        let pool = DescriptorPool::decode(raft_etcd_api::DESCRIPTORS).expect("valid descriptors");
+        let mut all = vec![Method::Ping];
+        for (path, api, name) in raft_server::testing::calls() {
+            let is_it = |it: &MethodDescriptor| short_name(it) == name;
+            let descriptor = pool.services().find_map(|service| service.methods().find(is_it));
+            let descriptor = descriptor.expect("every call has a descriptor");
+            all.push(match api {
+                "grpc" => Method::Grpc { path, descriptor },
+                _ => Method::Gateway { path, descriptor },
+            });
+        }
+        all.extend(routes::ROUTES.map(|route| Method::Http { route }));
+        for path in frames::paths() {
+            all.extend([false, true].map(|is_json| Method::Frame { path: path.clone(), is_json }));
+        }
+        // The gateway has several paths for each method.
+        all.sort_by_cached_key(Method::to_string);
+        all.dedup_by_key(|method| method.to_string());
+        let selected: Vec<_> =
+            (0..all.len()).filter(|at| all[*at].to_string().contains(only)).collect();
+        if selected.is_empty() {
+            return Err(format!("no method matches `{only}`"));
+        }
+        let all = all.iter().map(|it| (it.clone(), crc32fast::hash(it.to_string().as_bytes())));
+        Ok(Self { all: all.collect(), selected })
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.all.len()
+    }
+
+    /// The method of the flood with this seed.
+    pub(super) fn of(&self, seed: u32) -> &Method {
+        &self.all[self.position(seed)].0
+    }
+
+    /// Uses rendezvous hashing, so that nearly all seeds keep their method when one is added.
+    fn position(&self, seed: u32) -> usize {
+        let score = |at: &usize| {
+            Random::new((u64::from(seed) << 32) | u64::from(self.all[*at].1)).below(u64::MAX)
+        };
+        (0..self.all.len()).max_by_key(score).expect("there are methods")
+    }
+
+    /// Returns the seeds of an attack's floods: one or two by weight, and often one of any method.
+    pub(super) fn draw_attack(&self, random: &mut Random) -> Vec<u32> {
+        let weighted: Vec<_> =
+            self.selected.iter().flat_map(|at| vec![*at; self.all[*at].0.weight()]).collect();
+        let (skipped, count) = random.pick(&[(0, 2), (0, 3), (0, 3), (1, 1), (1, 2)]);
+        let draw = |positions: &Vec<usize>| {
+            let wanted = random.pick(positions);
+            loop {
+                let seed = random.below(100_000_000) as u32;
+                if self.position(seed) == wanted {
+                    return seed;
+                }
+            }
+        };
+        [&self.selected, &weighted, &weighted]
+            .into_iter()
+            .skip(skipped)
+            .take(count)
+            .map(draw)
+            .collect()
+    }
+}
+
+impl Method {
+    /// Most methods only refuse these callers. Those that reach the keys or keep state have far
+    /// more cases to explore.
+    fn weight(&self) -> usize {
+        let name = self.to_string().to_lowercase();
+        let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
+        let weight = if self.is_client_streaming() || has(&["txn", "watch.create"]) {
+            16
+        } else if has(&["range", "put", "/kv", "watch", "lease", "lock", "election"]) {
+            3
+        } else {
+            return 1;
+        };
+        // The other APIs are mostly adapters for these two.
+        let is_direct = matches!(self, Self::Grpc { .. } | Self::Frame { is_json: false, .. });
+        if is_direct { 3 * weight } else { weight }
+    }
+
+    pub(super) fn is_client_streaming(&self) -> bool {
+        matches!(self, Self::Grpc { descriptor, .. } | Self::Gateway { descriptor, .. }
+            if descriptor.is_client_streaming())
+    }
+
+    /// Encodes one message or request body. Returns `None` if there is none with these values.
+    pub(super) fn encode(&self, values: &mut Values) -> Option<Vec<u8>> {
+        values.begin_request();
+        Some(match self {
+            Self::Grpc { descriptor, .. } => {
+                protobuf::framed(&protobuf::message(&descriptor.input(), values).encode_to_vec())
+            }
+            Self::Gateway { descriptor, .. } => {
+                serde_json::to_vec(&protobuf::message(&descriptor.input(), values)).ok()?
+            }
+            Self::Http { route } => routes::body(route, values),
+            Self::Frame { path, is_json } => {
+                frames::message(&frames::frame(path, values)?, *is_json)
+            }
+            Self::Ping => frames::ping(),
+        })
+    }
+}
+
+fn short_name(method: &MethodDescriptor) -> String {
+    format!("{}.{}", method.parent_service().name(), method.name())
+}
+
+impl fmt::Display for Method {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Grpc { descriptor, .. } => write!(f, "grpc {}", short_name(descriptor)),
+            Self::Gateway { descriptor, .. } => write!(f, "gateway {}", short_name(descriptor)),
+            Self::Http { route } => write!(f, "http {}", route.split('?').next().unwrap_or(route)),
+            Self::Frame { path, is_json: false } => write!(f, "ws {}", path.join(".")),
+            Self::Frame { path, is_json: true } => write!(f, "ws-json {}", path.join(".")),
+            Self::Ping => write!(f, "ws ping"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::data::Data;
+    use super::*;
+
+    #[test]
+    fn every_method_has_requests() {
+        let (methods, mut random) = (Methods::all("request.write.txn").unwrap(), Random::new(1));
+        let data = Data::draw(&mut random);
+        for (method, _) in &methods.all {
+            let encodes = |_| method.encode(&mut Values::new(&mut random, data, true)).is_some();
+            assert!((0..10).any(encodes), "{method}");
+        }
+    }
+}
