@@ -82,7 +82,10 @@
 //!                                the other membership changes; all accept a final `dry_run`
 //!   transfer 1 2                 transfers leadership; the target is optional
 //!   set 1 x 5 call=true          the node retries the request, as for etcd's clients
-//!   done 1 3                     cancels the script's third request, or releases its reply
+//!   done 1 3                     cancels the script's third request
+//!   memory 1 [bytes=N]           limits each reservation, and wakes those that wait
+//!   refuse 1                     lifts that limit, and refuses those that wait
+//!   tenant=2 connection=3        the flow of a request
 //!
 //! Watches (on the node's stream 1, or on `stream=2`)
 //!   watch 1 k* id=2 from=3       creates a watch; by default watch 1, from the next revision

@@ -57,8 +57,8 @@ pub struct Timing {
     /// commit quorum. An fsync costs about the same for one entry as for many, so this saves work,
     /// especially when nodes share a machine. Zero disables this batching.
     pub batch_delay: Duration,
-    /// How long a read or a forwarded write may stay pending before it fails. A leader rejects new
-    /// writes while an entry has been uncommitted for half this time. A disk that completes no
+    /// How long a read or a forwarded write may stay pending before it fails. A leader holds back
+    /// puts while an entry has been uncommitted for half this time. A disk that completes no
     /// write for this long is reported as hung.
     pub request_timeout: Duration,
     /// How long the response to a write with `count_replicas` waits for slower nodes.
@@ -152,12 +152,14 @@ pub struct Limits {
     /// A learner counts as caught up if it lags by at most this many entries and they all fit
     /// within `inflight_bytes_max`. It then gets them within an election timeout (thesis §4.2.1).
     pub promotion_lag_max: u64,
-    /// Maximum number of pending reads per node and, separately, of other pending requests.
+    /// Maximum number of pending reads per node and, separately, of other pending requests. A
+    /// driver that reserves memory for each request sets it above what its budget admits.
     pub requests_max: usize,
-    /// Maximum bytes of entries that a leader accepts beyond its commit index, or beyond what is
-    /// durable on its own disk.
-    pub uncommitted_bytes_max: usize,
-    /// Maximum bytes of entries in one AppendEntries. A larger entry is sent on its own.
+    /// The window for writes that a node has proposed or forwarded, and not yet applied. It counts
+    /// their bytes and their work. One tenant gets half of it, and a new write queues behind it.
+    pub write_window_bytes: usize,
+    /// Maximum bytes of entries in one AppendEntries. A larger entry is sent on its own. A slow
+    /// link must carry this much well within an election timeout.
     pub append_bytes_max: usize,
     /// Maximum number of entries in one AppendEntries.
     pub append_entries_max: usize,
@@ -167,8 +169,6 @@ pub struct Limits {
     /// Maximum number of messages that wait for the term and vote to become durable. Further ones
     /// are dropped, and peers retry. A campaign needs room for one to each voter.
     pub held_messages_max: usize,
-    /// Maximum bytes of forwarded writes in flight. A larger write is forwarded on its own.
-    pub forwarded_bytes_max: usize,
     /// Maximum number of AppendEntries in flight to one follower.
     pub inflight_messages_max: usize,
     /// Maximum bytes of entries or snapshot data in flight to one follower, not counting the latest
@@ -197,26 +197,17 @@ pub struct Limits {
     pub log_keep_bytes: usize,
     /// Maximum bytes in one InstallSnapshot chunk.
     pub snapshot_chunk_bytes: usize,
-    /// Maximum number of keys that one read or command may visit on the main loop. A larger one
+    /// Maximum [work](crate::store::Budget) of one read or command on the main loop. A larger one
     /// becomes a job for the driver.
     pub inline_work_max: usize,
-    /// Maximum number of results that jobs are building, or have built and not yet sent.
+    /// Maximum number of results that jobs are building.
     pub query_jobs_max: usize,
-    /// A reply that takes more memory than this many bytes is large.
+    /// A reply of up to this many bytes needs no reservation. That of its request covers it.
     pub small_reply_bytes_max: usize,
-    /// No further large reply is sent while the driver holds this many bytes of them.
-    pub reply_window_bytes: usize,
     /// Maximum memory of one reply in bytes.
     pub reply_bytes_max: usize,
-    /// Maximum number of scans (reads of more than one key) served per call to `Replica::effects`.
-    /// Each can take 1 ms to build and as long again to send, which delays heartbeats.
-    pub scans_max: usize,
-    /// The ranges of one transaction may return each key twice, and this many items more.
-    pub extra_items_max: usize,
     /// A store with fewer keys fits into the CPU cache, so prefetching would only cost time.
     pub prefetch_keys_min: usize,
-    /// Maximum number of watches on one node.
-    pub watches_max: usize,
     /// A watch stream is sent no more changes while this many bytes are unacknowledged. Together
     /// with the largest change and its previous item, they must fit into a client frame.
     pub watch_window_bytes: usize,
@@ -268,12 +259,11 @@ impl Default for Limits {
             address_bytes_max: 300,
             promotion_lag_max: 32_768,
             requests_max: 16_384,
-            uncommitted_bytes_max: 64 << 20,
-            append_bytes_max: 1 << 20,
+            write_window_bytes: 8 << 20,
+            append_bytes_max: 256 << 10,
             append_entries_max: 4_096,
             batch_entries_max: 512,
             held_messages_max: 1_024,
-            forwarded_bytes_max: 16 << 20,
             inflight_messages_max: 64,
             inflight_bytes_max: 8 << 20,
             writes_max: 4,
@@ -286,13 +276,9 @@ impl Default for Limits {
             snapshot_chunk_bytes: 512 << 10,
             inline_work_max: 2_048,
             query_jobs_max: 2,
-            small_reply_bytes_max: 16 << 10,
-            reply_window_bytes: 8 << 20,
+            small_reply_bytes_max: 1 << 10,
             reply_bytes_max: 2_047 << 20,
-            scans_max: 8,
-            extra_items_max: 1 << 17,
             prefetch_keys_min: 4_096,
-            watches_max: 200_000,
             watch_window_bytes: 960 << 10,
             watch_work_max: 16_384,
             history_retention: Retention::default(),

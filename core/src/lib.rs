@@ -35,7 +35,7 @@
 //! 6. Verify who sends each client request, and pass that as its [`Caller`](store::auth::Caller).
 //!    A client must never be able to choose it.
 //! 7. Deliver the `watch` responses of each stream in order, and acknowledge them. Run the `jobs`
-//!    on any thread. Step `Input::Release` for each [large reply](replica::Replica::large_reply).
+//!    on any thread. Give each request its [`Flow`](fair::Flow), and reserve its memory first.
 //! 8. Act on the node's [`availability`](replica::Replica::availability).
 //!
 //! The core, not the driver, ensures that no message promises more than is on disk. A message is
@@ -51,6 +51,7 @@ pub mod client;
 pub mod collections;
 pub mod config;
 pub mod error;
+pub mod fair;
 pub mod id;
 pub mod injected;
 pub mod raft;

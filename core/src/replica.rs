@@ -19,6 +19,7 @@ mod requests;
 mod state_check;
 mod ticks;
 mod version;
+mod writes;
 
 pub use availability::Availability;
 pub use jobs::{Job, JobResult};
@@ -28,6 +29,7 @@ pub use state_check::{StateCheckId, StateCheckMessage};
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
 use crate::error::Error;
+use crate::fair::{Accounts, Flow, Holder, Unlimited};
 use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
 use crate::injected::{Bug, injected};
 use crate::raft::disk::{Durable, WriteBatch};
@@ -46,6 +48,7 @@ use crate::replica::quota::Quotas;
 use crate::replica::state_check::StateChecks;
 use crate::replica::ticks::Ticks;
 use crate::replica::version::Versions;
+use crate::replica::writes::Writes;
 use crate::request::{Applied, FollowerStatus, Request, Resources, Response, Status, StoreStatus};
 use crate::store::Store;
 use crate::store::auth::Caller;
@@ -75,6 +78,8 @@ pub enum Input {
     Client {
         /// The driver's ID for the request. Must not be reused.
         ticket: Ticket,
+        /// Whose share of the node it takes.
+        flow: Flow,
         /// Who sent the request, as verified by the driver.
         caller: Caller,
         /// The request.
@@ -86,15 +91,24 @@ pub enum Input {
     Call {
         /// The driver's ID for the request. Must not be reused.
         ticket: Ticket,
+        /// Whose share of the node it takes.
+        flow: Flow,
         /// Who sent the request, as verified by the driver.
         caller: Caller,
         /// The request.
         request: Request,
     },
-    /// The driver is done with a request: its client has gone, or its [large
-    /// reply](Replica::large_reply) is encoded. The node stops working on it, though a write may
-    /// still take effect. If a response follows, the driver must release that too.
+    /// The client of a request has gone. The node stops working on it, though a write may still
+    /// take effect, and a response may still follow.
     Release(Ticket),
+    /// Ends the [wait](crate::fair::Demand::may_wait) for a reservation.
+    Room {
+        /// What has waited.
+        holder: Holder,
+        /// Whether the driver now holds the memory, for which the replica will ask again. If not,
+        /// the request or the watch fails.
+        is_granted: bool,
+    },
     /// All writes up to and including this one are durable.
     Persisted(WriteSeq),
     /// The [deadline](Replica::deadline) has passed. Early or spurious wakeups are harmless.
@@ -111,6 +125,8 @@ pub enum Input {
     Watch {
         /// The driver's ID for the stream. Must not be reused.
         stream: Ticket,
+        /// Whose share of the node it takes.
+        flow: Flow,
         /// Who sent the message, as verified by the driver.
         caller: Caller,
         /// The message.
@@ -147,6 +163,8 @@ pub enum PeerBody {
         caller: Caller,
         /// The request, boxed to keep the other variants small.
         request: Box<Request>,
+        /// Whose share of the leader it takes.
+        flow: Flow,
     },
     /// The leader's response to a forwarded request.
     Forwarded {
@@ -212,10 +230,11 @@ pub struct Replica {
     applied_bytes: usize,
     /// The size of the store in the latest snapshot, in bytes.
     snapshot_bytes: usize,
-    /// The keys visited since the start of the current call to `effects`.
+    /// The work of the current phase of `effects`.
     work_done: usize,
     calls: Calls,
     queries: Queries,
+    writes: Writes,
     monitor: Monitor,
     watchers: Watchers,
     maintenance: Maintenance,
@@ -258,6 +277,7 @@ impl Replica {
             snapshot_bytes: 0,
             work_done: 0,
             queries: Queries::default(),
+            writes: Writes::default(),
             monitor: Monitor::new(now),
             watchers: Watchers::default(),
             maintenance: Maintenance::default(),
@@ -306,18 +326,25 @@ impl Replica {
         self.now = self.now.max(now);
         match input {
             Input::Peer(envelope) => self.on_envelope(envelope),
-            Input::Client { ticket, caller, request } => self.on_client(ticket, caller, request),
-            Input::Call { ticket, caller, request } => self.on_call(ticket, caller, request),
-            Input::Release(ticket) => {
-                self.calls.cancel(ticket, !self.queries.contains(ticket));
-                self.queries.release(ticket);
+            Input::Client { ticket, flow, caller, request } => {
+                self.on_client(ticket, flow, caller, request);
+            }
+            Input::Call { ticket, flow, caller, request } => {
+                self.on_call(ticket, flow, caller, request);
+            }
+            Input::Release(ticket) => self.release(ticket),
+            Input::Room { holder: Holder::Reply(ticket), is_granted } => {
+                self.on_room_for_reply(ticket, is_granted);
+            }
+            Input::Room { holder: Holder::Changes(stream), is_granted } => {
+                self.watchers.on_room(stream, is_granted, &self.store, &mut self.effects.watch);
             }
             Input::Persisted(seq) => self.raft.persisted(now, seq),
             Input::Wake => self.raft.wake(now),
             Input::DiskFull(is_full) => self.raft.disk_full(now, is_full),
             Input::Snapshot => self.snapshot_requested = true,
-            Input::Watch { stream, caller, request } => {
-                self.on_watch_request(stream, caller, request);
+            Input::Watch { stream, flow, caller, request } => {
+                self.on_watch_request(stream, flow, caller, request);
             }
             Input::JobDone(result) => self.on_job_done(result),
         }
@@ -332,12 +359,18 @@ impl Replica {
         std::mem::take(&mut self.effects)
     }
 
+    /// Like [`Replica::effects_within`], for a driver that does not limit its clients' memory.
+    pub fn effects(&mut self) -> Effects {
+        self.effects_within(&mut Unlimited)
+    }
+
     /// Applies committed entries, completes pending requests, and takes all accumulated effects.
+    /// Large replies and watch events are reserved in `accounts` first.
     ///
     /// # Panics
     ///
     /// If a committed command cannot be decoded. Skipping it would make the replicas diverge.
-    pub fn effects(&mut self) -> Effects {
+    pub fn effects_within(&mut self, accounts: &mut dyn Accounts) -> Effects {
         if self.raft.is_loading() {
             // Applying, reading and snapshotting all need the loaded state.
             self.raft.step_down_if_removed();
@@ -360,16 +393,17 @@ impl Replica {
         self.complete_forwards();
         self.expire_requests();
         self.poll_calls();
-        self.serve_watches();
+        self.serve_watches(accounts);
         self.collect_garbage();
         self.maybe_snapshot();
         self.propose_maintenance();
+        self.serve_writes();
         self.poll_state_check();
         let output = self.raft.output();
         self.handle_output(output);
         self.serve_reads();
         self.finish_replica_counts();
-        self.serve_queries();
+        self.serve_queries(accounts);
         self.send_chunk();
         self.release_snapshot();
         std::mem::take(&mut self.effects)
@@ -382,12 +416,12 @@ impl Replica {
             || self.has_garbage()
             || self.pending.has_confirmed_forward(self.applied.index)
             || !self.wanted_chunks.is_empty()
-            || self.can_send_result()
-            || self.pending.has_scans();
+            || self.queries.has_work();
         if has_work && !self.raft.is_loading() && !self.is_diverged() {
             return self.now;
         }
-        self.raft.deadline().min(self.pending.deadline()).min(self.calls.deadline())
+        let requests = self.pending.deadline().min(self.calls.deadline());
+        self.raft.deadline().min(requests).min(self.writes.deadline())
     }
 
     fn on_envelope(&mut self, envelope: Envelope) {
@@ -404,10 +438,10 @@ impl Replica {
                 self.raft.step(self.now, from, incarnation, message);
                 self.receive_chunk();
             }
-            PeerBody::Forward { ticket, caller, request } => {
+            PeerBody::Forward { ticket, caller, request, flow } => {
                 // The follower responds to its client once it has applied the write itself.
                 self.raft.announce_commits_to(from, self.now + SUBSCRIPTION);
-                self.on_request(Origin::Peer { node: from, ticket }, caller, *request);
+                self.on_request(Origin::Peer { node: from, ticket, flow }, caller, *request);
             }
             PeerBody::Forwarded { ticket, response } => {
                 let no_duplicates = self.config.no_duplicates;

@@ -7,6 +7,7 @@ pub use size::ReplySize;
 
 use crate::config::Limits;
 use crate::error::Error;
+use crate::fair::Purpose;
 use crate::id::{Index, NodeId, Revision, Term};
 use crate::raft::change::ChangePreview;
 use crate::raft::disk::DiskHealth;
@@ -252,7 +253,7 @@ pub struct Resources {
     pub connections_max: u64,
     /// The number of connections that are admitted neither as a client nor as a peer.
     pub pending_connections: u64,
-    /// The memory of the large requests and responses in transit.
+    /// The memory that is reserved for requests, replies, watches and events.
     pub buffer_bytes: u64,
     /// The limit on `buffer_bytes`.
     pub buffer_bytes_max: u64,
@@ -272,6 +273,15 @@ pub struct FollowerStatus {
 }
 
 impl Request {
+    /// What the memory of this request counts as.
+    pub fn purpose(&self) -> Purpose {
+        match self {
+            Self::Read { .. } => Purpose::Read,
+            Self::Write { write, .. } if write.can_put() => Purpose::Write,
+            _ => Purpose::Control,
+        }
+    }
+
     /// Validates the request before it is proposed or forwarded.
     ///
     /// # Errors
@@ -372,7 +382,7 @@ impl Store {
     ) -> Result<Reply, ReadError> {
         Ok(match read {
             Read::Range(range) => Reply::Range(self.read_range(range, budget)?),
-            Read::Txn(txn) => Reply::Txn(self.read_txn(txn, limits, budget)?),
+            Read::Txn(txn) => Reply::Txn(self.read_txn(txn, budget)?),
             Read::History { key, before } => {
                 Reply::History(self.history(key, *before, limits, budget)?)
             }

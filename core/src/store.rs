@@ -11,6 +11,7 @@
 //! | [`watch`] | Streams of changes, which are local to a node and not replicated |
 //! | [`auth`] | Users, roles and permissions |
 //! | [`session`], `digest`, `failure` | Deduplication of retried writes, and what it stores |
+//! | `budget` | The bound on the work of one operation |
 //! | `quota` | The bound on the store's memory |
 //! | `history` | How much history is kept |
 //! | [`restore`] | Prepares a store for a new cluster |
@@ -18,6 +19,7 @@
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
 pub mod auth;
+mod budget;
 pub mod command;
 mod digest;
 mod failure;
@@ -34,8 +36,8 @@ pub(crate) mod state;
 pub mod txn;
 pub mod watch;
 
+pub use budget::{Budget, ReadError};
 pub use history::Evictions;
-pub use mvcc::{Budget, ReadError};
 
 use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
@@ -299,6 +301,11 @@ impl Store {
     /// The approximate memory of the keys and their history, in bytes.
     pub fn bytes(&self) -> usize {
         self.mvcc.live_bytes() + self.mvcc.history_bytes()
+    }
+
+    /// The most [work](Budget) that one scan can take.
+    pub(crate) fn scan_work(&self) -> usize {
+        self.mvcc.index().len() + self.mvcc.history().len() + self.bytes() / budget::BYTES_PER_UNIT
     }
 
     /// The session table.

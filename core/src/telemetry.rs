@@ -5,7 +5,10 @@
 //! gathers into a file.
 
 pub mod bundle;
+mod clients;
 pub mod history;
+
+pub use clients::ClientUsage;
 
 use crate::id::{Index, NodeId, Term};
 use crate::raft::event::Event;

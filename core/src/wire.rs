@@ -15,9 +15,9 @@ use crate::replica::{Envelope, PeerBody};
 use crate::request::{Request, Response};
 use crate::store::auth::{Name, Secret};
 use crate::store::watch::{WatchRequest, WatchResponse};
-use crate::telemetry::StatusReport;
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::history::{Cursor, NodeHistory};
+use crate::telemetry::{ClientUsage, StatusReport};
 use crate::{binary, text};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -38,6 +38,11 @@ pub const HANDSHAKE_VERSION: u8 = 4;
 /// Whether a binary message of any version is a hello, a welcome or a goodbye.
 pub fn is_handshake(message: &[u8]) -> bool {
     matches!(message, [_] | [_, 0..=2, ..])
+}
+
+/// Whether a binary message is a [`Frame::Request`] or a [`Frame::Watch`].
+pub fn is_request_or_watch(message: &[u8]) -> bool {
+    matches!(message, [_, 4 | 8, ..])
 }
 
 /// The protocol version for a connection whose other side speaks up to `theirs`, or `None` if that
@@ -118,6 +123,10 @@ pub enum Frame {
         #[serde(with = "text")]
         data: Bytes,
     },
+    /// Asks the node what its clients use. It needs the role `root`.
+    GetClients,
+    /// The response to [`Frame::GetClients`]: the heaviest clients.
+    Clients(Vec<ClientUsage>),
 }
 
 /// What a client logs in with.

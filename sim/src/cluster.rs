@@ -395,6 +395,7 @@ impl Sim {
                 self.deliver(id, Input::Release(ticket))
             }
             Event::Release(..) => Ok(()),
+            Event::Read(id, start, shares) => self.free_memory(id, start, shares),
             Event::JobDone(id, start, job) => {
                 let node = &self.nodes[self.index_of(id)];
                 let is_same_process = node.is_up() && node.starts == start;

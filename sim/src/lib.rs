@@ -18,6 +18,7 @@ pub mod display;
 pub mod faults;
 mod harm;
 pub mod linearizability;
+mod memory;
 mod model;
 pub mod network;
 pub mod node;

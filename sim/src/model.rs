@@ -355,18 +355,15 @@ impl Model {
         fitting.count().max(1)
     }
 
-    /// Whether a node may give `response` where `expected` is correct. It may omit the result of a
-    /// transaction whose ranges return far more items than there are keys, and must withhold a
-    /// reply that is too large.
+    /// Whether a node may give `response` where `expected` is correct. It must withhold a reply that
+    /// is too large.
     pub(crate) fn allows(&self, expected: &Response, response: &Response) -> bool {
         let bytes = expected.as_ref().map_or(0, |reply| reply.size().memory());
         let is_too_large = bytes > self.limits.reply_bytes_max;
         let is_write = matches!(expected, Ok(Reply::Txn(TxnResult { receipt: Some(_), .. })));
         match (expected, response) {
             (Ok(Reply::Txn(txn)), Err(Error::ResultOmitted { revision, succeeded })) => {
-                let extra = range_items(txn).saturating_sub(2 * self.keys(txn.revision).len());
-                (txn.revision, txn.succeeded) == (*revision, *succeeded)
-                    && (extra > self.limits.extra_items_max || (is_too_large && is_write))
+                (txn.revision, txn.succeeded) == (*revision, *succeeded) && is_too_large && is_write
             }
             _ if is_too_large => !is_write && matches!(response, Err(Error::TooLarge { .. })),
             (Ok(Reply::Hash(expected)), Ok(Reply::Hash(found))) => {
@@ -426,15 +423,6 @@ impl Model {
             }),
         })
     }
-}
-
-fn range_items(txn: &TxnResult) -> usize {
-    let items = |result: &OpResult| match result {
-        OpResult::Range(range) => range.items.len(),
-        OpResult::Txn(nested) => range_items(nested),
-        _ => 0,
-    };
-    txn.results.iter().map(items).sum()
 }
 
 /// What an item counts for against the quota. A deleted one counts for nothing.

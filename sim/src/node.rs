@@ -3,6 +3,7 @@
 use crate::checker::{Check, check_assertions};
 use crate::clock::Clock;
 use crate::disk::Disk;
+use crate::memory::Memory;
 use crate::queue::Key;
 use raft_core::id::{EntryId, Incarnation, NodeId, Process, StartId, Term};
 use raft_core::raft::disk::Durable;
@@ -46,6 +47,7 @@ pub struct Node {
     pub(crate) slow_sync: Option<Duration>,
     /// Number of times the node has started.
     pub(crate) starts: u64,
+    pub(crate) memory: Memory,
     /// Inputs not yet processed.
     inbox: Vec<Input>,
     /// The snapshot that the replica has yet to load.
@@ -75,6 +77,7 @@ impl Node {
             paused: None,
             slow_sync: None,
             starts: 0,
+            memory: Memory::new(None),
             inbox: Vec::new(),
             loading: None,
             run: None,
@@ -178,6 +181,7 @@ impl Node {
                     | Input::DiskFull(_)
                     | Input::JobDone(_)
                     | Input::Release(_)
+                    | Input::Room { .. }
                     | Input::Watch { .. }
             );
         if has_capacity {

@@ -2,6 +2,7 @@
 
 use crate::faults::Command;
 use crate::network::Flight;
+use raft_core::fair::Share;
 use raft_core::id::{NodeId, Ticket};
 use raft_core::replica::Job;
 use raft_core::time::Instant;
@@ -21,7 +22,9 @@ pub(crate) enum Event {
     Loaded(NodeId),
     /// A job finishes that a node began in its start with this number.
     JobDone(NodeId, u64, Job),
-    /// A node has encoded a large reply, or learns that a client has gone.
+    /// The clients of a node have read what takes this memory, in the given start of the node.
+    Read(NodeId, u64, Vec<Share>),
+    /// A node learns that a client has gone.
     Release(NodeId, Ticket),
     /// A client's think time, backoff or request timeout ends.
     Client(u64),

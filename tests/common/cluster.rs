@@ -4,6 +4,7 @@
 
 use crate::tape::Tape;
 use raft_core::config::{Config, Limits, Timing};
+use raft_core::fair::Flow;
 use raft_core::id::{Incarnation, Index, NodeId, Ticket};
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
@@ -195,7 +196,10 @@ impl Cluster {
     fn request(&mut self, node: usize, request: Request) {
         let ticket = Ticket(self.next);
         self.next += 1;
-        self.step(node, [Input::Client { ticket, caller: Caller::Anonymous, request }]);
+        self.step(
+            node,
+            [Input::Client { ticket, flow: Flow::default(), caller: Caller::Anonymous, request }],
+        );
     }
 
     fn persist(&mut self, node: usize) {

@@ -1,6 +1,7 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
 use raft_core::error::{AuthError, Error};
+use raft_core::fair::Flow;
 use raft_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
@@ -32,7 +33,7 @@ use raft_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings,
 use raft_core::telemetry::history::{
     Alarm, Cursor, HistoryEvent, Latency, NodeHistory, Record, Sample, UnixTime,
 };
-use raft_core::telemetry::{MessageKind, SentMessage, StatusReport};
+use raft_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_core::time::{ClusterTime, Instant};
 use raft_core::wire::{Credentials, Frame, Hello, PeerId, VERSION, Welcome};
 
@@ -74,6 +75,20 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.push(("history".to_owned(), Frame::History(Box::new(history))));
     frames.push(("get diagnostics".to_owned(), Frame::GetDiagnostics));
     frames.push(("diagnostics".to_owned(), Frame::Diagnostics(Box::new(diagnostics()))));
+    frames.push(("get clients".to_owned(), Frame::GetClients));
+    let client = ClientUsage {
+        user: Some("ann".to_owned()),
+        needs_login: false,
+        address: "10.0.0.9".to_owned(),
+        requests: 1,
+        received_bytes: 2,
+        sent_bytes: 3,
+        work: 4,
+        refusals: 5,
+        memory_bytes: 6,
+        watches: 7,
+    };
+    frames.push(("clients".to_owned(), Frame::Clients(vec![client])));
     frames.extend(auth_frames());
     frames
 }
@@ -237,6 +252,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     let mut bodies: Vec<(String, PeerBody)> = messages().into_iter().map(raft).collect();
     let request = write(set(Condition::Any), None);
     let forward = PeerBody::Forward {
+        flow: Flow { tenant: 5, connection: 6 },
         ticket: Ticket(12),
         caller: Caller::Anonymous,
         request: Box::new(request),

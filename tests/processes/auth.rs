@@ -443,3 +443,29 @@ fn restore_keeps_users_and_can_turn_authentication_off() {
         assert_eq!(bare_cli(&cluster, "user list").code, anonymous_code);
     }
 }
+
+#[test]
+fn top_names_a_user_with_a_watch_whose_connection_ends_with_that_user() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    enable(&mut cluster);
+    let token = Credentials::Token(Secret::new(token(cluster.address(1))));
+    let create = WatchRequest::Create { id: 0, watch: Watch::new(KeyRange::Key("ann/a".into())) };
+    block_on(async {
+        let mut socket = connect_client(cluster.address(1)).await;
+        for frame in [Frame::LogIn(token), Frame::Watch(create)] {
+            socket.send(Message::Binary(frame.encode().into())).await.unwrap();
+            next_frame(&mut socket).await.unwrap();
+        }
+        let table = ok(&cluster, "top --interval 0.1");
+        let row = table.lines().find(|line| line.contains(" ann ")).expect(&table);
+        let cells: Vec<_> = row.split("  ").map(str::trim).filter(|it| !it.is_empty()).collect();
+        assert_eq!((cells[2], cells[7]), ("127.0.0.1", "1"), "{table}");
+        let refused = bare_cli(&cluster, &format!("--user ann:{PASSWORD} top"));
+        assert!(refused.stderr.contains("permission denied"), "{refused:?}");
+
+        ok(&cluster, "user delete ann");
+        assert!(matches!(next_frame(&mut socket).await, Some(Frame::Watched(_))));
+        let goodbye = Frame::Goodbye(AuthError::InvalidToken.into());
+        assert_eq!(next_frame(&mut socket).await, Some(goodbye));
+    });
+}

@@ -119,9 +119,8 @@ fn client_can_read_an_error_sent_before_its_body_is_consumed() {
     let cluster = Cluster::start();
     let address = cluster.address(1);
     for (path, host, expected) in [
-        ("/v1/nothing", address, "HTTP/1.1 404 Not Found"),
+        ("/v1/kv/name", address, "HTTP/1.1 413 Payload Too Large"),
         ("/v1/kv/name", "db.example:8001", "HTTP/1.1 403 Forbidden"),
-        ("/v1/status", address, "HTTP/1.1 405 Method Not Allowed"),
     ] {
         let request = format!("PUT {path} HTTP/1.1\r\nHost: {host}");
         let response = http_request(address, &request, &vec![0; 20 << 20]);

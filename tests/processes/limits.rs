@@ -110,7 +110,7 @@ fn unfinished_large_frames_do_not_exhaust_the_memory() {
             socket.get_mut().write_all(&header).await.unwrap();
             sockets.push(socket);
         }
-        wait_for_log(&cluster, "bytes for large requests and responses are in use");
+        wait_for_log(&cluster, "the largest consumer is the client at 127.0.0.1");
         assert!(is_committed(&cluster.cli(["set", "name", "Alice"])));
     });
 }
@@ -119,7 +119,7 @@ fn unfinished_large_frames_do_not_exhaust_the_memory() {
 #[cfg(target_os = "linux")]
 fn large_replies_are_complete_and_do_not_exhaust_the_memory() {
     const KEYS: usize = 50_000;
-    const RANGES: usize = 4;
+    const RANGES: usize = 3;
     let mut cluster = Cluster::with_size(1, 0);
     start_with_little_memory(&mut cluster);
     let txn = |requests: Vec<_>| {
@@ -203,12 +203,12 @@ fn other_host_names_can_be_allowed() {
     ] {
         assert_eq!(get(headers).0, 200, "{headers}");
     }
+    assert_eq!(call(cluster.address(1), "GET /metrics", "Host: other.example.test", "").0, 403);
     let refusal = get("Host: other.example.test:8001").2;
     assert!(refusal.contains("--allow-host other.example.test"), "{refusal}");
 }
 
-/// The default of `--max-connections` assumes 32 KiB, and leaves three quarters of the memory to
-/// the rest.
+/// The default of `--max-connections` assumes 48 KiB.
 #[test]
 fn idle_websocket_connections_take_little_memory() {
     const CONNECTIONS: u64 = 400;

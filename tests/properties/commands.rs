@@ -55,11 +55,8 @@ fn apply_to_both(store: &mut Store, other: &mut Store, index: Index, command: &C
             assert_eq!(store.lease_count(), before.lease_count());
         }
         (Write::Txn(txn), Ok(Outcome::Txn(outcome))) => {
-            let run = |store: &Store| {
-                Budget::unlimited(|budget| {
-                    store.txn_result(txn, outcome, &Limits::default(), budget)
-                })
-            };
+            let run =
+                |store: &Store| Budget::unlimited(|budget| store.txn_result(txn, outcome, budget));
             let (result, other_result) = (run(store), run(other));
             // A retry may have the outcome of another transaction, or need freed history.
             if executed_at == index {

@@ -5,6 +5,7 @@ use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
 use raft_core::config::{Config, Limits, Timing};
+use raft_core::fair::Flow;
 use raft_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Member;
@@ -205,7 +206,7 @@ fn run(started: &mpsc::Sender<u16>) {
 }
 
 /// A minimal driver loop, in which writes are durable immediately.
-async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::Receiver<Inbound>) {
+async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::UnboundedReceiver<Inbound>) {
     let mut pending: HashMap<Ticket, Responder> = HashMap::new();
     let mut now = Instant(0);
     for next in 1..REQUESTS_MAX {
@@ -214,7 +215,6 @@ async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::Receiver<I
         loop {
             let effects = replica.effects();
             for (ticket, response) in effects.reply {
-                replica.step(now, Input::Release(ticket));
                 if let Some(responder) = pending.remove(&ticket) {
                     responder.send(response, None);
                 }
@@ -226,7 +226,15 @@ async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::Receiver<I
             for (number, (request, responder)) in (0..).zip(requests) {
                 let ticket = Ticket(next << 32 | number);
                 pending.insert(ticket, responder);
-                replica.step(now, Input::Client { ticket, caller: caller.clone(), request });
+                replica.step(
+                    now,
+                    Input::Client {
+                        ticket,
+                        flow: Flow::default(),
+                        caller: caller.clone(),
+                        request,
+                    },
+                );
             }
         }
     }

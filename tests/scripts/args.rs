@@ -258,7 +258,7 @@ impl<'a> Args<'a> {
             ("inflight_messages_max", &mut limits.inflight_messages_max),
             ("sessions_max", &mut limits.sessions_max),
             ("snapshot_chunk_bytes", &mut limits.snapshot_chunk_bytes),
-            ("uncommitted_bytes_max", &mut limits.uncommitted_bytes_max),
+            ("write_window_bytes", &mut limits.write_window_bytes),
             ("request_bytes_max", &mut limits.request_bytes_max),
             ("requests_max", &mut limits.requests_max),
             ("members_max", &mut limits.members_max),
@@ -272,7 +272,6 @@ impl<'a> Args<'a> {
             ("inline_work_max", &mut limits.inline_work_max),
             ("watch_window_bytes", &mut limits.watch_window_bytes),
             ("small_reply_bytes_max", &mut limits.small_reply_bytes_max),
-            ("reply_window_bytes", &mut limits.reply_window_bytes),
             ("reply_bytes_max", &mut limits.reply_bytes_max),
             ("watch_work_max", &mut limits.watch_work_max),
         ] {

@@ -4,6 +4,7 @@
 use crate::disk::Disk;
 use crate::show;
 use raft_core::config::{Config, Limits, Timing};
+use raft_core::fair::{Accounts, Demand, Flow, Holder};
 use raft_core::id::{Incarnation, NodeId, Ticket};
 use raft_core::raft::membership::Member;
 use raft_core::raft::message::{Body, Message};
@@ -39,6 +40,23 @@ pub(crate) struct Cluster {
     /// Whether the nodes may assume that the network never duplicates a message.
     no_duplicates: bool,
     trace: Vec<String>,
+    pub(crate) memory: Memory,
+}
+
+/// The clients' memory, which a script can limit.
+#[derive(Default)]
+pub(crate) struct Memory {
+    /// The largest reservation that is granted.
+    pub(crate) bytes_max: Option<usize>,
+    pub(crate) waiting: Vec<Holder>,
+}
+
+impl Accounts for Memory {
+    fn reserve(&mut self, demand: Demand) -> bool {
+        let fits = self.bytes_max.is_none_or(|max| demand.bytes + demand.revision_bytes <= max);
+        self.waiting.extend((!fits && demand.may_wait).then_some(demand.holder));
+        fits
+    }
 }
 
 pub(crate) struct Node {
@@ -91,6 +109,7 @@ impl Cluster {
             limits,
             no_duplicates,
             trace: Vec::new(),
+            memory: Memory::default(),
         };
         for id in (1..=size).map(NodeId) {
             cluster.start(id, members.clone(), Instant(0));
@@ -164,6 +183,7 @@ impl Cluster {
         id: NodeId,
         request: Request,
         is_call: bool,
+        flow: Flow,
     ) -> Result<(), String> {
         let ticket = Ticket(self.requests.len() as u64 + 1);
         self.requests.insert(ticket, request.clone());
@@ -171,9 +191,9 @@ impl Cluster {
         let is_transfer = matches!(request, Request::Transfer { .. });
         let caller = if is_transfer { Caller::Node } else { Caller::Anonymous };
         if is_call {
-            return self.step(id, Input::Call { ticket, caller, request });
+            return self.step(id, Input::Call { ticket, flow, caller, request });
         }
-        self.step(id, Input::Client { ticket, caller, request })
+        self.step(id, Input::Client { ticket, flow, caller, request })
     }
 
     /// Acknowledges everything that a node has sent on a watch stream.
@@ -184,6 +204,7 @@ impl Cluster {
             id,
             Input::Watch {
                 stream,
+                flow: Flow::default(),
                 caller: Caller::Anonymous,
                 request: WatchRequest::Acknowledge { bytes },
             },
@@ -200,8 +221,10 @@ impl Cluster {
     /// disk in automatic mode complete at once.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         while let Some(id) = self.stepped.pop_first() {
+            let mut memory = std::mem::take(&mut self.memory);
             let Effects { write, send, reply, watch, jobs, events, dropped } =
-                self.replica(id)?.effects();
+                self.replica(id)?.effects_within(&mut memory);
+            self.memory = memory;
             for dropped in dropped {
                 if let Dropped::Entries(entries) = dropped {
                     self.node(id)?.freed += entries.len();

@@ -4,6 +4,7 @@ use crate::args::{Args, duration, parse};
 use crate::cluster::Cluster;
 use crate::show;
 use raft_core::config::{Limits, Timing};
+use raft_core::fair::Flow;
 use raft_core::id::{Index, NodeId, Term, Ticket, WriteSeq};
 use raft_core::raft::HardState;
 use raft_core::raft::message::{Entry, Payload};
@@ -60,7 +61,17 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             | "transfer" | "range" | "txn" | "compact" | "grant" | "renew" | "revoke" | "lease" => {
                 let id = args.node()?;
                 let is_call = args.named("call")?.unwrap_or(false);
-                cluster.request(id, args.request(name)?, is_call)?;
+                let (tenant, connection) = (args.named("tenant")?, args.named("connection")?);
+                let flow =
+                    Flow { tenant: tenant.unwrap_or(0), connection: connection.unwrap_or(0) };
+                cluster.request(id, args.request(name)?, is_call, flow)?;
+            }
+            "memory" | "refuse" => {
+                let id = args.node()?;
+                cluster.memory.bytes_max = args.named("bytes")?;
+                for holder in std::mem::take(&mut cluster.memory.waiting) {
+                    cluster.step(id, Input::Room { holder, is_granted: name == "memory" })?;
+                }
             }
             "done" => {
                 let (id, ticket) = (args.node()?, Ticket(parse(args.word("a request's number")?)?));
@@ -262,7 +273,12 @@ fn watch(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
     }
     cluster.step(
         id,
-        Input::Watch { stream, caller: Caller::Anonymous, request: args.watch_request(name)? },
+        Input::Watch {
+            stream,
+            flow: Flow::default(),
+            caller: Caller::Anonymous,
+            request: args.watch_request(name)?,
+        },
     )
 }
 

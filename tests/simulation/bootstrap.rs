@@ -5,6 +5,7 @@
 //! one has instant disks and no crashes, and checks only which cluster stops.
 
 use raft_core::config::{Config, Limits, Member, Timing};
+use raft_core::fair::Flow;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term, Ticket};
 use raft_core::raft::Raft;
 use raft_core::raft::disk::Durable;
@@ -119,7 +120,12 @@ impl World {
         let (_, leader) = self.nodes.get_mut(&leader).unwrap();
         leader.step(
             self.now,
-            Input::Client { ticket: Ticket(id.0), caller: Caller::Anonymous, request },
+            Input::Client {
+                ticket: Ticket(id.0),
+                flow: Flow::default(),
+                caller: Caller::Anonymous,
+                request,
+            },
         );
         self.run_until_ready();
     }

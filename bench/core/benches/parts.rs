@@ -143,7 +143,7 @@ fn store_read(bencher: Bencher) {
     let read = Read::get(format!("key-{:012}", 4_711).into());
     bencher
         .counter(ItemsCount::new(1_u32))
-        .bench(|| store.read(black_box(&read), &limits, &mut Budget(1)));
+        .bench(|| store.read(black_box(&read), &limits, &mut Budget::new(1)));
 }
 
 #[divan::bench]

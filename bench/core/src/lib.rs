@@ -3,6 +3,7 @@
 
 use raft_core::bytes::Bytes;
 use raft_core::config::{Config, Limits, Timing};
+use raft_core::fair::Flow;
 use raft_core::id::{ClientId, ClusterId, Incarnation, Index, NodeId, Revision, Sequence, Ticket};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::event::RoleName;
@@ -68,9 +69,10 @@ impl Cluster {
             let Ok(Frame::Request { request, .. }) = Frame::decode(frame) else { continue };
             let ticket = Ticket(self.next_ticket);
             self.next_ticket += 1;
-            self.nodes[0]
-                .replica
-                .step(self.now, Input::Client { ticket, caller: Caller::Anonymous, request });
+            self.nodes[0].replica.step(
+                self.now,
+                Input::Client { ticket, flow: Flow::default(), caller: Caller::Anonymous, request },
+            );
         }
         let mut succeeded = 0;
         loop {

@@ -10,11 +10,11 @@
 //! a node grants no pre-vote while its own vote is being written, and the election timer is
 //! extended after that write.
 
-use crate::id::{EntryId, Index, NodeId, Round, StreamId, Term};
+use crate::id::{EntryId, NodeId, Round, StreamId, Term};
 use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, StepDownReason};
 use crate::raft::incarnation::Sender;
-use crate::raft::message::{Body, Entry, Payload, VoteRejection};
+use crate::raft::message::{Body, Payload, VoteRejection};
 use crate::raft::reads::LeaderReads;
 use crate::raft::replication::Leader;
 use crate::raft::{Campaign, Candidate, HardState, Raft, Role};
@@ -221,7 +221,6 @@ impl Raft {
     /// Becomes leader after winning an election, and sends the first heartbeat (§5.2).
     fn become_leader(&mut self) {
         let last = self.log.last_index();
-        let uncommitted = (self.commit.next().0..=last.0).filter_map(|i| self.log.entry(Index(i)));
         // The cluster clock resumes from the last entry, so it never goes backwards.
         let entry_time = self.log.entry(last).map(|entry| entry.time);
         let snapshot_time = self.snapshot.as_ref().map(|meta| meta.time);
@@ -234,7 +233,6 @@ impl Raft {
             read_lease_revoked: false,
             read_lease_min_round: Round(1),
             next_stream: StreamId(1),
-            uncommitted_bytes: uncommitted.map(Entry::size).sum(),
             commit_latency: Duration::ZERO,
             elected_at: self.now,
             cluster_time_at_election: entry_time.or(snapshot_time).unwrap_or_default(),

@@ -46,8 +46,6 @@ pub struct Leader {
     pub(super) read_lease_min_round: Round,
     /// The stream id for the next followers to be added.
     pub(super) next_stream: StreamId,
-    /// The total size of the uncommitted entries, in bytes.
-    pub(super) uncommitted_bytes: usize,
     /// How long the latest committed entry took to commit, at most the request timeout. This is the
     /// leader's measure of how slow a quorum's disks and links are.
     pub(super) commit_latency: Duration,
@@ -96,22 +94,17 @@ impl Raft {
     /// # Errors
     ///
     /// - [`Error::NotLeader`] on a follower or candidate.
-    /// - [`Error::Overloaded`] as backpressure, and during a leadership transfer.
+    /// - [`Error::Overloaded`] during a leadership transfer.
     /// - [`Error::DiskFull`] or [`Error::NoQuorum`] if full disks would prevent the commit.
     pub fn propose(&mut self, now: Instant, payload: Payload) -> Result<EntryId, Error> {
         let before = self.begin_step(now);
         let Role::Leader(leader) = &self.role else {
             return Err(Error::NotLeader { hint: self.leader() });
         };
-        // A quorum can commit without the leader's disk, so bound that backlog as well.
-        let backlog_bytes = leader.uncommitted_bytes.max(self.log.unstable_bytes());
-        if backlog_bytes > self.config.limits.uncommitted_bytes_max || leader.transfer.is_some() {
+        if leader.transfer.is_some() {
             return Err(OVERLOADED);
         }
         self.check_disk_space()?;
-        if self.is_congested(leader) {
-            return Err(OVERLOADED);
-        }
         let id = self.append(payload);
         before.check(self);
         Ok(id)
@@ -120,10 +113,18 @@ impl Raft {
     /// Whether an entry of this term has been uncommitted for over half the request timeout. A new
     /// proposal would probably time out and be retried, and the retries alone can sustain the
     /// overload. The time of one fsync does not count, because a slow disk is no sign of overload.
-    fn is_congested(&self, leader: &Leader) -> bool {
+    ///
+    /// A quorum can commit without the leader's disk, so a backlog there is congestion too.
+    pub fn is_congested(&self, now: Instant) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        if self.log.unstable_bytes() > self.config.limits.write_window_bytes {
+            return true;
+        }
         let delay_max_us = micros(self.config.timing.request_timeout / 2 + self.disk.latency);
         let oldest = self.log.entry(self.commit.next().max(leader.term_start));
-        oldest.is_some_and(|entry| leader.cluster_time(self.now).0 - entry.time.0 > delay_max_us)
+        oldest.is_some_and(|entry| {
+            leader.cluster_time(now).0.saturating_sub(entry.time.0) > delay_max_us
+        })
     }
 
     /// Appends an entry with the current term to the leader's log.
@@ -131,7 +132,6 @@ impl Raft {
         let (now, term) = (self.now, self.term());
         let Role::Leader(leader) = &mut self.role else { unreachable!("only leaders append") };
         let entry = Entry { term, time: leader.cluster_time(now), payload };
-        leader.uncommitted_bytes += entry.size();
         let id = self.log.append(entry);
         self.adopt_configurations(id.index);
         id
@@ -412,15 +412,12 @@ impl Raft {
             return;
         }
 
-        let indexes = self.commit.next().0..=quorum_index.0;
-        let bytes: usize = indexes.filter_map(|i| self.log.entry(Index(i))).map(Entry::size).sum();
-        if let Role::Leader(leader) = &mut self.role {
-            leader.uncommitted_bytes = leader.uncommitted_bytes.saturating_sub(bytes);
-            if let Some(entry) = self.log.entry(quorum_index) {
-                let age_us = leader.cluster_time(self.now).0.saturating_sub(entry.time.0);
-                leader.commit_latency =
-                    Duration::from_micros(age_us).min(self.config.timing.request_timeout);
-            }
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(entry) = self.log.entry(quorum_index)
+        {
+            let age_us = leader.cluster_time(self.now).0.saturating_sub(entry.time.0);
+            leader.commit_latency =
+                Duration::from_micros(age_us).min(self.config.timing.request_timeout);
         }
         self.commit_to(quorum_index);
         self.leave_joint();

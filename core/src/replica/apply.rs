@@ -85,9 +85,9 @@ impl Replica {
 
     /// Runs `work` with the budget of the main loop, and accounts for what it used.
     pub(super) fn within_budget<T>(&mut self, work: impl FnOnce(&Self, &mut Budget) -> T) -> T {
-        let mut budget = Budget(self.config.limits.inline_work_max);
+        let mut budget = Budget::new(self.config.limits.inline_work_max);
         let result = work(self, &mut budget);
-        self.work_done += self.config.limits.inline_work_max - budget.0;
+        self.work_done += budget.spent();
         result
     }
 
@@ -102,7 +102,7 @@ impl Replica {
                 self.effects.dropped.push(Dropped::Store(Box::new(store)));
             }
             Done::Hashed(hash) => self.on_hashed(hash),
-            Done::Answered { ticket, result } => self.on_query_done(ticket, result),
+            Done::Answered { ticket, result, work } => self.on_query_done(ticket, result, work),
         }
     }
 
@@ -137,15 +137,19 @@ impl Replica {
     /// Responds to a write that has been applied. A client gets the full reply.
     pub(super) fn complete_write(&mut self, origin: Origin, applied: Applied, txn: Option<Txn>) {
         let ticket = match origin {
-            Origin::Client(ticket) => ticket,
-            Origin::Peer { node, ticket } => {
+            Origin::Client(ticket, _) => ticket,
+            Origin::Peer { node, ticket, .. } => {
                 return self.send(node, PeerBody::Forwarded { ticket, response: Ok(applied) });
             }
         };
         let response = match (applied.outcome, txn) {
             (Outcome::Txn(outcome), Some(txn)) => {
                 let receipt = outcome.receipt(applied.index, applied.replicas);
-                return self.run_query(ticket, Query::TxnResult(txn, outcome, receipt));
+                return self.run_query(
+                    ticket,
+                    origin.flow(),
+                    Query::TxnResult(txn, outcome, receipt),
+                );
             }
             (Outcome::Lease { revision, id, ttl }, None) => {
                 Ok(Reply::Lease(LeaseInfo { revision, id, ttl, remaining: ttl, keys: Vec::new() }))

@@ -5,6 +5,7 @@
 //! when the leader dies is thus sent to the new leader, and takes effect once.
 
 use crate::client::{Call, Next, SessionPool};
+use crate::fair::Flow;
 use crate::id::{NodeId, Term, Ticket};
 use crate::replica::pending::Origin;
 use crate::replica::{Availability, Replica};
@@ -31,6 +32,7 @@ pub(super) struct Calls {
 #[derive(Clone, Debug)]
 struct NodeCall {
     call: Call,
+    flow: Flow,
     caller: Caller,
     may_retry: bool,
     /// Set between two attempts.
@@ -68,32 +70,38 @@ impl Calls {
 
 impl Replica {
     /// Handles the request of a client that retries by itself.
-    pub(super) fn on_client(&mut self, ticket: Ticket, caller: Caller, request: Request) {
+    pub(super) fn on_client(
+        &mut self,
+        ticket: Ticket,
+        flow: Flow,
+        caller: Caller,
+        request: Request,
+    ) {
         // The network may duplicate a forwarded write, so even a single attempt needs a session.
         let is_forwarded = self.raft.leader().is_some_and(|leader| leader != self.config.id);
         if is_forwarded && matches!(request, Request::Write { session: None, .. }) {
             let call = Call::new(request, Instant::MAX);
-            self.attempt(ticket, NodeCall { call, caller, may_retry: false, retry_at: None });
+            self.attempt(ticket, NodeCall { call, flow, caller, may_retry: false, retry_at: None });
         } else {
-            self.on_request(Origin::Client(ticket), caller, request);
+            self.on_request(Origin::Client(ticket, flow), caller, request);
         }
     }
 
     /// Handles a request that this node retries.
-    pub(super) fn on_call(&mut self, ticket: Ticket, caller: Caller, request: Request) {
+    pub(super) fn on_call(&mut self, ticket: Ticket, flow: Flow, caller: Caller, request: Request) {
         let call = Call::new(request, self.now + self.config.timing.call_timeout());
         self.calls.sweep_at = self.calls.sweep_at.min(call.deadline());
         // Only the leader executes these, so a retry at this node would not help.
         let may_retry = !call.is_at_most_once();
-        self.attempt(ticket, NodeCall { call, caller, may_retry, retry_at: None });
+        self.attempt(ticket, NodeCall { call, flow, caller, may_retry, retry_at: None });
     }
 
     fn attempt(&mut self, ticket: Ticket, mut entry: NodeCall) {
         // This node's own log may lag so far that a session opened at its end counts as evicted.
         let request = entry.call.attempt(&mut self.calls.sessions, self.raft.known_commit());
-        let caller = entry.caller.clone();
+        let (flow, caller) = (entry.flow, entry.caller.clone());
         self.calls.by_ticket.insert(ticket, Some(NodeCall { retry_at: None, ..entry }));
-        self.on_request(Origin::Client(ticket), caller, request);
+        self.on_request(Origin::Client(ticket, flow), caller, request);
     }
 
     /// Makes the attempts that are due, and ends the writes that have timed out.
@@ -127,6 +135,9 @@ impl Replica {
             let Some(NodeCall { call, .. }) = entry else { continue };
             if call.deadline() > self.now {
                 next = next.min(call.deadline());
+            } else if self.writes.contains(*ticket) {
+                // The queue is about to start the write, or to refuse it with a definite error.
+                next = self.now;
             } else if call.may_be_executed() && !self.queries.contains(*ticket) {
                 expired.push((*ticket, call.give_up()));
             }

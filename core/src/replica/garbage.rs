@@ -1,4 +1,4 @@
-//! Frees compacted history, but not at once if a watch or a forwarded transaction still needs it.
+//! Frees compacted history, but not at once if a watch or the result of a write still needs it.
 //!
 //! What they *pin* is bounded by the store's backlog. As that fills, a leader delays puts for a
 //! watch that makes progress. When it is full, the slowest lose their history, and the node applies
@@ -65,8 +65,8 @@ impl Replica {
         let Garbage { slowest, searched: (_, compacted), released, .. } = self.garbage;
         // A watch that was created since the search starts at `compacted` or later.
         let watched = slowest.map_or(compacted, |(revision, _)| revision.min(compacted));
-        let wanted =
-            self.pending.pinned_revision().into_iter().fold(watched.max(released), Ord::min);
+        let results = [self.pending.pinned_revision(), self.queries.pinned_revision()];
+        let wanted = results.into_iter().flatten().fold(watched.max(released), Ord::min);
         let kept =
             self.store.oldest_affordable(&self.config.limits).unwrap_or_default().max(wanted);
         // The cursor of the synced watches waits for no client, so its pin always holds.

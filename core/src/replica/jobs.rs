@@ -8,10 +8,10 @@
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{EntryId, Index, Ticket};
-use crate::request::{Reply, ReplySize};
+use crate::request::Reply;
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Outcome, Read};
-use crate::store::txn::{Receipt, Txn, TxnOutcome};
+use crate::store::txn::{Receipt, Shape, Txn, TxnOutcome};
 use crate::store::{Budget, ReadError, Store};
 use crate::time::ClusterTime;
 
@@ -23,7 +23,7 @@ pub struct Job(Box<(Store, Task)>);
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 enum Task {
     Apply { id: EntryId, time: ClusterTime, command: Command },
-    Query { ticket: Ticket, query: Query, limits: Limits, bytes_max: usize },
+    Query { ticket: Ticket, query: Query, limits: Limits, items_max: usize },
     Hash,
 }
 
@@ -35,7 +35,7 @@ pub struct JobResult(pub(super) Box<Done>);
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 pub(super) enum Done {
     Applied { id: EntryId, command: Command, result: Executed, store: Store },
-    Answered { ticket: Ticket, result: Option<Result<(Reply, ReplySize), Error>> },
+    Answered { ticket: Ticket, result: Result<Built, Error>, work: usize },
     Hashed(u32),
 }
 
@@ -50,7 +50,29 @@ pub(super) enum Query {
     TxnResult(Txn, TxnOutcome, Receipt),
 }
 
+/// The result of a [`Query`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Built {
+    /// `None` if it has too many items, and was only measured.
+    pub(super) reply: Option<Reply>,
+    /// The memory that it needs.
+    pub(super) bytes: usize,
+    pub(super) items: usize,
+}
+
 impl Query {
+    pub(super) fn shape(&self) -> Shape {
+        match self {
+            Self::Read(_, read) => read.shape(),
+            Self::TxnResult(txn, ..) => txn.shape(),
+        }
+    }
+
+    /// See [`Reply::omitted`].
+    pub(super) fn omitted(&self, reason: Error) -> Error {
+        if let Self::TxnResult(_, outcome, _) = self { outcome.omitted() } else { reason }
+    }
+
     pub(super) fn is_of_write(&self) -> bool {
         !matches!(self, Self::Read(..))
     }
@@ -61,12 +83,12 @@ impl Query {
         store: &Store,
         limits: &Limits,
         budget: &mut Budget,
-    ) -> Result<(Reply, ReplySize), ReadError> {
+    ) -> Result<Built, ReadError> {
         let reply = self.evaluate(store, limits, budget)?;
-        let size = reply.size();
-        let fits = Error::check_size(limits.reply_bytes_max, size.memory());
-        fits.map_err(|reason| reply.omitted(self.is_of_write(), reason))?;
-        Ok((reply, size))
+        let bytes = budget.shortfall().unwrap_or_else(|| reply.size().memory());
+        Error::check_size(limits.reply_bytes_max, bytes).map_err(|reason| self.omitted(reason))?;
+        let reply = budget.shortfall().is_none().then_some(reply);
+        Ok(Built { reply, bytes, items: budget.items() })
     }
 
     fn evaluate(
@@ -77,6 +99,7 @@ impl Query {
     ) -> Result<Reply, ReadError> {
         match self {
             Self::Read(caller, read) => {
+                budget.spend(read.shape().elements)?;
                 // Checking the list of leases takes as long as reading it.
                 if matches!(read, Read::Leases) && store.auth().require_root(caller).is_err() {
                     budget.spend(store.lease_count())?;
@@ -85,7 +108,7 @@ impl Query {
                 store.read(read, limits, budget)
             }
             Self::TxnResult(txn, outcome, receipt) => {
-                let mut result = store.txn_result(txn, *outcome, limits, budget)?;
+                let mut result = store.txn_result(txn, *outcome, budget)?;
                 result.receipt = Some(*receipt);
                 Ok(Reply::Txn(result))
             }
@@ -98,15 +121,15 @@ impl Job {
         Self(Box::new((store, Task::Apply { id, time, command })))
     }
 
-    /// The job discards a result that takes more memory than `bytes_max`.
+    /// The job only measures a result with more than `items_max` items.
     pub(super) fn query(
         store: Store,
         ticket: Ticket,
         query: Query,
         limits: Limits,
-        bytes_max: usize,
+        items_max: usize,
     ) -> Self {
-        Self(Box::new((store, Task::Query { ticket, query, limits, bytes_max })))
+        Self(Box::new((store, Task::Query { ticket, query, limits, items_max })))
     }
 
     pub(super) fn hash(store: Store) -> Self {
@@ -122,10 +145,15 @@ impl Job {
                 Done::Applied { id, command, result, store }
             }
             Task::Hash => Done::Hashed(store.state_hash()),
-            Task::Query { ticket, query, limits, bytes_max } => {
-                let result = Budget::unlimited(|budget| query.run(&store, &limits, budget));
-                let exceeds = result.as_ref().is_ok_and(|(_, size)| size.memory() > bytes_max);
-                Done::Answered { ticket, result: (!exceeds).then_some(result) }
+            Task::Query { ticket, query, limits, items_max } => {
+                let mut work = 0;
+                let result = Budget::unlimited(|budget| {
+                    budget.limit_items(items_max);
+                    let result = query.run(&store, &limits, budget);
+                    work = budget.spent();
+                    result
+                });
+                Done::Answered { ticket, result, work }
             }
         }))
     }

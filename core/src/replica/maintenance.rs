@@ -1,6 +1,7 @@
 //! What a node does without being asked: the leader compacts history and replicates its settings,
 //! and every node serves its watches.
 
+use crate::fair::Accounts;
 use crate::id::{EntryId, Term};
 use crate::raft::message::Payload;
 use crate::replica::{PeerBody, Replica};
@@ -87,8 +88,8 @@ impl Replica {
 
     /// Delivers changes to watches. A follower with watches also asks the leader to announce
     /// commits at once; otherwise their events would wait for the next heartbeat.
-    pub(super) fn serve_watches(&mut self) {
-        self.watchers.dispatch(&self.store, &self.config.limits, &mut self.effects.watch);
+    pub(super) fn serve_watches(&mut self, accounts: &mut dyn Accounts) {
+        self.watchers.dispatch(&self.store, &self.config.limits, accounts, &mut self.effects.watch);
         let (term, now) = (self.raft.term(), self.now);
         let is_fresh = |(of, at): (Term, Instant)| of == term && now - at < SUBSCRIBE_INTERVAL;
         if self.watchers.len() > 0

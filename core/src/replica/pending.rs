@@ -2,6 +2,7 @@
 
 use crate::collections::queue::Queue;
 use crate::error::Error;
+use crate::fair::Flow;
 use crate::id::{EntryId, Index, NodeId, Revision, Term, Ticket};
 use crate::raft::change::ChangePreview;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
@@ -10,15 +11,51 @@ use crate::store::auth::Caller;
 use crate::store::command::Read;
 use crate::store::txn::Txn;
 use crate::time::Instant;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Where a request came from, and so where its response goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     /// A client of this node.
-    Client(Ticket),
+    Client(Ticket, Flow),
     /// A peer that forwarded its client's request.
-    Peer { node: NodeId, ticket: Ticket },
+    Peer { node: NodeId, ticket: Ticket, flow: Flow },
+}
+
+impl Origin {
+    pub(super) fn flow(self) -> Flow {
+        let (Self::Client(_, flow) | Self::Peer { flow, .. }) = self;
+        flow
+    }
+}
+
+/// A write's part of the [window](super::writes).
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    pub(super) lane: u64,
+    pub(super) cost: usize,
+}
+
+/// The cost of the writes in flight.
+#[derive(Clone, Debug, Default)]
+struct Window {
+    total: usize,
+    by_lane: BTreeMap<u64, usize>,
+}
+
+impl Window {
+    fn add(&mut self, Slot { lane, cost }: Slot) {
+        self.total += cost;
+        *self.by_lane.entry(lane).or_default() += cost;
+    }
+
+    fn remove(&mut self, Slot { lane, cost }: Slot) {
+        self.total -= cost;
+        match self.by_lane.get_mut(&lane) {
+            Some(sum) if *sum > cost => *sum -= cost,
+            _ => _ = self.by_lane.remove(&lane),
+        }
+    }
 }
 
 /// A write forwarded to the leader and awaiting its response.
@@ -28,8 +65,8 @@ pub(super) struct PendingForward {
     pub(super) ticket: Ticket,
     /// The leader it was sent to, and that leader's term.
     pub(super) leader: (NodeId, Term),
-    /// The size of the keys and values.
-    pub(super) bytes: usize,
+    pub(super) flow: Flow,
+    pub(super) slot: Slot,
     pub(super) deadline: Instant,
     /// The write, if it is a transaction. This node derives the result from its own store.
     pub(super) txn: Option<Txn>,
@@ -87,7 +124,7 @@ pub(super) struct PendingTransfer {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pending {
     /// Writes proposed in the current term, each with its `count_replicas` flag.
-    writes: Queue<EntryId, (Origin, bool)>,
+    writes: Queue<EntryId, (Origin, bool, Slot)>,
     /// Membership changes proposed in the current term.
     changes: Queue<EntryId, (Origin, ChangePreview)>,
     transfers: Vec<PendingTransfer>,
@@ -96,15 +133,14 @@ pub(super) struct Pending {
     last_read_token: ReadToken,
     /// Those of `reads` whose read index is confirmed, but possibly not yet applied.
     confirmed: Vec<ConfirmedRead>,
-    /// Reads of more than one key that are ready to be served from the current state.
-    scans: VecDeque<(Origin, ClientRead)>,
+    /// The requests that were released since the reads were last checked for them.
+    released: BTreeSet<Ticket>,
     counts: Vec<PendingCount>,
     /// Forwarded writes by this node's own ticket, which is also deadline order.
     forwarded: Queue<Ticket, PendingForward>,
     /// In the order of the leader's responses.
     confirmed_forwards: VecDeque<ConfirmedForward>,
-    /// The total size of the forwarded writes.
-    forwarded_bytes: usize,
+    window: Window,
     last_forward_ticket: Ticket,
 }
 
@@ -115,9 +151,9 @@ impl Pending {
         Self { last_forward_ticket, ..Self::default() }
     }
 
-    /// The number of pending reads, including scans.
+    /// The number of pending reads.
     pub(super) fn read_count(&self) -> usize {
-        self.reads.len() + self.scans.len()
+        self.reads.len()
     }
 
     /// The number of other pending requests. They are limited separately, so that writes stuck on a
@@ -141,12 +177,26 @@ impl Pending {
             .unwrap_or(Instant::MAX)
     }
 
-    pub(super) fn add_write(&mut self, id: EntryId, origin: Origin, count_replicas: bool) {
-        self.writes.push(id, (origin, count_replicas));
+    /// The cost of all writes in flight, and of those in `lane`.
+    pub(super) fn in_flight(&self, lane: u64) -> (usize, usize) {
+        (self.window.total, self.window.by_lane.get(&lane).copied().unwrap_or(0))
+    }
+
+    pub(super) fn add_write(
+        &mut self,
+        id: EntryId,
+        origin: Origin,
+        count_replicas: bool,
+        slot: Slot,
+    ) {
+        self.window.add(slot);
+        self.writes.push(id, (origin, count_replicas, slot));
     }
 
     pub(super) fn take_write(&mut self, id: EntryId) -> Option<(Origin, bool)> {
-        self.writes.take(id)
+        let (origin, count_replicas, slot) = self.writes.take(id)?;
+        self.window.remove(slot);
+        Some((origin, count_replicas))
     }
 
     pub(super) fn add_change(&mut self, id: EntryId, origin: Origin, preview: ChangePreview) {
@@ -160,7 +210,8 @@ impl Pending {
     /// Removes all proposed writes and membership changes. A deposed leader cannot know their
     /// outcome.
     pub(super) fn take_proposed(&mut self) -> Vec<Origin> {
-        let writes = self.writes.drain(..).map(|(origin, _)| origin);
+        self.writes.values().for_each(|(.., slot)| self.window.remove(*slot));
+        let writes = self.writes.drain(..).map(|(origin, ..)| origin);
         let changes = self.changes.drain(..).map(|(origin, _)| origin);
         writes.chain(changes).collect()
     }
@@ -196,17 +247,33 @@ impl Pending {
         ready.map(|pending| (pending.origin, pending.read)).collect()
     }
 
-    pub(super) fn add_scan(&mut self, origin: Origin, read: ClientRead) {
-        self.scans.push_back((origin, read));
+    /// Marks a request for [`Pending::take_released_reads`], which needs one pass for all of them.
+    pub(super) fn release(&mut self, ticket: Ticket) {
+        if !self.reads.is_empty() {
+            self.released.insert(ticket);
+        }
     }
 
-    pub(super) fn has_scans(&self) -> bool {
-        !self.scans.is_empty()
+    /// Removes the reads whose clients have gone.
+    pub(super) fn take_released_reads(&mut self) -> Vec<Ticket> {
+        let (released, mut taken) = (std::mem::take(&mut self.released), Vec::new());
+        if !released.is_empty() {
+            self.reads.retain(|read| match read.origin {
+                Origin::Client(ticket, _) if released.contains(&ticket) => {
+                    taken.push(ticket);
+                    false
+                }
+                _ => true,
+            });
+            self.forget_confirmations();
+        }
+        taken
     }
 
-    /// Removes up to `limit` of the oldest scans.
-    pub(super) fn take_scans(&mut self, limit: usize) -> Vec<(Origin, ClientRead)> {
-        (0..limit).map_while(|_| self.scans.pop_front()).collect()
+    /// Drops the confirmations of reads that are older than all pending ones.
+    fn forget_confirmations(&mut self) {
+        let oldest = self.reads.front().map_or(ReadToken::MAX, |(token, _)| *token);
+        self.confirmed.retain(|read| read.token >= oldest);
     }
 
     /// Removes the reads that have timed out or were started under another leader or term. Reads
@@ -222,8 +289,7 @@ impl Pending {
             expired.push(pending.origin);
         }
         if !expired.is_empty() {
-            let oldest = self.reads.front().map_or(ReadToken::MAX, |(token, _)| *token);
-            self.confirmed.retain(|read| read.token >= oldest);
+            self.forget_confirmations();
         }
         expired
     }
@@ -239,13 +305,9 @@ impl Pending {
     /// Registers a forwarded write and returns the ticket to send with it.
     pub(super) fn add_forward(&mut self, forwarded: PendingForward) -> Ticket {
         self.last_forward_ticket = self.last_forward_ticket.next();
-        self.forwarded_bytes += forwarded.bytes;
+        self.window.add(forwarded.slot);
         self.forwarded.push(self.last_forward_ticket, forwarded);
         self.last_forward_ticket
-    }
-
-    pub(super) fn forwarded_bytes(&self) -> usize {
-        self.forwarded_bytes
     }
 
     /// Matches the leader's response to a forwarded write, and returns the client's ticket and
@@ -260,8 +322,10 @@ impl Pending {
         no_duplicates: bool,
     ) -> Option<(Ticket, Response)> {
         let forward = self.forwarded.take(ticket)?;
-        let PendingForward { ticket, bytes, .. } = forward;
-        self.forwarded_bytes -= bytes;
+        let PendingForward { ticket, slot, .. } = forward;
+        if response.is_err() {
+            self.window.remove(slot);
+        }
         let is_rejection = |error: &Error| {
             error.is_retriable() || matches!(error, Error::DiskFull | Error::SessionExpired)
         };
@@ -287,7 +351,8 @@ impl Pending {
         &mut self,
         should_take: impl FnOnce(&PendingForward) -> bool,
     ) -> Option<ConfirmedForward> {
-        self.confirmed_forwards.pop_front_if(|confirmed| should_take(&confirmed.forward))
+        let taken = self.confirmed_forwards.pop_front_if(|it| should_take(&it.forward));
+        taken.inspect(|confirmed| self.window.remove(confirmed.forward.slot))
     }
 
     /// The oldest revision that the result of a forwarded write may need.
@@ -311,7 +376,7 @@ impl Pending {
             forwarded.deadline <= now || Some(forwarded.leader) != leader
         };
         let taken: Vec<_> = self.forwarded.values().filter(|it| is_expired(it)).cloned().collect();
-        self.forwarded_bytes -= taken.iter().map(|forwarded| forwarded.bytes).sum::<usize>();
+        taken.iter().for_each(|forwarded| self.window.remove(forwarded.slot));
         self.forwarded.retain(|forwarded| !is_expired(forwarded));
         taken
     }

@@ -1,251 +1,241 @@
-//! Builds the results of reads and of applied transactions, and bounds their memory.
+//! Builds the results of reads and of applied transactions.
 //!
-//! A small result is sent at once. A large one takes its share of the *reply window* until the
-//! driver has encoded it, and waits while the window is full. A write reaches this point only after
-//! it has been applied, so nothing here ever waits for a commit.
-//!
-//! A *huge* result, of more than a quarter of the window, would block all others while the driver
-//! waits for memory. Huge results therefore bypass the window, and take turns among themselves.
+//! A query takes its turn on the main loop and, if it is too much work for that, among the jobs. A
+//! large result is sent only once the driver has reserved its memory. Without room it is dropped,
+//! and built again later, so a waiting query holds nothing but its request. A write reaches this
+//! point only after it has been applied, so nothing here ever waits for a commit.
 
 use crate::error::Error;
-use crate::id::Ticket;
+use crate::fair::{Accounts, Demand, FairQueue, Flow, Holder};
+use crate::id::{Revision, Ticket};
 use crate::replica::Replica;
-use crate::replica::jobs::{Job, Query};
-use crate::request::{Reply, ReplySize};
-use crate::store::{Budget, ReadError, Store};
-use std::collections::BTreeMap;
+use crate::replica::jobs::{Built, Job, Query};
+use crate::replica::requests::OVERLOADED;
+use crate::store::{Budget, ReadError};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The queries that could not be answered at once. They are served in the order of their tickets.
+/// Without a reservation, a job keeps this many times
+/// [`inline_work_max`](crate::config::Limits::inline_work_max) items. It only measures a longer
+/// result.
+const UNRESERVED_ITEMS_FACTOR: usize = 4;
+
+/// The queries that could not be answered at once. One that is in no queue waits for memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queries {
-    /// The queries that are too much work for the main loop.
-    awaiting_job: BTreeMap<Ticket, Deferred>,
-    /// The queries whose job is running. `None` marks a slot that is taken although the client has
-    /// gone, or by a result that waits for the window.
-    jobs: BTreeMap<Ticket, Option<Deferred>>,
-    awaiting_window: BTreeMap<Ticket, Waiting>,
-    /// The large replies that the driver has not released.
-    window: BTreeMap<Ticket, ReplySize>,
-    window_bytes: usize,
-    /// The query that may have a huge result, and the size of that once it is sent.
-    turn: Option<(Ticket, Option<ReplySize>)>,
-    awaiting_turn: BTreeMap<Ticket, Deferred>,
+    by_ticket: BTreeMap<Ticket, Deferred>,
+    awaiting_loop: FairQueue<Ticket, ()>,
+    awaiting_job: FairQueue<Ticket, Flow>,
+    /// The running jobs, including those whose client has gone.
+    jobs: BTreeMap<Ticket, Flow>,
+    /// The large results since the last call to `effects`.
+    built: Vec<(Ticket, Built)>,
+    /// The oldest revision that the result of each write may need.
+    pins: BTreeSet<(Revision, Ticket)>,
+    /// The work that the driver has not been told about.
+    work: Vec<(Flow, usize)>,
 }
 
 #[derive(Clone, Debug)]
 struct Deferred {
     query: Query,
-    /// The history from which a transaction's result is derived. A read can use any later state.
-    store: Option<Box<Store>>,
-}
-
-#[derive(Clone, Debug)]
-enum Waiting {
-    /// The main loop can build the result again, so it takes no memory meanwhile.
-    Query(Deferred),
-    Built(Reply, ReplySize),
+    flow: Flow,
+    /// The compacted revision when the query was deferred.
+    compact_revision: Revision,
+    /// How many items the latest reservation covers.
+    reserved_items: usize,
 }
 
 impl Queries {
     pub(super) fn len(&self) -> usize {
-        self.awaiting_job.len()
-            + self.jobs.len()
-            + self.awaiting_window.len()
-            + self.awaiting_turn.len()
+        self.by_ticket.len()
     }
 
     pub(super) fn contains(&self, ticket: Ticket) -> bool {
-        self.awaiting_job.contains_key(&ticket)
-            || self.awaiting_turn.contains_key(&ticket)
-            || self.jobs.contains_key(&ticket)
-            || self.awaiting_window.contains_key(&ticket)
+        self.by_ticket.contains_key(&ticket)
     }
 
-    /// Frees whatever is held for a request.
-    pub(super) fn release(&mut self, ticket: Ticket) {
-        self.window_bytes -= self.window.remove(&ticket).map_or(0, ReplySize::memory);
-        self.awaiting_job.remove(&ticket);
-        if self.awaiting_window.remove(&ticket).is_some() {
-            self.jobs.remove(&ticket);
+    pub(super) fn has_work(&self) -> bool {
+        !self.awaiting_loop.is_empty() || !self.built.is_empty()
+    }
+
+    /// The oldest revision that the result of a write may need.
+    pub(super) fn pinned_revision(&self) -> Option<Revision> {
+        self.pins.first().map(|(revision, _)| *revision)
+    }
+
+    /// Drops a query, and returns it if there was one. A running job is left to finish.
+    pub(super) fn remove(&mut self, ticket: Ticket) -> Option<Query> {
+        let deferred = self.by_ticket.remove(&ticket)?;
+        self.awaiting_loop.remove(ticket);
+        self.awaiting_job.remove(ticket);
+        self.pins.remove(&(deferred.compact_revision, ticket));
+        Some(deferred.query)
+    }
+
+    fn insert(&mut self, ticket: Ticket, deferred: Deferred) {
+        if deferred.query.is_of_write() {
+            self.pins.insert((deferred.compact_revision, ticket));
         }
-        self.awaiting_turn.remove(&ticket);
-        match self.jobs.get_mut(&ticket) {
-            Some(running) => *running = None,
-            None => self.end_turn(ticket),
+        self.by_ticket.insert(ticket, deferred);
+    }
+
+    fn await_job(&mut self, ticket: Ticket) {
+        if let Some(Deferred { query, flow, .. }) = self.by_ticket.get(&ticket) {
+            let shape = query.shape();
+            self.awaiting_job.push(ticket, *flow, shape.scans + shape.ranges, *flow);
         }
     }
 
-    /// Takes the turn if nobody has it or waits for it. Returns whether `ticket` has it.
-    fn take_turn(&mut self, ticket: Ticket) -> bool {
-        if self.awaiting_turn.is_empty() {
-            self.turn.get_or_insert((ticket, None));
+    fn add_work(&mut self, flow: Flow, units: usize) {
+        match self.work.last_mut() {
+            Some((last, sum)) if *last == flow => *sum += units,
+            _ => self.work.push((flow, units)),
         }
-        self.turn.is_some_and(|(holder, _)| holder == ticket)
     }
 
-    fn end_turn(&mut self, ticket: Ticket) {
-        self.turn.take_if(|(holder, _)| *holder == ticket);
+    /// The next query for a free slot. The last slot is kept for a tenant without a job.
+    fn next_job(&mut self, slots: usize) -> Option<Ticket> {
+        let free = slots.checked_sub(self.jobs.len()).filter(|free| *free > 0)?;
+        let is_idle = |flow: &Flow| self.jobs.values().all(|it| it.tenant != flow.tenant);
+        let (ticket, _) = self.awaiting_job.heads().find(|(_, flow)| free > 1 || is_idle(flow))?;
+        self.jobs.insert(ticket, self.awaiting_job.serve(ticket)?);
+        Some(ticket)
     }
 }
 
 impl Replica {
-    /// The size of the reply to `ticket`, if it is large. The driver must then step
-    /// [`Input::Release`](super::Input::Release) once it has encoded or dropped the reply.
-    pub fn large_reply(&self, ticket: Ticket) -> Option<ReplySize> {
-        match self.queries.turn {
-            Some((holder, size)) if holder == ticket => size,
-            _ => self.queries.window.get(&ticket).copied(),
-        }
-    }
-
-    /// Responds with the result of `query` on the current state, at once or later.
-    pub(super) fn run_query(&mut self, ticket: Ticket, query: Query) {
+    /// Responds with the result of `query`, at once or from a later state.
+    pub(super) fn run_query(&mut self, ticket: Ticket, flow: Flow, query: Query) {
         if self.is_abandoned(ticket) {
             return self.calls.cancel(ticket, false);
         }
-        // Only a node that is behind may acknowledge a write that it has not applied, so this
-        // result must not wait until the node serves again. It reads no keys.
-        if matches!(&query, Query::TxnResult(_, it, _) if it.revision > self.store.revision()) {
-            let run = |budget: &mut Budget| query.run(&self.store, &self.config.limits, budget);
-            return match Budget::unlimited(run) {
-                Ok((reply, size)) => self.send_result(ticket, reply, size),
-                Err(error) => self.reply(ticket, Err(error)),
-            };
-        }
-        let has_room = self.has_room_for_reply() && self.queries.awaiting_window.is_empty();
-        self.run_inline(ticket, Deferred { query, store: None }, has_room);
-    }
-
-    fn run_inline(&mut self, ticket: Ticket, mut deferred: Deferred, has_room: bool) {
-        let result = self.within_budget(|this, budget| {
-            let store = deferred.store.as_deref().unwrap_or(&this.store);
-            deferred.query.run(store, &this.config.limits, budget)
-        });
-        let is_huge = result.as_ref().is_ok_and(|(_, size)| self.is_huge(*size));
-        let needs_job = matches!(result, Err(ReadError::OverBudget));
-        if !is_huge && !needs_job {
-            self.queries.end_turn(ticket);
-        }
-        let may_send = if is_huge { self.queries.take_turn(ticket) } else { has_room };
-        match result {
-            Ok((reply, size)) if may_send || !self.is_large(size) => {
-                return self.send_result(ticket, reply, size);
+        let compact_revision = self.store.compact_revision();
+        let deferred = Deferred { query, flow, compact_revision, reserved_items: 0 };
+        let result = match &deferred.query {
+            Query::Read(_, read) if !read.is_point_read() => {
+                self.queries.insert(ticket, deferred);
+                return self.await_loop(ticket);
             }
-            Err(ReadError::Failed(error)) => return self.reply(ticket, Err(error)),
-            Ok(_) | Err(ReadError::OverBudget) => {}
-        }
-        if deferred.query.is_of_write() {
-            deferred.store.get_or_insert_with(|| Box::new(self.store.clone()));
-        }
-        if needs_job {
-            self.queries.awaiting_job.insert(ticket, deferred);
-        } else if is_huge {
-            self.queries.awaiting_turn.insert(ticket, deferred);
-        } else {
-            self.queries.awaiting_window.insert(ticket, Waiting::Query(deferred));
+            // Only a node that is behind may acknowledge a write that it has not applied, so this
+            // result must not wait until the node serves again. It reads no keys.
+            query @ Query::TxnResult(_, it, _) if it.revision > self.store.revision() => {
+                let run = |budget: &mut Budget| query.run(&self.store, &self.config.limits, budget);
+                let reply = Budget::unlimited(run).and_then(|it| it.reply.ok_or(OVERLOADED));
+                return self.reply(ticket, reply);
+            }
+            _ => self.run_inline(&deferred),
+        };
+        match result {
+            Ok(Built { reply: Some(reply), bytes, .. })
+                if bytes <= self.config.limits.small_reply_bytes_max =>
+            {
+                self.reply(ticket, Ok(reply));
+            }
+            result => {
+                self.queries.insert(ticket, deferred);
+                self.on_result(ticket, result);
+            }
         }
     }
 
-    /// Handles a job's result, which is `None` if it was huge and the job did not have the turn.
+    fn await_loop(&mut self, ticket: Ticket) {
+        let Some(Deferred { query, flow, .. }) = self.queries.by_ticket.get(&ticket) else {
+            return;
+        };
+        let (shape, work_max) = (query.shape(), self.config.limits.inline_work_max);
+        let cost = if shape.scans + shape.ranges > 0 { work_max } else { shape.elements };
+        self.queries.awaiting_loop.push(ticket, *flow, cost, ());
+    }
+
+    fn run_inline(&mut self, Deferred { query, flow, .. }: &Deferred) -> Result<Built, ReadError> {
+        let before = self.work_done;
+        let result =
+            self.within_budget(|this, budget| query.run(&this.store, &this.config.limits, budget));
+        self.queries.add_work(*flow, self.work_done - before);
+        result
+    }
+
+    fn on_result(&mut self, ticket: Ticket, result: Result<Built, ReadError>) {
+        match result {
+            Ok(built) => self.queries.built.push((ticket, built)),
+            Err(ReadError::OverBudget) => self.queries.await_job(ticket),
+            Err(ReadError::Failed(error)) => {
+                if self.queries.remove(ticket).is_some() {
+                    self.reply(ticket, Err(error));
+                }
+            }
+        }
+    }
+
+    /// Handles the result of a job that has done `work`.
     pub(super) fn on_query_done(
         &mut self,
         ticket: Ticket,
-        result: Option<Result<(Reply, ReplySize), Error>>,
+        result: Result<Built, Error>,
+        work: usize,
     ) {
-        match (self.queries.jobs.remove(&ticket).flatten(), result) {
-            (None, _) => {}
-            (Some(deferred), None) => _ = self.queries.awaiting_turn.insert(ticket, deferred),
-            (_, Some(Ok((reply, size)))) if self.is_huge(size) => {
-                return self.send_result(ticket, reply, size);
-            }
-            (_, Some(Ok((reply, size)))) if self.is_large(size) => {
-                // The result keeps its job's slot, which bounds how many exist.
-                self.queries.jobs.insert(ticket, None);
-                self.queries.awaiting_window.insert(ticket, Waiting::Built(reply, size));
-            }
-            (_, Some(result)) => self.reply(ticket, result.map(|(reply, _)| reply)),
+        if let Some(flow) = self.queries.jobs.remove(&ticket) {
+            self.queries.add_work(flow, work);
+            self.on_result(ticket, result.map_err(ReadError::Failed));
         }
-        self.queries.end_turn(ticket);
     }
 
-    /// Whether a waiting result fits into the window, or can have the turn.
-    pub(super) fn can_send_result(&self) -> bool {
-        (!self.queries.awaiting_window.is_empty() && self.has_room_for_reply())
-            || (!self.queries.awaiting_turn.is_empty() && self.queries.turn.is_none())
+    /// Handles the end of a query's wait for memory.
+    pub(super) fn on_room_for_reply(&mut self, ticket: Ticket, is_granted: bool) {
+        if is_granted {
+            self.await_loop(ticket);
+        } else if let Some(query) = self.queries.remove(ticket) {
+            // The node must not retry: that would keep the memory which is in the way.
+            self.calls.cancel(ticket, false);
+            self.effects.reply.push((ticket, Err(query.omitted(OVERLOADED))));
+        }
     }
 
-    /// Sends the results for which the window has room, and starts jobs in the free slots.
-    pub(super) fn serve_queries(&mut self) {
-        while self.has_room_for_reply()
-            && let Some((ticket, waiting)) = self.queries.awaiting_window.pop_first()
+    /// Runs a bounded number of queries, sends the results that have room, and starts jobs.
+    pub(super) fn serve_queries(&mut self, accounts: &mut dyn Accounts) {
+        // Applying has had its own budget, so neither starves the other.
+        self.work_done = 0;
+        while !self.is_out_of_work()
+            && let Some((ticket, ())) = self.queries.awaiting_loop.pop()
         {
-            match waiting {
-                Waiting::Query(deferred) => self.run_inline(ticket, deferred, true),
-                Waiting::Built(reply, size) => {
-                    self.queries.jobs.remove(&ticket);
-                    self.send_result(ticket, reply, size);
-                }
-            }
-            if self.is_out_of_work() {
-                break;
-            }
+            let deferred = self.queries.by_ticket.remove(&ticket).expect("a queued query exists");
+            let result = self.run_inline(&deferred);
+            self.queries.by_ticket.insert(ticket, deferred);
+            self.on_result(ticket, result);
         }
-        if self.queries.turn.is_none()
-            && let Some((ticket, deferred)) = self.queries.awaiting_turn.pop_first()
+        for (ticket, built) in std::mem::take(&mut self.queries.built) {
+            self.offer(ticket, built, accounts);
+        }
+        let limits = &self.config.limits;
+        while let Some(ticket) = self.queries.next_job(limits.query_jobs_max) {
+            let Deferred { query, reserved_items, .. } = self.queries.by_ticket[&ticket].clone();
+            let items_max = reserved_items + limits.inline_work_max * UNRESERVED_ITEMS_FACTOR;
+            let job = Job::query(self.store.clone(), ticket, query, limits.clone(), items_max);
+            self.effects.jobs.push(job);
+        }
+        self.queries.work.drain(..).for_each(|(flow, units)| accounts.add_work(flow, units));
+    }
+
+    /// Reserves the memory of a result, and then sends it, or builds it if it was only measured.
+    fn offer(&mut self, ticket: Ticket, built: Built, accounts: &mut dyn Accounts) {
+        let Some(deferred) = self.queries.by_ticket.get_mut(&ticket) else { return };
+        let Built { reply, bytes, items } = built;
+        let (holder, flow) = (Holder::Reply(ticket), deferred.flow);
+        deferred.reserved_items = items;
+        if bytes > self.config.limits.small_reply_bytes_max
+            && !accounts.reserve(Demand { holder, flow, bytes, revision_bytes: 0, may_wait: true })
         {
-            self.queries.turn = Some((ticket, None));
-            self.run_inline(ticket, deferred, self.has_room_for_reply());
+            return;
         }
-        while self.queries.jobs.len() < self.config.limits.query_jobs_max
-            && let Some((ticket, deferred)) = self.queries.awaiting_job.pop_first()
-        {
-            let store = deferred.store.as_deref().unwrap_or(&self.store).clone();
-            let bytes_max = if self.queries.take_turn(ticket) {
-                usize::MAX
-            } else {
-                self.window_reply_bytes_max()
-            };
-            let (query, limits) = (deferred.query.clone(), self.config.limits.clone());
-            self.queries.jobs.insert(ticket, Some(deferred));
-            self.effects.jobs.push(Job::query(store, ticket, query, limits, bytes_max));
-        }
+        let Some(reply) = reply else { return self.queries.await_job(ticket) };
+        self.queries.remove(ticket);
+        self.reply(ticket, Ok(reply));
     }
 
     /// Fails all queries, because the store cannot be trusted. Some are the results of writes.
     pub(super) fn abandon_queries(&mut self) {
-        let Queries { awaiting_job, mut jobs, awaiting_window, awaiting_turn, .. } =
-            std::mem::take(&mut self.queries);
-        jobs.retain(|_, running| running.is_some());
-        let deferred = awaiting_job.into_keys().chain(awaiting_turn.into_keys());
-        for ticket in deferred.chain(jobs.into_keys()).chain(awaiting_window.into_keys()) {
+        for ticket in std::mem::take(&mut self.queries).by_ticket.into_keys() {
             self.reply(ticket, Err(Error::OutcomeUnknown));
         }
-    }
-
-    fn send_result(&mut self, ticket: Ticket, reply: Reply, size: ReplySize) {
-        if self.queries.turn == Some((ticket, None)) {
-            self.queries.turn = Some((ticket, Some(size)));
-        } else if self.is_large(size) {
-            self.queries.window.insert(ticket, size);
-            self.queries.window_bytes += size.memory();
-        }
-        self.reply(ticket, Ok(reply));
-    }
-
-    fn window_reply_bytes_max(&self) -> usize {
-        let limits = &self.config.limits;
-        limits.small_reply_bytes_max.max(limits.reply_window_bytes / 4)
-    }
-
-    fn is_huge(&self, size: ReplySize) -> bool {
-        size.memory() > self.window_reply_bytes_max()
-    }
-
-    fn is_large(&self, size: ReplySize) -> bool {
-        size.memory() > self.config.limits.small_reply_bytes_max
-    }
-
-    fn has_room_for_reply(&self) -> bool {
-        self.queries.window_bytes < self.config.limits.reply_window_bytes
     }
 }

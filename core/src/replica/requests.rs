@@ -2,21 +2,21 @@
 //! leader. Also completes or fails the requests that are pending.
 
 use crate::error::{ConfChangeError, Error};
+use crate::fair::Flow;
 use crate::id::{NodeId, Ticket};
 use crate::raft::Role;
-use crate::raft::message::Payload;
 use crate::replica::jobs::Query;
 use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward, PendingTransfer};
 use crate::replica::{Availability, PeerBody, Replica};
 use crate::request::{Consistency, Reply, Request, Response};
 use crate::store::Store;
 use crate::store::auth::Caller;
-use crate::store::command::{Command, Read, Write};
+use crate::store::command::Command;
 use crate::store::txn::ReplicaCount;
 use crate::store::watch::WatchRequest;
 
 /// The backpressure response when too many requests are pending.
-const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 50 };
+pub(super) const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 50 };
 
 impl Replica {
     /// Handles a request from a client, or one forwarded by a peer.
@@ -31,7 +31,7 @@ impl Replica {
         }
         match &request {
             Request::Status => self.respond(origin, Ok(Reply::Status(Box::new(self.status())))),
-            _ if self.is_diverged() && matches!(origin, Origin::Client(_)) => {
+            _ if self.is_diverged() && matches!(origin, Origin::Client(..)) => {
                 self.respond(origin, Err(Error::Diverged));
             }
             Request::Read { .. } | Request::Write { .. } | Request::Change { .. }
@@ -68,20 +68,20 @@ impl Replica {
             | Request::Change { .. }
             | Request::Transfer { .. } => {
                 let is_unknown_writer =
-                    matches!((&request, origin), (Request::Write { .. }, Origin::Client(_)))
+                    matches!((&request, origin), (Request::Write { .. }, Origin::Client(..)))
                         && self.store.auth().require_login(&caller).is_err();
                 let pending_count = match request {
                     _ if is_unknown_writer => self.pending.read_count(),
-                    Request::Read { .. } => self.pending.read_count(),
-                    _ => self.pending.non_read_count(),
+                    Request::Read { .. } => self.pending.read_count() + self.queries.len(),
+                    _ => self.pending.non_read_count() + self.writes.len(),
                 };
-                if pending_count + self.queries.len() >= self.config.limits.requests_max {
+                if pending_count >= self.config.limits.requests_max {
                     return self.respond(origin, Err(OVERLOADED));
                 }
                 let hint = self.raft.leader();
                 match (request, hint, origin) {
                     (Request::Read { read, consistency: Consistency::Local }, ..) => {
-                        self.pending.add_scan(origin, ClientRead { caller, read: Some(read) });
+                        self.serve_read(origin, ClientRead { caller, read: Some(read) });
                     }
                     (Request::Read { read, .. }, Some(leader), _) => {
                         self.start_read(leader, origin, ClientRead { caller, read: Some(read) });
@@ -96,11 +96,11 @@ impl Replica {
                     }
                     (
                         Request::Write { session, write, count_replicas },
-                        Some(leader),
-                        Origin::Client(ticket),
+                        Some(_),
+                        Origin::Client(..),
                     ) => {
                         let command = Command { session, write, caller };
-                        self.forward(leader, ticket, command, count_replicas);
+                        self.submit_write(origin, command, count_replicas);
                     }
                     // A write is forwarded at most one hop. Membership changes and transfers are
                     // never forwarded, because they are not idempotent.
@@ -124,8 +124,8 @@ impl Replica {
     fn handle_as_leader(&mut self, origin: Origin, caller: Caller, request: Request) {
         #[cfg(injected_bugs)]
         if self.raft.has_committed_by_counting()
-            && let Request::Write { session: Some(session), write: write @ Write::Txn(txn), .. } =
-                &request
+            && let Request::Write { session: Some(session), write: write, .. } = &request
+            && let crate::store::command::Write::Txn(txn) = write
             && write.as_key_write().is_some_and(|it| it.value.is_some())
             && let Some((index, outcome)) = self.store.cached_outcome(session, &caller, write)
         {
@@ -133,18 +133,8 @@ impl Replica {
             return self.complete_write(origin, applied, Some(txn.clone()));
         }
         match request {
-            Request::Write { write, .. } if self.is_short_of_disk() && write.can_put() => {
-                self.respond(origin, Err(Error::DiskFull));
-            }
-            Request::Write { write, .. } if self.has_compaction_backlog() && write.can_put() => {
-                self.respond(origin, Err(OVERLOADED));
-            }
             Request::Write { session, write, count_replicas } => {
-                let payload = Payload::Command(Command { session, write, caller }.encode());
-                match self.raft.propose(self.now, payload) {
-                    Ok(id) => self.pending.add_write(id, origin, count_replicas),
-                    Err(error) => self.respond(origin, Err(error)),
-                }
+                self.submit_write(origin, Command { session, write, caller }, count_replicas);
             }
             Request::Change { change, .. } => match self.raft.change(self.now, &change) {
                 Ok((id, preview)) => self.pending.add_change(id, origin, preview),
@@ -161,27 +151,11 @@ impl Replica {
         }
     }
 
-    /// Forwards a client's write to the leader.
-    fn forward(&mut self, leader: NodeId, ticket: Ticket, command: Command, count_replicas: bool) {
-        let Command { session, write, caller } = command;
-        let bytes = write.size();
-        if self.pending.forwarded_bytes()
-            > self.config.limits.forwarded_bytes_max.saturating_sub(bytes)
-        {
-            return self.reply(ticket, Err(OVERLOADED));
-        }
-        let deadline = self.now + self.config.timing.request_timeout;
-        let forwarded = PendingForward {
-            ticket,
-            leader: (leader, self.raft.term()),
-            bytes,
-            deadline,
-            txn: if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None },
-            compact_revision: self.store.compact_revision(),
-        };
-        let ticket = self.pending.add_forward(forwarded);
-        let request = Request::Write { session, write, count_replicas };
-        self.send(leader, PeerBody::Forward { ticket, caller, request: Box::new(request) });
+    /// Drops whatever has not begun of a request whose client has gone.
+    pub(super) fn release(&mut self, ticket: Ticket) {
+        let is_dropped = self.queries.remove(ticket).is_some() || self.writes.cancel(ticket);
+        self.calls.cancel(ticket, !is_dropped);
+        self.pending.release(ticket);
     }
 
     /// Responds to the forwarded writes that this node has now applied itself.
@@ -194,9 +168,9 @@ impl Replica {
             let is_applied = self.pending.has_confirmed_forward(self.applied.index);
             let is_due = |it: &PendingForward| is_applied || is_blocked || it.deadline <= now;
             let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
-            let PendingForward { ticket, txn, .. } = confirmed.forward;
+            let PendingForward { ticket, flow, txn, .. } = confirmed.forward;
             if is_applied || is_blocked {
-                self.complete_write(Origin::Client(ticket), confirmed.applied, txn);
+                self.complete_write(Origin::Client(ticket, flow), confirmed.applied, txn);
             } else {
                 self.reply(ticket, Err(Error::OutcomeUnknown));
             }
@@ -207,6 +181,7 @@ impl Replica {
     pub(super) fn on_watch_request(
         &mut self,
         stream: Ticket,
+        flow: Flow,
         caller: Caller,
         request: WatchRequest,
     ) {
@@ -221,12 +196,22 @@ impl Replica {
             && self.availability() != Availability::Unavailable;
         let available = if can_serve { Ok(()) } else { Err(self.unavailable_error()) };
         let (limits, out) = (&self.config.limits, &mut self.effects.watch);
-        self.watchers.on_request((stream, caller), request, &self.store, available, limits, out);
+        self.watchers.on_request(
+            (stream, flow, caller),
+            request,
+            &self.store,
+            available,
+            limits,
+            out,
+        );
     }
 
     /// Resolves pending requests that have timed out, or that cannot complete because the leader
     /// has changed.
     pub(super) fn expire_requests(&mut self) {
+        for ticket in self.pending.take_released_reads() {
+            self.calls.cancel(ticket, false);
+        }
         if self.pending.read_count() == 0 && self.pending.non_read_count() == 0 {
             return;
         }
@@ -276,7 +261,7 @@ impl Replica {
         }
     }
 
-    /// Serves the confirmed reads whose read index has been applied, and a batch of scans.
+    /// Serves the confirmed reads whose read index has been applied.
     pub(super) fn serve_reads(&mut self) {
         let mut ready = self.pending.take_ready_reads(self.applied.index).into_iter();
         for count in 0.. {
@@ -288,22 +273,15 @@ impl Replica {
                 );
             }
             let Some((origin, read)) = ready.next() else { break };
-            if read.read.as_ref().is_none_or(Read::is_point_read) {
-                self.serve_read(origin, read);
-            } else {
-                self.pending.add_scan(origin, read);
-            }
-        }
-        for (origin, read) in self.pending.take_scans(self.config.limits.scans_max) {
             self.serve_read(origin, read);
         }
     }
 
     fn serve_read(&mut self, origin: Origin, ClientRead { caller, read }: ClientRead) {
         // Peers forward only writes.
-        let Origin::Client(ticket) = origin else { return };
+        let Origin::Client(ticket, flow) = origin else { return };
         if let Some(read) = read {
-            return self.run_query(ticket, Query::Read(caller, read));
+            return self.run_query(ticket, flow, Query::Read(caller, read));
         }
         // If the caller is known after all, the next attempt of its write is accepted.
         let refusal = self.store.auth().require_login(&caller).err();
@@ -342,8 +320,8 @@ impl Replica {
     /// Sends `response` to the client or to the forwarding peer.
     pub(super) fn respond(&mut self, origin: Origin, response: Response) {
         match origin {
-            Origin::Client(ticket) => self.reply(ticket, response),
-            Origin::Peer { node, ticket } => {
+            Origin::Client(ticket, _) => self.reply(ticket, response),
+            Origin::Peer { node, ticket, .. } => {
                 // Peers forward only writes, whose success `complete_write` reports.
                 let response = response.and(Err(Error::OutcomeUnknown));
                 self.send(node, PeerBody::Forwarded { ticket, response });

@@ -221,9 +221,7 @@ impl Replica {
     pub(super) fn abandon_requests(&mut self) {
         self.expire_requests();
         self.abandon_queries();
-        for (origin, _) in self.pending.take_scans(usize::MAX) {
-            self.respond(origin, Err(Error::Diverged));
-        }
+        self.abandon_writes();
         while let Some(confirmed) = self.pending.take_confirmed_forward(|_| true) {
             self.reply(confirmed.forward.ticket, Err(Error::OutcomeUnknown));
         }

@@ -158,7 +158,12 @@ mod tests {
         let request = Request::Write { session: None, write, count_replicas: false };
         replica.step(
             Instant(0),
-            Input::Client { ticket: Ticket(1), caller: Caller::Anonymous, request },
+            Input::Client {
+                ticket: Ticket(1),
+                flow: Default::default(),
+                caller: Caller::Anonymous,
+                request,
+            },
         );
         let error = replica.effects().reply.remove(0).1.unwrap_err();
         assert!(error.to_string().contains("needs cluster version 1"), "{error}");

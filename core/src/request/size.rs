@@ -1,5 +1,6 @@
 //! The size of a reply before it is encoded.
 
+use crate::binary;
 use crate::error::Error;
 use crate::request::Reply;
 use crate::store::range::Item;
@@ -7,9 +8,6 @@ use crate::store::txn::{OpResult, TxnResult};
 
 /// An upper bound on the encoded size of an operation's result, without its items.
 const RESULT_BYTES: usize = 40;
-
-/// The memory of an item or another element of a reply, without its key and value.
-const ELEMENT_BYTES: usize = 128;
 
 /// The approximate size of a reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,14 +19,14 @@ pub struct ReplySize {
 }
 
 impl ReplySize {
-    /// The memory that the reply takes before or after it is encoded, whichever is more.
+    /// The memory that the reply takes while it is encoded.
     pub fn memory(self) -> usize {
-        self.encoded_bytes.max(self.own_bytes)
+        self.encoded_bytes.saturating_add(self.own_bytes)
     }
 
     fn add(&mut self, bytes: usize) {
         self.encoded_bytes = self.encoded_bytes.saturating_add(bytes);
-        self.own_bytes += ELEMENT_BYTES;
+        self.own_bytes += Item::OVERHEAD_BYTES;
     }
 
     fn add_items(&mut self, items: &[Item]) {
@@ -58,7 +56,8 @@ impl Reply {
             Self::Range(range) => size.add_items(&range.items),
             Self::Txn(txn) => size.add_txn(txn),
             Self::Lease(lease) => lease.keys.iter().for_each(|key| size.add(key.len() + 4)),
-            Self::Leases(leases) => size.add(leases.ids.len() * 10),
+            Self::Leases(leases) => size.add(leases.ids.len() * 32),
+            Self::Auth(info) => size.add(2 * binary::length(info)),
             _ => {}
         }
         size

@@ -11,7 +11,7 @@ use crate::id::{ClientId, Index, LeaseId, Revision, Sequence};
 use crate::store::auth::{AuthChange, AuthQuery, Caller};
 use crate::store::lease::TTL_MAX;
 use crate::store::range::{Item, KeyRange, Range};
-use crate::store::txn::{Txn, TxnOutcome, check_key, check_keys};
+use crate::store::txn::{Shape, Txn, TxnOutcome, check_key, check_keys};
 use crate::text;
 use serde::{Deserialize, Serialize};
 
@@ -228,6 +228,11 @@ impl Write {
         }
     }
 
+    /// What the write's cost depends on.
+    pub fn shape(&self) -> Shape {
+        if let Self::Txn(txn) = self { txn.shape() } else { Shape::default() }
+    }
+
     /// Whether this is a transaction that [needs the history](Txn::needs_history).
     pub fn needs_history(&self) -> bool {
         matches!(self, Self::Txn(txn) if txn.needs_history())
@@ -261,6 +266,14 @@ impl Write {
 }
 
 impl Read {
+    /// What the read's cost depends on.
+    pub fn shape(&self) -> Shape {
+        match self {
+            Self::Txn(txn) => txn.shape(),
+            _ => Shape { elements: 1, scans: 0, ranges: usize::from(!self.is_point_read()) },
+        }
+    }
+
     /// Reads the current item of `key`. The result has no item if the key does not exist.
     pub fn get(key: Bytes) -> Self {
         Self::Range(Range::new(KeyRange::Key(key)))

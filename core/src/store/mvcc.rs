@@ -9,8 +9,8 @@
 
 use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
-use crate::error::Error;
 use crate::id::{LeaseId, Revision};
+use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
 use crate::store::failure::Failure;
 use crate::store::key::Key;
 use crate::store::range::{Item, KeyRange, Page, Range, RangeResult, SortBy};
@@ -118,50 +118,6 @@ impl Change {
     /// The memory of the history entry and of its tombstone, if it has one.
     fn own_bytes(&self) -> usize {
         CHANGE_BYTES + if self.new.is_live() { 0 } else { self.new.size() }
-    }
-}
-
-/// Limits how many keys and versions an operation may visit.
-#[derive(Debug)]
-pub struct Budget(pub usize);
-
-/// Why a read has no result.
-#[derive(Debug)]
-pub enum ReadError {
-    /// The read has failed.
-    Failed(Error),
-    /// The read needs a larger [`Budget`].
-    OverBudget,
-}
-
-impl From<Error> for ReadError {
-    fn from(error: Error) -> Self {
-        Self::Failed(error)
-    }
-}
-
-impl From<Failure> for ReadError {
-    fn from(failure: Failure) -> Self {
-        Self::Failed(failure.into())
-    }
-}
-
-impl Budget {
-    /// Runs `read` without a limit on its work.
-    ///
-    /// # Errors
-    ///
-    /// The error with which `read` has failed.
-    pub fn unlimited<T>(read: impl FnOnce(&mut Self) -> Result<T, ReadError>) -> Result<T, Error> {
-        read(&mut Self(usize::MAX)).map_err(|error| match error {
-            ReadError::Failed(error) => error,
-            ReadError::OverBudget => unreachable!("the budget is unlimited"),
-        })
-    }
-
-    pub(crate) fn spend(&mut self, units: usize) -> Result<(), ReadError> {
-        self.0 = self.0.checked_sub(units).ok_or(ReadError::OverBudget)?;
-        Ok(())
     }
 }
 
@@ -297,6 +253,7 @@ impl Mvcc {
         budget: &mut Budget,
     ) -> Result<Option<&'a Arc<Version>>, ReadError> {
         let mut version = newest;
+        budget.spend(newest.key.as_bytes().len() / BYTES_PER_UNIT)?;
         loop {
             budget.spend(1)?;
             if version.position < at {
@@ -315,7 +272,7 @@ impl Mvcc {
         budget: &mut Budget,
         mut visit: impl FnMut(&'a Arc<Version>),
     ) -> Result<(), ReadError> {
-        self.scan_while(keys, at, budget, |version| {
+        self.scan_while(keys, at, budget, |version, _| {
             visit(version);
             true
         })
@@ -327,11 +284,12 @@ impl Mvcc {
         keys: &KeyRange,
         at: Position,
         budget: &mut Budget,
-        mut visit: impl FnMut(&'a Arc<Version>) -> bool,
+        mut visit: impl FnMut(&'a Arc<Version>, &mut Budget) -> bool,
     ) -> Result<(), ReadError> {
         let start = Key::new(keys.start());
         let mut visit_key = |newest| {
-            self.version_at(newest, at, budget).map(|version| version.is_none_or(&mut visit))
+            self.version_at(newest, at, budget)
+                .map(|version| version.is_none_or(|it| visit(it, budget)))
         };
         if let KeyRange::Key(_) = keys {
             return self.index.get(&start).map_or(Ok(true), visit_key).map(drop);
@@ -356,7 +314,7 @@ impl Mvcc {
             Page::new(range.limit.unwrap_or(u64::MAX), range.bytes_max.unwrap_or(u64::MAX));
         let is_key_order = range.sort_by == SortBy::Key && !range.descending;
         let (mut count, mut selected) = (0, Vec::new());
-        self.scan_while(&range.keys, at, budget, |version| {
+        self.scan_while(&range.keys, at, budget, |version, budget| {
             count += 1;
             if !range.count_only
                 && !page.is_cut
@@ -364,7 +322,7 @@ impl Mvcc {
                 && range.create_revision.admits(version.create_revision)
             {
                 if is_key_order {
-                    page.push(version.item(range.keys_only));
+                    page.push(version.item(range.keys_only), budget);
                 } else {
                     selected.push(version);
                 }
@@ -372,6 +330,14 @@ impl Mvcc {
             !(page.is_cut && range.skip_count)
         })?;
         if !is_key_order {
+            let compared = |it: &&Arc<Version>| match range.sort_by {
+                SortBy::Key => it.key.as_bytes().len(),
+                SortBy::Value => it.value.as_ref().map_or(0, |value| value.len()),
+                SortBy::Version | SortBy::CreateRevision | SortBy::ModRevision => 0,
+            };
+            let bytes: usize = selected.iter().map(compared).sum();
+            let passes = selected.len().checked_ilog2().unwrap_or(0) as usize;
+            budget.spend(passes * (selected.len() / 2 + bytes / BYTES_PER_UNIT))?;
             selected.sort_by(|a, b| {
                 let order = match range.sort_by {
                     SortBy::Key => a.key.cmp(&b.key),
@@ -382,7 +348,7 @@ impl Mvcc {
                 };
                 if range.descending { order.reverse() } else { order }
             });
-            selected.iter().all(|version| page.push(version.item(range.keys_only)));
+            selected.iter().all(|version| page.push(version.item(range.keys_only), budget));
         }
         let (items, more) = (page.items, page.is_cut);
         if range.skip_count {

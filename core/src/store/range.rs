@@ -3,6 +3,7 @@
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::id::{LeaseId, Revision};
+use crate::store::Budget;
 use crate::text;
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +107,9 @@ pub struct Item {
 }
 
 impl Item {
+    /// The memory of an item on its way to a client, in addition to its [size](Item::size).
+    pub const OVERHEAD_BYTES: usize = 192;
+
     /// The approximate size in bytes, in memory or encoded.
     pub fn size(&self) -> usize {
         48 + self.key.len() + self.value.as_ref().map_or(0, |value| value.len())
@@ -231,6 +235,7 @@ pub(super) struct Page {
     pub(super) items: Vec<Item>,
     /// Whether an item did not fit.
     pub(super) is_cut: bool,
+    count: u64,
     items_max: u64,
     bytes: u64,
     bytes_max: u64,
@@ -238,17 +243,21 @@ pub(super) struct Page {
 
 impl Page {
     pub(super) fn new(items_max: u64, bytes_max: u64) -> Self {
-        Self { items: Vec::new(), is_cut: false, items_max, bytes: 0, bytes_max }
+        Self { items: Vec::new(), is_cut: false, count: 0, items_max, bytes: 0, bytes_max }
     }
 
     /// Adds `item`, or returns `false` if the page is full.
     #[inline]
-    pub(super) fn push(&mut self, item: Item) -> bool {
+    pub(super) fn push(&mut self, item: Item, budget: &mut Budget) -> bool {
         self.bytes += (item.key.len() + item.value.as_ref().map_or(0, |value| value.len())) as u64;
-        self.is_cut = self.items.len() as u64 >= self.items_max
-            || (self.bytes > self.bytes_max && !self.items.is_empty());
+        self.is_cut =
+            self.count >= self.items_max || (self.bytes > self.bytes_max && self.count > 0);
         if self.is_cut {
             return false;
+        }
+        self.count += 1;
+        if !budget.keeps(item.size()) {
+            return true;
         }
         // Most reads have one item, for which `Vec::push` would allocate four.
         if self.items.is_empty() {

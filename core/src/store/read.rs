@@ -5,12 +5,12 @@ use crate::checksum::crc32;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{LeaseId, Revision};
-use crate::store::Store;
 use crate::store::command::{History, LeaseList, StoreHash};
 use crate::store::key::Key;
 use crate::store::lease::LeaseInfo;
-use crate::store::mvcc::{Budget, Position, ReadError};
+use crate::store::mvcc::Position;
 use crate::store::range::{Item, Page, Range, RangeResult};
+use crate::store::{Budget, ReadError, Store};
 
 impl Store {
     pub(crate) fn read_range(
@@ -56,7 +56,7 @@ impl Store {
             let is_oldest = revision <= compact_revision;
             let is_shown =
                 before.is_none_or(|before| revision < before) && (version.is_live() || !is_oldest);
-            if is_shown && !page.push(version.item(false)) {
+            if is_shown && !page.push(version.item(false), budget) {
                 break;
             }
             next = self.mvcc.previous(version).filter(|_| !is_oldest);
@@ -72,14 +72,17 @@ impl Store {
         budget: &mut Budget,
     ) -> Result<LeaseInfo, ReadError> {
         let lease = self.leases.get(id).ok_or(Error::LeaseNotFound)?;
-        let keys = self.leases.keys(id).take_while(|_| with_keys);
-        let keys = keys.map(|key| budget.spend(1).map(|()| key.to_bytes()));
+        let mut keys = Vec::new();
+        for key in self.leases.keys(id).take_while(|_| with_keys) {
+            budget.spend(1)?;
+            keys.extend(budget.keeps(key.as_bytes().len()).then(|| key.to_bytes()));
+        }
         Ok(LeaseInfo {
             revision: self.revision(),
             id,
             ttl: lease.ttl,
             remaining: self.leases.remaining(lease),
-            keys: keys.collect::<Result<_, _>>()?,
+            keys,
         })
     }
 

@@ -8,13 +8,13 @@
 //! The other nodes never evaluate the reads, and sessions and peer messages carry no values.
 
 use crate::bytes::Bytes;
-use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
+use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
 use crate::store::failure::Failure;
 use crate::store::key::Key;
-use crate::store::mvcc::{Budget, Position, ReadError, Version};
+use crate::store::mvcc::{Position, Version};
 use crate::store::range::{Item, KeyRange, Range, RangeResult};
 use crate::text;
 use serde::de::{SeqAccess, Visitor};
@@ -43,6 +43,21 @@ pub const OVERLAP_MAX: usize = 16;
 
 /// More comparisons and operations than any valid request has, including the nested ones.
 pub const ELEMENTS_MAX: usize = 3 * OPERATIONS_MAX * TXNS_MAX;
+
+/// The ranges of one transaction may take the [work](Budget) of [`OVERLAP_MAX`] scans of the store,
+/// and this much more. That bounds how long a job keeps its thread and its clone of the store.
+const EXTRA_WORK_MAX: usize = 1 << 21;
+
+/// What a request's cost depends on, apart from its size. Both branches count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Shape {
+    /// The number of comparisons and operations.
+    pub elements: usize,
+    /// The comparisons and deletes of more than one key.
+    pub scans: usize,
+    /// The reads of more than one key or version.
+    pub ranges: usize,
+}
 
 /// Executes `success` if all comparisons hold, and `failure` otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -190,6 +205,11 @@ pub struct TxnOutcome {
 }
 
 impl TxnOutcome {
+    /// The error that stands for the transaction's result if that cannot be sent.
+    pub(crate) fn omitted(&self) -> Error {
+        Error::ResultOmitted { revision: self.revision, succeeded: self.path & 1 == 1 }
+    }
+
     /// The receipt of a transaction that the entry at `index` has executed.
     pub fn receipt(&self, index: Index, replicas: Option<ReplicaCount>) -> Receipt {
         Receipt { index, replicas, replaced: self.replaced, conflict: self.conflict }
@@ -374,6 +394,27 @@ impl Txn {
             Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => false,
             Op::Txn(nested) => nested.can_put(),
         })
+    }
+
+    /// Counts the comparisons and operations, including nested ones.
+    pub fn shape(&self) -> Shape {
+        let mut shape = Shape::default();
+        self.add_shape(&mut shape);
+        shape
+    }
+
+    fn add_shape(&self, shape: &mut Shape) {
+        let is_many = |keys: &KeyRange| !matches!(keys, KeyRange::Key(_));
+        shape.elements += self.compare.len() + self.success.len() + self.failure.len();
+        shape.scans += self.compare.iter().filter(|compare| is_many(&compare.keys)).count();
+        for op in self.operations() {
+            match op {
+                Op::Range(it) if is_many(&it.keys) || it.revision.is_some() => shape.ranges += 1,
+                Op::Delete(delete) if is_many(&delete.keys) => shape.scans += 1,
+                Op::Txn(nested) => nested.add_shape(shape),
+                Op::Range(_) | Op::Put(_) | Op::Delete(_) | Op::Claim { .. } => {}
+            }
+        }
     }
 
     /// The total length of all keys and values in bytes.
@@ -569,8 +610,8 @@ struct Replay {
     is_ahead: bool,
     /// Whether every branch so far has had exactly one operation.
     is_single: bool,
-    /// How many more items the ranges may return.
-    items_left: usize,
+    /// No further range is read after this much work.
+    work_max: usize,
     outcome: TxnOutcome,
 }
 
@@ -633,7 +674,8 @@ impl Store {
 
     /// Executes a transaction's writes. An error leaves the store unchanged.
     pub(super) fn apply_txn(&mut self, index: Index, txn: &Txn) -> Result<TxnOutcome, Failure> {
-        let (mut plan, mut replaced, unlimited) = (Plan::default(), 0, &mut Budget(usize::MAX));
+        let (mut plan, mut replaced, unlimited) =
+            (Plan::default(), 0, &mut Budget::new(usize::MAX));
         self.choose_branches(txn, &mut plan, unlimited).expect("the budget is unlimited");
         self.check_plan(&plan)?;
         if let Some(key) = txn.key_to_create() {
@@ -681,32 +723,35 @@ impl Store {
 
     /// Charges `budget` for the most keys that applying `txn` can visit.
     pub(super) fn charge_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<(), ReadError> {
-        let charge = |keys: &KeyRange, budget: &mut Budget| match keys {
-            KeyRange::Key(_) => budget.spend(1),
-            _ => self.mvcc.scan(keys, self.mvcc.head(), budget, |_| {}),
+        let charge = |keys: &KeyRange, operand_bytes: usize, budget: &mut Budget| {
+            if let KeyRange::Key(key) = keys {
+                return budget.spend(1 + (key.len() + operand_bytes) / BYTES_PER_UNIT);
+            }
+            let mut bytes = 0;
+            self.mvcc
+                .scan(keys, self.mvcc.head(), budget, |it| bytes += it.size().min(operand_bytes))?;
+            budget.spend(1 + bytes / BYTES_PER_UNIT)
         };
-        txn.compare.iter().try_for_each(|compare| charge(&compare.keys, budget))?;
+        for Compare { keys, target, .. } in &txn.compare {
+            charge(keys, if let Target::Value(value) = target { value.len() } else { 0 }, budget)?;
+        }
         txn.operations().try_for_each(|op| match op {
             Op::Range(_) | Op::Put(_) | Op::Claim { .. } => budget.spend(1),
-            Op::Delete(delete) => charge(&delete.keys, budget),
+            Op::Delete(delete) => charge(&delete.keys, 0, budget),
             Op::Txn(nested) => self.charge_txn(nested, budget),
         })
     }
 
     /// Evaluates a read-only transaction at the current revision.
-    pub(crate) fn read_txn(
-        &self,
-        txn: &Txn,
-        limits: &Limits,
-        budget: &mut Budget,
-    ) -> Result<TxnResult, ReadError> {
+    pub(crate) fn read_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<TxnResult, ReadError> {
         let mut plan = Plan::default();
+        self.charge_txn(txn, budget)?;
         self.choose_branches(txn, &mut plan, budget)?;
         self.check_plan(&plan)?;
         let Plan { path, conflict, .. } = plan;
         let outcome =
             TxnOutcome { revision: self.revision(), changed: false, path, replaced: 0, conflict };
-        self.txn_result(txn, outcome, limits, budget)
+        self.txn_result(txn, outcome, budget)
     }
 
     /// Derives the result of `txn`, which was applied with the given outcome. The receipt is left
@@ -716,20 +761,19 @@ impl Store {
     ///
     /// [`Error::OutcomeUnknown`] if the result needs history that this store has freed, or does not
     /// have yet. That can happen only to a retry, or on a node that has fallen behind.
-    /// [`Error::ResultOmitted`] if its ranges return far more items than the store has keys.
+    /// [`Error::ResultOmitted`] if its ranges scan the store many times over.
     pub fn txn_result(
         &self,
         txn: &Txn,
         outcome: TxnOutcome,
-        limits: &Limits,
         budget: &mut Budget,
     ) -> Result<TxnResult, ReadError> {
         let TxnOutcome { revision, changed, path, .. } = outcome;
         let is_ahead = revision > self.revision();
         let position = Position::start_of(if changed { revision } else { revision.next() });
-        let items_left = limits.extra_items_max.saturating_add(2 * self.mvcc.index().len());
+        let work_max = budget.spent() + EXTRA_WORK_MAX + OVERLAP_MAX * self.scan_work();
         let mut replay =
-            Replay { path, position, changed, is_ahead, is_single: true, items_left, outcome };
+            Replay { path, position, changed, is_ahead, is_single: true, work_max, outcome };
         self.replay(txn, &mut replay, budget)
     }
 
@@ -753,12 +797,10 @@ impl Store {
             results.push(match op {
                 Op::Range(range) => {
                     check_intact(range.revision.unwrap_or(before))?;
-                    let result = self.mvcc.range(range, replay.position, budget)?;
-                    let left = replay.items_left.checked_sub(result.items.len());
-                    let TxnOutcome { revision, path, .. } = replay.outcome;
-                    replay.items_left =
-                        left.ok_or(Error::ResultOmitted { revision, succeeded: path & 1 == 1 })?;
-                    OpResult::Range(result)
+                    if budget.spent() > replay.work_max {
+                        return Err(replay.outcome.omitted().into());
+                    }
+                    OpResult::Range(self.mvcc.range(range, replay.position, budget)?)
                 }
                 Op::Put(put) => {
                     let mut previous = None;
@@ -813,7 +855,7 @@ impl Store {
             replay.position = position.next();
             deleted += 1;
             if delete.previous {
-                previous.extend(change.previous_item());
+                previous.extend(change.previous_item().filter(|item| budget.keeps(item.size())));
             }
         }
         Ok(OpResult::Delete { revision: replay.position.last_revision(), deleted, previous })

@@ -8,29 +8,29 @@
 //! each change in an index. A watch that starts in the past, or whose stream has too many
 //! unacknowledged bytes, is *lagging* and has a cursor of its own. A slow client therefore costs no
 //! memory beyond its window, delays no other client, and loses no event.
+//!
+//! A response has whole revisions, or one piece of a revision. A stream sends only one revision in
+//! pieces at a time, and measures it first, so that a driver can reserve the memory to join them.
 
+mod delivery;
 mod index;
 
 use crate::config::Limits;
 use crate::error::Error;
+use crate::fair::{FairQueue, Flow};
 use crate::id::{Revision, Ticket};
 use crate::store::Store;
 use crate::store::auth::Caller;
 use crate::store::mvcc::{Change, Position};
 use crate::store::range::{Item, KeyRange};
+use delivery::LargeRevision;
 use index::RangeIndex;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// What [`WatchResponse::size`] counts for a response apart from its events.
 const RESPONSE_OVERHEAD_BYTES: usize = 64;
-
-/// The most changes that one lagging watch examines before it is the next one's turn.
-const CATCH_UP_SLICE: usize = 1_024;
-
-/// The keys of all watches may have this many bytes for each watch that the node allows.
-const KEY_BYTES_PER_WATCH: usize = 256;
 
 /// Identifies a watch within its stream. The client chooses it.
 pub type WatchId = u64;
@@ -145,7 +145,8 @@ pub enum WatchEvent {
         id: WatchId,
         /// The changes. Watches on the same key share them.
         changes: Vec<Arc<KeyChange>>,
-        /// Whether the last revision may continue in the watch's next response, which can be empty.
+        /// Whether these changes are of one revision, which may continue in the watch's next
+        /// response. That can be empty, and has no other revision.
         /// A client that resumes by revision must hold these changes back until then.
         partial: bool,
     },
@@ -212,14 +213,15 @@ pub(crate) type Responses = Vec<(Ticket, WatchResponse)>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watchers {
     streams: BTreeMap<Ticket, Stream>,
+    /// The synced watches.
     index: RangeIndex<WatcherId>,
     count: usize,
-    /// The total length of the watches' keys.
-    key_bytes: usize,
     /// The next change for the synced watches.
     cursor: Position,
-    /// The streams with lagging watches and room in their windows, in round-robin order.
-    runnable: VecDeque<Ticket>,
+    /// For how many dispatches in a row the cursor has not reached the end of the history.
+    late_dispatches: usize,
+    /// The streams that have lagging watches and can send.
+    runnable: FairQueue<Ticket, ()>,
     /// The watches that have a batch to flush.
     dirty: Vec<WatcherId>,
     /// The streams that wait for a progress report.
@@ -231,10 +233,20 @@ pub(crate) struct Watchers {
 #[derive(Clone, Debug, Default)]
 struct Stream {
     watchers: BTreeMap<WatchId, Watcher>,
-    /// In round-robin order.
-    lagging: VecDeque<WatchId>,
+    flow: Flow,
+    lagging: BTreeSet<WatchId>,
+    /// The lagging watch from this ID on is served next.
+    turn: WatchId,
+    /// The work of the last turn, as an estimate for the next.
+    turn_work: usize,
+    /// Set while the watch whose turn it is measures a revision, or sends it in pieces.
+    large: Option<LargeRevision>,
+    /// After a lack of memory, a response ends with the revision that reaches this many bytes.
+    response_bytes_max: Option<usize>,
+    awaits_memory: bool,
     unacknowledged_bytes: usize,
-    is_runnable: bool,
+    /// The watches by their [`Watcher::known_revision`].
+    starts: BTreeSet<(Revision, WatchId)>,
     /// The store's revision when a progress report was last requested.
     progress_target: Revision,
 }
@@ -250,11 +262,8 @@ struct Watcher {
     is_lagging: bool,
     /// The compacted revision when the watch was created. Changes up to it have no previous item.
     compacted_at_start: Revision,
-    /// The changes of the next response.
+    /// The changes of the next response. It is empty between dispatches.
     batch: Vec<Arc<KeyChange>>,
-    /// The revision that the last response left incomplete, if any.
-    partial_revision: Option<Revision>,
-    is_dirty: bool,
 }
 
 impl Watcher {
@@ -274,23 +283,11 @@ impl Watcher {
         revision < floor || (revision == floor && self.wants_previous(revision))
     }
 
-    /// Adds a change to the batch, and returns the bytes that it takes of the window.
-    fn push(&mut self, change: Arc<KeyChange>) -> usize {
-        let size = change.size();
-        self.batch.push(change);
-        size
+    /// The lowest revision that a progress report may have. A watch without a start revision has
+    /// been told the one before its first.
+    fn known_revision(&self) -> Revision {
+        self.watch.from_revision.unwrap_or(self.first.prev())
     }
-
-    fn mark_dirty(&mut self, id: WatcherId, dirty: &mut Vec<WatcherId>) {
-        if !std::mem::replace(&mut self.is_dirty, true) {
-            dirty.push(id);
-        }
-    }
-}
-
-fn key_change(change: &Change, with_previous: bool) -> Arc<KeyChange> {
-    let previous = with_previous.then(|| change.previous_item()).flatten();
-    Arc::new(KeyChange { item: change.new.item(false), previous })
 }
 
 impl Stream {
@@ -300,11 +297,14 @@ impl Stream {
         out.push((stream, WatchResponse { revision, event }));
     }
 
-    /// Queues the stream for catching up, if it has lagging watches and room in its window.
-    fn schedule(&mut self, stream: Ticket, limits: &Limits, runnable: &mut VecDeque<Ticket>) {
-        let has_room = self.unacknowledged_bytes < limits.watch_window_bytes;
-        if has_room && !self.lagging.is_empty() && !std::mem::replace(&mut self.is_runnable, true) {
-            runnable.push_back(stream);
+    fn can_send(&self, limits: &Limits) -> bool {
+        !self.awaits_memory && self.unacknowledged_bytes < limits.watch_window_bytes
+    }
+
+    /// Queues the stream for catching up, if it has lagging watches and can send.
+    fn schedule(&self, stream: Ticket, limits: &Limits, runnable: &mut FairQueue<Ticket, ()>) {
+        if self.can_send(limits) && !self.lagging.is_empty() {
+            runnable.push(stream, self.flow, self.turn_work, ());
         }
     }
 }
@@ -340,7 +340,7 @@ impl Watchers {
     /// Handles a request. `available` is the reason, if any, why this node cannot create watches.
     pub(crate) fn on_request(
         &mut self,
-        (ticket, caller): (Ticket, Caller),
+        (ticket, flow, caller): (Ticket, Flow, Caller),
         request: WatchRequest,
         store: &Store,
         available: Result<(), Error>,
@@ -348,7 +348,9 @@ impl Watchers {
         out: &mut Responses,
     ) {
         let mut respond = |watchers: &mut Self, event| {
-            watchers.streams.entry(ticket).or_default().send(ticket, store.revision(), event, out);
+            let stream = watchers.streams.entry(ticket).or_default();
+            stream.flow = flow;
+            stream.send(ticket, store.revision(), event, out);
         };
         match request {
             WatchRequest::Create { id, watch } => {
@@ -374,7 +376,8 @@ impl Watchers {
             WatchRequest::Progress { id: Some(id) } => {
                 let Some(stream) = self.streams.get_mut(&ticket) else { return };
                 let revision = self.cursor.revision.prev();
-                if stream.watchers.get(&id).is_some_and(|it| can_report(it, revision)) {
+                let can_report = |it: &Watcher| !it.is_lagging && it.known_revision() <= revision;
+                if self.cursor.sub == 0 && stream.watchers.get(&id).is_some_and(can_report) {
                     stream.send(ticket, revision, WatchEvent::Progress { id: Some(id) }, out);
                 }
             }
@@ -393,8 +396,8 @@ impl Watchers {
             WatchRequest::Close => {
                 let Some(stream) = self.streams.remove(&ticket) else { return };
                 self.count -= stream.watchers.len();
+                self.runnable.remove(ticket);
                 for (id, watcher) in stream.watchers {
-                    self.key_bytes -= watcher.watch.keys.size();
                     self.index.remove(&watcher.watch.keys, (ticket, id));
                 }
             }
@@ -414,10 +417,6 @@ impl Watchers {
             invalid("the key range is empty; use a non-empty key, or a start below the end")
         } else if self.streams.get(&ticket).is_some_and(|it| it.watchers.contains_key(&id)) {
             invalid("the watch ID is in use on this stream; choose another")
-        } else if self.count >= limits.watches_max
-            || self.key_bytes / KEY_BYTES_PER_WATCH >= limits.watches_max
-        {
-            Err(Error::Overloaded { retry_after_ms: 1_000 })
         } else {
             Ok(())
         }
@@ -435,8 +434,6 @@ impl Watchers {
             self.cursor = store.mvcc.head();
         }
         self.count += 1;
-        self.key_bytes += watch.keys.size();
-        self.index.insert(&watch.keys, (ticket, id));
         let next = watch.from_revision.map_or(store.mvcc.head(), Position::start_of);
         let watcher = Watcher {
             watch,
@@ -446,11 +443,14 @@ impl Watchers {
             is_lagging: next < self.cursor,
             compacted_at_start: store.compact_revision(),
             batch: Vec::new(),
-            partial_revision: None,
-            is_dirty: false,
         };
         let stream = self.streams.entry(ticket).or_default();
-        stream.lagging.extend(watcher.is_lagging.then_some(id));
+        if watcher.is_lagging {
+            stream.lagging.insert(id);
+        } else {
+            self.index.insert(&watcher.watch.keys, (ticket, id));
+        }
+        stream.starts.insert((watcher.known_revision(), id));
         stream.watchers.insert(id, watcher);
         stream.schedule(ticket, limits, &mut self.runnable);
     }
@@ -458,12 +458,11 @@ impl Watchers {
     fn remove(&mut self, (ticket, id): WatcherId) {
         let Some(stream) = self.streams.get_mut(&ticket) else { return };
         let Some(watcher) = stream.watchers.remove(&id) else { return };
-        if watcher.is_lagging {
-            stream.lagging.retain(|other| *other != id);
-        }
+        stream.lagging.remove(&id);
+        stream.starts.remove(&(watcher.known_revision(), id));
+        stream.large.take_if(|_| stream.turn == id);
         self.index.remove(&watcher.watch.keys, (ticket, id));
         self.count -= 1;
-        self.key_bytes -= watcher.watch.keys.size();
     }
 
     /// Handles the replacement of the store by a leader's snapshot (etcd #8411). Every watch
@@ -473,7 +472,8 @@ impl Watchers {
             for (id, watcher) in &mut stream.watchers {
                 if !watcher.is_lagging && watcher.next < store.mvcc.head() {
                     (watcher.next, watcher.is_lagging) = (watcher.next.max(self.cursor), true);
-                    stream.lagging.push_back(*id);
+                    stream.lagging.insert(*id);
+                    self.index.remove(&watcher.watch.keys, (*ticket, *id));
                 }
             }
             stream.schedule(*ticket, limits, &mut self.runnable);
@@ -481,20 +481,22 @@ impl Watchers {
         self.cursor = store.mvcc.head();
     }
 
-    /// Delivers new changes, lets lagging watches catch up, and sends the progress reports that are
-    /// due. The work is bounded by [`Limits::watch_work_max`].
-    pub(crate) fn dispatch(&mut self, store: &Store, limits: &Limits, out: &mut Responses) {
-        self.end_denied(store, out);
-        if self.count > 0 {
-            self.advance_cursor(store, limits);
+    /// Handles the end of a stream's wait for memory.
+    pub(crate) fn on_room(
+        &mut self,
+        ticket: Ticket,
+        is_granted: bool,
+        store: &Store,
+        out: &mut Responses,
+    ) {
+        let Some(stream) = self.streams.get_mut(&ticket) else { return };
+        stream.awaits_memory = false;
+        self.runnable.push(ticket, stream.flow, stream.turn_work, ());
+        let (id, error) = (stream.turn, Error::Overloaded { retry_after_ms: 1_000 });
+        if !is_granted && stream.lagging.contains(&id) {
+            stream.send(ticket, store.revision(), WatchEvent::Ended { id, error }, out);
+            self.remove((ticket, id));
         }
-        self.flush(store, out);
-        self.catch_up(store, limits, out);
-        // Reports follow the flush, so they never overtake the changes they cover (etcd #15220).
-        self.awaiting_progress.retain(|ticket| {
-            let stream = self.streams.get_mut(ticket);
-            stream.is_some_and(|stream| !report_progress(*ticket, stream, self.cursor, out))
-        });
     }
 
     /// Ends the watches that a change to users or roles has left without permission.
@@ -510,7 +512,6 @@ impl Watchers {
     /// Ends all watches with `error`.
     pub(crate) fn end_all(&mut self, error: &Error, store: &Store, out: &mut Responses) {
         if self.count > 0 {
-            self.streams.values_mut().for_each(|stream| stream.lagging.clear());
             self.end_where(|_| Some(error.clone()), store, out);
         }
     }
@@ -533,121 +534,6 @@ impl Watchers {
             stream.send(ticket, store.revision(), WatchEvent::Ended { id, error }, out);
         }
     }
-
-    /// Adds the changes at the shared cursor to the batches of the synced watches.
-    fn advance_cursor(&mut self, store: &Store, limits: &Limits) {
-        let mut matches = 0;
-        for (seen, (position, change)) in store.mvcc.history().iter_from(&self.cursor).enumerate() {
-            if seen + matches >= limits.watch_work_max {
-                self.cursor = *position;
-                return;
-            }
-            // Built on demand, without and with the previous item.
-            let mut shared = [None, None];
-            self.index.for_each_containing(&change.new.key, |(ticket, id)| {
-                matches += 1;
-                let stream = self.streams.get_mut(&ticket).expect("an indexed watch exists");
-                let watcher = stream.watchers.get_mut(&id).expect("an indexed watch exists");
-                if watcher.is_lagging || !watcher.wants(*position, change) {
-                    return;
-                }
-                if stream.unacknowledged_bytes >= limits.watch_window_bytes {
-                    (watcher.next, watcher.is_lagging) = (*position, true);
-                    return stream.lagging.push_back(id);
-                }
-                let with_previous = watcher.wants_previous(position.revision);
-                let shared = shared[usize::from(with_previous)]
-                    .get_or_insert_with(|| key_change(change, with_previous));
-                stream.unacknowledged_bytes += watcher.push(shared.clone());
-                watcher.mark_dirty((ticket, id), &mut self.dirty);
-            });
-        }
-        self.cursor = store.mvcc.head();
-    }
-
-    /// Sends the batches. A watch whose response is partial stays dirty until it can complete it.
-    fn flush(&mut self, store: &Store, out: &mut Responses) {
-        self.dirty.retain(|(ticket, id)| {
-            let Some(stream) = self.streams.get_mut(ticket) else { return false };
-            let Some(watcher) = stream.watchers.get_mut(id) else { return false };
-            let event = take_batch(*id, watcher, self.cursor);
-            watcher.is_dirty = watcher.partial_revision.is_some() && !watcher.is_lagging;
-            let is_dirty = watcher.is_dirty;
-            if let Some(event) = event {
-                stream.send(*ticket, store.revision(), event, out);
-            }
-            is_dirty
-        });
-    }
-
-    /// Gives lagging watches a slice of work each, in turn.
-    fn catch_up(&mut self, store: &Store, limits: &Limits, out: &mut Responses) {
-        let mut work = 0;
-        while work < limits.watch_work_max
-            && let Some(ticket) = self.runnable.pop_front()
-        {
-            work += 1;
-            let Some(stream) = self.streams.get_mut(&ticket) else { continue };
-            stream.is_runnable = false;
-            let Some(id) = stream.lagging.pop_front() else { continue };
-            let watcher = stream.watchers.get_mut(&id).expect("a lagging watch exists");
-            if watcher.is_compacted(store) {
-                let event =
-                    WatchEvent::Compacted { id, compact_revision: store.compact_revision() };
-                stream.send(ticket, store.revision(), event, out);
-                stream.schedule(ticket, limits, &mut self.runnable);
-                self.remove((ticket, id));
-                continue;
-            }
-            let mut next = self.cursor;
-            let changes = store.mvcc.history().iter_from(&watcher.next);
-            for (seen, (position, change)) in
-                changes.take_while(|it| *it.0 < self.cursor).enumerate()
-            {
-                let is_full = stream.unacknowledged_bytes >= limits.watch_window_bytes;
-                if is_full || seen == CATCH_UP_SLICE.min(limits.watch_work_max) {
-                    next = *position;
-                    break;
-                }
-                work += 1;
-                if watcher.wants(*position, change)
-                    && watcher.watch.keys.contains(change.new.key.as_bytes())
-                {
-                    let change = key_change(change, watcher.wants_previous(position.revision));
-                    stream.unacknowledged_bytes += watcher.push(change);
-                }
-            }
-            (watcher.next, watcher.is_lagging) = (next, next < self.cursor);
-            let event = take_batch(id, watcher, self.cursor);
-            if watcher.is_lagging {
-                stream.lagging.push_back(id);
-            } else if watcher.partial_revision.is_some() {
-                watcher.mark_dirty((ticket, id), &mut self.dirty);
-            }
-            if let Some(event) = event {
-                stream.send(ticket, store.revision(), event, out);
-            }
-            stream.schedule(ticket, limits, &mut self.runnable);
-        }
-    }
-}
-
-/// Builds the watch's next response, if it has changes or can complete a partial revision.
-fn take_batch(id: WatchId, watcher: &mut Watcher, cursor: Position) -> Option<WatchEvent> {
-    let next = if watcher.is_lagging { watcher.next } else { cursor };
-    let last_sent = watcher.batch.last().map(|change| change.item.mod_revision);
-    let open_revision = last_sent.or(watcher.partial_revision)?;
-    let partial = open_revision == next.revision;
-    watcher.partial_revision = partial.then_some(open_revision);
-    let changes = std::mem::take(&mut watcher.batch);
-    (!changes.is_empty() || !partial).then_some(WatchEvent::Changes { id, changes, partial })
-}
-
-/// Whether `watcher` has sent everything up to `revision`, and does not start after it.
-fn can_report(watcher: &Watcher, revision: Revision) -> bool {
-    // A watch without a start revision has been told the one before its first.
-    let known = watcher.watch.from_revision.unwrap_or(watcher.first.prev());
-    !watcher.is_lagging && known <= revision
 }
 
 /// Sends the progress report for a whole stream, or drops the request. Returns `false` if the
@@ -662,10 +548,11 @@ fn report_progress(
     if stream.watchers.is_empty() {
         return true;
     }
-    if !stream.lagging.is_empty() || revision < stream.progress_target {
+    // A watch may have delivered the revision in which the cursor has stopped.
+    if !stream.lagging.is_empty() || cursor.sub > 0 || revision < stream.progress_target {
         return false;
     }
-    if stream.watchers.values().all(|watcher| can_report(watcher, revision)) {
+    if stream.starts.last().is_some_and(|(known, _)| *known <= revision) {
         stream.send(ticket, revision, WatchEvent::Progress { id: None }, out);
     }
     true

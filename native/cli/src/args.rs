@@ -3,7 +3,8 @@
 use super::connect::ConnectArgs;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
-    auth, backup, bench, bundle, certs, doctor, events, import, lease, lock, member, txn, watch,
+    auth, backup, bench, bundle, certs, doctor, events, import, lease, lock, member, top, txn,
+    watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
@@ -249,6 +250,9 @@ pub(super) enum Command {
     /// Check the cluster's health and setup, and say what to do about each problem
     #[command(after_help = doctor::EXAMPLES)]
     Doctor,
+    /// Show the users and addresses that cause the load
+    #[command(after_help = top::EXAMPLES)]
+    Top(top::TopArgs),
     /// Save every node's status, metrics and recent events, without keys or values
     #[command(after_help = bundle::EXAMPLES)]
     Bundle {

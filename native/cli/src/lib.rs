@@ -21,6 +21,7 @@ mod member;
 mod output;
 mod output_file;
 mod status;
+mod top;
 mod txn;
 mod values;
 mod watch;
@@ -156,6 +157,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         Command::Status { verbose } => {
             status::run(&cli.cluster.0, &options, cli.timeout, verbose, output).await
         }
+        Command::Top(args) => top::run(&args, &cli.cluster.0, &options, cli.timeout, output).await,
         Command::Doctor => doctor::run(&cli.cluster.0, &options, cli.timeout, output).await,
         Command::Bundle { file } => {
             bundle::run(&file, &cli.cluster.0, &options, cli.timeout, output).await

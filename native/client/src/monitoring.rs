@@ -5,6 +5,7 @@ use crate::error::{ClientError, describe, unreachable};
 use crate::options::ConnectOptions;
 use futures_util::SinkExt as _;
 use raft_core::request::{Request, Status};
+use raft_core::telemetry::ClientUsage;
 use raft_core::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_core::telemetry::history::{Cursor, NodeHistory, UnixTime};
 use raft_core::wire::{Frame, Welcome};
@@ -79,6 +80,21 @@ pub async fn node_history(
 ) -> Result<NodeHistory, ClientError> {
     match exchange(address, options, &Frame::GetHistory { since }, timeout).await? {
         (Frame::History(history), ..) => Ok(*history),
+        _ => Err(unreachable(address, "unexpected response type")),
+    }
+}
+
+/// Fetches what the heaviest clients of the node at `address` use. It needs the role `root`.
+///
+/// # Errors
+/// If the node rejects the request or does not respond within `timeout`.
+pub async fn clients(
+    address: &str,
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> Result<Vec<ClientUsage>, ClientError> {
+    match exchange(address, options, &Frame::GetClients, timeout).await? {
+        (Frame::Clients(clients), ..) => Ok(clients),
         _ => Err(unreachable(address, "unexpected response type")),
     }
 }

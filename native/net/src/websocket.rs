@@ -252,11 +252,12 @@ pub async fn close_for_shutdown(socket: &mut Socket) {
 async fn send_close(socket: &mut Socket, close: CloseFrame) {
     // The remaining input is discarded, so it needs no limit.
     set_read_limit(socket, None);
+    socket.get_mut().gate = None;
     let closing = async {
         socket.send(Message::Close(Some(close))).await?;
         let stream = socket.get_mut();
         stream.shutdown().await?;
-        let mut rest = [0; 16 << 10];
+        let mut rest = vec![0; 16 << 10];
         while stream.read(&mut rest).await? > 0 {}
         Ok::<(), tungstenite::Error>(())
     };

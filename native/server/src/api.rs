@@ -20,8 +20,9 @@ pub(crate) mod page;
 pub(crate) mod server;
 pub(crate) mod websocket;
 
-use crate::inbox::{Hold, Responder, WatchStream};
-use crate::net::limits::{Capacity, ConnectionLimits};
+use crate::budget::{Budget, Tenant};
+use crate::inbox::{CallContext, Responder, WatchStream};
+use crate::net::limits::ConnectionLimits;
 use crate::transport::LocalNode;
 use auth::Authenticator;
 use axum::Router;
@@ -31,14 +32,28 @@ use methods::Methods;
 use observers::Observers;
 use page::Page;
 use raft_core::error::Error;
-use raft_core::request::{Consistency, Reply, Request, Resources};
+use raft_core::request::{Consistency, Request, Resources, Response};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::txn::Txn;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
 use websocket::Turns;
+
+/// What the clients of a node may use in total.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    /// Maximum number of client connections. The limit on open files may lower it.
+    pub clients_max: usize,
+    /// The memory for their requests, replies, watches and events, in bytes.
+    pub budget_bytes: usize,
+}
+
+impl Default for Capacity {
+    /// What fits a small machine.
+    fn default() -> Self {
+        Self { clients_max: 1_024, budget_bytes: 64 << 20 }
+    }
+}
 
 /// The state that all API connections share.
 #[derive(Debug)]
@@ -61,10 +76,8 @@ pub struct Api {
     pub backups: Backups,
     /// The request metrics of each method.
     pub methods: Methods,
-    /// Held while a history or diagnostics are built, so that they occupy at most one thread.
-    reporting: Semaphore,
-    /// Bounds the abandoned Lock and Campaign calls that are still leaving their queues.
-    withdrawals: Arc<Semaphore>,
+    /// The memory for clients.
+    pub budget: Arc<Budget>,
     /// The WebSocket clients' share of the driver's thread.
     pub turns: Turns,
 }
@@ -74,12 +87,11 @@ impl Api {
     pub fn new(node: Arc<LocalNode>, addresses: &[String], capacity: Capacity) -> Self {
         let hosts = AllowedHosts::new(&node.address, addresses);
         let methods = Methods::new(&node.metrics.requests);
-        let limits = Arc::new(ConnectionLimits::new(capacity));
+        let limits = Arc::new(ConnectionLimits::new(capacity.clients_max));
         Self {
             auth: Authenticator::new(node.clone()),
             methods,
-            reporting: Semaphore::new(1),
-            withdrawals: Arc::new(Semaphore::new(capacity.streams_max)),
+            budget: Budget::new(capacity.budget_bytes),
             node,
             hosts,
             allow_anonymous: false,
@@ -91,41 +103,38 @@ impl Api {
         }
     }
 
-    /// Executes the request of a client that does not retry: one of gRPC, the gateway or HTTP. A
-    /// large reply comes with a hold, which must last until the reply is encoded.
-    ///
-    /// # Errors
-    /// The replica's error, or that of [`Reply::omitted`] if slow clients keep all buffers in use.
-    pub async fn call(
-        &self,
-        caller: &Caller,
-        request: Request,
-    ) -> Result<(Reply, Option<Hold>), Error> {
-        let (inbox, is_write) = (&self.node.inbox, matches!(request, Request::Write { .. }));
-        let (response, hold) = inbox.submit(caller.clone(), request, Responder::Call).await;
-        let reply = response?;
-        if let Some(Hold { size, .. }) = &hold {
-            let room = self.limits.wait_for_room(size.encoded_bytes);
-            if timeout(inbox.timing().request_timeout, room).await.is_err() {
-                return Err(reply.omitted(is_write, Error::Overloaded { retry_after_ms: 1_000 }));
-            }
+    /// Whose share `caller` takes, and whether it is logged in.
+    fn tenant(&self, caller: &Caller) -> (Tenant, Result<(), Error>) {
+        match self.auth.require_login(caller) {
+            Ok(()) => (caller.name().cloned().map_or(Tenant::Address, Tenant::User), Ok(())),
+            refusal => (Tenant::NoLogin, refusal),
         }
-        Ok((reply, hold))
+    }
+
+    /// Executes the request of a client that does not retry: one of gRPC, the gateway or HTTP. The
+    /// `context` keeps a large reply charged until its next call.
+    async fn call(&self, context: &CallContext, request: Request) -> Response {
+        *context.reply() = None;
+        let responder = |sender| Responder::Call(sender, Some(context.clone()));
+        self.node.inbox.submit(context.caller.clone(), request, responder).await
     }
 
     /// Opens a watch stream. Like a call, it waits for a node that is starting.
-    pub async fn watch(&self, caller: &Caller) -> WatchStream {
+    async fn watch(&self, context: &CallContext) -> WatchStream {
         // A node accepts watches as soon as it serves local reads. If the wait fails, the stream's
         // first watch is rejected with the reason.
         let (read, consistency) = (Read::Txn(Txn::default()), Consistency::Local);
-        let _ = self.call(caller, Request::Read { read, consistency }).await;
-        self.node.inbox.open_watch_stream(caller.clone()).await
+        let _ = self.call(context, Request::Read { read, consistency }).await;
+        let (caller, account) = (context.caller.clone(), context.account().clone());
+        WatchStream::open(&self.node.inbox, caller, account, context.format)
     }
 
     /// The node's connections, buffers and free disk space.
     pub fn resources(&self) -> Resources {
         Resources {
             disk_free_bytes: *self.node.disk_free_bytes.borrow(),
+            buffer_bytes: self.budget.used() as u64,
+            buffer_bytes_max: self.budget.capacity() as u64,
             ..self.limits.resources()
         }
     }

@@ -17,6 +17,7 @@ compile_error!("a real node must not be built with `--cfg injected_bugs`");
 mod api;
 mod background;
 mod backup;
+mod budget;
 pub mod command_line;
 mod descriptors;
 mod embed;

@@ -2,5 +2,4 @@
 
 pub(crate) mod limits;
 pub(crate) mod listener;
-pub(crate) mod meter;
 pub(crate) mod presence;

@@ -282,7 +282,7 @@ fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
 
 /// Warns if the flags ask for more memory or file descriptors than the process may use.
 fn warn_if_overcommitted(options: &NodeOptions, plan: MemoryPlan, api: &Api) {
-    let (quota, clients) = (plan.quota_bytes(), api.limits.capacity().clients_max);
+    let (quota, clients) = (plan.quota_bytes(), api.limits.clients_max());
     if options.quota_bytes.is_some_and(|bytes| bytes > quota) {
         warn!(
             "the node may run out of memory before it reaches its quota; give it more memory, or \

@@ -58,13 +58,15 @@ pub(super) fn check_reserve(view: &View<'_>, write: &Write) -> Check {
     })
 }
 
-/// Checks backpressure on a leader's uncommitted commands. The last one may exceed the limit.
+/// Checks backpressure on a leader's uncommitted commands. Guaranteed shares can triple the
+/// window, a command takes at most one window, and the last one may exceed the limit.
 pub(super) fn check_uncommitted(view: &View<'_>, limits: &Limits) -> Check {
     let own = (view.commit.next().0..=view.log.last_index().0)
         .filter_map(|index| view.log.entry(Index(index)))
         .filter(|e| e.term == view.term && matches!(e.payload, Payload::Command(_)));
-    let (bytes, last) = own.fold((0, 0), |(sum, _), entry| (sum + entry.size(), entry.size()));
-    ensure(bytes - last <= limits.uncommitted_bytes_max, Property::Bounds, || {
+    let sizes = own.map(|entry| entry.size().min(limits.write_window_bytes));
+    let (bytes, last) = sizes.fold((0, 0), |(sum, _), size| (sum + size, size));
+    ensure(bytes - last <= 3 * limits.write_window_bytes, Property::Bounds, || {
         format!("leader {} has accepted {bytes} uncommitted bytes, more than the limit", view.node)
     })
 }

@@ -8,7 +8,6 @@ use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::model::validity::watch_flaws;
 use crate::model::{Model, State, contains};
 use crate::sometimes::{Point, Sometimes};
-use raft_core::error::Error;
 use raft_core::id::{NodeId, Revision, Ticket};
 use raft_core::store::range::Item;
 use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
@@ -28,6 +27,8 @@ struct Stream {
     /// The bytes of changes that the client has not acknowledged, and the largest single change.
     unacknowledged: usize,
     largest_change: usize,
+    /// The watch that has sent part of a revision.
+    unfinished: Option<WatchId>,
 }
 
 /// How far a watch has come in the model's history.
@@ -56,6 +57,7 @@ impl Watches {
             running: BTreeMap::new(),
             unacknowledged: 0,
             largest_change: 0,
+            unfinished: None,
         });
         match request {
             WatchRequest::Create { id, watch } => {
@@ -130,6 +132,7 @@ impl Stream {
                     compacted: state.compacted,
                 };
                 self.running.insert(*id, cursor);
+                self.unfinished.take_if(|it| it == id);
             }
             WatchEvent::Ended { id, .. } => _ = self.running.remove(id).ok_or(unknown)?,
             WatchEvent::Rejected { id, error } => {
@@ -139,13 +142,13 @@ impl Stream {
                     || is_denial(error)
                     || (!flaws.is_empty() && validity::agrees(&flaws, Some(error), sometimes));
                 require(is_explained, "is rejected")?;
-                // A node with running watches has loaded its snapshot, so this is the limit.
-                let is_full = matches!(error, Error::Overloaded { .. }) && !self.running.is_empty();
-                sometimes.hit_if(is_full, Point::WatchesFull);
             }
             WatchEvent::Changes { id, changes, partial } => {
                 let cursor = self.running.get_mut(id).ok_or(unknown)?;
                 cursor.pass(changes, *partial, model, state.revision)?;
+                self.unfinished.take_if(|it| it == id || !self.running.contains_key(it));
+                let is_alone = !partial || self.unfinished.replace(*id).is_none();
+                require(is_alone, "splits a revision while another of its stream does")?;
                 sometimes.hit_if(*partial, Point::WatchSplitRevision);
                 for change in changes {
                     let size = change.item.size() + change.previous.as_ref().map_or(0, Item::size);

@@ -5,6 +5,7 @@
 use crate::checker::{Check, CheckFailure, Property, Report};
 use crate::client::{Action, Api, Connections, Context};
 use crate::cluster::Sim;
+use crate::memory::flow_of;
 use crate::network::{Endpoint, Packet};
 use crate::options::Options;
 use crate::queue::{Event, Key};
@@ -162,7 +163,10 @@ impl Sim {
             }
             Action::Watch(host, stream, caller, request) => {
                 self.checker.on_watch_request(host.node, stream, &caller, &request);
-                self.deliver(host.node, Input::Watch { stream, caller, request })
+                self.deliver(
+                    host.node,
+                    Input::Watch { stream, flow: flow_of(client), caller, request },
+                )
             }
         }
     }
@@ -178,14 +182,18 @@ impl Sim {
     /// Hands a request that has reached `node` to its replica.
     pub(super) fn submit(&mut self, node: NodeId, ticket: Ticket, request: Request) -> Check {
         let route = &self.clients.connections.routes[&ticket];
-        let caller = route.caller.clone();
+        let (client, caller) = (route.client, route.caller.clone());
         if let Request::Read { consistency: Consistency::Linearizable, .. } = request {
             self.checker.on_read_request(ticket);
         }
         self.checker.on_request(node, ticket, &caller, &request);
         let input = match route.api {
-            Api::Native | Api::Plain => Input::Client { ticket, caller, request },
-            Api::Etcd | Api::Local(_) => Input::Call { ticket, caller, request },
+            Api::Native | Api::Plain => {
+                Input::Client { ticket, flow: flow_of(client), caller, request }
+            }
+            Api::Etcd | Api::Local(_) => {
+                Input::Call { ticket, flow: flow_of(client), caller, request }
+            }
         };
         self.deliver(node, input)
     }

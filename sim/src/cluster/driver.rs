@@ -5,6 +5,7 @@ use crate::checker::{
     ensure,
 };
 use crate::cluster::Sim;
+use crate::memory::Memory;
 use crate::network::{Endpoint, Packet};
 use crate::queue::Event;
 use crate::random::mix;
@@ -12,6 +13,7 @@ use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_core::config::Config;
+use raft_core::fair::{Accounts, Holder, Share};
 use raft_core::id::{NodeId, Process};
 use raft_core::raft::event::Event as RaftEvent;
 use raft_core::replica::{Effects, Input, Replica};
@@ -98,6 +100,10 @@ impl Sim {
             check_foreign_leader(&replica, silent_since)?;
         }
         node.replica = Some(replica);
+        let capacities = [Some(4 << 10), Some(64 << 10), None];
+        let capacity = capacities[(mix(self.options.seed ^ node.starts << 32) % 3) as usize];
+        let has_store_clients = self.options.store().is_some_and(|store| store.clients > 0);
+        node.memory = Memory::new(capacity.filter(|_| has_store_clients));
         node.loading = recovered.snapshot;
         let load_max = self.options.load_max;
         if node.loading.is_some() && !load_max.is_zero() && !node.load_hangs {
@@ -177,16 +183,23 @@ impl Sim {
         }
         if self.options.native_fast_paths {
             self.checker.is_mid_step = true;
-            self.execute_effects(index, Replica::urgent_effects)?;
+            self.execute_effects(index, |replica, _| replica.urgent_effects())?;
             self.checker.is_mid_step = false;
         }
-        self.execute_effects(index, Replica::effects)?;
+        self.execute_effects(index, Replica::effects_within)?;
         self.replace_if_superseded(index)
     }
 
     /// Takes the node's effects, passes them to the checker and executes them.
-    fn execute_effects(&mut self, index: usize, take: fn(&mut Replica) -> Effects) -> Check {
-        let Some(effects) = self.nodes[index].replica.as_mut().map(take) else { return Ok(()) };
+    fn execute_effects(
+        &mut self,
+        index: usize,
+        take: fn(&mut Replica, &mut dyn Accounts) -> Effects,
+    ) -> Check {
+        let node = &mut self.nodes[index];
+        let Some(replica) = &mut node.replica else { return Ok(()) };
+        let effects = take(replica, &mut node.memory);
+        self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
             recorder.add(index, &effects);
         }
@@ -249,10 +262,6 @@ impl Sim {
             self.send(Endpoint::Node(id), to, Packet::Peer(envelope))?;
         }
         for (ticket, response) in effects.reply {
-            if self.nodes[index].replica().is_some_and(|it| it.large_reply(ticket).is_some()) {
-                let encoding = self.random.duration(Duration::ZERO, self.options.input_delay_max);
-                self.queue.at(self.now + encoding, Event::Release(id, ticket));
-            }
             if FuzzClient::owns(ticket) {
                 continue;
             }
@@ -260,6 +269,35 @@ impl Sim {
         }
         self.trigger_faults(id, &effects.events);
         self.schedule_timer(index);
+        Ok(())
+    }
+
+    /// Schedules the release of the memory that a node has just reserved.
+    fn schedule_reading(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        let shares = std::mem::take(&mut node.memory.taken);
+        if !shares.is_empty() {
+            let delay =
+                self.random.duration(Duration::ZERO, self.options.timing.heartbeat_interval / 16);
+            self.queue.at(self.now + delay, Event::Read(node.id, node.starts, shares));
+        }
+    }
+
+    pub(super) fn free_memory(&mut self, id: NodeId, start: u64, shares: Vec<Share>) -> Check {
+        let index = self.index_of(id);
+        let is_running = |sim: &Self| sim.nodes[index].is_up() && sim.nodes[index].starts == start;
+        let inputs =
+            if is_running(self) { self.nodes[index].memory.free(shares) } else { Vec::new() };
+        self.schedule_reading(index);
+        for input in inputs {
+            self.coverage.sometimes.hit(match input {
+                Input::Room { holder: Holder::Reply(_), .. } => Point::ReplyAwaitedMemory,
+                _ => Point::ChangesAwaitedMemory,
+            });
+            if is_running(self) {
+                self.deliver(id, input)?;
+            }
+        }
         Ok(())
     }
 

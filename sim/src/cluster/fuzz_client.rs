@@ -5,6 +5,7 @@ use crate::cluster::Sim;
 use crate::model::validity::TTL_MAX;
 use crate::queue::Event;
 use crate::workload::fuzz_client::write;
+use raft_core::fair::Flow;
 use raft_core::id::NodeId;
 use raft_core::replica::Input;
 use raft_core::request::{Consistency, Request};
@@ -50,7 +51,7 @@ impl Sim {
         }
         self.check_report(Report::Called(caller.clone(), request.clone()))?;
         self.checker.on_request(node, ticket, &caller, &request);
-        self.deliver(node, Input::Client { ticket, caller, request })
+        self.deliver(node, Input::Client { ticket, flow: Flow::default(), caller, request })
     }
 
     /// Sends messages on the client's stream, which it opens at node `index` if it has none. After
@@ -79,7 +80,10 @@ impl Sim {
         for request in requests {
             if self.nodes[index].is_up() && self.nodes[index].starts == start {
                 self.checker.on_watch_request(node, stream, &caller, &request);
-                self.deliver(node, Input::Watch { stream, caller: caller.clone(), request })?;
+                self.deliver(
+                    node,
+                    Input::Watch { stream, flow: Flow::default(), caller: caller.clone(), request },
+                )?;
             }
         }
         Ok(())

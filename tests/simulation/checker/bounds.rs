@@ -58,7 +58,7 @@ fn too_many_bytes_in_flight_to_a_follower_are_detected() {
 #[test]
 fn too_many_uncommitted_bytes_are_detected() {
     let command = || Entry { payload: set("k", "v"), ..entry(2) };
-    let limits = Limits { uncommitted_bytes_max: command().size(), ..Limits::default() };
+    let limits = Limits { write_window_bytes: command().size(), ..Limits::default() };
     let mut cluster = Fixture::with(limits);
     cluster.elect(1, 2, &[]).unwrap();
     let leader = |commands: usize| Node {

@@ -154,7 +154,7 @@ fn get(sim: &Sim, key: &str) -> Option<Item> {
 }
 
 fn read(sim: &Sim, read: &Read) -> Option<Reply> {
-    newest_store(sim)?.read(read, &sim.options().limits, &mut Budget(usize::MAX)).ok()
+    newest_store(sim)?.read(read, &sim.options().limits, &mut Budget::new(usize::MAX)).ok()
 }
 
 #[cfg(test)]

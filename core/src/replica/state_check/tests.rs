@@ -81,7 +81,12 @@ impl Cluster {
     fn submit(&mut self, node: usize, request: Request) {
         self.inputs.push((
             node,
-            Input::Client { ticket: Ticket(self.now.0), caller: Caller::Anonymous, request },
+            Input::Client {
+                ticket: Ticket(self.now.0),
+                flow: Default::default(),
+                caller: Caller::Anonymous,
+                request,
+            },
         ));
     }
 
@@ -90,7 +95,12 @@ impl Cluster {
         let request = Request::Read { read, consistency: Consistency::Local };
         self.nodes[node].step(
             self.now,
-            Input::Client { ticket: Ticket(0), caller: Caller::Anonymous, request },
+            Input::Client {
+                ticket: Ticket(0),
+                flow: Default::default(),
+                caller: Caller::Anonymous,
+                request,
+            },
         );
         self.nodes[node].effects().reply.remove(0).1
     }

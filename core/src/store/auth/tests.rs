@@ -141,7 +141,7 @@ fn cached_response_reveals_nothing_to_a_forged_retry() {
     let (Ok(Outcome::Txn(outcome)), Write::Txn(forged)) = (executed, put("a", true, None)) else {
         panic!("the put has failed");
     };
-    let result = store.txn_result(&forged, outcome, &Limits::default(), &mut Budget(9)).unwrap();
+    let result = store.txn_result(&forged, outcome, &mut Budget::new(9)).unwrap();
     assert!(matches!(result.results[..], [OpResult::Put { previous: None, .. }]));
 }
 
@@ -150,10 +150,17 @@ fn watch_ends_before_the_first_change_after_a_revocation() {
     let mut store = store_with(&[(Access::Read, between("a", "b"))]);
     let (mut watchers, limits, mut out) = (Watchers::default(), Limits::default(), Vec::new());
     let create = WatchRequest::Create { id: 1, watch: Watch::new(between("a", "b")) };
-    watchers.on_request((Ticket(0), user("ann")), create, &store, Ok(()), &limits, &mut out);
+    watchers.on_request(
+        (Ticket(0), Default::default(), user("ann")),
+        create,
+        &store,
+        Ok(()),
+        &limits,
+        &mut out,
+    );
     change(&mut store, AuthChange::DeleteRole { role: "0".into() });
     apply(&mut store, &user(ROOT), None, set("a", Condition::Any)).unwrap();
-    watchers.dispatch(&store, &limits, &mut out);
+    watchers.dispatch(&store, &limits, &mut crate::fair::Unlimited, &mut out);
     let events: Vec<_> = out.into_iter().map(|(_, response)| response.event).collect();
     assert_eq!(events, [WatchEvent::Created { id: 1 }, WatchEvent::Ended { id: 1, error: DENIED }]);
 }

@@ -30,13 +30,20 @@ pub(super) struct RangeIndex<T> {
     single_keys: BTreeMap<Key, BTreeSet<T>>,
     intervals: BTreeMap<Interval, BTreeSet<T>>,
     /// An interval tree over the keys of `intervals`, stored as a sorted array whose middle element
-    /// is the root. Each element also has the highest end in its subtree. Rebuilt on demand.
-    tree: Option<Vec<(Interval, End)>>,
+    /// is the root. Each element also has the highest end in its subtree. It may still have
+    /// intervals that were removed.
+    tree: Vec<(Interval, End)>,
+    /// The intervals that are not in the tree yet.
+    recent: BTreeSet<Interval>,
+    /// The work and memory that an outdated tree has cost. It is rebuilt once that is cheaper, so
+    /// that a client cannot cause a rebuild with every request.
+    waste: usize,
 }
 
 impl<T> Default for RangeIndex<T> {
     fn default() -> Self {
-        Self { single_keys: BTreeMap::new(), intervals: BTreeMap::new(), tree: None }
+        let (single_keys, intervals) = (BTreeMap::new(), BTreeMap::new());
+        Self { single_keys, intervals, tree: Vec::new(), recent: BTreeSet::new(), waste: 0 }
     }
 }
 
@@ -54,8 +61,10 @@ impl<T: Copy + Ord> RangeIndex<T> {
     pub(super) fn insert(&mut self, keys: &KeyRange, value: T) {
         let values = match keys {
             KeyRange::Key(key) => self.single_keys.entry(Key::new(key)).or_default(),
-            _ => self.intervals.entry(interval(keys)).or_insert_with(|| {
-                self.tree = None;
+            _ => self.intervals.entry(interval(keys)).or_insert_with_key(|new| {
+                if self.tree.binary_search_by(|(it, _)| it.cmp(new)).is_err() {
+                    self.recent.insert(new.clone());
+                }
                 BTreeSet::new()
             }),
         };
@@ -65,23 +74,33 @@ impl<T: Copy + Ord> RangeIndex<T> {
     pub(super) fn remove(&mut self, keys: &KeyRange, value: T) {
         if let KeyRange::Key(key) = keys {
             remove_value(&mut self.single_keys, &Key::new(key), &value);
-        } else if remove_value(&mut self.intervals, &interval(keys), &value) {
-            self.tree = None;
+        } else if remove_value(&mut self.intervals, &interval(keys), &value)
+            && !self.recent.remove(&interval(keys))
+        {
+            self.add_waste(2 + keys.size() / 64);
         }
     }
 
     /// Calls `visit` for each value whose range contains `key`.
     pub(super) fn for_each_containing(&mut self, key: &Key, mut visit: impl FnMut(T)) {
         self.single_keys.get(key).into_iter().flatten().for_each(|value| visit(*value));
-        let tree = self.tree.get_or_insert_with(|| {
-            let element = |interval: &Interval| (interval.clone(), interval.1.clone());
-            let mut tree: Vec<_> = self.intervals.keys().map(element).collect();
-            compute_highest_ends(&mut tree);
-            tree
-        });
-        search(tree, key.as_bytes(), &mut |interval| {
-            self.intervals[interval].iter().for_each(|value| visit(*value));
-        });
+        let (key, mut waste) = (key.as_bytes(), self.recent.len());
+        let mut found = |interval: &Interval| match self.intervals.get(interval) {
+            Some(values) => values.iter().for_each(|value| visit(*value)),
+            None => waste += 1,
+        };
+        search(&self.tree, key, &mut found);
+        self.recent.iter().filter(|it| &it.0[..] <= key && it.1.is_above(key)).for_each(found);
+        self.add_waste(waste);
+    }
+
+    fn add_waste(&mut self, waste: usize) {
+        self.waste += waste;
+        if self.waste > self.intervals.len() {
+            self.tree = self.intervals.keys().map(|it| (it.clone(), it.1.clone())).collect();
+            compute_highest_ends(&mut self.tree);
+            (self.recent, self.waste) = (BTreeSet::new(), 0);
+        }
     }
 }
 

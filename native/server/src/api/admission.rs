@@ -33,8 +33,6 @@ impl Channel {
             certificate_name: certificate.and_then(RemoteCertificate::name).map(Into::into),
             is_server: certificate.is_some_and(RemoteCertificate::has_server_usage),
             must_log_in: matches!(self, Self::Tls(None)) && !api.allow_anonymous,
-            identity: None,
-            login_error: None,
         }
     }
 

@@ -63,10 +63,6 @@ pub struct Remote {
     /// Whether the client has no certificate, at a node that serves only clients with one or with a
     /// log-in.
     pub must_log_in: bool,
-    /// The result of [`Authenticator::identify`] for this request, if the server has it already.
-    pub identity: Option<Result<Caller, Error>>,
-    /// The error that asks for a log-in, if this request is limited to [`ANONYMOUS_BYTES_MAX`].
-    pub login_error: Option<Error>,
 }
 
 impl Remote {
@@ -78,8 +74,6 @@ impl Remote {
             certificate_name: None,
             is_server: false,
             must_log_in: false,
-            identity: None,
-            login_error: None,
         };
         extensions.get().unwrap_or(&UNKNOWN)
     }
@@ -122,9 +116,6 @@ impl Authenticator {
     /// As [`Authenticator::log_in`], if the request has Basic credentials (RFC 7617). That
     /// of a linearizable read, if its token is newer than this node's state.
     pub async fn identify(&self, headers: &HeaderMap, remote: &Remote) -> Result<Caller, Error> {
-        if let Some(identity) = &remote.identity {
-            return identity.clone();
-        }
         let (user, password) = match credentials(headers) {
             None => return Ok(self.identify_connection(remote).await),
             Some(Credentials::Token(token)) => {
@@ -300,12 +291,12 @@ impl Authenticator {
         let (consistency, responder): (_, fn(_) -> _) = match probe {
             Probe::Local => (Consistency::Local, Responder::Attempt),
             Probe::Linearizable => (Consistency::Linearizable, Responder::Attempt),
-            Probe::Retried => (Consistency::Linearizable, Responder::Call),
+            Probe::Retried => (Consistency::Linearizable, |to| Responder::Call(to, None)),
         };
         let node = self.node.clone();
         let read = move || {
             let (node, request) = (node.clone(), Request::Read { read: PROBE, consistency });
-            async move { node.inbox.submit(Caller::Node, request, responder).await.0.map(drop) }
+            async move { node.inbox.submit(Caller::Node, request, responder).await.map(drop) }
         };
         self.probes[probe as usize].join(read).await
     }

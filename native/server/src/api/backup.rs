@@ -7,7 +7,7 @@ use crate::api::Api;
 use crate::background;
 use crate::backup::format::Chunks;
 use crate::backup::{Backup, Source};
-use crate::inbox::Inbound;
+use crate::inbox::{Inbound, Responder};
 use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::Revision;
@@ -61,9 +61,11 @@ impl BackupStream {
     /// [`Error::Overloaded`] if too many backups are running.
     pub(crate) async fn start(api: &Api, caller: &Caller) -> Result<Self, Error> {
         let range = Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) };
-        api.call(caller, Read::Range(range).into()).await?;
+        let retried = |sender| Responder::Call(sender, None);
+        api.node.inbox.submit(caller.clone(), Read::Range(range).into(), retried).await?;
+        api.auth.users().require_root(caller)?;
         let (sender, snapshot) = oneshot::channel();
-        api.node.inbox.send(Inbound::CloneState(sender)).await;
+        api.node.inbox.send_for_client(Inbound::CloneState(sender));
         let snapshot = snapshot.await.map_err(|_| Error::NoQuorum)?;
         snapshot.store.auth().require_root(caller)?;
         let is_large =
@@ -120,6 +122,7 @@ pub(super) async fn send(
     };
     tokio::select! {
         sent = sending => sent,
+        error = api.auth.ended(caller) => Err(ConnectionError::Protocol(error)),
         () = api.limits.shutting_down() => {
             Err(ConnectionError::Closed("node is shutting down".to_owned()))
         }

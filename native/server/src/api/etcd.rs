@@ -9,7 +9,7 @@
 //! | `lock`, `election` | Two services that share a `queue` of keys |
 //! | `gateway`, `json` | JSON over HTTP, under `/v3` |
 //! | `backend` | The services' access to the node |
-//! | `framing` | Bounds on the memory of messages |
+//! | `framing`, `events` | Measuring requests, and encoding large responses |
 //! | `convert`, `errors` | Translation of messages and of errors |
 
 mod auth;
@@ -18,6 +18,7 @@ mod cluster;
 mod convert;
 mod election;
 mod errors;
+mod events;
 mod framing;
 mod gateway;
 mod health;
@@ -29,21 +30,23 @@ mod maintenance;
 mod queue;
 mod watch;
 
+pub(crate) use framing::{MESSAGE_BYTES_MAX, PREFIX_BYTES, framed_length};
 pub use gateway::calls;
 
 use crate::api::Api;
 use crate::api::auth::Remote;
-use crate::inbox::Hold;
-use axum::Router;
+use crate::inbox::{CallContext, Format};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use axum::routing::post;
+use axum::{Extension, Router};
 use backend::{Backend, requires_leader};
-use framing::{EncodedStream, MESSAGE_BYTES_MAX};
+use framing::EncodedBody;
 use raft_core::error::Error;
 use raft_core::store::auth::Caller;
+use raft_core::store::txn::ELEMENTS_MAX;
 use raft_etcd_api::etcdserverpb::auth_server::AuthServer;
 use raft_etcd_api::etcdserverpb::cluster_server::ClusterServer;
 use raft_etcd_api::etcdserverpb::kv_server::KvServer;
@@ -63,12 +66,11 @@ use tower_service::Service;
 
 /// The routes of the etcd API: the gRPC paths, `/version`, `/health`, `/v3/*` and `/v3beta/*`.
 pub(crate) fn router(api: Arc<Api>) -> Router {
-    let backend = Backend::new(api);
     // The generated servers have the same methods, but no trait in common.
     macro_rules! services {
         ($($server:ident),*) => {
             Router::new()$(.merge(service(
-                backend.clone(),
+                api.clone(),
                 |backend| $server::new(backend).max_decoding_message_size(MESSAGE_BYTES_MAX),
             )))*
         };
@@ -84,48 +86,74 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         AuthServer,
         HealthServer
     );
-    gateway::router(grpc.clone())
-        .merge(grpc)
-        .merge(health::router(Backend { caller: Caller::Node, ..backend }))
+    gateway::router(grpc.clone()).merge(grpc).merge(health::router(api))
 }
 
-/// The response to a gRPC call that is rejected before it is routed.
-pub(crate) fn rejection(error: Error) -> Response {
-    errors::status(error).into_http()
+/// The status of a call or a stream that the gate refuses.
+pub(crate) fn refusal_status(error: Error) -> Status {
+    match error {
+        // etcd's text would hide the reason.
+        Error::Denied { .. } => Status::unauthenticated(error.to_string()),
+        // This is the code with which gRPC servers refuse a message unread.
+        Error::TooLarge { .. } => Status::resource_exhausted(error.to_string()),
+        error => errors::status(error),
+    }
+}
+
+/// The response to a call of gRPC or the gateway that the gate refuses.
+pub(crate) fn refusal(path: &str, format: Format, error: Error) -> Response {
+    let is_recipe = path.contains("lock") || path.contains("election");
+    let status = match error {
+        Error::Auth { .. } if is_recipe => errors::as_unknown(errors::status(error)),
+        error => refusal_status(error),
+    };
+    if format == Format::Gateway { gateway::failure(path, status) } else { status.into_http() }
+}
+
+/// Counts the elements in the body of a request. Each takes far more memory than its encoding.
+///
+/// # Errors
+/// [`Error::TooManyOperations`] if no valid request has that many.
+pub(crate) fn count_elements(format: Format, path: &str, body: &[u8]) -> Result<usize, Error> {
+    let (count, count_max) = match format {
+        Format::Protobuf => {
+            let message = body.get(PREFIX_BYTES..).unwrap_or_default();
+            (framing::count_elements(message, path.ends_with("/Txn")), ELEMENTS_MAX)
+        }
+        Format::Gateway => {
+            (body.iter().filter(|byte| matches!(byte, b'{' | b',')).count(), 3 * ELEMENTS_MAX)
+        }
+        Format::Binary | Format::Json => return Ok(0),
+    };
+    if count > count_max { Err(Error::TooManyOperations) } else { Ok(count) }
 }
 
 /// Routes the calls of one gRPC service. Each call gets a server that acts as its caller.
-fn service<S>(backend: Backend, server: fn(Backend) -> S) -> Router
+fn service<S>(api: Arc<Api>, server: fn(Backend) -> S) -> Router
 where
     S: Service<Request, Response = Response<tonic::body::Body>, Error = Infallible>,
     S: NamedService + Clone + Send + Sync + 'static,
     S::Future: Send,
 {
-    let call = move |request: Request| async move {
+    let call = move |Extension(mut context): Extension<CallContext>, request: Request| async move {
+        // The health service needs no log-in, and reads no keys.
+        if S::NAME == HealthServer::<Backend>::NAME {
+            context.caller = Caller::Node;
+        }
+        let presence = Remote::of(request.extensions()).presence.clone();
+        let backend = Backend { api, context, presence };
         // Operators can still log in and get the status, through the gateway.
         let is_for_operators =
             [MaintenanceServer::<Backend>::NAME, AuthServer::<Backend>::NAME].contains(&S::NAME);
         if backend.api.node.is_unavailable() && !is_for_operators {
-            return rejection(Error::Unavailable);
+            return errors::status(Error::Unavailable).into_http();
         }
         if requires_leader(request.headers()) && backend.leader().is_none() {
             return errors::no_leader().into_http();
         }
-        let remote = Remote::of(request.extensions());
-        // The health service needs no log-in, and reads no keys.
-        let caller = if S::NAME == HealthServer::<Backend>::NAME {
-            Ok(Caller::Node)
-        } else {
-            backend.api.auth.identify(request.headers(), remote).await
-        };
-        let mut server = match caller {
-            Ok(caller) => server(Backend { caller, presence: remote.presence.clone(), ..backend }),
-            Err(error) => return rejection(error),
-        };
-        let (request, _charge) = framing::check_request(request);
         let time_limit = time_limit(request.headers());
         // A generated server is always ready.
-        let calling = server.call(request);
+        let calling = server(backend).call(request);
         let Ok(response) = match time_limit {
             None => calling.await,
             // The client's cancellation may be stuck in the network.
@@ -140,11 +168,7 @@ where
             }
             Some(status) => errors::from_transport(status).into_http(),
             None => {
-                // The response keeps a hold until its body is charged.
-                if let Some(hold) = response.extensions().get::<Hold>().cloned() {
-                    return framing::encode_large(response, hold).await;
-                }
-                let encoded = response.extensions().get().and_then(EncodedStream::take);
+                let encoded = response.extensions().get().and_then(EncodedBody::take);
                 response.map(|body| encoded.unwrap_or_else(|| Body::new(body)))
             }
         }

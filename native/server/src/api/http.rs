@@ -1,22 +1,20 @@
 //! The HTTP API: keys at `/v1/kv/{key}`, watches at `/v1/watch/{key}`, status and health checks,
 //! and the web page.
 
-mod body;
 mod keys;
 mod preconditions;
 pub(crate) mod query;
 pub(crate) mod response;
 mod watch;
 
-pub(crate) use body::{discard_request, read_request};
-
 use crate::api::auth::{self, Remote};
 use crate::api::page::Page;
 use crate::api::{Api, monitoring};
-use axum::Router;
-use axum::body::Body;
+use crate::inbox::CallContext;
+use axum::body::{Body, to_bytes};
 use axum::extract::State;
 use axum::routing::{MethodRouter, any, get};
+use axum::{Extension, Router};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, Uri};
@@ -66,9 +64,8 @@ pub(crate) async fn fallback(page: Page, request: Request<Body>) -> HttpResponse
     }
     let response = page_file(page, request.uri().path(), accepts_gzip(request.headers()));
     if response.status().is_success() && !matches!(*request.method(), Method::GET | Method::HEAD) {
-        return reject_method(request).await;
+        return reject_method().await;
     }
-    discard_request(request).await;
     response
 }
 
@@ -79,8 +76,7 @@ pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
         && content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
-async fn reject_method(request: Request<Body>) -> HttpResponse {
-    discard_request(request).await;
+async fn reject_method() -> HttpResponse {
     not_allowed("GET, HEAD")
 }
 
@@ -90,40 +86,35 @@ fn key_of(uri: &Uri) -> Result<Bytes, Error> {
     unescape(uri.path().splitn(4, '/').nth(3).unwrap_or_default())
 }
 
-async fn serve_key(State(api): State<Arc<Api>>, request: Request<Body>) -> HttpResponse {
+async fn serve_key(
+    State(api): State<Arc<Api>>,
+    Extension(context): Extension<CallContext>,
+    head: Parts,
+    body: Body,
+) -> HttpResponse {
     let response = async {
-        let (head, body) = read_request(request, api.node.inbox.limits().request_bytes_max).await?;
-        let caller = identify(&api, &head).await?;
-        keys::serve(&api, &caller, key_of(&head.uri)?, &head, body).await
+        let body = Bytes::copy_from_slice(&received(body).await);
+        keys::serve(&api, &context, key_of(&head.uri)?, &head, body).await
     };
     or_rejection(response.await)
 }
 
-async fn serve_watch(State(api): State<Arc<Api>>, request: Request<Body>) -> HttpResponse {
-    let response = async {
-        let (head, _) = read_request(request, api.node.inbox.limits().request_bytes_max).await?;
-        let caller = identify(&api, &head).await?;
-        watch::serve(&api, &caller, key_of(&head.uri)?, &head).await
-    };
-    or_rejection(response.await)
+/// The body that the gate has received.
+pub(crate) async fn received(body: Body) -> axum::body::Bytes {
+    to_bytes(body, usize::MAX).await.expect("the body is in memory")
 }
 
-async fn identify(api: &Api, head: &Parts) -> Result<Caller, Error> {
-    api.auth.identify(&head.headers, Remote::of(&head.extensions)).await
-}
-
-/// Like [`identify`], for the pages that a node serves even before it has the cluster's users.
-async fn identify_observer(api: &Api, head: &Parts) -> Result<Caller, Error> {
-    match identify(api, head).await {
-        Err(Error::Incomplete) => Ok(Remote::of(&head.extensions).unverified()),
-        result => result,
-    }
+async fn serve_watch(
+    State(api): State<Arc<Api>>,
+    Extension(context): Extension<CallContext>,
+    head: Parts,
+) -> HttpResponse {
+    or_rejection(async { watch::serve(&api, &context, key_of(&head.uri)?, &head).await }.await)
 }
 
 /// `/v1/login`: exchanges Basic credentials for a token.
-async fn log_in(State(api): State<Arc<Api>>, request: Request<Body>) -> HttpResponse {
+async fn log_in(State(api): State<Arc<Api>>, head: Parts) -> HttpResponse {
     let response = async {
-        let (head, _) = read_request(request, api.node.inbox.limits().request_bytes_max).await?;
         if head.method != Method::POST {
             return Ok(not_allowed("POST"));
         }
@@ -136,10 +127,12 @@ async fn log_in(State(api): State<Arc<Api>>, request: Request<Body>) -> HttpResp
     or_rejection(response.await)
 }
 
-async fn status(State(api): State<Arc<Api>>, head: Parts) -> HttpResponse {
+async fn status(
+    State(api): State<Arc<Api>>,
+    Extension(context): Extension<CallContext>,
+) -> HttpResponse {
     let response = async {
-        let caller = identify_observer(&api, &head).await?;
-        match api.node.inbox.call(caller, request::Request::Status).await? {
+        match api.node.inbox.call(context.caller, request::Request::Status).await? {
             Reply::Status(status) => Ok(json(StatusCode::OK, &status)),
             reply => Err(unexpected(&reply)),
         }
@@ -147,15 +140,12 @@ async fn status(State(api): State<Arc<Api>>, head: Parts) -> HttpResponse {
     or_rejection(response.await)
 }
 
-/// `/metrics` needs a log-in or any client certificate, so a scraper need not be a user.
-async fn metrics(State(api): State<Arc<Api>>, head: Parts) -> HttpResponse {
-    let response = async {
-        if Remote::of(&head.extensions).certificate_name.is_none() {
-            api.auth.require_login(&identify_observer(&api, &head).await?)?;
-        }
-        Ok(content(monitoring::CONTENT_TYPE, monitoring::metrics(api.clone()).await))
-    };
-    or_rejection(response.await)
+async fn metrics(
+    State(api): State<Arc<Api>>,
+    Extension(context): Extension<CallContext>,
+) -> HttpResponse {
+    let text = monitoring::metrics(api, &context).await;
+    or_rejection(text.map(|text| content(monitoring::CONTENT_TYPE, text)))
 }
 
 /// The Content-Security-Policy of the page. It may run its own code and connect to any host, since

@@ -4,6 +4,8 @@
 //! Label values come from fixed lists, except for the IDs of the current members.
 
 use crate::api::Api;
+use crate::budget::{Account, Charge};
+use crate::inbox::CallContext;
 use crate::metrics::Metrics;
 use crate::metrics::histogram::Histogram;
 use crate::metrics::requests::Outcome;
@@ -14,6 +16,8 @@ use prometheus_client::encoding::{
 };
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
+use raft_core::error::Error;
+use raft_core::fair::Purpose;
 use raft_core::raft::event::RoleName;
 use raft_core::request::{Reply, Request, Status};
 use raft_core::store::auth::Caller;
@@ -28,7 +32,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
 
@@ -39,9 +42,26 @@ pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8"
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The body of `/metrics`.
-pub(crate) async fn metrics(api: Arc<Api>) -> String {
+pub(crate) async fn metrics(api: Arc<Api>, context: &CallContext) -> Result<String, Error> {
     let status = status(&api).await;
-    render(api, status)
+    let (text, charge) = build(context.account(), move || render(api, status), String::len).await?;
+    *context.reply() = Some(charge);
+    Ok(text)
+}
+
+/// Builds a report on another thread. Its size is known only then, but a client builds only one at
+/// a time, and it is dropped there if it has no room.
+async fn build<T: Send + 'static>(
+    account: &Account,
+    report: impl FnOnce() -> T + Send + 'static,
+    size: fn(&T) -> usize,
+) -> Result<(T, Charge), Error> {
+    let payer = account.clone();
+    let charged = move || {
+        let report = report();
+        payer.charge(Purpose::Control, 2 * size(&report)).map(|charge| (report, charge))
+    };
+    account.convert(usize::MAX, charged).await?
 }
 
 /// What a WebSocket client can ask about the node.
@@ -51,24 +71,30 @@ pub(crate) enum Query {
     History(Option<Cursor>),
     /// The settings and metrics.
     Diagnostics,
+    /// What the clients use.
+    Clients,
 }
 
-/// Builds the response to `query` on another thread, because it can be large and the caller shares
-/// its thread with the driver. Returns `None` during shutdown.
-pub(crate) async fn answer(api: &Arc<Api>, query: Query, encoding: Encoding) -> Option<Message> {
+/// Builds the response to `query`, with its charge.
+pub(crate) async fn answer(
+    api: &Arc<Api>,
+    account: &Account,
+    query: Query,
+    encoding: Encoding,
+) -> Result<(Message, Charge), Error> {
     let status = if matches!(query, Query::Diagnostics) { status(api).await } else { None };
-    let _permit = api.reporting.acquire().await.ok()?;
     let api = api.clone();
-    let build = move || {
+    let report = move || {
         let frame = match query {
             Query::History(since) => {
                 Frame::History(Box::new(api.node.metrics.history.since(since)))
             }
+            Query::Clients => Frame::Clients(api.budget.clients()),
             Query::Diagnostics => Frame::Diagnostics(Box::new(diagnostics(api, status))),
         };
         websocket::encode(&frame, encoding)
     };
-    spawn_blocking(build).await.ok()
+    build(account, report, Message::len).await
 }
 
 /// The node's status, or `None` if the driver does not respond in time.
@@ -249,7 +275,7 @@ fn resources(out: &mut Output<'_>, api: &Api) -> fmt::Result {
         ("raft_kv_client_connections", "Open client connections.", used.connections),
         ("raft_kv_client_connections_max", "The limit on clients.", used.connections_max),
         ("raft_kv_pending_connections", "Connections not yet admitted.", used.pending_connections),
-        ("raft_kv_buffer_bytes", "Memory of large messages in transit.", used.buffer_bytes),
+        ("raft_kv_buffer_bytes", "Memory reserved for clients.", used.buffer_bytes),
         ("raft_kv_buffer_max_bytes", "The limit on that memory.", used.buffer_bytes_max),
     ] {
         out.gauge(name, help, value as f64)?;

@@ -2,7 +2,6 @@
 //!
 //! The driver never waits for an observer. A slow one misses reports and is told how many.
 
-use raft_core::error::Error;
 use raft_core::replica::Effects;
 use raft_core::telemetry::{Collector, StatusReport};
 use raft_core::time::Instant;
@@ -17,9 +16,6 @@ const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 /// Maximum time between reports, even on an idle node. Observers treat silence as a failure.
 const REPORT_INTERVAL_MAX: Duration = Duration::from_millis(250);
-
-/// Maximum number of observers. Each receives up to 20 reports of 1 to 2 KB per second.
-const OBSERVERS_MAX: usize = 16;
 
 /// Maximum number of reports buffered for a slow observer: a few seconds' worth.
 const BUFFERED_REPORTS_MAX: usize = 64;
@@ -81,17 +77,8 @@ impl Observers {
     }
 
     /// Subscribes to future reports.
-    ///
-    /// # Errors
-    /// [`Error::Denied`] if the node already has the maximum number of observers.
-    pub fn subscribe(&self) -> Result<Subscription, Error> {
-        if self.0.receiver_count() >= OBSERVERS_MAX {
-            let reason = format!(
-                "too many observers (limit {OBSERVERS_MAX}); close a page or stop raft-cli events"
-            );
-            return Err(Error::Denied { reason });
-        }
-        Ok(Subscription { receiver: self.0.subscribe(), missed: 0 })
+    pub fn subscribe(&self) -> Subscription {
+        Subscription { receiver: self.0.subscribe(), missed: 0 }
     }
 }
 
@@ -147,7 +134,7 @@ mod tests {
     #[tokio::test]
     async fn slow_observer_misses_the_oldest_reports_and_learns_how_many() {
         let (observers, mut next) = (Observers::default(), PendingReport::default());
-        let mut slow = observers.subscribe().ok();
+        let mut slow = Some(observers.subscribe());
         let published = BUFFERED_REPORTS_MAX as u64 + 7;
         for number in 0..published {
             let now = Instant(0) + REPORT_INTERVAL_MIN * number as u32;
@@ -173,14 +160,5 @@ mod tests {
         assert_eq!(publish(Instant(2)), Instant(2) + REPORT_INTERVAL_MAX);
         drop(subscription);
         assert_eq!(publish(Instant(3)), Instant::MAX);
-    }
-
-    #[test]
-    fn number_of_observers_is_limited() {
-        let observers = Observers::default();
-        let mut subscriptions: Vec<_> = (0..OBSERVERS_MAX).map(|_| observers.subscribe()).collect();
-        assert!(subscriptions.iter().all(Result::is_ok) && observers.subscribe().is_err());
-        subscriptions.pop();
-        assert!(observers.subscribe().is_ok());
     }
 }

@@ -7,32 +7,36 @@
 mod authority;
 mod body;
 mod frame;
+mod gate;
 mod http2;
+mod pacer;
 mod refusals;
 mod resets;
+mod routes;
 mod stream;
-mod unread;
+mod upload;
 
 use crate::api::admission::{self, Channel};
 use crate::api::auth::Remote;
 use crate::api::http::response::{HttpResponse, rejection};
-use crate::api::websocket::{CLIENT_READ_BUFFER_BYTES, serve_client};
-use crate::api::{Api, etcd, http};
+use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
+use crate::api::{Api, http};
+use crate::budget::meter::{self, Meter};
+use crate::budget::{Account, Budget, CurrentAccount, REQUEST_BYTES, Tenant};
 use crate::error::StartupError;
-use crate::inbox::Hold;
-use crate::net::limits::{Capacity, Charge, ConnectionPermit, InUse};
+use crate::inbox::CallContext;
+use crate::net::limits::ConnectionPermit;
 use crate::net::listener::Listener;
-use crate::net::meter::{self, Meter};
 use crate::transport::{PEER_PATH, accept};
 use axum::Router;
 use axum::body::Body;
 use body::ChargedBody;
 use futures_util::FutureExt as _;
 use http2::Http2Filter;
-use hyper::body::{Body as _, Incoming, SizeHint};
+use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::service::service_fn;
-use hyper::{HeaderMap, Method, Request, StatusCode, Version};
+use hyper::{Request, StatusCode, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use raft_client::CLIENT_PATH;
@@ -42,23 +46,24 @@ use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use raft_net::tls::Stream;
 use raft_net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
 use refusals::{Refusal, RefusalLog, Throttles};
+use routes::Routes;
 use std::convert::Infallible;
-use std::future::pending;
+use std::future::{pending, poll_fn, ready};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::available_parallelism;
 use std::time::Duration;
 use stream::SharedStream;
 use tokio::net::TcpStream;
 use tokio::runtime::{self, Runtime};
-use tokio::sync::{Semaphore, SetOnce, watch};
+use tokio::sync::{SetOnce, watch};
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tower_service::Service;
-use unread::Unread;
+use upload::Upload;
 
 /// The name of the threads that serve HTTP.
 pub const THREAD_NAME: &str = "http";
@@ -79,13 +84,12 @@ const STREAM_WINDOW_BYTES_MAX: usize = 2 << 20;
 const WINDOWS_PER_CONNECTION: u32 = 8;
 
 /// How many bytes of an HTTP/2 stream may wait to be written before the next chunk is produced.
-const SEND_BUFFER_BYTES: usize = 64 << 10;
+const SEND_BUFFER_BYTES: usize = 32 << 10;
 
-/// A connection is closed once this many of its requests in a row were one too many.
-const REFUSALS_MAX: usize = 1_024;
-
-/// The response to a request for which the node has no memory or connection left.
-const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 1_000 };
+/// How much output the kernel may hold that it has not sent. With more, a client that reads slowly
+/// would seem to have stopped.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// An HTTP/1.1 connection is closed after this time between requests. Proxies keep theirs for 60 s,
 /// and the node should not close first, because a request sent at that moment is lost.
@@ -127,11 +131,12 @@ impl Server {
             api: api.clone(),
             router: api.router(),
             driver,
-            builder: builder(api.limits.capacity()),
+            builder: builder(&api.budget),
             throttles: Throttles::default(),
-            discards: Arc::new(Semaphore::new(api.limits.capacity().streams_max / 2)),
+            routes: Routes::new(api.page),
         });
         let _context = http.enter();
+        http.spawn(api.budget.clone().run());
         listener.serve(&api.limits, move |stream, permit| {
             let (shared, permit) = (shared.clone(), Arc::new(permit));
             async move {
@@ -163,13 +168,19 @@ impl Drop for Server {
 fn new_runtime() -> io::Result<Runtime> {
     let threads = available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, THREADS_MAX);
     let mut builder = runtime::Builder::new_multi_thread();
-    builder.worker_threads(threads).thread_name(THREAD_NAME).enable_all().build()
+    builder.worker_threads(threads).max_blocking_threads(2 * threads + 2);
+    builder.thread_name(THREAD_NAME).enable_all().build()
 }
 
-fn builder(capacity: Capacity) -> auto::Builder<TokioExecutor> {
-    // A client would wait forever for a stream beyond this limit, so `Usage` refuses them sooner.
-    let streams_max = capacity.streams_max;
-    let window = (capacity.buffer_bytes_max / 256).min(STREAM_WINDOW_BYTES_MAX) as u32;
+/// The HTTP/2 flow-control window of a stream, in bytes.
+fn stream_window(budget: &Budget) -> usize {
+    (budget.capacity() / 512).min(STREAM_WINDOW_BYTES_MAX)
+}
+
+fn builder(budget: &Budget) -> auto::Builder<TokioExecutor> {
+    // A client would wait forever for a stream beyond this limit, so the budget refuses it sooner.
+    let streams_max = budget.capacity() / REQUEST_BYTES;
+    let window = stream_window(budget) as u32;
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -202,16 +213,14 @@ struct Shared {
     driver: runtime::Handle,
     builder: auto::Builder<TokioExecutor>,
     throttles: Throttles,
-    /// One permit for each failed gRPC call that may wait for the rest of its request.
-    discards: Arc<Semaphore>,
+    routes: Routes,
 }
 
 /// What the requests of one connection share.
 struct Connection {
     shared: Arc<Shared>,
     permit: Arc<ConnectionPermit>,
-    /// How many requests in a row were refused because too many were in flight.
-    refusals: AtomicUsize,
+    account: CurrentAccount,
     log: RefusalLog,
     channel: Channel,
     remote: Remote,
@@ -253,26 +262,37 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
         return;
     }
     let channel = Channel::of(&stream);
+    let filter = is_http2.then(|| Http2Filter::new(log.clone()));
+    let Ok(stream) = SharedStream::new(stream, filter, permit.usage().clone()) else { return };
+    let remote = channel.remote(&shared.api, address.ip(), stream.presence());
+    let account = Account::open(&shared.api.budget, permit.usage(), Tenant::NoLogin);
+    let account = CurrentAccount::new(account);
+    account.switch(shared.api.tenant(&remote.caller()).0, &permit);
     // gRPC clients send the HTTP/2 preface at once, but may make their first call much later.
     let is_grpc_client = is_http2 && admission::check(&shared.api, &channel, CLIENT_PATH).is_ok();
     if is_grpc_client {
         permit.admit_as_client();
     }
-    let filter = is_http2.then(|| Http2Filter::new(log.clone()));
-    let Ok(stream) = SharedStream::new(stream, filter) else { return };
-    let client_closed = stream.closed();
+    let (client_closed, is_new_turn) = (stream.closed(), stream.pacer.is_new_turn.clone());
     let connection = Arc::new(Connection {
         shared: shared.clone(),
         permit,
-        remote: channel.remote(&shared.api, address.ip(), stream.presence()),
+        remote,
         log,
         channel,
-        refusals: AtomicUsize::new(0),
+        account,
         has_streams: SetOnce::new_with(is_http2.then_some(())),
         unanswered: watch::Sender::default(),
     });
     let Connection { permit, has_streams, unanswered, .. } = &*connection;
-    let service = service_fn(|request| connection.clone().handle(request));
+    let service = service_fn(|request| {
+        // The gate runs before hyper spawns a task, so that only charged calls pile up.
+        let mut handling = Box::pin(connection.clone().handle(request));
+        match handling.as_mut().now_or_never() {
+            Some(response) => ready(response).left_future(),
+            None => handling.right_future(),
+        }
+    });
     let mut serving =
         pin!(shared.builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let never_admitted = async {
@@ -290,7 +310,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
         client_closed.await;
     };
     tokio::select! {
-        result = serving.as_mut() => return connection.log.closed(result),
+        result = in_turns(serving.as_mut(), &is_new_turn) => return connection.log.closed(result),
         () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
         () = too_old => {}
@@ -305,7 +325,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
         sleep(SHUTDOWN_GRACE).await;
     };
     tokio::select! {
-        _ = timeout(CLOSE_TIMEOUT, serving) => {}
+        _ = timeout(CLOSE_TIMEOUT, in_turns(serving, &is_new_turn)) => {}
         () = only_streams_remain => {}
     }
 }
@@ -316,11 +336,15 @@ async fn pending_unless(condition: bool) {
     }
 }
 
-/// Whether a request can take long or have a large body, so that its limits depend on its caller.
-/// The others include the health probes, which must not wait for a check of credentials.
-fn needs_caller(path: &str, is_grpc: bool) -> bool {
-    is_grpc && path != "/grpc.health.v1.Health/Check"
-        || ["/v1/kv/", "/v1/watch/", "/v3/", "/v3beta/"].iter().any(|it| path.starts_with(it))
+/// Tells the connection's [pacer] whenever `serving` is polled.
+fn in_turns<F: Future + Unpin>(
+    mut serving: F,
+    is_new_turn: &AtomicBool,
+) -> impl Future<Output = F::Output> {
+    poll_fn(move |context| {
+        is_new_turn.store(true, Ordering::Relaxed);
+        serving.poll_unpin(context)
+    })
 }
 
 impl Connection {
@@ -332,64 +356,21 @@ impl Connection {
         let _unanswered = self.unanswered.subscribe();
         let (is_http2, is_grpc) = (request.version() == Version::HTTP_2, http::is_grpc(&request));
         let timer = self.shared.api.methods.start(&request);
+        let (route, in_use) =
+            (self.shared.routes.of(&request, is_grpc), self.permit.usage().start());
         let mut request = request.map(Body::new);
-        let unread = is_grpc.then(|| Unread::of(&mut request, self.shared.discards.clone()));
-        let usage = self.permit.usage().clone();
-        request.extensions_mut().insert(usage.clone());
-        let (admitted, size) = (self.admit(&request), request.body().size_hint());
-        let needs_caller = admitted.is_ok() && needs_caller(request.uri().path(), is_grpc);
-        let remote = self.identify(needs_caller.then(|| request.headers())).await;
-        let is_anonymous = remote.login_error.is_some();
-        request.extensions_mut().insert(remote);
-        if size.exact().is_none() && !is_grpc && !is_anonymous {
-            request = request.map(|body| body::charge_when_large(body, usage.clone()));
-        }
-        let reserved = async {
-            admitted?;
-            if is_anonymous {
-                // The routes read too little of such a request to charge for it.
-                return Ok((usage.start_anonymous(), Charge::default()));
+        let mut upload = Upload::new(std::mem::take(request.body_mut()));
+        let mut response = match self.admit(&mut request, route, &mut upload).await {
+            Ok(context) => {
+                let response = self.dispatch(request, &context).await?;
+                response.map(|body| Body::new(ChargedBody::new(body, context, in_use)))
             }
-            usage.set_logged_in();
-            self.reserve(size, is_grpc, is_http2).await
-        };
-        let (in_use, _charge, admitted) = match reserved.await {
-            Ok((in_use, charge)) => (in_use, charge, Ok(())),
-            Err(error) => (usage.start(), Charge::default(), Err(error)),
-        };
-        let upgraded = admitted.and_then(|()| self.upgrade(&mut request));
-        let mut response = match upgraded.inspect_err(|error| self.log.rejected(error)) {
-            Ok(Some(switching)) => switching,
-            Ok(None) => self.shared.router.clone().call(request).await?,
-            Err(error) if is_grpc => {
-                // `unread` discards the body only once it is dropped.
-                drop(request);
-                match error {
-                    // gRPC clients show only a gRPC status, not the body of an HTTP error.
-                    Error::Denied { .. } => {
-                        tonic::Status::unauthenticated(error.to_string()).into_http()
-                    }
-                    error => etcd::rejection(error),
-                }
-            }
-            Err(error) => {
-                if self.permit.is_client() || is_http2 {
-                    http::discard_request(request).await;
-                }
-                rejection(&error)
-            }
+            Err(error) => Box::pin(self.refuse(request, route, upload, error)).await,
         };
         if let Some(timer) = timer {
             timer.finish(&response);
         }
-        let in_use = Arc::new(in_use);
-        // The next large reply may be admitted as soon as the hold ends, so the charge comes first.
-        let hold = response.extensions_mut().remove::<Hold>();
-        let unsent = hold.map(|hold| usage.force_charge(hold.size.encoded_bytes));
-        let mut response =
-            response.map(|body| Body::new(ChargedBody { body, usage, in_use, unsent }));
-        if let Some(unread) = unread {
-            unread.discarded().await;
+        if is_grpc {
             return Ok(response);
         }
         if response.body().size_hint().exact().is_none() {
@@ -413,78 +394,24 @@ impl Connection {
         Ok(response)
     }
 
-    /// Describes the sender of a request with these `headers`. Without them, only the connection's
-    /// certificate counts.
-    async fn identify(&self, headers: Option<&HeaderMap>) -> Remote {
-        let (auth, mut remote) = (&self.shared.api.auth, self.remote.clone());
-        if let Some(headers) = headers {
-            let mut identifying = pin!(auth.identify(headers, &self.remote));
-            // Credentials that this node knows to be valid need no waiting.
-            remote.identity = identifying.as_mut().now_or_never();
-            if remote.identity.is_none() {
-                let _in_use = self.permit.usage().start_anonymous();
-                remote.identity = Some(identifying.await);
-            }
+    /// Passes a request that the gate has admitted to its handler.
+    async fn dispatch(
+        self: &Arc<Self>,
+        mut request: Request<Body>,
+        context: &CallContext,
+    ) -> Result<HttpResponse, Infallible> {
+        if let Some(upgraded) = self.upgrade(&mut request).transpose() {
+            let upgraded = upgraded.inspect_err(|error| self.log.rejected(error));
+            return Ok(upgraded.unwrap_or_else(|error| rejection(&error)));
         }
-        remote.login_error = match &remote.identity {
-            Some(Ok(caller)) => auth.require_login(caller).err(),
-            Some(Err(error)) => Some(error.clone()),
-            None => auth.require_login(&remote.caller()).err(),
-        };
-        remote
-    }
-
-    /// Checks the client's certificate, the request's host and origin, and the limit on clients.
-    fn admit(&self, request: &Request<Body>) -> Result<(), Error> {
-        let hosts = &self.shared.api.hosts;
-        let path = request.uri().path();
-        admission::check(&self.shared.api, &self.channel, path)?;
-        // A prober may not know the node's host name, and a node at its client limit is healthy.
-        if matches!(path, "/livez" | "/readyz" | "/health" | "/version" | "/metrics") {
-            return Ok(());
+        request.extensions_mut().insert(context.clone());
+        request.extensions_mut().insert(self.remote.clone());
+        let response = self.shared.router.clone().call(request).await?;
+        // A buffer that has grown by doubling can be twice as large as its content.
+        if let Some(bytes) = response.body().size_hint().exact() {
+            context.shrink_reply(2 * bytes as usize);
         }
-        let allowed = match self.channel {
-            Channel::Plaintext => hosts.check_request(request),
-            Channel::Tls(_) => hosts.check_tls_request(request),
-        };
-        let is_peer = path == PEER_PATH && allowed.is_ok();
-        let is_admitted = is_peer || self.permit.admit_as_client();
-        // A call of etcd's API may wait for a lock before it responds at all.
-        if request.method() == Method::POST && !self.has_streams.initialized() {
-            let _ = self.has_streams.set(());
-        }
-        allowed?;
-        // A connection that is not admitted is closed soon, so it serves only short requests.
-        let is_watch = path.starts_with("/v1/watch/")
-            || matches!(path, "/v3/watch" | "/v3beta/watch" | "/etcdserverpb.Watch/Watch");
-        if is_watch && !is_admitted { Err(OVERLOADED) } else { Ok(()) }
-    }
-
-    /// Reserves a stream, and the memory for a body of this size. gRPC charges for each message.
-    async fn reserve(
-        &self,
-        size: SizeHint,
-        is_grpc: bool,
-        is_http2: bool,
-    ) -> Result<(InUse, Charge), Error> {
-        let usage = self.permit.usage();
-        let Some(in_use) = usage.start_stream() else {
-            if self.refusals.fetch_add(1, Ordering::Relaxed) >= REFUSALS_MAX {
-                usage.evict();
-            }
-            return Err(OVERLOADED);
-        };
-        self.refusals.store(0, Ordering::Relaxed);
-        let bytes = size.exact().map_or(0, body::memory_bytes);
-        let charge = if is_grpc {
-            Some(Charge::default())
-        } else if is_http2 {
-            // The body of a waiting stream would collect in its flow-control window.
-            usage.try_charge(bytes)
-        } else {
-            timeout(HANDSHAKE_TIMEOUT, usage.charge(bytes)).await.ok()
-        };
-        Ok((in_use, charge.ok_or(OVERLOADED)?))
+        Ok(response)
     }
 
     /// Upgrades the connection if the request is for a WebSocket endpoint.
@@ -502,12 +429,14 @@ impl Connection {
                 })
             }
             CLIENT_PATH => {
-                let config = websocket::config(CLIENT_FRAME_BYTES_MAX, CLIENT_READ_BUFFER_BYTES);
+                let config = websocket::config(CLIENT_FRAME_BYTES_MAX, CLIENT_BUFFER_BYTES);
+                let config = config.write_buffer_size(CLIENT_BUFFER_BYTES);
                 let connection = self.clone();
                 self.switch_protocols(request, config, move |socket| async move {
-                    let api = &connection.shared.api;
-                    let client = serve_client(api, &connection.permit, &connection.remote, socket);
-                    api.turns.run(Box::pin(client)).await;
+                    let Self { shared, permit, remote, account, .. } = &*connection;
+                    let client =
+                        Box::pin(serve_client(&shared.api, permit, remote, account, socket));
+                    shared.api.turns.run(account, client).await;
                 })
             }
             _ => return Ok(None),
@@ -525,7 +454,7 @@ impl Connection {
         let response = create_response_with_body(request, Body::empty)
             .map_err(|error| invalid(&format!("{error}; use the WebSocket protocol (RFC 6455)")))?;
         let upgraded = hyper::upgrade::on(request);
-        let (permit, usage) = (self.permit.clone(), self.permit.usage().clone());
+        let (permit, account) = (self.permit.clone(), self.account.clone());
         let serving = async move {
             // The client may disconnect before the upgrade completes.
             let Ok(upgraded) = upgraded.await else { return };
@@ -533,7 +462,7 @@ impl Connection {
                 return;
             };
             let Ok(stream) = parts.io.into_inner().move_to_current_runtime() else { return };
-            let meter = Meter::new(usage, parts.read_buf.into());
+            let meter = Meter::new(account, parts.read_buf.into());
             serve(meter::accept(websocket::stream(stream), meter, config).await).await;
         };
         let serving = Box::pin(serving);

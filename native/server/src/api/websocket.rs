@@ -1,50 +1,51 @@
 //! The WebSocket client protocol: pipelined requests, with responses in any order, and one watch
 //! stream per connection.
 //!
+//! Every frame but a log-in passes one gate, which requires a log-in and charges the account.
 //! The limits on requests in flight apply backpressure: at a limit, the connection is not read
 //! until responses have been sent.
 
-mod large;
+mod codec;
 mod turns;
 
 pub(crate) use turns::Turns;
 
-use crate::api::auth::{ANONYMOUS_BYTES_MAX, Remote};
+use crate::api::auth::Remote;
 use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
 use crate::api::{Api, backup};
-use crate::inbox::{Inbound, Ready, Replies, Responder, WatchStream};
+use crate::budget::meter::{self, SMALL_BYTES_MAX};
+use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
+use crate::inbox::{Format, Inbound, Ready, Responder, WatchStream, Watched};
 use crate::metrics::requests::{Outcome, Series};
-use crate::net::limits::{ConnectionPermit, InUse, UNCHARGED_BYTES_MAX};
-use crate::net::meter;
+use crate::net::limits::{ConnectionPermit, InUse};
 use crate::transport::PEER_PATH;
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
 use raft_core::error::Error;
+use raft_core::fair::Purpose;
+use raft_core::id::Revision;
 use raft_core::request::Request;
 use raft_core::store::auth::Caller;
-use raft_core::store::watch::{WatchRequest, WatchResponse};
+use raft_core::store::watch::{WatchEvent, WatchRequest, WatchResponse};
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Credentials, Frame};
 use raft_net::websocket::{
     self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, PingLimiter, Socket, invalid,
     with_send_timeout,
 };
 use std::future::pending;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::task::yield_now;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use tokio_tungstenite::tungstenite::{self, Message};
 
 /// Maximum number of requests in flight per connection.
 const IN_FLIGHT_MAX: usize = 1_024;
 
-/// Maximum bytes in flight per connection, counting the requests and a page for each request that
-/// can return many keys. The request that crosses the limit is still accepted.
+/// Maximum bytes of requests in flight per connection. The one that crosses it is still accepted.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number of requests sent to the driver at once, so that one client cannot monopolize it.
@@ -56,11 +57,8 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 /// After this many responses, a connection checks whether its turn is over.
 const PAUSE_CHECK_INTERVAL: usize = 16;
 
-/// How soon a quiet connection checks again whether it can free its large buffers.
-const SHRINK_DELAY: Duration = Duration::from_millis(100);
-
-/// The response to a request for which the node has no memory or connection left.
-const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 1_000 };
+/// An observer is charged this fraction of the budget, for the work of 20 reports per second.
+const OBSERVER_DIVISOR: usize = 64;
 
 /// The initial capacity of a batch.
 const BATCH_CAPACITY: usize = 16;
@@ -70,10 +68,6 @@ const PING_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A client that ignores this many pings, with no requests in flight, is disconnected.
 const UNANSWERED_PINGS_MAX: u32 = 3;
-
-/// A connection is not read while this many watch responses wait to be sent. The replica's window
-/// bounds changes to fewer than that, but not the responses to the client's watch requests.
-const WATCH_BACKLOG_MAX: usize = 32_768;
 
 /// The read limit of an observer per [`PING_INTERVAL`]. It only needs to send pings and pongs.
 const OBSERVER_READ_LIMIT: u64 = 16 << 10;
@@ -89,33 +83,25 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// timeout would make it resume again and again.
 const WATCHER_SEND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
-/// The read buffer size of a client connection. It is small because there can be many connections,
-/// and because it is zeroed before every read.
-pub(crate) const CLIENT_READ_BUFFER_BYTES: usize = 8 << 10;
+/// The buffer sizes of a client connection. They are small because there can be many connections,
+/// and because one is zeroed before every read.
+pub(crate) const CLIENT_BUFFER_BYTES: usize = 8 << 10;
 
 /// Serves a client connection, from the handshake until it closes.
 pub(crate) async fn serve_client(
     api: &Arc<Api>,
     permit: &ConnectionPermit,
     remote: &Remote,
+    account: &CurrentAccount,
     mut socket: Socket,
 ) {
     let (error, encoding) = match handshake(api, &mut socket).await {
         Ok(encoding) => {
             let _waiting = api.node.inbox.start_waiting();
-            let (large, uncharged) = mpsc::channel(IN_FLIGHT_MAX);
-            let (ready, responses) = mpsc::channel(IN_FLIGHT_MAX);
-            let mut charging = pin!(large::charge(uncharged, ready.clone(), permit.usage()));
-            let queues = (Arc::new(Replies { ready, large }), responses);
-            let mut connection = Connection::new(api, permit, remote, encoding, queues);
+            let mut connection = Connection::new(api, permit, remote, account, encoding);
             connection.renew_read_limit(&mut socket);
             loop {
-                let result = tokio::select! {
-                    biased;
-                    never = &mut charging => match never {},
-                    result = connection.run(&mut socket) => result,
-                };
-                match result {
+                match connection.run(&mut socket).await {
                     Ok(()) => socket = meter::shrink(socket).await,
                     Err(error) => break (error, encoding),
                 }
@@ -123,7 +109,8 @@ pub(crate) async fn serve_client(
         }
         Err(error) => (error, Encoding::Binary),
     };
-    match error {
+    let refusal = meter::of(&mut socket).and_then(|meter| meter.error.take());
+    match refusal.map_or(error, ConnectionError::Protocol) {
         ConnectionError::Protocol(error) => {
             websocket::close_with_error(socket, encoding, error).await;
         }
@@ -145,8 +132,10 @@ struct Connection<'a> {
     api: &'a Arc<Api>,
     permit: &'a ConnectionPermit,
     remote: &'a Remote,
-    /// Who the client is, or `None` before its first frame.
-    caller: Option<Caller>,
+    caller: Caller,
+    current_account: &'a CurrentAccount,
+    account: Account,
+    login: Login,
     /// Set while the client has requests in flight, watches or observes.
     in_use: Option<InUse>,
     keepalive: Interval,
@@ -158,10 +147,11 @@ struct Connection<'a> {
     /// When the current batch of requests was read. One clock reading serves them all.
     read_at: std::time::Instant,
     in_flight_bytes: usize,
-    replies: Arc<Replies>,
-    responses: mpsc::Receiver<Ready>,
+    replies: mpsc::UnboundedSender<Box<Ready>>,
+    responses: mpsc::UnboundedReceiver<Box<Ready>>,
     /// Set once the client has become an observer.
     subscription: Option<Subscription>,
+    observing: Option<Charge>,
     /// Opened by the client's first watch request.
     watch: Option<WatchStream>,
     pings: PingLimiter,
@@ -173,34 +163,45 @@ struct InFlight<'a> {
     is_write: bool,
     series: &'a Series,
     read_at: std::time::Instant,
-    may_return_many_keys: bool,
 }
 
-/// What a client has sent.
-enum Received {
-    Request(u64, Request),
-    Watch(WatchRequest),
-    Query(Query),
-    LogIn(Credentials),
-    Backup,
-    Nothing,
+enum Login {
+    Missing,
+    /// The future resolves when the credential ends.
+    Valid(BoxFuture<'static, Error>),
+    /// The connection closes once the requests in flight are answered. One of them may be the cause.
+    Ended(Error),
 }
+
+impl Login {
+    /// Resolves when a valid log-in ends. Cancel safe.
+    async fn end(&mut self) {
+        let Self::Valid(ending) = self else { return pending().await };
+        *self = Self::Ended(ending.await);
+    }
+}
+
+type Requests = Vec<(Request, Responder)>;
 
 impl<'a> Connection<'a> {
     fn new(
         api: &'a Arc<Api>,
         permit: &'a ConnectionPermit,
         remote: &'a Remote,
+        current_account: &'a CurrentAccount,
         encoding: Encoding,
-        (replies, responses): (Arc<Replies>, mpsc::Receiver<Ready>),
     ) -> Self {
+        let (replies, responses) = mpsc::unbounded_channel();
         let mut keepalive = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
         keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             api,
             permit,
             remote,
-            caller: None,
+            caller: remote.caller(),
+            current_account,
+            account: current_account.get(),
+            login: Login::Missing,
             in_use: None,
             keepalive,
             unanswered_pings: 0,
@@ -211,6 +212,7 @@ impl<'a> Connection<'a> {
             replies,
             responses,
             subscription: None,
+            observing: None,
             watch: None,
             pings: PingLimiter::default(),
         }
@@ -218,18 +220,15 @@ impl<'a> Connection<'a> {
 
     /// Serves the client until the connection ends, or until the socket should be shrunk.
     async fn run(&mut self, socket: &mut Socket) -> Result<(), ConnectionError> {
-        let mut ready = Vec::new();
         loop {
             let is_quiet = self.in_flight.is_empty();
             if is_quiet && self.watch.is_none() && self.subscription.is_none() {
                 self.in_use = None;
             }
-            // A connection that kept its buffers while it waits for large replies would be evicted.
-            let only_waits = || self.in_flight.values().all(|it| it.may_return_many_keys);
-            let meter = meter::of(socket).filter(|it| it.has_large_buffers() && only_waits());
-            let should_shrink = meter.is_some();
-            if meter.is_some_and(|meter| meter.is_between_messages()) {
-                return with_send_timeout(self.send_timeout(), socket.flush()).await;
+            if let (Login::Ended(error), true) = (&self.login, is_quiet) {
+                let error = error.clone();
+                self.send_ready(socket, None, None).await?;
+                return Err(ConnectionError::Protocol(error));
             }
             // A connection that is not admitted holds a slot that others need.
             let time_left = (!self.permit.is_client())
@@ -238,27 +237,30 @@ impl<'a> Connection<'a> {
             if is_late && is_quiet {
                 return Err(ConnectionError::Protocol(OVERLOADED));
             }
-            let delay = should_shrink.then_some(SHRINK_DELAY).or(time_left.filter(|_| !is_late));
+            let delay = time_left.filter(|_| !is_late);
             let may_read = self.may_read() && !is_late;
             let sent = tokio::select! {
                 biased;
-                _ = self.responses.recv_many(&mut ready, IN_FLIGHT_MAX) => {
-                    self.send_ready(socket, &mut ready, None).await
-                }
+                () = self.login.end() => Ok(()),
+                ready = self.responses.recv() => self.send_ready(socket, ready, None).await,
                 () = self.api.limits.shutting_down(), if self.in_flight.is_empty() => {
                     websocket::close_for_shutdown(socket).await;
                     Err(ConnectionError::Closed("node is shutting down".to_owned()))
                 }
                 received = socket.next(), if may_read => {
                     self.unanswered_pings = 0;
-                    self.read_requests(socket, received).await
+                    let has_grown = self.read_frames(socket, received).await?;
+                    self.send_ready(socket, None, None).await?;
+                    if has_grown {
+                        return Ok(());
+                    }
+                    Ok(())
                 }
                 watched = next_watched(&mut self.watch) => match watched {
-                    Some(_) => self.send_ready(socket, &mut ready, watched).await,
+                    Some(_) => self.send_ready(socket, None, watched).await,
                     None => Err(ConnectionError::Closed("the watch stream ended".to_owned())),
                 },
                 report = next_report(&mut self.subscription) => {
-                    self.require_login()?;
                     let frame = Frame::StatusReport(Box::new(report));
                     let message = websocket::encode(&frame, self.encoding);
                     with_send_timeout(SEND_TIMEOUT, socket.send(message)).await
@@ -280,90 +282,106 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Sends `received`, and any further requests that are already readable, to the driver as one
-    /// batch.
-    async fn read_requests(
+    /// Handles `received`, and any further requests that are already readable, which go to the
+    /// driver as one batch. Returns whether the socket's buffer has grown.
+    async fn read_frames(
         &mut self,
         socket: &mut Socket,
         mut received: Option<Result<Message, tungstenite::Error>>,
-    ) -> Result<(), ConnectionError> {
-        let mut requests = Vec::with_capacity(BATCH_CAPACITY);
-        let (mut query, mut login, mut wants_backup) = (None, None, false);
-        if self.caller.is_none() {
-            self.set_caller(self.api.auth.identify_connection(self.remote).await);
-        }
+    ) -> Result<bool, ConnectionError> {
+        let (mut requests, mut total) = (Vec::with_capacity(BATCH_CAPACITY), 0);
         self.read_at = std::time::Instant::now();
-        let mut bytes = 0;
         let result = loop {
-            bytes += message_bytes(&received);
-            match self.read_request(socket, received) {
-                // Nodes ask each other for the configuration, and are not users.
-                Ok(Received::Request(id, Request::Status)) if self.remote.is_server => {
-                    self.submit(Caller::Node, vec![(Request::Status, self.responder(id))]).await;
-                }
-                Ok(Received::Request(id, request)) => requests.push((request, self.responder(id))),
-                Ok(Received::Watch(request)) => {
-                    if self.watch.is_none() {
-                        self.watch =
-                            Some(self.api.node.inbox.open_watch_stream(self.caller()).await);
-                    }
-                    if let Some(watch) = &self.watch {
-                        watch.send(request).await;
-                    }
-                    break Ok(());
-                }
-                Ok(Received::Query(received)) => {
-                    query = Some(received);
-                    break Ok(());
-                }
-                Ok(Received::LogIn(credentials)) => {
-                    login = Some(credentials);
-                    break Ok(());
-                }
-                Ok(Received::Backup) => {
-                    wants_backup = true;
-                    break Ok(());
-                }
-                Ok(Received::Nothing) => {}
-                Err(error) => break Err(error),
-            }
-            if !self.has_capacity() || requests.len() == BATCH_MAX || bytes > BATCH_BYTES_MAX {
-                break Ok(());
-            }
-            match socket.next().now_or_never() {
+            let bytes = received.iter().flatten().map(Message::len).sum();
+            let (is_large, count) = (bytes > SMALL_BYTES_MAX, requests.len());
+            let frame = match received {
+                Some(Ok(message)) if is_large => codec::decode_large(&self.account, message).await,
+                received => websocket::decode(received).map(|it| it.map(|(frame, _)| frame)),
+            };
+            let handled = match frame {
+                Ok(Some(frame)) => self.on_frame(socket, frame, bytes, &mut requests).await,
+                other => other.and_then(|_| self.pings.count()),
+            };
+            total += bytes;
+            let is_full = requests.len() == BATCH_MAX || total > BATCH_BYTES_MAX || is_large;
+            let goes_on =
+                handled.is_ok() && requests.len() > count && self.has_capacity() && !is_full;
+            match goes_on.then(|| socket.next().now_or_never()).flatten() {
                 Some(next) => received = next,
-                None => break Ok(()),
+                None => break handled.map(|()| is_large),
             }
         };
-        // Requests before an error are still valid. For a new observer, an empty batch wakes the
-        // driver so that it publishes the first report.
-        if !requests.is_empty() || self.subscription.is_some() {
-            self.submit(self.caller(), requests).await;
-        }
-        if let Some(credentials) = login {
-            self.log_in(socket, credentials).await?;
-        }
-        if wants_backup {
-            backup::send(self.api, &self.caller(), socket, self.encoding).await?;
-        }
-        if let Some(query) = query
-            && let Some(message) = monitoring::answer(self.api, query, self.encoding).await
-        {
-            let sending = async {
-                feed(socket, message).await?;
-                socket.flush().await
-            };
-            with_send_timeout(self.send_timeout(), sending).await?;
-        }
+        // Requests before an error are still valid.
+        self.submit(&mut requests);
         result
     }
 
-    fn responder(&self, id: u64) -> Responder {
-        Responder::Socket(id, self.replies.clone())
+    fn submit(&self, requests: &mut Requests) {
+        if !requests.is_empty() {
+            let batch = Inbound::Client(self.caller.clone(), std::mem::take(requests));
+            self.api.node.inbox.send_for_client(batch);
+        }
     }
 
-    async fn submit(&self, caller: Caller, requests: Vec<(Request, Responder)>) {
-        self.api.node.inbox.send(Inbound::Client(caller, requests)).await;
+    /// The gate. Only the frames that it names are served without a log-in.
+    async fn on_frame(
+        &mut self,
+        socket: &mut Socket,
+        frame: Frame,
+        bytes: usize,
+        requests: &mut Requests,
+    ) -> Result<(), ConnectionError> {
+        self.in_use.get_or_insert_with(|| self.permit.usage().start());
+        self.account.consumer().count_received(1, bytes);
+        if !matches!(frame, Frame::Request { .. }) {
+            self.submit(requests);
+        }
+        let frame = match frame {
+            Frame::Goodbye(error) => return Err(ConnectionError::Closed(error.to_string())),
+            _ if self.subscription.is_some() => {
+                let reason = "an observer cannot send frames; use another connection";
+                return Err(ConnectionError::Protocol(invalid(reason)));
+            }
+            Frame::LogIn(credentials) => return Box::pin(self.log_in(socket, credentials)).await,
+            // Nodes ask each other for the configuration, and are not users.
+            Frame::Request { id, request: request @ Request::Status } if self.remote.is_server => {
+                let response = Box::pin(self.api.node.inbox.call(Caller::Node, request)).await;
+                return self.feed(socket, &Frame::Response { id, response }).await;
+            }
+            frame => frame,
+        };
+        let asked = Asked::of(&frame);
+        if !matches!(self.login, Login::Valid(_))
+            && let Err(error) = Box::pin(self.check_login()).await
+        {
+            let refusal = asked.refusal(error.clone())?;
+            self.pings.count().map_err(|_| ConnectionError::Protocol(error))?;
+            return self.feed(socket, &refusal).await;
+        }
+        websocket::refund(socket, bytes);
+        let admitted = match frame {
+            Frame::Request { id, .. } if self.in_flight.contains_key(&id) => {
+                let reason = format!("request id {id} is already in flight; use unique ids");
+                return Err(ConnectionError::Protocol(Error::Invalid { reason }));
+            }
+            Frame::Request { id, request } => {
+                self.admit(id, request, bytes).map(|it| requests.push(it))
+            }
+            Frame::Watch(_) | Frame::Observe | Frame::Backup if !self.permit.admit_as_client() => {
+                return Err(ConnectionError::Protocol(OVERLOADED));
+            }
+            Frame::Watch(request) => self.on_watch_request(request).await,
+            frame => return Box::pin(self.on_operator_frame(socket, frame)).await,
+        };
+        let Err(error) = admitted else { return Ok(()) };
+        self.submit(requests);
+        self.feed(socket, &asked.refusal(error)?).await
+    }
+
+    /// Checks a client that has not logged in. Its certificate may suffice, or nothing be needed.
+    async fn check_login(&mut self) -> Result<(), Error> {
+        self.api.auth.identify_connection(self.remote).await;
+        self.set_caller(self.caller.clone())
     }
 
     /// No further frame is read meanwhile, so a client need not wait for the response.
@@ -372,169 +390,169 @@ impl<'a> Connection<'a> {
         socket: &mut Socket,
         credentials: Credentials,
     ) -> Result<(), ConnectionError> {
+        self.pings.count()?;
         let (caller, result) = match self.api.auth.log_in(&credentials, self.remote).await {
             Ok((caller, token)) => (caller, Ok(token)),
             Err(error) => (self.remote.unverified(), Err(error)),
         };
+        let _ = self.set_caller(caller);
+        self.feed(socket, &Frame::LoggedIn(result)).await
+    }
+
+    /// Returns whether `caller` is logged in.
+    fn set_caller(&mut self, caller: Caller) -> Result<(), Error> {
+        let (tenant, login) = self.api.tenant(&caller);
+        self.account = self.current_account.switch(tenant, self.permit);
+        self.login = match login {
+            Ok(()) => Login::Valid(self.api.auth.ended(&caller).boxed()),
+            Err(_) => Login::Missing,
+        };
+        self.permit.admit_as_client();
         if let Some(watch) = &mut self.watch {
             watch.caller = caller.clone();
         }
-        self.set_caller(caller);
-        let message = websocket::encode(&Frame::LoggedIn(result), self.encoding);
-        with_send_timeout(self.send_timeout(), socket.send(message)).await
+        self.caller = caller;
+        login
     }
 
-    fn set_caller(&mut self, caller: Caller) {
-        if self.api.auth.require_login(&caller).is_ok() {
-            self.permit.usage().set_logged_in();
+    fn format(&self) -> Format {
+        if self.encoding == Encoding::Text { Format::Json } else { Format::Binary }
+    }
+
+    /// Charges for a request that was encoded in `bytes`.
+    fn admit(
+        &mut self,
+        id: u64,
+        request: Request,
+        bytes: usize,
+    ) -> Result<(Request, Responder), Error> {
+        let (is_write, elements) = match &request {
+            Request::Write { write, .. } => (true, write.shape().elements),
+            Request::Read { read, .. } => (false, read.shape().elements),
+            _ => (false, 0),
+        };
+        let memory = REQUEST_BYTES + 2 * bytes + elements * ELEMENT_BYTES;
+        let charge = self.account.charge(request.purpose(), memory)?;
+        let (series, read_at) = (self.api.methods.websocket(&request), self.read_at);
+        self.in_flight.insert(id, InFlight { bytes, is_write, series, read_at });
+        self.in_flight_bytes += bytes;
+        Ok((request, Responder::Socket(id, self.replies.clone(), charge, self.format())))
+    }
+
+    async fn on_watch_request(&mut self, request: WatchRequest) -> Result<(), Error> {
+        if matches!(request, WatchRequest::Acknowledge { .. } | WatchRequest::Close) {
+            return Err(invalid(
+                "the node does the flow control of watches; send create, cancel or progress",
+            ));
         }
-        self.caller = Some(caller);
+        let (inbox, format) = (&self.api.node.inbox, self.format());
+        let open = || WatchStream::open(inbox, self.caller.clone(), self.account.clone(), format);
+        self.watch.get_or_insert_with(open).send(request).await
     }
 
-    fn caller(&self) -> Caller {
-        self.caller.clone().unwrap_or_else(|| self.remote.caller())
-    }
-
-    /// Guards the frames that do not reach the replica.
-    fn require_login(&self) -> Result<(), ConnectionError> {
-        self.api.auth.require_login(&self.caller()).map_err(ConnectionError::Protocol)
-    }
-
-    fn read_request(
+    /// Handles the frames that are about the node instead of the store.
+    async fn on_operator_frame(
         &mut self,
         socket: &mut Socket,
-        received: Option<Result<Message, tungstenite::Error>>,
-    ) -> Result<Received, ConnectionError> {
-        let bytes = message_bytes(&received);
-        // Decoding runs on the driver's thread, so a large message needs a log-in first.
-        if bytes > ANONYMOUS_BYTES_MAX && !self.permit.usage().has_logged_in() {
-            self.require_login()?;
-        }
-        let frame = websocket::decode(received)?;
-        if frame.is_some() && self.in_use.is_none() {
-            self.in_use = Some(self.permit.usage().start());
-        }
-        match frame {
-            Some((Frame::Watch(_) | Frame::Observe | Frame::Backup, _))
-                if !self.permit.admit_as_client() =>
-            {
-                Err(ConnectionError::Protocol(OVERLOADED))
+        frame: Frame,
+    ) -> Result<(), ConnectionError> {
+        let query = match frame {
+            Frame::GetHistory { since } => Ok(Query::History(since)),
+            Frame::GetDiagnostics => Ok(Query::Diagnostics),
+            Frame::GetClients => {
+                self.api.auth.require_root(&self.caller).await.map(|()| Query::Clients)
             }
-            Some((Frame::Goodbye(error), _)) => Err(ConnectionError::Closed(error.to_string())),
-            Some(_) if self.subscription.is_some() => Err(ConnectionError::Protocol(invalid(
-                "an observer cannot send frames; use another connection",
-            ))),
-            Some((Frame::Request { id, request }, _)) => {
-                websocket::refund(socket, bytes);
-                let reserved = large::reserved_bytes(&request, self.api.node.inbox.limits());
-                let (bytes, may_return_many_keys) = (bytes + reserved, reserved > 0);
-                let is_write = matches!(request, Request::Write { .. });
-                let (series, read_at) = (self.api.methods.websocket(&request), self.read_at);
-                let Entry::Vacant(entry) = self.in_flight.entry(id) else {
-                    let reason = format!("request id {id} is already in flight; use unique ids");
-                    return Err(ConnectionError::Protocol(Error::Invalid { reason }));
-                };
-                entry.insert(InFlight { bytes, is_write, series, read_at, may_return_many_keys });
-                self.in_flight_bytes += bytes;
-                Ok(Received::Request(id, request))
+            Frame::Backup => {
+                return backup::send(self.api, &self.caller, socket, self.encoding).await;
             }
-            Some((Frame::Watch(WatchRequest::Acknowledge { .. } | WatchRequest::Close), _)) => {
-                Err(ConnectionError::Protocol(invalid(
-                    "the node does the flow control of watches; send create, cancel or progress",
-                )))
-            }
-            Some((Frame::Watch(request), _)) => {
-                websocket::refund(socket, bytes);
-                Ok(Received::Watch(request))
-            }
-            Some((Frame::LogIn(credentials), _)) => {
-                self.pings.count()?;
-                Ok(Received::LogIn(credentials))
-            }
-            Some((Frame::GetHistory { since }, _)) => {
-                self.require_login()?;
-                websocket::refund(socket, bytes);
-                Ok(Received::Query(Query::History(since)))
-            }
-            Some((Frame::GetDiagnostics, _)) => {
-                self.require_login()?;
-                websocket::refund(socket, bytes);
-                Ok(Received::Query(Query::Diagnostics))
-            }
-            Some((Frame::Backup, _)) => Ok(Received::Backup),
-            Some((Frame::Observe, _)) => {
-                self.require_login()?;
-                self.subscription =
-                    Some(self.api.observers.subscribe().map_err(ConnectionError::Protocol)?);
+            Frame::Observe => {
+                let bytes = self.api.budget.capacity() / OBSERVER_DIVISOR;
+                let charge = self.account.charge(Purpose::Watch, bytes);
+                self.observing = Some(charge.map_err(ConnectionError::Protocol)?);
+                self.subscription = Some(self.api.observers.subscribe());
                 self.renew_read_limit(socket);
-                Ok(Received::Nothing)
+                // An empty batch wakes the driver, so that it publishes the first report.
+                self.api.node.inbox.send_for_client(Inbound::Client(Caller::Node, Vec::new()));
+                return Ok(());
             }
-            Some(_) => Err(ConnectionError::Protocol(invalid(
-                "unexpected frame; send a request, a watch or an observe frame",
-            ))),
-            None => self.pings.count().map(|()| Received::Nothing),
-        }
+            _ => Err(invalid("unexpected frame; send a request, a watch or an observe frame")),
+        };
+        let query = query.map_err(ConnectionError::Protocol)?;
+        let answer = monitoring::answer(self.api, &self.account, query, self.encoding).await;
+        let (message, _charge) = answer.map_err(ConnectionError::Protocol)?;
+        codec::feed(socket, &self.account, message, SEND_TIMEOUT).await
     }
 
-    /// Sends the responses, `watched` and the watch responses that are queued, with a single flush.
+    /// Queues a small frame.
+    async fn feed(&mut self, socket: &mut Socket, frame: &Frame) -> Result<(), ConnectionError> {
+        let (message, limit) = (websocket::encode(frame, self.encoding), self.send_timeout());
+        codec::feed(socket, &self.account, message, limit).await
+    }
+
+    /// Builds and sends a frame that may be large if it has a `charge`.
+    async fn feed_charged(
+        &mut self,
+        socket: &mut Socket,
+        frame: impl FnOnce() -> Frame + Send + 'static,
+        charge: Option<Charge>,
+    ) -> Result<(), ConnectionError> {
+        let Some(charge) = charge else { return self.feed(socket, &frame()).await };
+        let (encoding, limit) = (self.encoding, self.send_timeout());
+        let encoded = charge.convert(move || websocket::encode(&frame(), encoding)).await;
+        let (message, mut charge) = encoded.map_err(ConnectionError::Protocol)?;
+        charge.shrink_to(2 * message.len());
+        codec::feed(socket, &self.account, message, limit).await?;
+        self.api.turns.pause_if_due().await;
+        Ok(())
+    }
+
+    /// Sends `ready`, `watched` and all other responses that are queued, with a single flush.
     async fn send_ready(
         &mut self,
         socket: &mut Socket,
-        ready: &mut Vec<Ready>,
-        mut watched: Option<WatchResponse>,
+        mut ready: Option<Box<Ready>>,
+        mut watched: Option<Watched>,
     ) -> Result<(), ConnectionError> {
-        let limit = self.send_timeout();
         let mut measured = Batch::new(std::time::Instant::now());
-        for (count, (id, mut response, large)) in (1_usize..).zip(ready.drain(..)) {
+        for count in 1_usize.. {
+            let Some(ready) = ready.take().or_else(|| self.responses.try_recv().ok()) else {
+                break;
+            };
             if count.is_multiple_of(PAUSE_CHECK_INTERVAL) {
                 self.api.turns.pause_if_due().await;
             }
-            let Some(InFlight { bytes, is_write, series, read_at, .. }) =
-                self.in_flight.remove(&id)
+            let Ready { id, response, charges: (_request, charge) } = *ready;
+            let Some(InFlight { bytes, is_write, series, read_at }) = self.in_flight.remove(&id)
             else {
                 continue;
             };
             measured.add(series, read_at, Outcome::of(&response));
             self.in_flight_bytes -= bytes;
-            let frame = if let Some(large) = large {
-                // The frame's charge replaces the reply's.
-                let (size, _charge) = *large;
-                let bytes = size.encoded_bytes.min(CLIENT_FRAME_BYTES_MAX);
-                if !is_write && !self.api.limits.has_room(bytes.saturating_sub(size.own_bytes)) {
-                    response = Err(OVERLOADED);
-                }
-                large::encode((id, response), size, is_write, self.encoding).await
-            } else {
-                websocket::encode(&Frame::Response { id, response }, self.encoding)
-            };
-            with_send_timeout(limit, feed(socket, frame)).await?;
+            let frame = move || Frame::Response { id, response: codec::fit(response, is_write) };
+            self.feed_charged(socket, frame, charge).await?;
         }
         drop(measured);
-        let Some(watch) = &mut self.watch else {
+        self.in_flight.shrink_to(4 * self.in_flight.len().max(BATCH_CAPACITY));
+        let (api, limit, is_quiet) = (self.api, self.send_timeout(), self.in_flight.is_empty());
+        let Some(queued) = self.watch.as_ref().map(WatchStream::backlog) else {
             return with_send_timeout(limit, socket.flush()).await;
         };
-        let (encoding, mut queued) = (self.encoding, watch.backlog());
         let sending = async {
-            loop {
-                if let Some(response) = watched.take() {
-                    self.api.limits.wait_for_room(response.size()).await;
-                    feed(socket, websocket::encode(&Frame::Watched(response), encoding)).await?;
+            for left in (0..=queued).rev() {
+                if let Some((response, charge)) = watched.take() {
+                    self.feed_charged(socket, || Frame::Watched(response), charge).await?;
                 }
-                if queued == 0 {
-                    return socket.flush().await;
+                if left > 0 {
+                    watched = next_watched(&mut self.watch).await;
                 }
-                if queued.is_multiple_of(PAUSE_CHECK_INTERVAL) {
-                    self.api.turns.pause_if_due().await;
-                }
-                queued -= 1;
-                watched = watch.receive().await;
             }
+            with_send_timeout(limit, socket.flush()).await
         };
         tokio::select! {
             biased;
-            sent = with_send_timeout(limit, sending) => sent,
+            sent = sending => sent,
             // Shutdown does not wait for a slow watcher.
-            () = self.api.limits.shutting_down(), if self.in_flight.is_empty() => {
+            () = api.limits.shutting_down(), if is_quiet => {
                 Err(ConnectionError::Closed("node is shutting down".to_owned()))
             }
         }
@@ -552,7 +570,7 @@ impl<'a> Connection<'a> {
 
     fn may_read(&self) -> bool {
         self.has_capacity()
-            && self.watch.as_ref().is_none_or(|watch| watch.backlog() < WATCH_BACKLOG_MAX)
+            && !matches!(self.login, Login::Ended(_))
             && !self.api.limits.is_shutting_down()
     }
 
@@ -561,26 +579,38 @@ impl<'a> Connection<'a> {
     }
 }
 
-fn message_bytes(received: &Option<Result<Message, tungstenite::Error>>) -> usize {
-    received.as_ref().and_then(|message| message.as_ref().ok()).map_or(0, Message::len)
+/// What a frame has asked for, which decides how it is refused.
+enum Asked {
+    Request(u64),
+    Watch(u64),
+    Other,
 }
 
-/// Queues a message. A large one is charged for and sent at once, and ends the connection's turn.
-async fn feed(socket: &mut Socket, message: Message) -> Result<(), tungstenite::Error> {
-    if message.len() <= UNCHARGED_BYTES_MAX {
-        return socket.feed(message).await;
+impl Asked {
+    fn of(frame: &Frame) -> Self {
+        match frame {
+            Frame::Request { id, .. } => Self::Request(*id),
+            Frame::Watch(WatchRequest::Create { id, .. }) => Self::Watch(*id),
+            _ => Self::Other,
+        }
     }
-    if let Some(meter) = meter::of(socket) {
-        meter.renew(message.len());
+
+    /// The frame that carries `error`. If there is none, the connection ends with it.
+    fn refusal(self, error: Error) -> Result<Frame, ConnectionError> {
+        match self {
+            Self::Request(id) => Ok(Frame::Response { id, response: Err(error) }),
+            Self::Watch(id) => {
+                let event = WatchEvent::Rejected { id, error };
+                Ok(Frame::Watched(WatchResponse { revision: Revision(0), event }))
+            }
+            Self::Other => Err(ConnectionError::Protocol(error)),
+        }
     }
-    socket.send(message).await?;
-    yield_now().await;
-    Ok(())
 }
 
 /// Waits for the next response on the watch stream. Never resolves without a stream, and returns
 /// `None` once it has ended. Cancel safe.
-async fn next_watched(watch: &mut Option<WatchStream>) -> Option<WatchResponse> {
+async fn next_watched(watch: &mut Option<WatchStream>) -> Option<Watched> {
     match watch {
         Some(watch) => watch.receive().await,
         None => pending().await,

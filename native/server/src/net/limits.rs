@@ -3,27 +3,21 @@
 //!
 //! Every connection holds a [`ConnectionPermit`]. It starts as *pending*, because clients and peers
 //! share one port. Its first request then admits it as a client or a peer. If all client slots are
-//! taken, it takes the slot of a client that has not logged in, of an idle one, or of the address
+//! taken, it takes the slot of a client that has not logged in, of an idle one, or of the tenant
 //! that has the most. Otherwise it stays pending, and is served for a few seconds only.
 //!
 //! The node never stops accepting. Some slots are reserved for pending connections, and once those
 //! are taken too, a new connection replaces a pending one.
 
-mod anonymous;
-mod buffers;
-
-pub(crate) use buffers::{Charge, UNCHARGED_BYTES_MAX};
-
 use crate::descriptors;
 use crate::throttle::Throttle;
-use anonymous::AnonymousCalls;
-use buffers::Buffers;
 use hashbrown::HashMap;
 use raft_core::request::Resources;
 use std::cmp::Reverse;
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce, watch};
 use tracing::warn;
@@ -34,55 +28,41 @@ const PENDING_MAX: usize = 256;
 /// A client counts as idle after this long without a request in flight.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 
-/// The number of requests that a connection may have in flight whatever other connections do.
-const STREAMS_GUARANTEED: usize = 4;
-
-/// What the connections of a node may use in total.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Capacity {
-    /// Maximum number of client connections. The limit on open files may lower it.
-    pub clients_max: usize,
-    /// Maximum number of HTTP requests and gRPC calls in flight. Callers that have not logged in
-    /// share half as many again.
-    pub streams_max: usize,
-    /// Maximum bytes of large requests being received and large responses being sent.
-    pub buffer_bytes_max: usize,
-}
-
-impl Default for Capacity {
-    /// What fits a small machine.
-    fn default() -> Self {
-        Self { clients_max: 1_024, streams_max: 1_024, buffer_bytes_max: 64 << 20 }
-    }
-}
+/// The tenant of all callers that have not logged in.
+pub(crate) const NO_LOGIN: u64 = 1;
 
 /// The connections of a node, their limits, and the shutdown signal for all of them.
 #[derive(Debug)]
 pub struct ConnectionLimits {
-    capacity: Capacity,
+    clients_max: usize,
     /// One permit for each open socket that is not a peer's.
     sockets: Arc<Semaphore>,
     table: Mutex<Table>,
     /// Each connection that has sent a request as a client holds a receiver.
     served: watch::Sender<()>,
-    streams: AtomicUsize,
-    buffers: Buffers,
     shutdown: SetOnce<()>,
-    throttles: [Throttle; 3],
+    throttles: [Throttle; 2],
 }
 
 #[derive(Debug, Default)]
 struct Table {
     next_id: u64,
-    pending: Pool,
-    clients: Pool,
-    anonymous: AnonymousCalls,
+    /// Grouped by address.
+    pending: Pool<IpAddr>,
+    /// Grouped by tenant.
+    clients: Pool<u64>,
 }
 
-#[derive(Debug, Default)]
-struct Pool {
-    by_id: HashMap<u64, Arc<Activity>>,
-    count_by_source: HashMap<IpAddr, usize>,
+#[derive(Debug)]
+struct Pool<G> {
+    by_id: HashMap<u64, (G, Arc<Activity>)>,
+    count_by_group: HashMap<G, usize>,
+}
+
+impl<G> Default for Pool<G> {
+    fn default() -> Self {
+        Self { by_id: HashMap::new(), count_by_group: HashMap::new() }
+    }
 }
 
 /// What a connection is doing. It decides which connection is evicted.
@@ -92,9 +72,10 @@ struct Activity {
     source: IpAddr,
     accepted_at: Instant,
     is_client: AtomicBool,
-    is_peer: AtomicBool,
-    has_anonymous_calls: AtomicBool,
-    has_logged_in: AtomicBool,
+    /// The first tenant that has logged in, and its name.
+    owner: OnceLock<(u64, String)>,
+    /// Changes whenever the client takes or delivers data.
+    progress: AtomicU64,
     /// The number of [`InUse`] guards.
     uses: AtomicUsize,
     /// The connection's age in milliseconds when it was last used.
@@ -114,83 +95,95 @@ impl Activity {
     }
 }
 
-impl Pool {
-    fn count(&self, source: IpAddr) -> usize {
-        self.count_by_source.get(&source).copied().unwrap_or(0)
+impl<G: Copy + Eq + Hash> Pool<G> {
+    fn count(&self, group: G) -> usize {
+        self.count_by_group.get(&group).copied().unwrap_or(0)
     }
 
-    fn insert(&mut self, connection: Arc<Activity>) {
-        *self.count_by_source.entry(connection.source).or_default() += 1;
-        self.by_id.insert(connection.id, connection);
+    fn insert(&mut self, group: G, connection: Arc<Activity>) {
+        *self.count_by_group.entry(group).or_default() += 1;
+        self.by_id.insert(connection.id, (group, connection));
     }
 
     fn remove(&mut self, id: u64) -> Option<Arc<Activity>> {
-        let connection = self.by_id.remove(&id)?;
-        match self.count(connection.source) {
-            1 => self.count_by_source.remove(&connection.source),
-            count => self.count_by_source.insert(connection.source, count - 1),
+        let (group, connection) = self.by_id.remove(&id)?;
+        match self.count(group) {
+            1 => self.count_by_group.remove(&group),
+            count => self.count_by_group.insert(group, count - 1),
         };
         Some(connection)
     }
 
-    /// Evicts the connection with the highest rank. Returns `false` if none has a rank.
-    fn evict<R: Ord>(&mut self, rank: impl Fn(&Self, &Activity) -> Option<R>) -> bool {
-        let ranked = self.by_id.values().filter_map(|it| Some((rank(self, it)?, Reverse(it.id))));
+    /// Names the group with the most connections.
+    fn largest(&self) -> String {
+        let largest = self.by_id.values().max_by_key(|(group, _)| self.count(*group));
+        let name = |it: &Activity| it.owner.get().map_or(it.source.to_string(), |it| it.1.clone());
+        largest.map(|(_, connection)| name(connection)).unwrap_or_default()
+    }
+
+    /// Evicts the connection with the highest rank, which may depend on the size of its group.
+    /// Returns `false` if none has a rank.
+    fn evict<R: Ord>(&mut self, rank: impl Fn(usize, &Activity) -> Option<R>) -> bool {
+        let ranked = self.by_id.values();
+        let ranked =
+            ranked.filter_map(|(group, it)| Some((rank(self.count(*group), it)?, Reverse(it.id))));
         let victim = ranked.max().and_then(|(_, Reverse(id))| self.remove(id));
         victim.inspect(|victim| victim.evict()).is_some()
     }
 
-    /// Evicts a connection of the address that has the most: the oldest, preferably an unused one.
+    /// Evicts a connection of the group that has the most: the oldest, preferably an unused one.
     fn evict_any(&mut self) -> bool {
-        self.evict(|pool, it| Some((pool.count(it.source), it.uses.load(Relaxed) == 0)))
+        self.evict(|count, it| Some((count, it.uses.load(Relaxed) == 0)))
     }
+}
 
-    /// Evicts the oldest client that has had time to log in and has not, or else the one that has
-    /// been idle longest. Failing that, evicts one of the address that has the most,
-    /// if that leaves it with no fewer than `source`.
-    fn make_room_for(&mut self, source: IpAddr) -> bool {
-        let (now, share) = (Instant::now(), self.count(source) + 1);
-        self.evict(|_, it| (it.is_anonymous() && now - it.accepted_at >= IDLE_MIN).then_some(()))
-            || self.evict(|_, it| Some(it.idle_time(now)).filter(|idle| *idle >= IDLE_MIN))
-            || (self.count_by_source.values().any(|count| *count > share) && self.evict_any())
+impl Pool<u64> {
+    /// Evicts the oldest client that has had time to log in and has not. For a `tenant` that has
+    /// logged in, it may instead evict an idle client of a tenant that has no fewer, or any client
+    /// of the tenant that has the most, if that leaves it with no fewer.
+    fn make_room_for(&mut self, tenant: u64) -> bool {
+        let (now, own) = (Instant::now(), self.count(tenant));
+        let is_late = |it: &Activity| it.owner.get().is_none() && now - it.accepted_at >= IDLE_MIN;
+        let idle = |count, it: &Activity| {
+            Some((count, it.idle_time(now))).filter(|(_, idle)| count >= own && *idle >= IDLE_MIN)
+        };
+        let is_outnumbered = self.count_by_group.values().any(|count| *count > own + 1);
+        self.evict(|_, it| is_late(it).then_some(()))
+            || (tenant != NO_LOGIN && (self.evict(idle) || (is_outnumbered && self.evict_any())))
     }
 }
 
 impl ConnectionLimits {
-    /// Raises the limit on open files, and fits `capacity` into it.
-    pub fn new(capacity: Capacity) -> Self {
+    /// Raises the limit on open files, and fits `clients_max` into it.
+    pub fn new(clients_max: usize) -> Self {
         let files = descriptors::raise_limit();
         // Storage keeps every segment open, and each peer takes four connections.
         let sockets_max = files - (128 + files / 16).min(files / 2);
         let pending_max = PENDING_MAX.min(sockets_max / 4).max(1);
-        let clients_max = capacity.clients_max.min(sockets_max.saturating_sub(pending_max));
+        let clients_max = clients_max.min(sockets_max.saturating_sub(pending_max));
         Self {
-            capacity: Capacity { clients_max, ..capacity },
+            clients_max,
             sockets: Arc::new(Semaphore::new(clients_max + pending_max)),
             table: Mutex::default(),
             served: watch::Sender::default(),
-            streams: AtomicUsize::new(0),
-            buffers: Buffers::new(capacity.buffer_bytes_max),
             shutdown: SetOnce::new(),
             throttles: Default::default(),
         }
     }
 
-    /// The limits in effect.
-    pub fn capacity(&self) -> Capacity {
-        self.capacity
+    /// The limit on clients that is in effect.
+    pub fn clients_max(&self) -> usize {
+        self.clients_max
     }
 
-    /// The current use of connections and buffers. The disk's field is left empty.
+    /// The current use of connections. The other fields are left empty.
     pub fn resources(&self) -> Resources {
         let table = self.table();
         Resources {
             connections: table.clients.by_id.len() as u64,
-            connections_max: self.capacity.clients_max as u64,
+            connections_max: self.clients_max as u64,
             pending_connections: table.pending.by_id.len() as u64,
-            buffer_bytes: self.buffers.bytes() as u64,
-            buffer_bytes_max: self.capacity.buffer_bytes_max as u64,
-            disk_free_bytes: None,
+            ..Resources::default()
         }
     }
 
@@ -201,8 +194,9 @@ impl ConnectionLimits {
             self.table().pending.evict_any();
             if self.throttles[0].allows() {
                 warn!(
-                    "too many connections, so new ones replace those that are not admitted; look \
-                     for a client that floods the node (the latest is {source})"
+                    "too many connections, so new ones replace those that are not admitted; check \
+                     {}, which has the most of those",
+                    self.table().pending.largest()
                 );
             }
         }
@@ -214,14 +208,13 @@ impl ConnectionLimits {
             source,
             accepted_at: Instant::now(),
             is_client: AtomicBool::new(false),
-            is_peer: AtomicBool::new(false),
-            has_anonymous_calls: AtomicBool::new(false),
-            has_logged_in: AtomicBool::new(false),
+            owner: OnceLock::new(),
+            progress: AtomicU64::new(0),
             uses: AtomicUsize::new(0),
             used_at_ms: AtomicU64::new(0),
             evicted: SetOnce::new(),
         });
-        table.pending.insert(activity.clone());
+        table.pending.insert(source, activity.clone());
         let usage = Usage { limits: self.clone(), activity };
         ConnectionPermit { usage, socket: Mutex::new(socket), served: SetOnce::new() }
     }
@@ -230,7 +223,7 @@ impl ConnectionLimits {
     pub fn shed(&self, count: usize) {
         let (mut table, now) = (self.table(), Instant::now());
         for _ in 0..count {
-            let idle = |_: &Pool, it: &Activity| Some(it.idle_time(now)).filter(|t| *t >= IDLE_MIN);
+            let idle = |_, it: &Activity| Some(it.idle_time(now)).filter(|t| *t >= IDLE_MIN);
             let _ = table.pending.evict(idle)
                 || table.clients.evict(idle)
                 || table.clients.evict_any()
@@ -283,6 +276,17 @@ impl ConnectionPermit {
         self.usage.activity.is_client.load(Relaxed)
     }
 
+    /// Counts the connection as that of `tenant`, unless another one has logged in on it before.
+    pub fn set_owner(&self, tenant: u64, name: String) {
+        let Usage { limits, activity } = &self.usage;
+        if tenant != NO_LOGIN && activity.owner.set((tenant, name)).is_ok() {
+            let clients = &mut limits.table().clients;
+            if let Some(activity) = clients.remove(activity.id) {
+                clients.insert(tenant, activity);
+            }
+        }
+    }
+
     /// Gives the connection a client slot. Returns `false` if there is none, and none can be freed.
     pub fn admit_as_client(&self) -> bool {
         if self.is_client() {
@@ -291,29 +295,29 @@ impl ConnectionPermit {
         let Usage { limits, activity } = &self.usage;
         let _ = self.served.set(limits.served.subscribe());
         let Table { pending, clients, .. } = &mut *limits.table();
-        let clients_max = limits.capacity.clients_max;
+        let clients_max = limits.clients_max;
         let is_full = clients.by_id.len() >= clients_max;
         if is_full && limits.throttles[1].allows() {
             warn!(
                 "all {clients_max} client connections are in use, so idle ones are closed and new \
                  ones may be served only briefly; raise --max-connections and the limit on open \
-                 files, or close clients (the latest is {})",
-                activity.source
+                 files, or check {}, which has the most",
+                clients.largest()
             );
         }
+        let tenant = activity.owner.get().map_or(NO_LOGIN, |(tenant, _)| *tenant);
         if pending.by_id.contains_key(&activity.id)
-            && (!is_full || clients.make_room_for(activity.source))
+            && (!is_full || clients.make_room_for(tenant))
             && let Some(activity) = pending.remove(activity.id)
         {
             activity.is_client.store(true, Relaxed);
-            clients.insert(activity);
+            clients.insert(tenant, activity);
         }
         self.is_client()
     }
 
     /// Exempts a peer's connection from all limits. The peer registry bounds those.
     pub fn admit_as_peer(&self) {
-        self.usage.activity.is_peer.store(true, Relaxed);
         self.release();
     }
 
@@ -343,7 +347,7 @@ impl Drop for ConnectionPermit {
     }
 }
 
-/// Accounts for the requests and buffers of one connection.
+/// Records what one connection is doing.
 #[derive(Clone, Debug)]
 pub struct Usage {
     limits: Arc<ConnectionLimits>,
@@ -354,34 +358,27 @@ impl Usage {
     /// Keeps the connection from counting as idle until the guard is dropped.
     pub fn start(&self) -> InUse {
         self.activity.uses.fetch_add(1, Relaxed);
-        InUse { usage: self.clone(), is_stream: false, anonymous_id: None }
+        InUse(self.activity.clone())
     }
 
-    /// Like [`Usage::start`], for an HTTP request or gRPC call. Returns `None` if the connection
-    /// already has as many in flight as are left for the whole node, so it cannot take them all.
-    pub fn start_stream(&self) -> Option<InUse> {
-        let ConnectionLimits { capacity, streams, throttles, .. } = &*self.limits;
-        let left = capacity.streams_max.saturating_sub(streams.load(Relaxed));
-        let own = self.activity.uses.load(Relaxed);
-        if own >= left.max(STREAMS_GUARANTEED) {
-            if throttles[2].allows() {
-                let source = self.activity.source;
-                warn!(
-                    "a connection from {source} has {own} calls in flight, and further ones are \
-                     refused; check that client, or give the node more memory"
-                );
-            }
-            return None;
-        }
-        streams.fetch_add(1, Relaxed);
-        let mut in_use = self.start();
-        in_use.is_stream = true;
-        Some(in_use)
+    /// The connection's number on this node.
+    pub fn id(&self) -> u64 {
+        self.activity.id
     }
 
-    /// The limits of the node.
-    pub fn limits(&self) -> &ConnectionLimits {
-        &self.limits
+    /// The client's address.
+    pub fn source(&self) -> IpAddr {
+        self.activity.source
+    }
+
+    /// Records that the client has taken or delivered data.
+    pub fn record_progress(&self) {
+        self.activity.progress.fetch_add(1, Relaxed);
+    }
+
+    /// A number that changes with every [`Usage::record_progress`].
+    pub fn progress(&self) -> u64 {
+        self.activity.progress.load(Relaxed)
     }
 
     /// Closes the connection.
@@ -397,42 +394,31 @@ impl Usage {
 
 /// Marks a connection as busy while it exists.
 #[derive(Debug)]
-pub struct InUse {
-    usage: Usage,
-    is_stream: bool,
-    /// Set for a call in the pool of [`anonymous`] calls.
-    anonymous_id: Option<u64>,
-}
+pub struct InUse(Arc<Activity>);
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        let Usage { limits, activity } = &self.usage;
+        let Self(activity) = self;
         activity.used_at_ms.store(activity.accepted_at.elapsed().as_millis() as u64, Relaxed);
         activity.uses.fetch_sub(1, Relaxed);
-        if self.is_stream {
-            limits.streams.fetch_sub(1, Relaxed);
-        }
-        if let Some(id) = self.anonymous_id {
-            self.usage.end_anonymous(id);
-        }
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use futures_util::FutureExt;
 
-    pub(super) fn connect(limits: &Arc<ConnectionLimits>, host: u8) -> ConnectionPermit {
+    pub(crate) fn connect(limits: &Arc<ConnectionLimits>, host: u8) -> ConnectionPermit {
         limits.register([10, 0, 0, host].into()).now_or_never().unwrap()
     }
 
     #[test]
-    fn busy_clients_make_way_only_for_an_address_with_fewer_connections() {
-        let limits =
-            Arc::new(ConnectionLimits::new(Capacity { clients_max: 4, ..Capacity::default() }));
-        let admit = |host| {
-            let permit = connect(&limits, host);
+    fn busy_clients_make_way_only_for_a_tenant_with_fewer_connections() {
+        let limits = Arc::new(ConnectionLimits::new(4));
+        let admit = |tenant| {
+            let permit = connect(&limits, 1);
+            permit.set_owner(NO_LOGIN + tenant, String::new());
             let in_use = permit.usage().start();
             (permit.admit_as_client(), permit, in_use)
         };
@@ -445,17 +431,5 @@ mod tests {
             (limits.resources().connections, limits.resources().pending_connections),
             (0, 0)
         );
-    }
-
-    #[test]
-    fn one_connection_gets_half_of_the_streams_that_are_left() {
-        let limits =
-            Arc::new(ConnectionLimits::new(Capacity { streams_max: 32, ..Capacity::default() }));
-        let take_all = |host| {
-            let permit = connect(&limits, host);
-            std::iter::from_fn(|| permit.usage().start_stream()).collect::<Vec<_>>()
-        };
-        assert_eq!([1; 5].map(take_all).each_ref().map(Vec::len), [16, 8, 4, 4, 4]);
-        assert_eq!(take_all(1).len(), 16);
     }
 }

@@ -5,12 +5,13 @@
 
 mod audit;
 mod batching;
+mod clients;
 
 use crate::api::Api;
 use crate::api::observers::PendingReport;
 use crate::background;
 use crate::error::StartupError;
-use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Responder};
+use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs};
 use crate::node::control::Console;
 use crate::node::loader::SnapshotLoader;
 use crate::node::monitor::{Monitor, RequestKind};
@@ -23,7 +24,7 @@ use crate::transport::links::Links;
 use crate::transport::{Leadership, LocalNode};
 use audit::Audit;
 use batching::Batcher;
-use hashbrown::HashMap;
+use clients::Clients;
 use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::Ticket;
 use raft_core::raft::event::Event;
@@ -33,7 +34,7 @@ use raft_core::request::Reply;
 use raft_core::request::Request;
 use raft_core::store::auth::{AuthChange, ROOT, Secret};
 use raft_core::store::command::Write;
-use raft_core::store::watch::{WatchRequest, WatchResponse};
+use raft_core::store::watch::WatchRequest;
 use raft_core::telemetry::Collector;
 use raft_net::clock::Clock;
 use raft_net::password::random_bytes;
@@ -42,7 +43,7 @@ use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::yield_now;
 use tracing::{info, warn};
 
@@ -69,10 +70,7 @@ pub(crate) struct Driver {
     next_report: PendingReport,
     batcher: Batcher,
     audit: Audit,
-    /// The requests in flight. The replica bounds their number and responds to every one.
-    in_flight: HashMap<Ticket, (Responder, RequestKind)>,
-    /// The response channel of each open watch stream.
-    watch_streams: HashMap<Ticket, mpsc::UnboundedSender<WatchResponse>>,
+    clients: Clients,
 }
 
 impl Driver {
@@ -90,6 +88,7 @@ impl Driver {
         let timeout = node.inbox.timing().election_timeout_min;
         let mut driver = Self {
             monitor: Monitor::new(node.metrics.clone(), replica.raft(), timeout, clock.now()),
+            clients: Clients::new(api.budget.clone(), node.inbox.clone()),
             links: Links::new(&node),
             transcript: Transcript::new(&node.identity, &configuration),
             node,
@@ -106,8 +105,6 @@ impl Driver {
             next_report: PendingReport::default(),
             batcher: Batcher::default(),
             audit: Audit::default(),
-            in_flight: HashMap::new(),
-            watch_streams: HashMap::new(),
         };
         driver.adopt_configuration(&configuration);
         driver
@@ -139,7 +136,7 @@ impl Driver {
             if let Some(write) = write {
                 self.writer.write(write);
             }
-            let effects = self.replica.effects();
+            let effects = self.replica.effects_within(&mut self.clients);
             self.stop_if_outdated();
             stop_if_too_small(self.replica.refused_for_quota(), &self.node);
             if self.node.fatal.check().is_err() {
@@ -148,7 +145,12 @@ impl Driver {
             self.execute(effects);
             if self.replica.has_complete_state() {
                 let evictions = self.replica.early_evictions();
-                self.quota_log.update(self.replica.store(), evictions, self.node.quota_bytes);
+                self.quota_log.update(
+                    self.replica.store(),
+                    evictions,
+                    self.node.quota_bytes,
+                    &self.api.budget,
+                );
             }
             let raft = self.replica.raft();
             self.writer.set_commit(raft.durable_commit());
@@ -156,7 +158,7 @@ impl Driver {
             let deadline = self.replica.deadline();
             // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
             // on this thread must still get their turn.
-            if !inbound.clients.is_empty() {
+            if !inbound.clients.is_empty() || self.batcher.deadline() <= self.clock.now() {
                 yield_now().await;
             }
             let wake_at = deadline
@@ -169,7 +171,7 @@ impl Driver {
                 change = disk.changed() => if change.is_err() { return },
                 is_open = inbound.wait(&mut batch) => if !is_open { return },
                 // Even an expired timer can take 1 ms to fire.
-                () = ready(()), if deadline <= self.clock.now() => {}
+                () = ready(()), if deadline.min(self.batcher.deadline()) <= self.clock.now() => {}
                 () = &mut timer => {}
             }
             self.step_inputs(&mut batch, &mut inbound, &mut disk);
@@ -225,15 +227,17 @@ impl Driver {
                     }
                 }
                 Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
-                Inbound::Release(ticket) => self.replica.step(now, Input::Release(ticket)),
-                Inbound::OpenWatchStream { stream, responses } => {
-                    self.watch_streams.insert(stream, responses);
+                Inbound::Room(holder, charge) => {
+                    self.replica.step(now, Input::Room { holder, is_granted: charge.is_some() });
+                    self.clients.on_room(holder, charge);
                 }
-                Inbound::Watch(stream, caller, request) => {
+                Inbound::OpenWatchStream(stream, sink) => self.clients.open_stream(stream, sink),
+                Inbound::Watch(stream, caller, request, _permit) => {
+                    let flow = self.clients.flow_of_stream(stream);
                     if request == WatchRequest::Close {
-                        self.watch_streams.remove(&stream);
+                        self.clients.close_stream(stream);
                     }
-                    self.replica.step(now, Input::Watch { stream, caller, request });
+                    self.replica.step(now, Input::Watch { stream, flow, caller, request });
                 }
                 Inbound::CloneState(reply) => drop(reply.send(self.replica.clone_state())),
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
@@ -255,10 +259,8 @@ impl Driver {
         }
         if self.node.inbox.take_abandoned() {
             // An administrative change runs to its end, so that the audit log gets its outcome.
-            let abandoned = self.in_flight.extract_if(|ticket, (responder, _)| {
-                responder.is_abandoned() && !self.audit.contains(*ticket)
-            });
-            abandoned.for_each(|(ticket, _)| self.replica.step(now, Input::Release(ticket)));
+            let abandoned = self.clients.take_abandoned(|ticket| self.audit.contains(ticket));
+            abandoned.for_each(|ticket| self.replica.step(now, Input::Release(ticket)));
         }
         for (requests, caller) in self.batcher.take(now) {
             for (mut request, responder) in requests {
@@ -273,7 +275,7 @@ impl Driver {
                 let (ticket, kind) = (self.last_ticket, RequestKind::of(&request));
                 self.audit.on_request(ticket, &caller, &request);
                 self.replica.step(now, responder.input(ticket, caller.clone(), request));
-                self.in_flight.insert(ticket, (responder, kind));
+                self.clients.add_request(ticket, responder, kind);
             }
         }
     }
@@ -323,16 +325,10 @@ impl Driver {
             if let Ok(Reply::Status(status)) = &mut response {
                 status.resources = self.api.resources();
             }
-            let hold =
-                self.replica.large_reply(ticket).map(|size| self.node.inbox.hold(ticket, size));
-            if let Some((responder, kind)) = self.in_flight.remove(&ticket) {
-                self.monitor.on_response(kind, &response);
-                responder.send(response, hold);
-            }
+            self.clients.respond(ticket, response, |kind, it| self.monitor.on_response(kind, it));
         }
         for (stream, response) in watch {
-            // Sending fails if the stream was dropped and its `Close` is still in the inbox.
-            let _ = self.watch_streams.get(&stream).map(|responses| responses.send(response));
+            self.clients.send_watched(stream, response);
         }
         for event in &events {
             match (event, &self.loader) {

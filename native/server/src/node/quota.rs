@@ -1,5 +1,6 @@
 //! Derives the quota from the disk, and reports on it.
 
+use crate::budget::Budget;
 use crate::error::StartupError;
 use crate::inbox::Inbound;
 use crate::node::resources::MemoryPlan;
@@ -90,6 +91,7 @@ impl QuotaLog {
         store: &Store,
         early_evictions: (u64, Option<Duration>),
         own_quota: Option<u64>,
+        budget: &Budget,
     ) {
         let Some(quota) = store.quota() else { return };
         if self.quota.replace(quota) != Some(quota) && own_quota.is_some_and(|own| quota < own) {
@@ -104,8 +106,10 @@ impl QuotaLog {
         {
             warn!(
                 "the quota of {quota} bytes has forced out history older than {} s, so paged lists \
-                 and resumed watches may fail as compacted; raise --quota on every node",
-                reach.as_secs()
+                 and resumed watches may fail as compacted; raise --quota on every node, or check \
+                 {}, which has sent this node the most",
+                reach.as_secs(),
+                budget.largest_sender()
             );
         }
         match (self.is_full, store.is_full()) {
@@ -113,7 +117,9 @@ impl QuotaLog {
                 self.is_full = true;
                 warn!(
                     "alarm NOSPACE raised: the store has reached its quota of {quota} bytes and \
-                     rejects writes that add data; delete keys, or raise --quota on every node"
+                     rejects writes that add data; delete keys, or raise --quota on every node; {} \
+                     has sent this node the most",
+                    budget.largest_sender()
                 );
             }
             (true, false) => {

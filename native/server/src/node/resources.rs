@@ -1,6 +1,7 @@
 //! Divides the node's memory between its consumers.
 
-use crate::net::limits::Capacity;
+use crate::api::Capacity;
+use crate::budget::REQUEST_BYTES;
 use raft_core::config::Limits;
 
 /// The memory of an empty node in bytes: threads, buffers for peers and the disk, and sessions.
@@ -9,8 +10,11 @@ const BASE_BYTES: u64 = 64 << 20;
 /// The least memory that is divided, in bytes. With less, the largest request would not fit.
 const DIVIDED_BYTES_MIN: u64 = 128 << 20;
 
-/// The approximate memory of an idle connection, and of an HTTP/2 stream, in bytes.
-const CONNECTION_BYTES: usize = 32 << 10;
+/// The approximate memory of a connection apart from its calls, in bytes.
+const CONNECTION_BYTES: usize = 48 << 10;
+
+/// The largest budget for clients, in bytes. More would only let queues grow.
+const BUDGET_BYTES_MAX: usize = u32::MAX as usize;
 
 /// The memory that a node divides between the store, the log and its connections.
 ///
@@ -42,11 +46,10 @@ impl MemoryPlan {
             snapshot_log_bytes: default.snapshot_log_bytes.min(log_bytes),
             snapshot_log_entries: default.snapshot_log_entries.min(entries(log_bytes)),
             log_keep_bytes: default.log_keep_bytes.min(queue_bytes),
-            uncommitted_bytes_max: default.uncommitted_bytes_max.min(queue_bytes),
-            requests_max: default.requests_max.min(queue_bytes >> 12),
-            reply_window_bytes: default.reply_window_bytes.min(queue_bytes),
-            reply_bytes_max: default.reply_bytes_max.min(self.capacity(None).buffer_bytes_max),
-            watches_max: default.watches_max.min(log_bytes >> 10),
+            write_window_bytes: default.write_window_bytes.min(self.bytes / 64),
+            inflight_bytes_max: default.inflight_bytes_max.min(self.bytes / 64),
+            requests_max: 2 * self.capacity(None).budget_bytes / REQUEST_BYTES,
+            reply_bytes_max: default.reply_bytes_max.min(self.capacity(None).budget_bytes / 2),
             ..default
         }
     }
@@ -54,9 +57,8 @@ impl MemoryPlan {
     /// What the connections may use. `clients_max` overrides the default number of clients.
     pub(crate) fn capacity(self, clients_max: Option<usize>) -> Capacity {
         Capacity {
-            clients_max: clients_max.unwrap_or(self.bytes / 4 / CONNECTION_BYTES),
-            streams_max: self.bytes / 8 / CONNECTION_BYTES,
-            buffer_bytes_max: self.bytes / 6,
+            clients_max: clients_max.unwrap_or(self.bytes / 8 / CONNECTION_BYTES),
+            budget_bytes: BUDGET_BYTES_MAX.min(self.bytes / 4),
         }
     }
 }
@@ -67,17 +69,16 @@ mod tests {
 
     #[test]
     fn limits_are_lowered_only_on_a_small_machine() {
-        let reply_bytes_max = 672 << 20;
+        let (reply_bytes_max, requests_max) = (504 << 20, 672 << 10);
         assert_eq!(
             MemoryPlan::new(4 << 30).limits(),
-            Limits { reply_bytes_max, ..Limits::default() }
+            Limits { reply_bytes_max, requests_max, ..Limits::default() }
         );
         let small = MemoryPlan::new(400 << 20);
-        let Limits { snapshot_log_bytes, log_keep_bytes, uncommitted_bytes_max, .. } =
-            small.limits();
+        let Limits { snapshot_log_bytes, log_keep_bytes, write_window_bytes, .. } = small.limits();
         assert_eq!(small.quota_bytes(), 84 << 20);
-        assert!(snapshot_log_bytes + log_keep_bytes + uncommitted_bytes_max < 50 << 20);
+        assert!(snapshot_log_bytes + log_keep_bytes + write_window_bytes < 50 << 20);
         let tiny = MemoryPlan::new(0).limits();
-        assert!(tiny.uncommitted_bytes_max > 2 * tiny.request_bytes_max);
+        assert!(tiny.write_window_bytes > tiny.request_bytes_max);
     }
 }

@@ -1,7 +1,7 @@
 //! Inbound peer connections: validates the peer and passes its messages to the driver.
 
+use crate::budget::meter;
 use crate::inbox::Inbound;
-use crate::net::meter;
 use crate::transport::authenticate::check_peer;
 use crate::transport::registry::Registration;
 use crate::transport::{LocalNode, PING_INTERVAL, SILENCE_TIMEOUT};

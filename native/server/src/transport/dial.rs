@@ -442,6 +442,7 @@ mod tests {
         let write = Write::set("key".into(), value, Condition::Any);
         let request = Request::Write { session: None, write, count_replicas: false };
         let body = PeerBody::Forward {
+            flow: Default::default(),
             ticket: Ticket(ticket),
             caller: Caller::Anonymous,
             request: Box::new(request),

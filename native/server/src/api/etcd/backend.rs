@@ -1,23 +1,24 @@
 //! What the services share: access to the store, response headers, and the lifetime of streams.
 
-use super::{errors, framing};
+use super::errors;
+use super::framing::{Encoded, EncodedBody, Outgoing};
 use crate::api::Api;
-use crate::inbox::Hold;
-use crate::net::limits::Usage;
+use crate::budget::Charge;
+use crate::inbox::{CallContext, Format};
 use crate::net::presence::Presence;
 use axum::http::HeaderMap;
 use futures_util::stream;
 use raft_client::{Client, ClientError, ConnectOptions, Login};
 use raft_core::error::Error;
+use raft_core::fair::Purpose;
 use raft_core::id::{NodeId, Revision};
 use raft_core::replica::Availability;
 use raft_core::request::{self, Reply, Request};
-use raft_core::store::auth::Caller;
 use raft_etcd_api::etcdserverpb::ResponseHeader;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::mpsc::{self, error::SendTimeoutError};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tonic::codegen::BoxStream;
 use tonic::{Response, Status};
@@ -28,11 +29,14 @@ pub(super) const REQUIRE_LEADER: &str = "hasleader";
 /// How many responses of a stream may wait for a slow client.
 const STREAM_CAPACITY: usize = 8;
 
-/// A stream counts as stalled once its client has read nothing for this long.
-const STALL_DELAY: Duration = Duration::from_millis(100);
+/// The charge of a stream covers responses up to this size, in bytes.
+const COVERED_BYTES: usize = 512;
 
-/// What a stalled stream is charged, in bytes, for its queued responses and its unread requests.
-const STALLED_BYTES: usize = 1 << 20;
+/// tonic encodes a reply up to this size, in bytes. Its buffer has room for that.
+const TONIC_BYTES_MAX: usize = 8 << 10;
+
+/// How long a stream outlives its credential, so that its watches can say why they have ended.
+const ENDED_STREAM_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a stream without a log-in stays open. It is not refused at once, because etcd's clients
 /// expect the refusal of each watch within the stream, and log in again when they see it.
@@ -45,35 +49,35 @@ pub(super) type Answer<T> = Result<Response<T>, Status>;
 #[derive(Clone, Debug)]
 pub(super) struct Backend {
     pub(super) api: Arc<Api>,
-    /// On whose behalf all requests are made.
-    pub(super) caller: Caller,
+    pub(super) context: CallContext,
     pub(super) presence: Presence,
 }
 
 /// The sending end of a response stream.
-pub(super) struct Outbox<T>(mpsc::Sender<Result<T, Status>>, Option<Usage>);
+pub(super) struct Outbox(mpsc::Sender<Outgoing>, CallContext);
 
-impl<T> Outbox<T> {
+impl Outbox {
     /// Sends a response, waiting while the client is not reading. Fails if the client has gone.
-    pub(super) async fn send(&self, response: T) -> Result<(), Status> {
-        let gone = || Status::cancelled("the client has gone");
-        match self.0.send_timeout(Ok(response), STALL_DELAY).await {
-            Err(SendTimeoutError::Timeout(response)) => {
-                let _charge = self.1.as_ref().map(|usage| usage.force_charge(STALLED_BYTES));
-                self.0.send(response).await.map_err(|_| gone())
-            }
-            sent => sent.map_err(|_| gone()),
+    pub(super) async fn send(&self, response: impl prost::Message) -> Result<(), Status> {
+        let (bytes, mut charge) = (response.encoded_len(), None);
+        if bytes > COVERED_BYTES {
+            let bytes = bytes * self.1.format.copies();
+            // The caller may hold a reply or events, so this cannot wait behind those.
+            let waiting = self.1.account().wait_for(Purpose::Transfer, bytes);
+            charge = Some(waiting.await.map_err(errors::status)?);
         }
+        self.send_encoded(Encoded::of(&response), charge).await
     }
-}
 
-/// Responds with `message`. The `hold` of a large reply lasts until the message is encoded.
-pub(super) fn respond<T>(message: T, hold: Option<Hold>) -> Response<T> {
-    let mut response = Response::new(message);
-    if let Some(hold) = hold {
-        response.extensions_mut().insert(hold);
+    /// Like [`Outbox::send`], for a response that is charged already.
+    pub(super) async fn send_encoded(
+        &self,
+        response: Encoded,
+        charge: Option<Charge>,
+    ) -> Result<(), Status> {
+        let sent = self.0.send(Ok((response, charge))).await;
+        sent.map_err(|_| Status::cancelled("the client has gone"))
     }
-    response
 }
 
 /// Whether a call has the metadata [`REQUIRE_LEADER`].
@@ -82,8 +86,22 @@ pub(super) fn requires_leader(metadata: &HeaderMap) -> bool {
 }
 
 impl Backend {
-    pub(super) fn new(api: Arc<Api>) -> Self {
-        Self { api, caller: Caller::Untrusted { has_token: false }, presence: Presence::ALWAYS }
+    /// Responds with the message that `convert` makes of the latest reply.
+    pub(super) async fn respond<T: prost::Message + Default>(
+        &self,
+        convert: impl FnOnce() -> T + Send + 'static,
+    ) -> Answer<T> {
+        if self.context.reply_bytes() <= TONIC_BYTES_MAX {
+            return Ok(Response::new(convert()));
+        }
+        let encoding = Box::pin(self.context.encode_reply(|| Encoded::of(&convert())));
+        let encoded = encoding.await.map_err(errors::status)?;
+        if self.context.format == Format::Protobuf {
+            self.context.shrink_reply(encoded.len());
+        }
+        let mut response = Response::new(T::default());
+        response.extensions_mut().insert(EncodedBody::new(stream::iter([Ok((encoded, None))])));
+        Ok(response)
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
@@ -107,24 +125,20 @@ impl Backend {
         self.header(Revision(self.api.node.revision.load(Ordering::Relaxed)))
     }
 
-    /// Executes a request whose reply is small.
+    /// Executes a request.
     pub(super) async fn call<T>(&self, request: impl Into<Request>) -> Result<T, Status>
     where
         T: TryFrom<Reply, Error = Error>,
     {
-        Ok(self.try_call(request).await.map_err(errors::status)?.0)
+        self.try_call(request).await.map_err(errors::status)
     }
 
-    /// Executes a request whose reply may be large. Pass the hold on to [`respond`].
-    pub(super) async fn try_call<T>(
-        &self,
-        request: impl Into<Request>,
-    ) -> Result<(T, Option<Hold>), Error>
+    /// Like [`Backend::call`], but leaves the error untranslated.
+    pub(super) async fn try_call<T>(&self, request: impl Into<Request>) -> Result<T, Error>
     where
         T: TryFrom<Reply, Error = Error>,
     {
-        let (reply, hold) = self.api.call(&self.caller, request.into()).await?;
-        Ok((reply.try_into()?, hold))
+        self.api.call(&self.context, request.into()).await?.try_into()
     }
 
     /// Translates the error of a read. etcd's error for a large request does not fit a large reply.
@@ -138,7 +152,7 @@ impl Backend {
 
     /// Checks that the caller is an administrator, for a call that the replica does not check.
     pub(super) async fn require_root(&self) -> Result<(), Status> {
-        self.api.auth.require_root(&self.caller).await.map_err(errors::status)
+        self.api.auth.require_root(&self.context.caller).await.map_err(errors::status)
     }
 
     /// This node's status, which needs no quorum.
@@ -148,14 +162,16 @@ impl Backend {
 
     /// Executes a membership change or leadership transfer at the leader, at most once.
     pub(super) async fn call_leader(&self, request: Request) -> request::Response {
-        self.api.auth.require_root(&self.caller).await?;
+        self.api.auth.require_root(&self.context.caller).await?;
         let inbox = &self.api.node.inbox;
-        match inbox.call(self.caller.clone(), request.clone()).await {
+        match inbox.call(self.context.caller.clone(), request.clone()).await {
             Err(error) if error.is_transient() && error != Error::OutcomeUnknown => {}
             response => return response,
         }
         // The request was not executed. The client library finds the leader and waits for its turn.
-        let Reply::Status(status) = inbox.call(self.caller.clone(), Request::Status).await? else {
+        let Reply::Status(status) =
+            inbox.call(self.context.caller.clone(), Request::Status).await?
+        else {
             return Err(Error::NoQuorum);
         };
         let mut members: Vec<_> = status.configuration.members.into_values().collect();
@@ -163,7 +179,7 @@ impl Backend {
         let addresses = members.into_iter().map(|member| member.address).collect();
         let client = Client::new(addresses, inbox.timing().request_timeout);
         // Without a log-in, the leader would take this node's certificate for the caller's.
-        let login = Some(Login::with_token(self.api.auth.token_for(&self.caller)));
+        let login = Some(Login::with_token(self.api.auth.token_for(&self.context.caller)));
         let options = ConnectOptions { login, ..self.api.node.connect_options() };
         match client.with_options(options).request(request).await {
             Ok(reply) => Ok(reply),
@@ -184,39 +200,41 @@ impl Backend {
         }
     }
 
-    /// Fails after [`ANONYMOUS_STREAM_TIMEOUT`] if the caller has no log-in during that time.
-    async fn check_login(&self) -> Result<(), Error> {
-        if self.api.auth.require_login(&self.caller).is_err() {
+    /// Resolves a while after the caller has lost its log-in, or has never had one.
+    async fn logged_out(&self) -> Error {
+        let (auth, caller) = (&self.api.auth, &self.context.caller);
+        if auth.require_login(caller).is_err() {
             sleep(ANONYMOUS_STREAM_TIMEOUT).await;
-            self.api.auth.require_login(&self.caller)?;
+            return auth.ended(caller).await;
         }
-        Ok(())
+        let error = auth.ended(caller).await;
+        sleep(ENDED_STREAM_TIMEOUT).await;
+        error
     }
 
     /// Answers `request` with the responses of `produce`, which runs until it returns, the client
     /// goes away, or the call is [interrupted](Self::interrupted).
     ///
     /// The producer is a task, because the response is not polled while its client does not read.
-    /// A producer that was suspended in the queue for the driver's inbox would block other clients.
     pub(super) fn respond_with_stream<R, T, F>(
         &self,
         request: tonic::Request<R>,
-        produce: impl FnOnce(Self, R, Outbox<T>) -> F,
+        produce: impl FnOnce(Self, R, Outbox) -> F,
     ) -> Answer<BoxStream<T>>
     where
         T: prost::Message + 'static,
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let requires_leader = requires_leader(request.metadata().as_ref());
-        let (sender, receiver) = mpsc::channel(STREAM_CAPACITY);
-        let outbox = Outbox(sender.clone(), request.extensions().get().cloned());
+        let (sender, mut receiver) = mpsc::channel(STREAM_CAPACITY);
+        let outbox = Outbox(sender.clone(), self.context.clone());
         let producing = produce(self.clone(), request.into_inner(), outbox);
         let backend = self.clone();
         tokio::spawn(async move {
             let result = tokio::select! {
                 result = producing => result.map_err(errors::from_transport),
                 status = backend.interrupted(requires_leader) => Err(status),
-                Err(error) = backend.check_login() => Err(errors::status(error)),
+                error = backend.logged_out() => Err(errors::status(error)),
                 () = sender.closed() => Ok(()),
             };
             if let Err(status) = result {
@@ -224,7 +242,8 @@ impl Backend {
             }
         });
         let mut response = Response::<BoxStream<T>>::new(Box::pin(stream::empty()));
-        response.extensions_mut().insert(framing::encode_stream(receiver, self.api.limits.clone()));
+        let responses = stream::poll_fn(move |context| receiver.poll_recv(context));
+        response.extensions_mut().insert(EncodedBody::new(responses));
         Ok(response)
     }
 }

@@ -94,7 +94,7 @@ impl Backend {
     async fn configuration(&self, catch_up: bool) -> Result<Configuration, Status> {
         if catch_up && self.leader().is_some() {
             let any_read = Read::Txn(Txn::default());
-            let _ = timeout(CONTACT_TIMEOUT, self.api.call(&self.caller, any_read.into())).await;
+            let _ = timeout(CONTACT_TIMEOUT, self.api.call(&self.context, any_read.into())).await;
         }
         Ok(self.node_status().await?.configuration)
     }

@@ -11,11 +11,10 @@ use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds
 use raft_core::store::txn::{
     Compare, Delete, OPERATIONS_MAX, Op, OpResult, Put, Relation, Target, Txn, TxnResult,
 };
-use raft_core::store::watch::KeyChange;
 use raft_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raft_etcd_api::etcdserverpb::{self as pb, ResponseHeader, request_op, response_op};
-use raft_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
+use raft_etcd_api::mvccpb::KeyValue;
 use tonic::Status;
 
 /// Copies bytes out of a request, so that the store does not keep the connection's buffer alive.
@@ -187,15 +186,6 @@ pub(super) fn key_value(item: Item) -> KeyValue {
         version: item.version.cast_signed(),
         value: item.value.map(shared).unwrap_or_default(),
         lease: item.lease.map_or(0, |lease| lease.0.cast_signed()),
-    }
-}
-
-pub(super) fn event(change: &KeyChange) -> Event {
-    let kind = if change.item.value.is_some() { EventType::Put } else { EventType::Delete };
-    Event {
-        r#type: kind.into(),
-        kv: Some(key_value(change.item.clone())),
-        prev_kv: change.previous.clone().map(key_value),
     }
 }
 

@@ -46,7 +46,8 @@ impl Election for Backend {
         let RangeResult { mut items, revision, .. } =
             read_leader(self, &request.get_ref().name).await?;
         let leader = items.pop().ok_or_else(|| Status::unknown("election: no leader"))?;
-        Ok(Response::new(leader_response(self, leader, revision)))
+        let response = leader_response(self, leader, revision);
+        self.respond(|| response).await
     }
 
     type ObserveStream = BoxStream<pb::LeaderResponse>;
@@ -68,18 +69,16 @@ impl Election for Backend {
 }
 
 /// Waits for a leader, and reports its values until its key is deleted.
-async fn observe_tenure(
-    backend: &Backend,
-    name: &[u8],
-    outbox: &Outbox<pb::LeaderResponse>,
-) -> Result<(), Status> {
+async fn observe_tenure(backend: &Backend, name: &[u8], outbox: &Outbox) -> Result<(), Status> {
     let mut result = read_leader(backend, name).await?;
     let (mut tenure, watch) = Tenure::new(name, &result);
     if let Some(leader) = result.items.pop() {
         outbox.send(leader_response(backend, leader, result.revision)).await?;
     }
-    let mut stream = backend.open_watches(vec![watch]).await;
-    while let Some(changes) = queue::next_changes(&mut stream).await.map_err(errors::status)? {
+    let mut stream = backend.open_watches(vec![watch]).await.map_err(errors::status)?;
+    while let Some((changes, _charge)) =
+        queue::next_changes(&mut stream).await.map_err(errors::status)?
+    {
         for change in changes {
             match tenure.on_change(&change) {
                 Some(Observation::Leader(item)) => {

@@ -1,149 +1,54 @@
-//! Bounds the memory of gRPC messages.
+//! The framing of gRPC messages.
 //!
-//! tonic allocates for a message as soon as it sees the length, decodes any number of list
-//! elements, and keeps its largest buffer for as long as a stream is open. Requests therefore pass
-//! through [`check_request`] first, and response streams are encoded by [`encode_stream`].
+//! tonic decodes any number of list elements, doubles its buffer while it encodes, and keeps its
+//! largest one for as long as a stream is open. Requests are therefore measured first, and streams
+//! and large replies are encoded here.
 
-use super::errors;
-use crate::api::auth::{ANONYMOUS_BYTES_MAX, Remote};
-use crate::inbox::Hold;
-use crate::net::limits::{Charge, ConnectionLimits, Usage};
-use axum::body::{Body, BodyDataStream, Bytes};
-use axum::extract::Request;
+use crate::budget::Charge;
+use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
-use axum::response::Response;
-use futures_util::{FutureExt as _, StreamExt as _, stream};
-use http_body_util::{BodyExt as _, StreamBody};
+use futures_util::{Stream, StreamExt as _, stream};
+use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use raft_core::error::Error;
-use raft_core::store::txn::ELEMENTS_MAX;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use tonic::Status;
 
 /// The largest gRPC message that a client may send, as in etcd.
-pub(super) const MESSAGE_BYTES_MAX: usize = 2 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The length of a message's prefix: a compression flag and a 32-bit length.
-const PREFIX_BYTES: usize = 5;
-
-/// A request is in memory three times: here, in tonic, and as a request to the store.
-const COPIES: usize = 3;
-
-/// Responses that are ready are sent together until they reach this size, in bytes.
-const BATCH_BYTES: usize = 8 << 10;
-
-/// A larger response is encoded off the HTTP threads.
-const INLINE_BYTES_MAX: usize = 1 << 20;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// How deeply protobuf messages may nest before prost rejects them.
 const NESTING_MAX: usize = 100;
 
-/// The charge for a call's largest request. Both the call and its request body hold it.
-pub(super) type SharedCharge = Arc<Mutex<Charge>>;
+/// A shorter value is copied, which is cheaper than sharing it.
+const SHARED_BYTES_MIN: usize = 512;
 
-/// Makes the request's body yield whole messages only, each of them charged and checked.
-pub(super) fn check_request(request: Request) -> (Request, SharedCharge) {
-    let (usage, is_txn) =
-        (request.extensions().get().cloned(), request.uri().path().ends_with("/Txn"));
-    let login_error = Remote::of(request.extensions()).login_error.clone();
-    let charge = SharedCharge::default();
-    let request = request.map(|body| {
-        let (body, charge) = (body.into_data_stream(), charge.clone());
-        let reader = Reader {
-            body,
-            unread: Bytes::new(),
-            usage,
-            charge,
-            largest: 0,
-            total: 0,
-            login_error,
-            is_txn,
-        };
-        Body::from_stream(stream::try_unfold(reader, |mut reader| async move {
-            Ok::<_, Status>(reader.next_message().await?.map(|message| (message, reader)))
-        }))
-    });
-    (request, charge)
+/// A segment is closed at about this size, so that no buffer doubles far beyond its content.
+const SEGMENT_BYTES: usize = 15 << 10;
+
+/// The length of the first message in `bytes` with its prefix, if the prefix is complete.
+pub(crate) fn framed_length(bytes: &[u8]) -> Option<usize> {
+    let [_, length @ ..] = *bytes.first_chunk::<PREFIX_BYTES>()?;
+    Some(PREFIX_BYTES.saturating_add(u32::from_be_bytes(length) as usize))
 }
 
-struct Reader {
-    body: BodyDataStream,
-    unread: Bytes,
-    /// `None` for a call of the gateway, which has charged for the whole request.
-    usage: Option<Usage>,
-    charge: SharedCharge,
-    largest: usize,
-    /// The bytes of all messages so far.
-    total: usize,
-    /// Set if the caller has not logged in.
-    login_error: Option<Error>,
-    is_txn: bool,
-}
-
-impl Reader {
-    /// Returns the next message with its prefix. tonic reports one that is cut off or too large.
-    async fn next_message(&mut self) -> Result<Option<Bytes>, Status> {
-        self.fill(PREFIX_BYTES).await?;
-        let length = match self.unread.first_chunk::<PREFIX_BYTES>() {
-            Some([_, length @ ..]) => u32::from_be_bytes(*length) as usize,
-            None => 0,
-        };
-        self.total = self.total.saturating_add(length).saturating_add(PREFIX_BYTES);
-        if let Some(error) = self.login_error.as_ref().filter(|_| self.total > ANONYMOUS_BYTES_MAX)
-        {
-            return Err(errors::status(error.clone()));
-        }
-        let length = if length > MESSAGE_BYTES_MAX { 0 } else { length };
-        if let Some(usage) = self.usage.as_ref().filter(|_| length > self.largest) {
-            let overloaded = || errors::status(Error::Overloaded { retry_after_ms: 1_000 });
-            let charge = usage.try_charge(COPIES * length).ok_or_else(overloaded)?;
-            *self.charge.lock().unwrap_or_else(PoisonError::into_inner) = charge;
-            self.largest = length;
-        }
-        self.fill(PREFIX_BYTES + length).await?;
-        let message = self.unread.split_to(self.unread.len().min(PREFIX_BYTES + length));
-        let content = message.get(PREFIX_BYTES..).unwrap_or_default();
-        // An element takes at least two bytes.
-        if self.is_txn && length > 2 * ELEMENTS_MAX && count_elements(content, 0) > ELEMENTS_MAX {
-            return Err(errors::status(Error::TooManyOperations));
-        }
-        Ok(Some(message).filter(|message| !message.is_empty()))
-    }
-
-    /// Reads until `length` bytes are unread, or the body has ended.
-    async fn fill(&mut self, length: usize) -> Result<(), Status> {
-        let mut joined = Vec::new();
-        while self.unread.len() + joined.len() < length
-            && let Some(chunk) = self.body.next().await
-        {
-            let chunk = chunk.map_err(|error| Status::from_error(error.into_inner()))?;
-            if self.unread.is_empty() && joined.is_empty() {
-                self.unread = chunk;
-                continue;
-            }
-            joined.reserve_exact(length - joined.len());
-            joined.extend_from_slice(&std::mem::take(&mut self.unread));
-            joined.extend_from_slice(&chunk);
-        }
-        if !joined.is_empty() {
-            self.unread = joined.into();
-        }
-        Ok(())
-    }
+/// Counts the strings and messages in a request, without decoding it.
+pub(super) fn count_elements(message: &[u8], is_txn: bool) -> usize {
+    if is_txn { count_operations(message, 0) } else { fields(message).count() }
 }
 
 /// Counts the comparisons and operations of an encoded `TxnRequest`, without decoding it.
-fn count_elements(txn: &[u8], depth: usize) -> usize {
+fn count_operations(txn: &[u8], depth: usize) -> usize {
     const COMPARE: u32 = 1;
     const NESTED_TXN: u32 = 4;
     let count = |(number, element): (u32, &[u8])| {
         let is_searched = number != COMPARE && depth < NESTING_MAX;
         let nested = fields(element).filter(|(number, _)| is_searched && *number == NESTED_TXN);
-        1 + nested.map(|(_, txn)| count_elements(txn, depth + 1)).sum::<usize>()
+        1 + nested.map(|(_, txn)| count_operations(txn, depth + 1)).sum::<usize>()
     };
     fields(txn).map(count).sum()
 }
@@ -162,66 +67,95 @@ fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     })
 }
 
-/// Encodes a large unary response without waiting for the client.
-pub(super) async fn encode_large(response: Response<tonic::body::Body>, hold: Hold) -> Response {
-    let (head, body) = response.into_parts();
-    let is_quick = hold.size.memory() <= INLINE_BYTES_MAX;
-    let encode = move || {
-        let _hold = hold;
-        // The body has its only message already, so it is never pending.
-        body.collect().now_or_never()
-    };
-    let encoded = if is_quick { Ok(encode()) } else { spawn_blocking(encode).await };
-    match encoded {
-        Ok(Some(Ok(encoded))) => Response::from_parts(head, Body::new(encoded)),
-        Ok(Some(Err(status))) => status.into_http(),
-        Ok(None) | Err(_) => errors::unexpected_reply().into_http(),
+/// An encoded message in segments, of which some are shared with the store.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Encoded {
+    segments: Vec<Bytes>,
+    segment_bytes: usize,
+    tail: Vec<u8>,
+}
+
+impl Encoded {
+    pub(super) fn of(message: &impl prost::Message) -> Self {
+        Self { tail: message.encode_to_vec(), ..Self::default() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.segment_bytes + self.tail.len()
+    }
+
+    /// The buffer to append to.
+    pub(super) fn tail(&mut self) -> &mut Vec<u8> {
+        if self.tail.len() >= SEGMENT_BYTES {
+            self.close_tail();
+        }
+        &mut self.tail
+    }
+
+    fn close_tail(&mut self) {
+        self.segment_bytes += self.tail.len();
+        self.segments.push(Bytes::copy_from_slice(&self.tail));
+        self.tail.clear();
+    }
+
+    pub(super) fn push_fields(&mut self, message: &impl prost::Message) {
+        message.encode(self.tail()).expect("a vector grows as needed");
+    }
+
+    pub(super) fn push_shared(&mut self, bytes: &raft_core::bytes::Bytes) {
+        if bytes.len() < SHARED_BYTES_MIN {
+            return self.tail().extend_from_slice(bytes);
+        }
+        self.close_tail();
+        self.segment_bytes += bytes.len();
+        self.segments.push(Bytes::from_owner(bytes.clone()));
+    }
+
+    /// The message with its prefix.
+    pub(super) fn into_segments(mut self) -> Vec<Bytes> {
+        let length = u32::try_from(self.len()).unwrap_or(u32::MAX).to_be_bytes();
+        self.segments.insert(0, [&[0][..], &length].concat().into());
+        self.segments.push(self.tail.into());
+        self.segments
     }
 }
+
+/// A response with the charge for it, or the status that ends the call.
+pub(super) type Outgoing = Result<(Encoded, Option<Charge>), Status>;
 
 /// A response extension with the body to send instead of tonic's.
 #[derive(Clone)]
-pub(super) struct EncodedStream(Arc<Mutex<Option<Body>>>);
+pub(super) struct EncodedBody(Arc<Mutex<Option<Body>>>);
 
-impl EncodedStream {
+impl EncodedBody {
+    /// Sends `responses`, followed by their status. Each stays charged until the next is wanted.
+    pub(super) fn new(responses: impl Stream<Item = Outgoing> + Send + 'static) -> Self {
+        let frames =
+            responses.chain(stream::iter([Err(Status::ok(""))])).flat_map(
+                |response| match response {
+                    Ok((encoded, charge)) => {
+                        let frames = encoded.into_segments().into_iter().map(move |segment| {
+                            let _held = &charge;
+                            Frame::data(segment)
+                        });
+                        stream::iter(frames).left_stream()
+                    }
+                    Err(status) => {
+                        let mut trailers = HeaderMap::new();
+                        // This fails only for binary details, which these statuses do not have.
+                        let _ = status.add_header(&mut trailers);
+                        // A body ends with its first trailers.
+                        stream::iter([Frame::trailers(trailers)]).right_stream()
+                    }
+                },
+            );
+        let body = Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>)));
+        Self(Arc::new(Mutex::new(Some(body))))
+    }
+
     pub(super) fn take(&self) -> Option<Body> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
-}
-
-/// Encodes `responses`, followed by their status. A large response waits until there is room.
-pub(super) fn encode_stream<T: prost::Message + 'static>(
-    responses: mpsc::Receiver<Result<T, Status>>,
-    limits: Arc<ConnectionLimits>,
-) -> EncodedStream {
-    let frames = stream::unfold(Some((responses, limits, None)), |state| async move {
-        let (mut responses, limits, mut next) = state?;
-        if next.is_none() {
-            next = responses.recv().await;
-        }
-        let mut batch = Vec::new();
-        while let Some(Ok(response)) = &next
-            && (batch.is_empty() || batch.len() + response.encoded_len() <= BATCH_BYTES)
-        {
-            let length = response.encoded_len();
-            limits.wait_for_room(length).await;
-            batch.reserve(PREFIX_BYTES + length);
-            batch.push(0);
-            batch.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
-            response.encode(&mut batch).expect("a vector grows as needed");
-            next = responses.try_recv().ok();
-        }
-        if !batch.is_empty() {
-            return Some((Frame::data(Bytes::from(batch)), Some((responses, limits, next))));
-        }
-        let mut trailers = HeaderMap::new();
-        let status = next.and_then(Result::err).unwrap_or_else(|| Status::ok(""));
-        // This fails only for binary details, which these statuses do not have.
-        let _ = status.add_header(&mut trailers);
-        Some((Frame::trailers(trailers), None))
-    });
-    let body = Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>)));
-    EncodedStream(Arc::new(Mutex::new(Some(body))))
 }
 
 #[cfg(test)]
@@ -240,6 +174,6 @@ mod tests {
         let nested = RequestOp { request: Some(request_op::Request::RequestTxn(txn(vec![]))) };
         let unknown_number = [0x78, 1];
         let encoded = [&unknown_number[..], &txn(vec![nested; 2]).encode_to_vec()].concat();
-        assert_eq!(count_elements(&encoded, 0), 5 + 2 * 3);
+        assert_eq!(count_elements(&encoded, true), 5 + 2 * 3);
     }
 }

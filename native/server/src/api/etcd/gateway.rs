@@ -5,47 +5,29 @@
 
 use super::backend::REQUIRE_LEADER;
 use super::errors;
-use super::framing::MESSAGE_BYTES_MAX;
+use super::framing::{Encoded, PREFIX_BYTES, framed_length};
 use super::json::convert;
-use crate::api::auth::{Remote, TOKEN_HEADER};
-use crate::api::http::read_request;
-use crate::net::limits::Usage;
-use axum::Router;
-use axum::body::{Body, Bytes, to_bytes};
+use crate::api::http::received;
+use crate::inbox::CallContext;
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use axum::routing::post;
+use axum::{Extension, Router};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use prost::Message as _;
-use prost::bytes::Buf as _;
+use http_body_util::BodyExt as _;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor};
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::LazyLock;
-use std::time::Duration;
-use tokio::time::timeout;
-use tonic::client::Grpc;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
+use tower_service::Service as _;
 
-/// The largest request body. It fits the largest message in base64.
-const BODY_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
-
-/// The most objects and fields in a request body. Each takes far more memory than its text.
-const VALUES_MAX: usize = 1 << 17;
-
-/// A response is in memory about this many times while it is converted to JSON.
-const RESPONSE_COPIES: usize = 4;
-
-/// The most messages in the body of a streaming call. They are all converted without yielding.
-const MESSAGES_MAX: usize = 1_024;
-
-/// The timeout for reading a request body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Converting a byte takes about as long as copying this many.
+const WORK_FACTOR: usize = 32;
 
 /// The services, each with the paths below `/v3/` and the names of its methods.
 const ROUTES: [(&str, &[(&str, &str)]); 8] = [
@@ -139,24 +121,40 @@ pub(super) fn router(services: Router) -> Router {
     router.route("/v3beta/{*path}", post(serve)).with_state(services)
 }
 
-async fn serve(State(services): State<Router>, request: Request) -> Response {
-    let path = request.uri().path().splitn(3, '/').nth(2).unwrap_or_default();
+/// The part of a path after `/v3/`.
+fn below_version(path: &str) -> &str {
+    path.splitn(3, '/').nth(2).unwrap_or_default()
+}
+
+/// The response to a call that fails before its first message.
+pub(super) fn failure(path: &str, status: Status) -> Response {
+    let is_stream = find_method(below_version(path)).is_some_and(|it| it.is_server_streaming());
+    let code = http_status(status.code());
+    json_response(code, if is_stream { stream_line(Err(status)) } else { error_json(&status) })
+}
+
+async fn serve(
+    State(services): State<Router>,
+    Extension(context): Extension<CallContext>,
+    request: Request,
+) -> Response {
+    let uri = request.uri().clone();
+    let path = below_version(uri.path());
     let Some(method) = find_method(path) else {
         let is_in_etcd = path.starts_with("maintenance/");
         let status =
             if is_in_etcd { errors::unimplemented() } else { Status::not_found("Not Found") };
-        return json_response(http_status(status.code()), error_json(&status));
+        return failure(uri.path(), status);
     };
-    let started = call(services, &method, request).await;
+    let started = call(services, &method, context, request).await;
     match (started, method.is_server_streaming()) {
         (Ok((first, _)), false) => json_response(StatusCode::OK, first.unwrap_or_default()),
-        (Err(status), false) => json_response(http_status(status.code()), error_json(&status)),
         (Ok((first, rest)), true) => {
             // Some clients parse each chunk and others each line, so a message is both.
             let lines = stream::iter(first.map(Ok)).chain(rest).map(stream_line);
             json_response(StatusCode::OK, Body::from_stream(lines.map(Ok::<_, Infallible>)))
         }
-        (Err(status), true) => json_response(http_status(status.code()), stream_line(Err(status))),
+        (Err(status), _) => failure(uri.path(), status),
     }
 }
 
@@ -185,113 +183,79 @@ fn find_method(path: &str) -> Option<MethodDescriptor> {
 
 /// Calls `method`. Returns its first response, which decides the HTTP status, and the others.
 async fn call(
-    services: Router,
+    mut services: Router,
     method: &MethodDescriptor,
-    mut request: Request,
+    context: CallContext,
+    request: Request,
 ) -> Result<(Option<String>, BoxStream<'static, Result<String, Status>>), Status> {
-    if Remote::of(request.extensions()).login_error.is_some() {
-        // This applies the much lower limit of a caller that has not logged in.
-        let (head, body) = read_request(request, BODY_BYTES_MAX).await.map_err(errors::status)?;
-        request = Request::from_parts(head, body.to_vec().into());
+    let (mut head, body) = request.into_parts();
+    let (body, called) = (received(body).await, method.clone());
+    let parsing =
+        context.account().convert(WORK_FACTOR * body.len(), move || parse(&called, &body));
+    let messages = parsing.await.map_err(errors::status)??;
+    if let Some(value) = std::mem::take(&mut head.headers).remove("grpc-metadata-hasleader") {
+        head.headers.insert(REQUIRE_LEADER, value);
     }
-    let (head, body) = request.into_parts();
-    let body = match timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await {
-        Ok(Ok(body)) => body,
-        Ok(Err(error)) => {
-            return Err(Status::resource_exhausted(format!(
-                "cannot read the request body ({error}); send at most {BODY_BYTES_MAX} bytes"
-            )));
-        }
-        Err(_) => {
-            return Err(Status::deadline_exceeded(
-                "the request body did not end in 10 seconds; send all messages at once",
-            ));
-        }
-    };
-    let mut request = tonic::Request::new(stream::iter(parse(method, &body)?));
-    if head.headers.get("grpc-metadata-hasleader").is_some_and(|value| value == "true") {
-        request.metadata_mut().insert(REQUIRE_LEADER, MetadataValue::from_static("true"));
-    }
-    for name in [TOKEN_HEADER, "authorization"] {
-        let value = head.headers.get(name).map(HeaderValue::as_bytes);
-        if let Some(value) = value.and_then(|value| MetadataValue::try_from(value).ok()) {
-            request.metadata_mut().insert(name, value);
-        }
-    }
-    request.extensions_mut().insert(Remote::of(&head.extensions).clone());
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
-    let path = path.parse().expect("the names of services and methods are valid in a path");
-    let usage = head.extensions.get::<Usage>().cloned();
-    let capacity = usage.as_ref().map(|usage| usage.limits().capacity());
-    let bytes_max = capacity.map_or(usize::MAX, |it| it.buffer_bytes_max / RESPONSE_COPIES);
+    head.uri = path.parse().expect("the names of services and methods are valid in a path");
     // A router is always ready.
-    let mut client = Grpc::new(services).max_decoding_message_size(bytes_max);
-    let mut response = client.streaming(request, path, BytesCodec).await?;
-    let (mut hold, output) = (response.extensions_mut().remove(), method.output());
-    let to_json = move |message| convert(output.clone(), message, usage.clone(), hold.take());
-    let mut responses = response.into_inner().and_then(to_json).boxed();
+    let Ok(response) = services.call(Request::from_parts(head, Body::from(messages))).await;
+    check_status(response.headers())?;
+    let state = (response.into_body(), method.output(), context);
+    let responses = stream::try_unfold(state, |(mut body, output, context)| async move {
+        let account = context.account();
+        let bytes_max = account.budget().capacity() / 2 / context.format.copies();
+        let Some(message) = next_message(&mut body, bytes_max).await? else { return Ok(None) };
+        let (descriptor, work) = (output.clone(), WORK_FACTOR * message.len());
+        let json = account.convert(work, move || convert(&descriptor, &message[PREFIX_BYTES..]));
+        Ok(Some((json.await.map_err(errors::status)??, (body, output, context))))
+    });
+    let mut responses = responses.fuse().boxed();
     Ok((responses.try_next().await?, responses))
 }
 
-/// Converts the JSON objects in `body` to protobuf. Only a streaming method reads more than one.
-fn parse(method: &MethodDescriptor, body: &[u8]) -> Result<Vec<Vec<u8>>, Status> {
-    if body.iter().filter(|byte| matches!(byte, b'{' | b',')).count() > VALUES_MAX {
-        return Err(Status::resource_exhausted("the request has too many fields; split it"));
+fn check_status(headers: &HeaderMap) -> Result<(), Status> {
+    Status::from_header_map(headers).filter(|status| status.code() != Code::Ok).map_or(Ok(()), Err)
+}
+
+/// Reads a message with its prefix. The services begin a new frame with each message.
+async fn next_message(body: &mut Body, bytes_max: usize) -> Result<Option<Vec<u8>>, Status> {
+    let mut message = Vec::new();
+    while let Some(frame) = body.frame().await {
+        match frame.map_err(|error| Status::from_error(error.into_inner()))?.into_data() {
+            Ok(data) => message.extend_from_slice(&data),
+            Err(frame) => return frame.trailers_ref().map_or(Ok(()), check_status).map(|()| None),
+        }
+        match framed_length(&message) {
+            Some(length) if length <= message.len() => return Ok(Some(message)),
+            Some(length) if length > bytes_max => {
+                return Err(Status::resource_exhausted(format!(
+                    "the response has {length} bytes, and this node converts at most {bytes_max} \
+                     to JSON; read in pages, or use gRPC"
+                )));
+            }
+            Some(length) => message.reserve_exact(length - message.len()),
+            None => {}
+        }
     }
+    Ok(None)
+}
+
+/// Converts the JSON objects in `body` to gRPC messages. Only a streaming method reads several.
+fn parse(method: &MethodDescriptor, body: &[u8]) -> Result<Vec<u8>, Status> {
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut json = serde_json::Deserializer::from_slice(body);
-    let mut messages = Vec::new();
+    let mut segments = Vec::new();
     // `end` succeeds if only whitespace is left.
-    while json.end().is_err() && (messages.is_empty() || method.is_client_streaming()) {
-        if messages.len() == MESSAGES_MAX {
-            return Err(Status::resource_exhausted("the request has too many messages; split it"));
-        }
+    while json.end().is_err() && (segments.is_empty() || method.is_client_streaming()) {
         let message = DynamicMessage::deserialize_with_options(method.input(), &mut json, &options);
         let message = message.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        messages.push(message.encode_to_vec());
+        segments.extend(Encoded::of(&message).into_segments());
     }
-    if messages.is_empty() && !method.is_client_streaming() {
-        messages.push(Vec::new());
+    if segments.is_empty() && !method.is_client_streaming() {
+        segments = Encoded::default().into_segments();
     }
-    Ok(messages)
-}
-
-/// Passes encoded messages on as they are.
-#[derive(Clone)]
-struct BytesCodec;
-
-impl Codec for BytesCodec {
-    type Encode = Vec<u8>;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        self.clone()
-    }
-
-    fn decoder(&mut self) -> Self {
-        self.clone()
-    }
-}
-
-impl Encoder for BytesCodec {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        prost::bytes::BufMut::put_slice(buffer, &message);
-        Ok(())
-    }
-}
-
-impl Decoder for BytesCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
-    }
+    Ok(segments.concat())
 }
 
 /// Builds of etcd differ in where they put the text of an error, so it is in both places.
@@ -352,6 +316,7 @@ pub(super) fn json_response(status: StatusCode, json: impl Into<Body>) -> Respon
 #[cfg(test)]
 mod tests {
     use super::*;
+    use prost::Message as _;
     use raft_etcd_api::etcdserverpb::RangeRequest;
 
     #[test]
@@ -370,7 +335,7 @@ mod tests {
         let range = find_method("kv/range").unwrap();
         let parse_range = |json: &str| {
             let messages = parse(&range, json.as_bytes()).ok()?;
-            Some(RangeRequest::decode(&messages[0][..]).unwrap())
+            Some(RangeRequest::decode(&messages[PREFIX_BYTES..]).unwrap())
         };
         let key = vec![0xfb, 0xff].into();
         let expected = Some(RangeRequest { key, sort_order: 2, limit: 3, ..Default::default() });
@@ -381,7 +346,6 @@ mod tests {
         );
         assert_eq!(parse_range(" "), Some(RangeRequest::default()));
         assert_eq!(parse_range("{"), None);
-        assert_eq!(parse(&find_method("watch").unwrap(), b"{}\n{} {}\n").unwrap().len(), 3);
-        assert!(parse(&find_method("watch").unwrap(), &b"{}".repeat(MESSAGES_MAX + 1)).is_err());
+        assert_eq!(parse(&find_method("watch").unwrap(), b"{}\n{} {}\n").unwrap(), [0; 15]);
     }
 }

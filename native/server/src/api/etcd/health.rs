@@ -3,17 +3,22 @@
 use super::backend::{Answer, Backend};
 use super::gateway::json_response;
 use super::maintenance::{ETCD_VERSION, lacks_space};
-use axum::Router;
+use crate::api::Api;
+use crate::inbox::CallContext;
+use crate::net::presence::Presence;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::routing::get;
+use axum::{Extension, Router};
 use raft_core::request::{self, Consistency};
+use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::range::{KeyRange, Range, RangeResult};
 use raft_etcd_api::health::health_check_response::ServingStatus;
 use raft_etcd_api::health::{HealthCheckRequest, HealthCheckResponse, health_server::Health};
 use serde_json::json;
 use std::future::pending;
+use std::sync::Arc;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 
@@ -44,8 +49,8 @@ impl Health for Backend {
     }
 }
 
-pub(super) fn router(backend: Backend) -> Router {
-    Router::new().route("/health", get(health)).route("/version", get(version)).with_state(backend)
+pub(super) fn router(api: Arc<Api>) -> Router {
+    Router::new().route("/health", get(health)).route("/version", get(version)).with_state(api)
 }
 
 async fn version() -> axum::response::Response {
@@ -53,7 +58,13 @@ async fn version() -> axum::response::Response {
     json_response(StatusCode::OK, body.to_string())
 }
 
-async fn health(State(backend): State<Backend>, uri: Uri) -> axum::response::Response {
+async fn health(
+    State(api): State<Arc<Api>>,
+    Extension(mut context): Extension<CallContext>,
+    uri: Uri,
+) -> axum::response::Response {
+    context.caller = Caller::Node;
+    let backend = Backend { api, context, presence: Presence::ALWAYS };
     let (status, body) = match check_health(&backend, uri.query().unwrap_or_default()).await {
         Ok(()) => (StatusCode::OK, json!({ "health": "true", "reason": "" })),
         Err(reason) => {
@@ -80,7 +91,8 @@ async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
         Some(_) => Consistency::Linearizable,
         None => return Err("RAFT NO LEADER".to_owned()),
     };
-    let read = Read::Range(Range::new(KeyRange::Key("health".into())));
+    let read =
+        Read::Range(Range { count_only: true, ..Range::new(KeyRange::Key("health".into())) });
     backend
         .call::<RangeResult>(request::Request::Read { read, consistency })
         .await

@@ -1,60 +1,20 @@
 //! Converts the gateway's responses from protobuf to JSON.
 //!
 //! A [`DynamicMessage`] takes about a kilobyte for each key, so a large response is converted piece
-//! by piece, and off the HTTP threads.
+//! by piece.
 
-use crate::inbox::Hold;
-use crate::net::limits::Usage;
-use prost::bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
-use std::time::Duration;
-use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use tonic::Status;
 
-/// A message of up to this many bytes is converted in one piece, on the calling thread.
+/// A message of up to this many bytes is converted in one piece.
 const PIECE_BYTES_MAX: usize = 32 << 10;
 
-/// How long a large response waits for room. After that, sending it evicts slow clients.
-const ROOM_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Held while a response without a [`Hold`] is converted, so that those occupy at most one thread.
-static CONVERTING: Semaphore = Semaphore::const_new(1);
-
-/// Converts a `message` of the type `descriptor` for the connection with this `usage`.
-pub(super) async fn convert(
-    descriptor: MessageDescriptor,
-    message: Bytes,
-    usage: Option<Usage>,
-    hold: Option<Hold>,
-) -> Result<String, Status> {
-    let length = message.len();
-    let to_json = move || {
-        let mut json = Vec::new();
-        write_message(&descriptor, &message, &mut json)?;
-        String::from_utf8(json).map_err(internal)
-    };
-    if length <= PIECE_BYTES_MAX {
-        return to_json();
-    }
-    let (permit, charge) = if hold.is_some() {
-        (None, None)
-    } else {
-        let charge = usage.as_ref().map(|usage| usage.force_charge(length));
-        (CONVERTING.acquire().await.ok(), charge)
-    };
-    // The thread holds the guards, because it continues if the client goes away.
-    let converting = spawn_blocking(move || {
-        let _guards = (permit, charge);
-        to_json().map(|json| (json, hold))
-    });
-    let (json, hold) = converting.await.map_err(internal)??;
-    if let Some(usage) = usage.filter(|_| hold.is_some()) {
-        let _ = timeout(ROOM_TIMEOUT, usage.limits().wait_for_room(json.len())).await;
-    }
-    Ok(json)
+/// Converts a `message` of the type `descriptor`.
+pub(super) fn convert(descriptor: &MessageDescriptor, message: &[u8]) -> Result<String, Status> {
+    let mut json = Vec::with_capacity(message.len() * 3 / 2 + 256);
+    write_message(descriptor, message, &mut json)?;
+    String::from_utf8(json).map_err(internal)
 }
 
 /// Appends `message` to `json`. The elements of a list must be adjacent, as prost encodes them.

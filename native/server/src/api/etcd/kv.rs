@@ -1,6 +1,6 @@
 //! The KV service.
 
-use super::backend::{Answer, Backend, respond};
+use super::backend::{Answer, Backend};
 use super::{convert, errors};
 use raft_core::error::Error;
 use raft_core::request::{self, Consistency};
@@ -20,8 +20,9 @@ impl Kv for Backend {
         let range = convert::range(&request)?;
         let answer =
             self.try_call::<RangeResult>(read(Read::Range(range), request.serializable)).await;
-        let (result, hold) = answer.map_err(|error| self.read_status(error))?;
-        Ok(respond(convert::range_response(self.header(result.revision), result), hold))
+        let result = answer.map_err(|error| self.read_status(error))?;
+        let header = self.header(result.revision);
+        self.respond(move || convert::range_response(header, result)).await
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
@@ -32,12 +33,13 @@ impl Kv for Backend {
         if let (Err(Error::NotFound), Some(id)) = (&answer, lease) {
             self.call::<LeaseInfo>(Read::Lease { id, keys: false }).await?;
         }
-        let (mut result, hold) = answer.map_err(errors::status)?;
+        let mut result = answer.map_err(errors::status)?;
         let Some(OpResult::Put { revision, previous }) = result.results.pop() else {
             return Err(errors::unexpected_reply());
         };
         let prev_kv = previous.map(convert::key_value);
-        Ok(respond(pb::PutResponse { header: self.header(revision), prev_kv }, hold))
+        let header = self.header(revision);
+        self.respond(move || pb::PutResponse { header, prev_kv }).await
     }
 
     async fn delete_range(
@@ -46,11 +48,12 @@ impl Kv for Backend {
     ) -> Answer<pb::DeleteRangeResponse> {
         let delete = convert::delete(&request.into_inner())?;
         let answer = self.try_call::<TxnResult>(Txn::from(Op::Delete(delete))).await;
-        let (mut result, hold) = answer.map_err(errors::status)?;
+        let mut result = answer.map_err(errors::status)?;
         let Some(OpResult::Delete { revision, deleted, previous }) = result.results.pop() else {
             return Err(errors::unexpected_reply());
         };
-        Ok(respond(convert::delete_response(self.header(revision), deleted, previous), hold))
+        let header = self.header(revision);
+        self.respond(move || convert::delete_response(header, deleted, previous)).await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
@@ -63,8 +66,9 @@ impl Kv for Backend {
             Write::Txn(txn).into()
         };
         let answer = self.try_call::<TxnResult>(request).await;
-        let (result, hold) = answer.map_err(|error| self.read_status(error))?;
-        Ok(respond(convert::txn_response(self.header(result.revision), result), hold))
+        let result = answer.map_err(|error| self.read_status(error))?;
+        let header = self.header(result.revision);
+        self.respond(move || convert::txn_response(header, result)).await
     }
 
     async fn compact(

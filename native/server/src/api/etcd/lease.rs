@@ -1,12 +1,16 @@
 //! The Lease service.
 
-use super::backend::{Answer, Backend, respond};
+use super::backend::{Answer, Backend};
 use super::{convert, errors};
-use futures_util::StreamExt as _;
+use crate::budget::REQUEST_BYTES;
+use crate::inbox::CallContext;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use raft_core::error::Error;
+use raft_core::fair::Purpose;
 use raft_core::store::command::{LeaseList, Read, Write};
 use raft_core::store::lease::{LeaseInfo, TTL_MAX};
 use raft_etcd_api::etcdserverpb::{self as pb, lease_server::Lease};
+use std::pin::pin;
 use tonic::codegen::BoxStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -46,11 +50,11 @@ impl Lease for Backend {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Answer<Self::LeaseKeepAliveStream> {
         self.respond_with_stream(request, |backend, requests, outbox| async move {
-            // Renewals are tasks, so that they finish even while the client does not read.
-            let start = move |request| tokio::spawn(renew(backend.clone(), request));
-            let mut renewals = requests.map(start).buffered(RENEWALS_MAX);
-            while let Some(renewal) = renewals.next().await {
-                outbox.send(renewal.map_err(|_| errors::stopped())??).await?;
+            let admitted = requests.and_then(|request| admit(backend.clone(), request.id));
+            let renewals = admitted.map(|it| async { renew(it?).await });
+            let mut renewals = pin!(renewals.buffered(RENEWALS_MAX));
+            while let Some((response, _charged)) = renewals.try_next().await? {
+                outbox.send(response).await?;
             }
             Ok(())
         })
@@ -63,15 +67,16 @@ impl Lease for Backend {
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let read = Read::Lease { id: convert::lease_id(id), keys };
         match self.try_call::<LeaseInfo>(read).await {
-            Ok((lease, hold)) => {
-                let response = pb::LeaseTimeToLiveResponse {
-                    header: self.header(lease.revision),
+            Ok(lease) => {
+                let header = self.header(lease.revision);
+                let response = move || pb::LeaseTimeToLiveResponse {
+                    header,
                     id,
                     ttl: lease.remaining.cast_signed(),
                     granted_ttl: lease.ttl.cast_signed(),
                     keys: lease.keys.into_iter().map(convert::shared).collect(),
                 };
-                Ok(respond(response, hold))
+                self.respond(response).await
             }
             Err(Error::LeaseNotFound) => Ok(Response::new(pb::LeaseTimeToLiveResponse {
                 header: self.current_header(),
@@ -88,9 +93,10 @@ impl Lease for Backend {
         _: Request<pb::LeaseLeasesRequest>,
     ) -> Answer<pb::LeaseLeasesResponse> {
         let answer = self.try_call::<LeaseList>(Read::Leases).await;
-        let (list, hold) = answer.map_err(|error| self.read_status(error))?;
+        let list = answer.map_err(|error| self.read_status(error))?;
         let leases = list.ids.iter().map(|id| pb::LeaseStatus { id: id.0.cast_signed() }).collect();
-        Ok(respond(pb::LeaseLeasesResponse { header: self.header(list.revision), leases }, hold))
+        let header = self.header(list.revision);
+        self.respond(move || pb::LeaseLeasesResponse { header, leases }).await
     }
 }
 
@@ -98,23 +104,28 @@ impl Backend {
     /// Grants a lease for `ttl` seconds. The store chooses the ID if `id` is 0.
     pub(super) async fn grant(&self, id: i64, ttl: u64) -> Result<LeaseInfo, Status> {
         if ttl > TTL_MAX {
-            self.api.auth.require_login(&self.caller).map_err(errors::status)?;
             return Err(errors::etcd(Code::OutOfRange, "too large lease TTL"));
         }
         self.call(Write::Grant { id: convert::optional_lease(id), ttl }).await
     }
 }
 
+/// Makes a renewal a call of its own. Its stream waits while there is no room for that.
+async fn admit(backend: Backend, id: i64) -> Result<(Backend, i64), Status> {
+    let charge = backend.context.account().wait_for(Purpose::Control, REQUEST_BYTES).await;
+    let CallContext { caller, format, .. } = backend.context;
+    let context = CallContext::new(caller, format, charge.map_err(errors::status)?);
+    Ok((Backend { context, ..backend }, id))
+}
+
 async fn renew(
-    backend: Backend,
-    request: Result<pb::LeaseKeepAliveRequest, Status>,
-) -> Result<pb::LeaseKeepAliveResponse, Status> {
-    let id = request?.id;
+    (backend, id): (Backend, i64),
+) -> Result<(pb::LeaseKeepAliveResponse, CallContext), Status> {
     let renewal = Write::KeepAlive { id: convert::lease_id(id) };
     let (header, ttl) = match backend.try_call::<LeaseInfo>(renewal).await {
-        Ok((lease, _)) => (backend.header(lease.revision), lease.ttl.cast_signed()),
+        Ok(lease) => (backend.header(lease.revision), lease.ttl.cast_signed()),
         Err(Error::LeaseNotFound) => (backend.current_header(), 0),
         Err(error) => return Err(errors::status(error)),
     };
-    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+    Ok((pb::LeaseKeepAliveResponse { header, id, ttl }, backend.context))
 }

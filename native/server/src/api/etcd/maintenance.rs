@@ -108,7 +108,7 @@ impl Maintenance for Backend {
         request: Request<pb::SnapshotRequest>,
     ) -> Answer<Self::SnapshotStream> {
         let mut backup =
-            BackupStream::start(&self.api, &self.caller).await.map_err(errors::status)?;
+            BackupStream::start(&self.api, &self.context.caller).await.map_err(errors::status)?;
         self.respond_with_stream(request, |backend, _, outbox| async move {
             let header = backend.header(backup.revision);
             while let Some((blob, remaining_bytes)) = backup.next().await {

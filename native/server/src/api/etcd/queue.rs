@@ -5,6 +5,7 @@
 
 use super::backend::Backend;
 use super::{convert, errors};
+use crate::budget::Charge;
 use crate::inbox::WatchStream;
 use raft_core::bytes::Bytes;
 use raft_core::client::Backoff;
@@ -33,22 +34,20 @@ struct Contender<'a> {
 
 impl Drop for Contender<'_> {
     fn drop(&mut self) {
-        let Backend { api, caller, .. } = self.backend.clone();
-        if self.is_held || api.auth.require_login(&caller).is_err() {
+        let Backend { api, context, .. } = self.backend.clone();
+        if self.is_held || api.auth.require_login(&context.caller).is_err() {
             return;
         }
-        let Ok(permit) = api.withdrawals.clone().try_acquire_owned() else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let request = self.recipe.withdrawal();
         runtime.spawn(async move {
             let withdrawing = async {
                 let is_transient = |error: Error| error.is_transient();
-                while api.call(&caller, request.clone()).await.is_err_and(is_transient) {
+                while api.call(&context, request.clone()).await.is_err_and(is_transient) {
                     sleep(Backoff::MAX).await;
                 }
             };
             let _ = timeout(WITHDRAWAL_TIMEOUT, withdrawing).await;
-            drop(permit);
         });
     }
 }
@@ -101,31 +100,32 @@ impl Backend {
                 return Err(Error::OutcomeUnknown);
             }
             match step {
-                Step::Call(request) => reply = Some(self.api.call(&self.caller, request).await?.0),
+                Step::Call(request) => reply = Some(self.api.call(&self.context, request).await?),
                 Step::Wait(watches) => {
-                    _ = next_changes(&mut self.open_watches(watches).await).await?;
+                    _ = next_changes(&mut self.open_watches(watches).await?).await?;
                 }
                 Step::Done(output) => return Ok(output),
             }
         }
     }
 
-    pub(super) async fn open_watches(&self, watches: Vec<Watch>) -> WatchStream {
-        let stream = self.api.watch(&self.caller).await;
+    pub(super) async fn open_watches(&self, watches: Vec<Watch>) -> Result<WatchStream, Error> {
+        let mut stream = self.api.watch(&self.context).await;
         for (id, watch) in (0..).zip(watches) {
-            stream.send(WatchRequest::Create { id, watch }).await;
+            stream.send(WatchRequest::Create { id, watch }).await?;
         }
-        stream
+        Ok(stream)
     }
 }
 
 /// The next changes on `stream`, or `None` if some were compacted and the caller must read again.
 pub(super) async fn next_changes(
     stream: &mut WatchStream,
-) -> Result<Option<Vec<Arc<KeyChange>>>, Error> {
+) -> Result<Option<(Vec<Arc<KeyChange>>, Option<Charge>)>, Error> {
     loop {
-        match stream.receive().await.ok_or(Error::Unavailable)?.event {
-            WatchEvent::Changes { changes, .. } => return Ok(Some(changes)),
+        let (response, charge) = stream.receive().await.ok_or(Error::Unavailable)?;
+        match response.event {
+            WatchEvent::Changes { changes, .. } => return Ok(Some((changes, charge))),
             WatchEvent::Compacted { .. } => return Ok(None),
             WatchEvent::Rejected { error, .. } | WatchEvent::Ended { error, .. } => {
                 return Err(error);

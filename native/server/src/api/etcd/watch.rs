@@ -2,25 +2,25 @@
 //!
 //! The store sends changes only as fast as they are taken from it, and they are taken only as fast
 //! as the client reads. The store may split a revision over responses, which etcd's clients do not
-//! expect, so a [`WatchCursor`] joins the pieces.
+//! expect, so its pieces are encoded into one message.
 
 use super::backend::{Answer, Backend, Outbox};
-use super::framing::MESSAGE_BYTES_MAX;
-use super::{convert, errors};
-use crate::inbox::WatchStream;
+use super::framing::Encoded;
+use super::{convert, errors, events};
+use crate::budget::Charge;
+use crate::inbox::{WatchStream, Watched};
 use futures_util::FutureExt as _;
-use prost::Message as _;
-use raft_core::client::WatchCursor;
 use raft_core::error::Error;
 use raft_core::id::Revision;
-use raft_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
+use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_etcd_api::etcdserverpb::watch_create_request::FilterType;
 use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use raft_etcd_api::etcdserverpb::{self as pb, watch_server};
-use raft_etcd_api::mvccpb::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::yield_now;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Status, Streaming};
@@ -35,8 +35,8 @@ const NO_WATCH: WatchId = WatchId::MAX;
 /// How many compacted watches a stream remembers, in order to confirm their cancellation.
 const COMPACTED_MAX: usize = 1_024;
 
-/// The most bytes of events in one fragment. The rest of the message limit is for the header.
-const FRAGMENT_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 256;
+/// A stream yields its thread after encoding more changes than this.
+const CHANGES_PER_TURN: usize = 256;
 
 #[tonic::async_trait]
 impl watch_server::Watch for Backend {
@@ -47,7 +47,7 @@ impl watch_server::Watch for Backend {
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Answer<Self::WatchStream> {
         self.respond_with_stream(request, |backend, requests, outbox| async move {
-            let store = backend.api.watch(&backend.caller).await;
+            let store = backend.api.watch(&backend.context).await;
             let (watches, compacted) = (BTreeMap::new(), BTreeSet::new());
             let pending = None;
             let session =
@@ -61,7 +61,7 @@ impl watch_server::Watch for Backend {
 struct Session {
     backend: Backend,
     store: WatchStream,
-    outbox: Outbox<pb::WatchResponse>,
+    outbox: Outbox,
     watches: BTreeMap<WatchId, WatchState>,
     /// The watches that a compaction has ended and that the client has not canceled yet.
     compacted: BTreeSet<WatchId>,
@@ -84,7 +84,8 @@ struct WatchState {
     is_active: bool,
     /// Whether a progress report has been requested and has not arrived.
     awaits_progress: bool,
-    cursor: WatchCursor,
+    /// The fragments so far of a revision that continues, and the charge for all of it.
+    joined: Option<(Vec<Encoded>, Option<Charge>)>,
 }
 
 impl Session {
@@ -101,8 +102,9 @@ impl Session {
                         Some(request) => self.on_request(request).await?,
                         None => is_half_closed = true,
                     }
-                    // Taking a response for each request keeps progress reports from piling up.
-                    if let Some(response) = self.store.receive().now_or_never() {
+                    // This keeps progress reports from piling up.
+                    for _ in 0..self.store.backlog() {
+                        let response = self.store.receive().await;
                         self.on_response(response).await?;
                     }
                 }
@@ -119,11 +121,14 @@ impl Session {
                 // An unknown ID gets no response.
                 if self.watches.contains_key(&id) || self.compacted.contains(&id) {
                     self.pending = Some(Pending::Cancel);
-                    self.store.send(WatchRequest::Cancel { id }).await;
+                    self.store.send(WatchRequest::Cancel { id }).await.map_err(errors::status)?;
                 }
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                self.store.send(WatchRequest::Progress { id: None }).await;
+                self.store
+                    .send(WatchRequest::Progress { id: None })
+                    .await
+                    .map_err(errors::status)?;
             }
             None => {}
         }
@@ -154,11 +159,13 @@ impl Session {
             allows_fragments: request.fragment,
             is_active: false,
             awaits_progress: false,
-            cursor: WatchCursor::new(watch.clone()),
+            joined: None,
         };
         self.pending = Some(Pending::Create { state, is_range_empty });
-        self.store.send(WatchRequest::Create { id, watch }).await;
-        Ok(())
+        match self.store.send(WatchRequest::Create { id, watch }).await {
+            Ok(()) => Ok(()),
+            Err(error) => self.on_rejected(error).await,
+        }
     }
 
     fn choose_id(&mut self) -> WatchId {
@@ -179,7 +186,10 @@ impl Session {
             let is_idle = !mem::take(&mut state.is_active);
             if is_idle && state.wants_progress && (!state.awaits_progress || waiting.is_none()) {
                 state.awaits_progress = true;
-                self.store.send(WatchRequest::Progress { id: Some(*id) }).await;
+                self.store
+                    .send(WatchRequest::Progress { id: Some(*id) })
+                    .await
+                    .map_err(errors::status)?;
             }
         }
         match waiting {
@@ -188,11 +198,11 @@ impl Session {
         }
     }
 
-    async fn on_response(&mut self, response: Option<WatchResponse>) -> Result<(), Status> {
-        let WatchResponse { revision, event } = response.ok_or_else(errors::stopped)?;
+    async fn on_response(&mut self, response: Option<Watched>) -> Result<(), Status> {
+        let (WatchResponse { revision, event }, charge) = response.ok_or_else(errors::stopped)?;
         let response = match event {
-            WatchEvent::Changes { id, .. } => {
-                return self.on_changes(id, WatchResponse { revision, event }).await;
+            WatchEvent::Changes { id, changes, partial } => {
+                return self.on_changes(id, changes, (!partial).then_some(revision), charge).await;
             }
             // Clients treat a cancellation as final, but reopen a failed stream at another node.
             WatchEvent::Ended { error, .. } if error.is_retriable() => {
@@ -269,73 +279,39 @@ impl Session {
         self.outbox.send(refusal).await
     }
 
-    async fn on_changes(&mut self, id: WatchId, response: WatchResponse) -> Result<(), Status> {
+    /// Encodes `changes`, and sends them with the node's `revision` unless more pieces follow.
+    async fn on_changes(
+        &mut self,
+        id: WatchId,
+        changes: Vec<Arc<KeyChange>>,
+        revision: Option<Revision>,
+        charge: Option<Charge>,
+    ) -> Result<(), Status> {
         let Some(state) = self.watches.get_mut(&id) else { return Ok(()) };
         state.is_active = true;
-        let revision = response.revision;
-        let changes = state.cursor.accept(response).map_err(errors::status)?;
-        let mut events: Vec<_> =
-            changes.into_iter().map(|change| convert::event(&change)).collect();
-        // A client expects the fragments of one response without other responses in between.
-        let sizes = if state.allows_fragments { fragment_sizes(&events) } else { Vec::new() };
-        for size in sizes {
-            let events = events.drain(..size).collect();
-            let response = self.response(id, revision);
-            self.outbox.send(pb::WatchResponse { events, fragment: true, ..response }).await?;
+        let (mut fragments, mut charge) = state.joined.take().unwrap_or((Vec::new(), charge));
+        let is_long = changes.len() > CHANGES_PER_TURN;
+        for change in changes {
+            events::append(&mut fragments, &change, state.allows_fragments);
         }
-        if events.is_empty() {
+        if is_long {
+            yield_now().await;
+        }
+        let Some(revision) = revision else {
+            state.joined = Some((fragments, charge));
             return Ok(());
+        };
+        // A client expects the fragments of one response without other responses in between.
+        for (following, mut encoded) in (0..fragments.len()).rev().zip(fragments) {
+            let fragment = following > 0;
+            encoded.push_fields(&pb::WatchResponse { fragment, ..self.response(id, revision) });
+            self.outbox.send_encoded(encoded, charge.take_if(|_| !fragment)).await?;
         }
-        self.outbox.send(pb::WatchResponse { events, ..self.response(id, revision) }).await
+        Ok(())
     }
 
     fn response(&self, id: WatchId, revision: Revision) -> pb::WatchResponse {
         let header = self.backend.header(revision);
         pb::WatchResponse { header, watch_id: id.cast_signed(), ..pb::WatchResponse::default() }
-    }
-}
-
-/// The number of events in each fragment but the last. A fragment has at least one event.
-fn fragment_sizes(events: &[Event]) -> Vec<usize> {
-    let (mut sizes, mut count, mut bytes) = (Vec::new(), 0, 0);
-    for event in events {
-        let length = event.encoded_len();
-        let size = 1 + prost::length_delimiter_len(length) + length;
-        if count > 0 && bytes + size > FRAGMENT_BYTES_MAX {
-            sizes.push(mem::take(&mut count));
-            bytes = 0;
-        }
-        count += 1;
-        bytes += size;
-    }
-    sizes
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use raft_core::store::range::Item;
-    use raft_core::store::watch::KeyChange;
-
-    fn change(revision: u64, value_bytes: usize) -> KeyChange {
-        let item = Item {
-            key: "key".into(),
-            value: Some(vec![0; value_bytes].into()),
-            create_revision: Revision(1),
-            mod_revision: Revision(revision),
-            version: 1,
-            lease: None,
-        };
-        KeyChange { item, previous: None }
-    }
-
-    #[test]
-    fn fragments_fit_the_message_limit_unless_one_event_exceeds_it() {
-        let sizes = |kibibytes: &[usize]| {
-            let events = kibibytes.iter().map(|size| convert::event(&change(2, size << 10)));
-            fragment_sizes(&events.collect::<Vec<_>>())
-        };
-        assert!(sizes(&[1_000, 1_000]).is_empty());
-        assert_eq!(sizes(&[1_000, 1_000, 100, 3_000, 1]), [2, 1, 1]);
     }
 }

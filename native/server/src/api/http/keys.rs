@@ -4,6 +4,7 @@ use crate::api::Api;
 use crate::api::http::preconditions::{Preconditions, Tags, entity_tag};
 use crate::api::http::query::Query;
 use crate::api::http::response::{HttpResponse, content, json, not_allowed};
+use crate::inbox::CallContext;
 use axum::body::Body;
 use hyper::header::{self, HeaderName};
 use hyper::http::request::Parts;
@@ -12,7 +13,6 @@ use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::{LeaseId, Revision};
 use raft_core::request::{Consistency, Request, Response};
-use raft_core::store::auth::Caller;
 use raft_core::store::command::{Condition, Read, Write};
 use raft_core::store::lease::LeaseInfo;
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
@@ -25,16 +25,16 @@ use serde::Serialize;
 #[derive(Clone, Copy)]
 struct Store<'a> {
     api: &'a Api,
-    caller: &'a Caller,
+    context: &'a CallContext,
 }
 
 impl Store<'_> {
     async fn read(self, read: Read, consistency: Consistency) -> Response {
-        Ok(self.api.call(self.caller, Request::Read { read, consistency }).await?.0)
+        self.api.call(self.context, Request::Read { read, consistency }).await
     }
 
     async fn write(self, write: Write) -> Response {
-        Ok(self.api.call(self.caller, write.into()).await?.0)
+        self.api.call(self.context, write.into()).await
     }
 }
 
@@ -61,12 +61,12 @@ struct Written {
 /// Handles a request for `key`.
 pub(super) async fn serve(
     api: &Api,
-    caller: &Caller,
+    context: &CallContext,
     key: Bytes,
     head: &Parts,
     body: Bytes,
 ) -> Result<HttpResponse, Error> {
-    let (store, mut query) = (Store { api, caller }, Query::parse(&head.uri)?);
+    let (store, mut query) = (Store { api, context }, Query::parse(&head.uri)?);
     let preconditions = Preconditions::parse(&head.headers)?;
     let is_read = matches!(head.method, Method::GET | Method::HEAD);
     let is_prefix = head.method != Method::PUT && query.flag("prefix")?;
@@ -148,7 +148,8 @@ async fn list(
     let RangeResult { revision: current, items, more, .. } =
         read_range(store, range, consistency).await?;
     let next = items.last().filter(|_| more).map(|last| last.key.clone());
-    Ok(json(StatusCode::OK, &Page { revision: revision.unwrap_or(current), items, next }))
+    let page = Page { revision: revision.unwrap_or(current), items, next };
+    store.context.encode_reply(move || json(StatusCode::OK, &page)).await
 }
 
 async fn put(

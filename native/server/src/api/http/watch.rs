@@ -9,8 +9,8 @@
 use crate::api::Api;
 use crate::api::http::query::Query;
 use crate::api::http::response::{HttpResponse, content};
-use crate::inbox::WatchStream;
-use crate::net::limits::ConnectionLimits;
+use crate::budget::Charge;
+use crate::inbox::{CallContext, WatchStream};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use hyper::http::request::Parts;
@@ -19,7 +19,6 @@ use raft_core::error::Error;
 use raft_core::id::Revision;
 use raft_core::replica::Availability;
 use raft_core::request::{Consistency, Request};
-use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::range::{KeyRange, Range};
 use raft_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
@@ -38,7 +37,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 /// Starts a watch and responds with its events.
 pub(super) async fn serve(
     api: &Api,
-    caller: &Caller,
+    context: &CallContext,
     key: Bytes,
     head: &Parts,
 ) -> Result<HttpResponse, Error> {
@@ -48,12 +47,12 @@ pub(super) async fn serve(
     query.finish()?;
     // A browser reconnects to the same URL, so the header overrides the parameter.
     let from_revision = last_event_id(head)?.map(Revision::next).or(requested);
-    check_retained(api, caller, &keys, from_revision).await?;
+    check_retained(api, context, &keys, from_revision).await?;
 
-    let mut watch = api.watch(caller).await;
+    let mut watch = api.watch(context).await;
     let settings = Watch { from_revision, previous, ..Watch::new(keys) };
-    watch.send(WatchRequest::Create { id: ID, watch: settings }).await;
-    let start = match watch.receive().await {
+    watch.send(WatchRequest::Create { id: ID, watch: settings }).await?;
+    let start = match watch.receive().await.map(|(response, _)| response) {
         Some(WatchResponse { revision, event: WatchEvent::Created { .. } }) => {
             from_revision.map_or(revision, Revision::prev)
         }
@@ -63,10 +62,11 @@ pub(super) async fn serve(
     let first = stream::iter([progress(start)]);
     let node = api.node.clone();
     let isolated = Box::pin(async move { node.becomes(Availability::Isolated).await });
-    let state = (watch, Encoder::default(), isolated, api.limits.clone());
-    let rest = stream::unfold(state, |(mut watch, mut encoder, mut isolated, limits)| async move {
-        let text = next_text(&mut watch, &mut encoder, &mut isolated, &limits).await?;
-        Some((text, (watch, encoder, isolated, limits)))
+    let state = (watch, Encoder::default(), isolated, None);
+    let rest = stream::unfold(state, |(mut watch, mut encoder, mut isolated, sent)| async move {
+        drop(sent);
+        let (text, charge) = next_text(&mut watch, &mut encoder, &mut isolated).await?;
+        Some((text, (watch, encoder, isolated, charge)))
     });
     let limits = api.limits.clone();
     let events = first.chain(rest).take_until(async move { limits.shutting_down().await });
@@ -83,7 +83,7 @@ fn last_event_id(head: &Parts) -> Result<Option<Revision>, Error> {
 /// Fails if `revision` is compacted. Only an error status stops a browser from reconnecting.
 async fn check_retained(
     api: &Api,
-    caller: &Caller,
+    context: &CallContext,
     keys: &KeyRange,
     revision: Option<Revision>,
 ) -> Result<(), Error> {
@@ -91,7 +91,7 @@ async fn check_retained(
     let key = if keys.start().is_empty() { "\0".into() } else { keys.start().clone() };
     let range = Range { revision, count_only: true, ..Range::new(KeyRange::Key(key)) };
     let (read, consistency) = (Read::Range(range), Consistency::Local);
-    match api.call(caller, Request::Read { read, consistency }).await {
+    match api.call(context, Request::Read { read, consistency }).await {
         Ok(_) | Err(Error::FutureRevision { .. }) => Ok(()),
         Err(error) => Err(error),
     }
@@ -102,8 +102,7 @@ async fn next_text(
     watch: &mut WatchStream,
     encoder: &mut Encoder,
     isolated: &mut (impl Future<Output = ()> + Unpin),
-    limits: &ConnectionLimits,
-) -> Option<String> {
+) -> Option<(String, Option<Charge>)> {
     while !encoder.has_ended {
         let received = tokio::select! {
             // The changes that the node already has come first.
@@ -112,21 +111,27 @@ async fn next_text(
             () = &mut *isolated => {
                 let message = "the node has no leader, so changes may be missing; resume at \
                                another node with Last-Event-ID";
-                return Some(encoder.end("no_leader", &serde_json::json!({ "message": message })));
+                let data = serde_json::json!({ "message": message });
+                return Some((encoder.end("no_leader", &data), None));
             }
         };
-        let text = match received {
-            Ok(response) => {
-                limits.wait_for_room(response.as_ref()?.size()).await;
-                encoder.encode(response?)
-            }
-            Err(_) => {
-                watch.send(WatchRequest::Progress { id: Some(ID) }).await;
-                continue;
+        let Ok(received) = received else {
+            watch.send(WatchRequest::Progress { id: Some(ID) }).await.ok()?;
+            continue;
+        };
+        let (text, charge) = match received? {
+            (response, None) => (encoder.encode(response), None),
+            (response, Some(charge)) => {
+                let mut moved = std::mem::take(encoder);
+                let converting = charge.convert(move || (moved.encode(response), moved));
+                let ((text, moved), mut charge) = converting.await.ok()?;
+                *encoder = moved;
+                charge.shrink_to(text.capacity());
+                (text, Some(charge))
             }
         };
         if !text.is_empty() {
-            return Some(text);
+            return Some((text, charge));
         }
     }
     None

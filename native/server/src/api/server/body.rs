@@ -1,50 +1,40 @@
-//! Accounts for the memory of request and response bodies.
+//! Hands a response to hyper in small, charged chunks.
+//!
+//! hyper drops a body as soon as it has queued the last chunk, however large, which may be long
+//! before the client reads it. Chunks are therefore copied out one at a time, and a handler's body
+//! is polled again only when it can release what it last yielded.
 
-use crate::net::limits::{Charge, InUse, UNCHARGED_BYTES_MAX, Usage};
+use crate::budget::Charge;
+use crate::inbox::CallContext;
+use crate::net::limits::InUse;
 use axum::body::{Body, Bytes};
-use futures_util::{StreamExt as _, stream};
 use hyper::body::{Frame, SizeHint};
+use raft_core::fair::Purpose;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
-/// The largest request body that any route reads.
-const REQUEST_BYTES_MAX: u64 = 4 << 20;
+/// The largest chunk. It is also the largest HTTP/2 frame by default.
+const CHUNK_BYTES_MAX: usize = 16 << 10;
 
-/// The memory for a request body of `length` bytes. It is copied twice while it is converted.
-pub(super) fn memory_bytes(length: u64) -> usize {
-    3 * length.min(REQUEST_BYTES_MAX) as usize
-}
+/// The memory of a queued chunk apart from its bytes. A call's charge covers one of twice this size.
+const CHUNK_OVERHEAD_BYTES: usize = 512;
 
-/// Charges for a request body of unknown length as it grows. Reading it fails if there is no room.
-pub(super) fn charge_when_large(body: Body, usage: Usage) -> Body {
-    let state = (body.into_data_stream(), usage, 0_u64, Charge::default());
-    Body::from_stream(stream::try_unfold(state, |(mut body, usage, read, mut charge)| async move {
-        let Some(chunk) = body.next().await.transpose()? else { return Ok(None) };
-        let total = read + chunk.len() as u64;
-        let needed = |length: u64| memory_bytes(length.next_power_of_two());
-        if needed(total) > needed(read) {
-            drop(charge);
-            let is_short = || axum::Error::new("the node has no memory for it right now");
-            charge = usage.try_charge(needed(total)).ok_or_else(is_short)?;
-        }
-        Ok::<_, axum::Error>(Some((chunk, (body, usage, total, charge))))
-    }))
-}
+type Polled = Option<Result<Frame<Bytes>, axum::Error>>;
 
-/// A response body that keeps its connection busy, and charges it for each large chunk.
 pub(super) struct ChargedBody {
-    pub(super) body: Body,
-    pub(super) usage: Usage,
-    pub(super) in_use: Arc<InUse>,
-    /// The charge for a large reply that is encoded already. It passes to the reply's chunk.
-    pub(super) unsent: Option<Charge>,
+    body: Body,
+    /// What the body has yielded, and is not in a chunk yet.
+    rest: Bytes,
+    /// The trailers, the error or the end that follows the data.
+    last: Option<Polled>,
+    call: Arc<(CallContext, InUse)>,
 }
 
-/// A chunk that hyper drops once it has written it, which may be long after it dropped the body.
+/// A chunk that hyper drops once it has written it.
 struct Chunk {
-    bytes: Bytes,
-    _held: (Charge, Arc<InUse>),
+    bytes: Vec<u8>,
+    _held: (Option<Charge>, Arc<(CallContext, InUse)>),
 }
 
 impl AsRef<[u8]> for Chunk {
@@ -53,35 +43,58 @@ impl AsRef<[u8]> for Chunk {
     }
 }
 
+impl ChargedBody {
+    pub(super) fn new(body: Body, context: CallContext, in_use: InUse) -> Self {
+        Self { body, rest: Bytes::new(), last: None, call: Arc::new((context, in_use)) }
+    }
+
+    fn chunk(&self, bytes: Vec<u8>) -> Bytes {
+        let account = self.call.0.account();
+        account.consumer().count_sent(bytes.len());
+        let is_covered =
+            bytes.len() <= 2 * CHUNK_OVERHEAD_BYTES && Arc::strong_count(&self.call) == 1;
+        let charge =
+            || account.force_charge(Purpose::Reply, CHUNK_OVERHEAD_BYTES + bytes.capacity());
+        let _held = ((!is_covered).then(charge), self.call.clone());
+        Bytes::from_owner(Chunk { bytes, _held })
+    }
+}
+
 impl hyper::body::Body for ChargedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        // The streams of an evicted connection may run before the task that closes it.
-        if self.usage.is_evicted() {
-            return Poll::Ready(Some(Err(axum::Error::new("the connection is evicted"))));
-        }
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        let charged = |bytes: Bytes| {
-            if bytes.len() <= UNCHARGED_BYTES_MAX {
-                return bytes;
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Polled> {
+        let mut bytes = Vec::new();
+        loop {
+            let count = self.rest.len().min(CHUNK_BYTES_MAX - bytes.len());
+            bytes.extend_from_slice(&self.rest.split_to(count));
+            if !self.rest.is_empty() || self.last.is_some() {
+                break;
             }
-            let charge = self.unsent.take().unwrap_or_else(|| self.usage.force_charge(bytes.len()));
-            let _held = (charge, self.in_use.clone());
-            Bytes::from_owner(Chunk { bytes, _held })
-        };
-        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(charged))))
+            // An empty slice could keep its buffer alive.
+            self.rest = Bytes::new();
+            match Pin::new(&mut self.body).poll_frame(context) {
+                Poll::Pending => break,
+                Poll::Ready(Some(Ok(frame))) if frame.is_data() => {
+                    self.rest = frame.into_data().unwrap_or_default();
+                }
+                Poll::Ready(last) => self.last = Some(last),
+            }
+        }
+        if bytes.is_empty() {
+            return self.last.as_mut().map_or(Poll::Pending, |last| Poll::Ready(last.take()));
+        }
+        Poll::Ready(Some(Ok(Frame::data(self.chunk(bytes)))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        let is_over = self.last.as_ref().map_or_else(|| self.body.is_end_stream(), Option::is_none);
+        self.rest.is_empty() && is_over
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        let exact = self.body.size_hint().exact();
+        exact.map(|bytes| SizeHint::with_exact(bytes + self.rest.len() as u64)).unwrap_or_default()
     }
 }

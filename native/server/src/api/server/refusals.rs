@@ -17,11 +17,10 @@ pub(super) enum Refusal {
     Connection,
     Stream,
     Request,
-    Overload,
 }
 
 /// A node's rate limits, one for each [`Refusal`].
-pub(super) type Throttles = Arc<[Throttle; Refusal::Overload as usize + 1]>;
+pub(super) type Throttles = Arc<[Throttle; Refusal::Request as usize + 1]>;
 
 /// Logs the refusals on one connection.
 #[derive(Clone)]
@@ -36,7 +35,7 @@ impl RefusalLog {
             Refusal::Handshake => "a TLS handshake",
             Refusal::Connection => "a connection",
             Refusal::Stream => "an HTTP/2 stream",
-            Refusal::Request | Refusal::Overload => "a request",
+            Refusal::Request => "a request",
         };
         if self.throttles[refusal as usize].allows() {
             warn!("refused {what} from {}: {:.REASON_CHARS_MAX$}", self.client, reason.to_string());
@@ -45,8 +44,7 @@ impl RefusalLog {
 
     /// Logs a request that is rejected before it is routed.
     pub(super) fn rejected(&self, error: &Error) {
-        let is_overload = matches!(error, Error::Overloaded { .. });
-        self.warn(if is_overload { Refusal::Overload } else { Refusal::Request }, error);
+        self.warn(Refusal::Request, error);
     }
 
     /// Logs the end of a connection if hyper could not parse its request.

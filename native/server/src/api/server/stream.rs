@@ -1,6 +1,8 @@
 //! A connection that can be checked for a disconnect while hyper owns it.
 
 use super::http2::Http2Filter;
+use super::pacer::Pacer;
+use crate::net::limits::Usage;
 use crate::net::presence::Presence;
 use raft_net::tls::Stream;
 use socket2::{SockRef, TcpKeepalive};
@@ -23,16 +25,24 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct SharedStream {
     stream: Arc<Mutex<Stream>>,
     http2: Option<Http2Filter>,
+    pub(super) pacer: Pacer,
+    usage: Usage,
 }
 
 impl SharedStream {
     /// Sets the socket's options and wraps it.
-    pub(super) fn new(stream: Stream, http2: Option<Http2Filter>) -> io::Result<Self> {
+    pub(super) fn new(
+        stream: Stream,
+        http2: Option<Http2Filter>,
+        usage: Usage,
+    ) -> io::Result<Self> {
         // Responses are small and clients wait for them, so Nagle's algorithm only adds latency.
         stream.tcp().set_nodelay(true)?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         SockRef::from(stream.tcp()).set_tcp_keepalive(&keepalive)?;
-        Ok(Self { stream: Arc::new(Mutex::new(stream)), http2 })
+        #[cfg(target_os = "linux")]
+        SockRef::from(stream.tcp()).set_tcp_notsent_lowat(super::UNSENT_BYTES_MAX)?;
+        Ok(Self { stream: Arc::new(Mutex::new(stream)), http2, pacer: Pacer::default(), usage })
     }
 
     pub(super) fn presence(&self) -> Presence {
@@ -69,12 +79,12 @@ impl AsyncRead for SharedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, http2 } = self.get_mut();
+        let Self { stream, http2, pacer, .. } = self.get_mut();
         let stream = &mut *lock(stream);
-        match http2 {
+        pacer.poll_read(context, buffer, |context, buffer| match http2 {
             Some(filter) => filter.poll_read(Pin::new(stream), context, buffer),
             None => Pin::new(stream).poll_read(context, buffer),
-        }
+        })
     }
 }
 
@@ -92,8 +102,11 @@ impl AsyncWrite for SharedStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { stream, http2 } = self.get_mut();
-        let count = ready!(Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices))?;
+        let Self { stream, http2, pacer, usage } = self.get_mut();
+        let written = Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices);
+        pacer.on_write(written.is_ready(), context);
+        let count = ready!(written)?;
+        usage.record_progress();
         if let Some(filter) = http2 {
             filter.wrote(slices, count);
         }
@@ -105,7 +118,9 @@ impl AsyncWrite for SharedStream {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *lock(&self.stream)).poll_flush(context)
+        let flushed = Pin::new(&mut *lock(&self.stream)).poll_flush(context);
+        self.get_mut().pacer.on_write(flushed.is_ready(), context);
+        flushed
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

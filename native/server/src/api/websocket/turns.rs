@@ -4,6 +4,7 @@
 //! clients, one such round would outlast an election timeout. Clients therefore get a slice of time
 //! together, and once it is used up they wait in line while the driver and the peers run.
 
+use crate::budget::CurrentAccount;
 use futures_util::future::poll_immediate;
 use std::future::poll_fn;
 use std::mem::replace;
@@ -45,10 +46,17 @@ impl Turns {
     }
 
     /// Runs a client's future, which is polled only while the slice lasts.
-    pub async fn run<T>(&self, mut client: Pin<Box<impl Future<Output = T>>>) -> T {
+    pub(crate) async fn run<T>(
+        &self,
+        account: &CurrentAccount,
+        mut client: Pin<Box<impl Future<Output = T>>>,
+    ) -> T {
         let is_used_up = || self.spent_microseconds.load(Relaxed) >= SLICE_MICROSECONDS;
         loop {
             if is_used_up() {
+                // However many connections a client has, it takes one place in the line.
+                let account = account.get();
+                let _next = account.consumer().in_line.lock().await;
                 let _first = self.line.lock().await;
                 if is_used_up() {
                     // This returns once the runtime has polled the sockets and the timers.
@@ -74,19 +82,21 @@ impl Turns {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::budget::Tenant;
+    use crate::budget::tests::accounts;
     use std::sync::Arc;
     use std::time::Duration;
 
     #[tokio::test]
     async fn other_tasks_run_after_one_slice_however_many_clients_are_ready() {
         let (turns, finished) = (Arc::new(Turns::default()), Arc::new(AtomicU64::new(0)));
-        let clients = [(); 10].map(|()| {
+        let clients = accounts::<10>(Tenant::Address).map(CurrentAccount::new).map(|account| {
             let (turns, finished) = (turns.clone(), finished.clone());
             let work = async move {
                 std::thread::sleep(Duration::from_micros(SLICE_MICROSECONDS));
                 finished.fetch_add(1, Relaxed);
             };
-            tokio::spawn(async move { turns.run(Box::pin(work)).await })
+            tokio::spawn(async move { turns.run(&account, Box::pin(work)).await })
         });
         let other = tokio::spawn(async move { finished.load(Relaxed) });
         assert_eq!(other.await.unwrap(), 1);

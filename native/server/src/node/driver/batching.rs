@@ -17,9 +17,9 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(1);
 /// this many requests, the leader can prepare the next batch.
 const BATCH_SIZE: usize = 512;
 
-/// Maximum number of requests queued here. The excess goes straight to the replica, which applies
-/// backpressure by rejecting requests when it is overloaded.
-const BACKLOG_MAX: usize = 4_096;
+/// A batch also ends once its requests are charged this much, because checking and copying them
+/// delays heartbeats.
+const BATCH_BYTES_MAX: usize = 8 << 20;
 
 /// Requests from one caller.
 type ClientRequests = (Vec<(Request, Responder)>, Caller);
@@ -77,7 +77,7 @@ impl Batcher {
             && self.count + self.in_flight < BATCH_SIZE
     }
 
-    /// Releases the next batch, plus any excess backlog. Returns nothing before the deadline.
+    /// Releases the next batch. Returns nothing before the deadline.
     pub(super) fn take(&mut self, now: Instant) -> Vec<ClientRequests> {
         if now < self.deadline() {
             return Vec::new();
@@ -87,11 +87,14 @@ impl Batcher {
             // again.
             (self.in_flight, self.expected) = (0, 0);
         }
-        let (mut taken, mut count) = (Vec::new(), 0);
-        while (count < BATCH_SIZE || self.count - count > BACKLOG_MAX)
+        let (mut taken, mut count, mut bytes) = (Vec::new(), 0, 0);
+        while count < BATCH_SIZE
+            && bytes < BATCH_BYTES_MAX
             && let Some(requests) = self.queue.pop_front()
         {
             count += requests.0.len();
+            let payers = requests.0.iter().filter_map(|(_, responder)| responder.payer());
+            bytes += payers.map(|(charge, _)| charge.bytes()).sum::<usize>();
             taken.push(requests);
         }
         self.count -= count;
@@ -123,7 +126,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     fn repeat(request: &Request, count: u64) -> ClientRequests {
-        let copy = |_| (request.clone(), Responder::Call(oneshot::channel().0));
+        let copy = |_| (request.clone(), Responder::Attempt(oneshot::channel().0));
         ((0..count).map(copy).collect(), Caller::Anonymous)
     }
 
@@ -202,15 +205,5 @@ mod tests {
         assert!(batcher.deadline() <= now);
         assert_eq!((released(&mut batcher, now), released(&mut batcher, now)), (512, 128));
         assert_eq!(batcher.deadline(), Instant::MAX);
-    }
-
-    #[test]
-    fn backlog_is_bounded() {
-        let (mut batcher, now) = with_in_flight(500);
-        for _ in 0..100 {
-            batcher.add(now, writes(100));
-        }
-        assert_eq!(released(&mut batcher, now), 6_000);
-        assert!(batcher.count <= BACKLOG_MAX);
     }
 }

@@ -100,7 +100,7 @@ impl Fixture {
                 }
                 Budget::unlimited(|budget| {
                     let found = self.store.read(&read, &Limits::default(), budget);
-                    self.work += usize::MAX - budget.0;
+                    self.work += budget.spent();
                     found
                 })
             }

@@ -1,0 +1,77 @@
+//! Shares a node's memory and work between its clients.
+//!
+//! Every request belongs to a [`Flow`]. Memory is reserved in one [`Ledger`], which leaves room for
+//! the flows that hold less. Work that cannot start at once waits in a `FairQueue`, which serves
+//! the flows in turn. docs/guarantees.md describes the result under "Resources".
+//!
+//! The driver owns the ledger, because it allocates most of the memory. The replica reaches it
+//! through [`Accounts`].
+
+mod ledger;
+mod queue;
+
+pub use ledger::{Ledger, Purpose, Share};
+pub(crate) use queue::FairQueue;
+
+use crate::id::Ticket;
+use serde::{Deserialize, Serialize};
+
+/// The requests of one tenant on one connection. The default is the node's own.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Flow {
+    /// A user or, while authentication is off, a client address. It is the same at every node.
+    pub tenant: u64,
+    /// The connection.
+    pub connection: u64,
+}
+
+/// What a reservation is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Holder {
+    /// The reply to a request. A further reservation replaces the earlier one.
+    Reply(Ticket),
+    /// The next response with changes on a watch stream. Each has a reservation of its own.
+    Changes(Ticket),
+}
+
+/// The memory that the replica needs in order to send something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Demand {
+    /// What it is for.
+    pub holder: Holder,
+    /// Who pays for it.
+    pub flow: Flow,
+    /// The size of the message in memory, together with its binary encoding.
+    pub bytes: usize,
+    /// If the changes are the first piece of a revision, the encoded size of all pieces, and
+    /// otherwise 0. A driver that joins the pieces must reserve that too.
+    pub revision_bytes: usize,
+    /// Whether the replica waits if there is no room. The driver must then step
+    /// [`Input::Room`](crate::replica::Input::Room), unless the client goes away first.
+    pub may_wait: bool,
+}
+
+/// The driver's accounts of its clients. The methods must not block.
+pub trait Accounts {
+    /// Reserves memory, which the driver releases once it has sent or dropped the message. Returns
+    /// `false` if there is no room.
+    fn reserve(&mut self, demand: Demand) -> bool;
+
+    /// Releases any memory that a watch `stream` has waited for, and has not used in its turn.
+    fn release(&mut self, _stream: Ticket) {}
+
+    /// Records that `flow` has caused `units` of [work](crate::store::Budget).
+    fn add_work(&mut self, _flow: Flow, _units: usize) {}
+}
+
+/// Accounts that always have room.
+#[derive(Clone, Copy, Debug)]
+pub struct Unlimited;
+
+impl Accounts for Unlimited {
+    fn reserve(&mut self, _: Demand) -> bool {
+        true
+    }
+}

@@ -1,0 +1,176 @@
+//! Decides which write enters the log next.
+//!
+//! The log is first in, first out, so fairness has to come before it. A node keeps only a small
+//! *window* of writes in flight, which it has proposed or forwarded and not yet applied. The others
+//! wait in a fair queue, where they can still be cancelled or refused.
+//!
+//! Each tenant has three *lanes*: for renewals, for writes that can add data, and for the rest. A
+//! lane may always have a few small writes in flight, so none starves another. The leader's own
+//! maintenance bypasses the window.
+
+use crate::error::Error;
+use crate::fair::{FairQueue, Flow};
+use crate::id::{NodeId, Ticket};
+use crate::raft::message::Payload;
+use crate::replica::pending::{Origin, PendingForward, Slot};
+use crate::replica::requests::OVERLOADED;
+use crate::replica::{PeerBody, Replica};
+use crate::request::Request;
+use crate::store::command::{Command, Write};
+use crate::store::txn::Shape;
+use crate::time::Instant;
+
+/// What an entry, and each of its comparisons and operations, costs of the window, in bytes.
+const ELEMENT_COST: usize = 128;
+
+/// What a unit of work costs of the window, in bytes.
+const WORK_COST: usize = 8;
+
+/// A lane is guaranteed this fraction of the window, and one scan costs at most twice as much.
+const GUARANTEE_DIVISOR: usize = 64;
+
+/// The writes that wait for the window, by their forwarding node and ticket.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Writes {
+    queue: FairQueue<(Option<NodeId>, Ticket), Waiting>,
+    /// When to look for writes that have waited too long.
+    sweep_at: Instant,
+}
+
+#[derive(Clone, Debug)]
+struct Waiting {
+    origin: Origin,
+    command: Command,
+    count_replicas: bool,
+    can_put: bool,
+    slot: Slot,
+    since: Instant,
+}
+
+impl Writes {
+    pub(super) fn len(&self) -> usize {
+        self.queue.len()
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        if self.queue.is_empty() { Instant::MAX } else { self.sweep_at }
+    }
+
+    pub(super) fn contains(&self, ticket: Ticket) -> bool {
+        self.queue.contains((None, ticket))
+    }
+
+    /// Drops a client's write. Returns whether it was waiting.
+    pub(super) fn cancel(&mut self, ticket: Ticket) -> bool {
+        self.queue.remove((None, ticket)).is_some()
+    }
+}
+
+impl Replica {
+    /// Proposes or forwards a write, at once or when it is its turn.
+    pub(super) fn submit_write(&mut self, origin: Origin, command: Command, count_replicas: bool) {
+        let (flow, can_put) = (origin.flow(), command.write.can_put());
+        let is_renewal = matches!(command.write, Write::KeepAlive { .. });
+        let lane = flow.tenant << 2 | u64::from(can_put) << 1 | u64::from(is_renewal);
+        let cost = self.cost_of(&command.write);
+        let slot = Slot { lane, cost: cost.min(self.config.limits.write_window_bytes) };
+        let write = Waiting { origin, command, count_replicas, can_put, slot, since: self.now };
+        if !self.writes.queue.has_tenant(lane) && self.may_start(&write) {
+            return self.start_write(write);
+        }
+        let key = match origin {
+            Origin::Client(ticket, _) => (None, ticket),
+            Origin::Peer { node, ticket, .. } => (Some(node), ticket),
+        };
+        self.writes.queue.push(key, Flow { tenant: lane, ..flow }, cost, write);
+    }
+
+    /// A scan is charged for the whole store, because its range may fill up before it is applied.
+    fn cost_of(&self, write: &Write) -> usize {
+        let Shape { elements, scans, ranges } = write.shape();
+        let limits = &self.config.limits;
+        let scan_cost = self.store.scan_work().saturating_mul(WORK_COST);
+        let scan_cost = scan_cost.min(2 * limits.write_window_bytes / GUARANTEE_DIVISOR);
+        let range_cost = scan_cost.min(limits.inline_work_max.saturating_mul(WORK_COST));
+        let work = scans.saturating_mul(scan_cost).saturating_add(ranges * range_cost);
+        work.saturating_add(write.size() + (1 + elements) * ELEMENT_COST)
+    }
+
+    fn may_start(&self, write: &Waiting) -> bool {
+        let limits = &self.config.limits;
+        let is_leader = self.raft.leader() == Some(self.config.id);
+        if is_leader && write.can_put && self.has_compaction_backlog() {
+            return false;
+        }
+        let (window, (total, own)) =
+            (limits.write_window_bytes, self.pending.in_flight(write.slot.lane));
+        let is_small = own + write.slot.cost <= (window / GUARANTEE_DIVISOR).max(2 * ELEMENT_COST);
+        let is_guaranteed = is_small && total < 3 * window;
+        if self.raft.is_congested(self.now) {
+            return is_guaranteed && !write.can_put;
+        }
+        // A lane's own writes count twice, which leaves room for the other lanes.
+        is_guaranteed || total + own <= window
+    }
+
+    /// Starts the writes for which the window has room, and refuses those that have waited for half
+    /// of the request timeout.
+    pub(super) fn serve_writes(&mut self) {
+        while let Some(write) = self.next_write() {
+            self.start_write(write);
+        }
+        if self.now < self.writes.deadline() {
+            return;
+        }
+        let timing = &self.config.timing;
+        self.writes.sweep_at = self.now + timing.heartbeat_interval;
+        let is_late = |write: &Waiting| self.now - write.since >= timing.request_timeout / 2;
+        let late = self.writes.queue.iter().filter(|(_, write)| is_late(write));
+        for (key, origin) in late.map(|(key, write)| (key, write.origin)).collect::<Vec<_>>() {
+            self.writes.queue.remove(key);
+            self.respond(origin, Err(OVERLOADED));
+        }
+    }
+
+    fn next_write(&mut self) -> Option<Waiting> {
+        let (key, _) = self.writes.queue.heads().find(|(_, write)| self.may_start(write))?;
+        self.writes.queue.serve(key)
+    }
+
+    /// Refuses all waiting writes, because the node has stopped.
+    pub(super) fn abandon_writes(&mut self) {
+        while let Some((_, write)) = self.writes.queue.pop() {
+            self.respond(write.origin, Err(Error::NotLeader { hint: None }));
+        }
+    }
+
+    fn start_write(&mut self, Waiting { origin, command, count_replicas, slot, .. }: Waiting) {
+        match (self.raft.leader(), origin) {
+            (Some(leader), _) if leader == self.config.id => {
+                if self.is_short_of_disk() && command.write.can_put() {
+                    return self.respond(origin, Err(Error::DiskFull));
+                }
+                match self.raft.propose(self.now, Payload::Command(command.encode())) {
+                    Ok(id) => self.pending.add_write(id, origin, count_replicas, slot),
+                    Err(error) => self.respond(origin, Err(error)),
+                }
+            }
+            (Some(leader), Origin::Client(ticket, flow)) if command.session.is_some() => {
+                let Command { session, write, caller } = command;
+                let ticket = self.pending.add_forward(PendingForward {
+                    ticket,
+                    flow,
+                    leader: (leader, self.raft.term()),
+                    slot,
+                    deadline: self.now + self.config.timing.request_timeout,
+                    txn: if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None },
+                    compact_revision: self.store.compact_revision(),
+                });
+                let request = Box::new(Request::Write { session, write, count_replicas });
+                self.send(leader, PeerBody::Forward { ticket, caller, request, flow });
+            }
+            // A write is forwarded at most one hop, and only with a session.
+            (hint, _) => self.respond(origin, Err(Error::NotLeader { hint })),
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! Moves the cursors of synced and lagging watches, and sends what they find.
+
+use super::{
+    KeyChange, Responses, Stream, WatchEvent, WatchId, Watcher, WatcherId, Watchers,
+    report_progress,
+};
+use crate::config::Limits;
+use crate::fair::{Accounts, Demand, Holder};
+use crate::id::{Revision, Ticket};
+use crate::store::Store;
+use crate::store::budget::BYTES_PER_UNIT;
+use crate::store::mvcc::{Change, Position};
+use crate::store::range::Item;
+use std::sync::Arc;
+
+/// The most work for one lagging watch before it is the next one's turn.
+const TURN_WORK_MAX: usize = 1_024;
+
+/// The work of a turn or a response, apart from its changes.
+const FIXED_WORK: usize = 8;
+
+/// Once the shared cursor is late by this many dispatches, it stops serving the changes that have
+/// more than [`CROWD_MAX`] watches. Those watches then lag, and take fair turns.
+const LATE_DISPATCHES_MAX: usize = 32;
+
+/// See [`LATE_DISPATCHES_MAX`].
+const CROWD_MAX: usize = 16;
+
+/// A revision that does not fit into one response.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum LargeRevision {
+    /// The watch's changes before `next` have this size.
+    Measuring {
+        next: Position,
+        bytes: usize,
+    },
+    /// All of them have this size, and none has been sent.
+    Measured {
+        bytes: usize,
+    },
+    Sending,
+}
+
+fn key_change(change: &Change, with_previous: bool) -> KeyChange {
+    let previous = with_previous.then(|| change.previous_item()).flatten();
+    KeyChange { item: change.new.item(false), previous }
+}
+
+fn size_of_all(changes: &[Arc<KeyChange>]) -> usize {
+    changes.iter().map(|change| change.size()).sum()
+}
+
+/// Removes the changes from `revision` on, and returns their size.
+fn truncate(changes: &mut Vec<Arc<KeyChange>>, revision: Revision) -> usize {
+    let kept = changes.partition_point(|change| change.item.mod_revision < revision);
+    changes.drain(kept..).map(|change| change.size()).sum()
+}
+
+impl Watcher {
+    /// Passes the watch's changes in `positions` to `visit`, which returns where to stop at the
+    /// latest. Returns the position that it has reached, and the work.
+    fn scan(
+        &self,
+        store: &Store,
+        positions: std::ops::Range<Position>,
+        limits: &Limits,
+        mut visit: impl FnMut(Position, KeyChange) -> Position,
+    ) -> (Position, usize) {
+        let (mut work, mut stop) = (0, positions.end);
+        for (position, change) in store.mvcc.history().iter_from(&positions.start) {
+            if *position >= stop || work >= TURN_WORK_MAX.min(limits.watch_work_max) {
+                return (positions.end.min(*position), work);
+            }
+            let key = change.new.key.as_bytes();
+            work += 1 + key.len() / BYTES_PER_UNIT;
+            if self.wants(*position, change) && self.watch.keys.contains(key) {
+                let change = key_change(change, self.wants_previous(position.revision));
+                stop = stop.min(visit(*position, change));
+            }
+        }
+        (positions.end, work)
+    }
+}
+
+impl Stream {
+    /// What a response with these changes needs, if it is not going to wait.
+    fn demand(&self, ticket: Ticket, changes: &[Arc<KeyChange>]) -> Demand {
+        let bytes = size_of_all(changes) + 2 * (1 + changes.len()) * Item::OVERHEAD_BYTES;
+        let (holder, flow) = (Holder::Changes(ticket), self.flow);
+        Demand { holder, flow, bytes, revision_bytes: 0, may_wait: false }
+    }
+
+    /// Continues to measure a large revision.
+    fn measure(&mut self, from: Position, mut bytes: usize, store: &Store, limits: &Limits) {
+        let end = Position::after(from.revision);
+        let (next, work) = self.watchers[&self.turn].scan(store, from..end, limits, |_, change| {
+            bytes = bytes.saturating_add(change.size());
+            end
+        });
+        self.turn_work = FIXED_WORK + work;
+        self.large = Some(if next < end {
+            LargeRevision::Measuring { next, bytes }
+        } else {
+            LargeRevision::Measured { bytes }
+        });
+    }
+
+    /// Collects the next changes before `end` for the watch whose turn it is. Returns them with the
+    /// position after them, or `None` if a revision has to be measured first.
+    fn collect(
+        &mut self,
+        end: Position,
+        store: &Store,
+        limits: &Limits,
+    ) -> Option<(Vec<Arc<KeyChange>>, Position)> {
+        let watcher = &self.watchers[&self.turn];
+        let end = if self.large.is_some() { Position::after(watcher.next.revision) } else { end };
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let (next, work) = watcher.scan(store, watcher.next..end, limits, |position, change| {
+            bytes += change.size();
+            changes.push(Arc::new(change));
+            if self.unacknowledged_bytes + bytes >= limits.watch_window_bytes {
+                position
+            } else if self.response_bytes_max.is_some_and(|max| bytes >= max) {
+                Position::after(position.revision)
+            } else {
+                end
+            }
+        });
+        self.turn_work = FIXED_WORK + work;
+        if self.large.is_some() || truncate(&mut changes, next.revision) == 0 {
+            Some((changes, next))
+        } else if next.revision > watcher.next.revision {
+            Some((changes, Position::start_of(next.revision)))
+        } else {
+            self.large = Some(LargeRevision::Measuring { next: watcher.next, bytes: 0 });
+            None
+        }
+    }
+
+    /// Gives a lagging watch its turn. Returns its new position, if it has moved.
+    fn take_turn(
+        &mut self,
+        (ticket, end): (Ticket, Position),
+        store: &Store,
+        limits: &Limits,
+        accounts: &mut dyn Accounts,
+        out: &mut Responses,
+    ) -> Option<Position> {
+        if let Some(LargeRevision::Measuring { next, bytes }) = self.large {
+            self.measure(next, bytes, store, limits);
+            return None;
+        }
+        let (changes, next) = self.collect(end, store, limits)?;
+        let partial = self.large.is_some() && next.sub > 0;
+        if changes.is_empty() && (partial || self.large.is_none()) {
+            return Some(next);
+        }
+        let mut demand = self.demand(ticket, &changes);
+        if let (Some(LargeRevision::Measured { bytes }), true) = (self.large, partial) {
+            demand.revision_bytes = bytes;
+        }
+        // A response with several revisions is made smaller instead of waiting.
+        let revision = |change: &Arc<KeyChange>| change.item.mod_revision;
+        demand.may_wait = changes.first().map(revision) == changes.last().map(revision);
+        if !accounts.reserve(demand) {
+            (self.response_bytes_max, self.awaits_memory) = (Some(0), demand.may_wait);
+            return None;
+        }
+        let bytes = size_of_all(&changes);
+        self.response_bytes_max = self.response_bytes_max.map(|max| max.max(2 * bytes));
+        self.large = partial.then_some(LargeRevision::Sending);
+        self.unacknowledged_bytes += bytes;
+        let event = WatchEvent::Changes { id: self.turn, changes, partial };
+        self.send(ticket, store.revision(), event, out);
+        Some(next)
+    }
+
+    fn next_lagging(&self) -> Option<WatchId> {
+        self.lagging.range(self.turn..).next().or(self.lagging.first()).copied()
+    }
+}
+
+impl Watchers {
+    /// Delivers new changes, lets lagging watches catch up, and sends the progress reports that are
+    /// due. The work is bounded by [`Limits::watch_work_max`].
+    pub(crate) fn dispatch(
+        &mut self,
+        store: &Store,
+        limits: &Limits,
+        accounts: &mut dyn Accounts,
+        out: &mut Responses,
+    ) {
+        self.end_denied(store, out);
+        if self.count > 0 {
+            self.advance_cursor(store, limits);
+        }
+        for id in std::mem::take(&mut self.dirty) {
+            self.flush(id, store, limits, accounts, out);
+        }
+        self.catch_up(store, limits, accounts, out);
+        // Reports follow the flush, so they never overtake the changes they cover (etcd #15220).
+        self.awaiting_progress.retain(|ticket| {
+            let stream = self.streams.get_mut(ticket);
+            stream.is_some_and(|stream| !report_progress(*ticket, stream, self.cursor, out))
+        });
+    }
+
+    /// Adds the changes at the shared cursor to the batches of the synced watches.
+    fn advance_cursor(&mut self, store: &Store, limits: &Limits) {
+        let (mut work, mut matches) = (0, Vec::new());
+        for (position, change) in store.mvcc.history().iter_from(&self.cursor) {
+            // Stopping within a revision makes its watches lag, so that is put off.
+            if work >= limits.watch_work_max * if position.sub == 0 { 1 } else { 2 } {
+                self.cursor = *position;
+                self.late_dispatches += 1;
+                return;
+            }
+            work += 1 + change.new.key.as_bytes().len() / BYTES_PER_UNIT;
+            self.index.for_each_containing(&change.new.key, |id| matches.push(id));
+            let is_crowded =
+                self.late_dispatches > LATE_DISPATCHES_MAX && matches.len() > CROWD_MAX;
+            // Built on demand, without and with the previous item.
+            let mut shared = [None, None];
+            for (ticket, id) in matches.drain(..) {
+                let stream = self.streams.get_mut(&ticket).expect("an indexed watch exists");
+                let can_send = stream.can_send(limits);
+                let watcher = stream.watchers.get_mut(&id).expect("an indexed watch exists");
+                let is_wanted = watcher.wants(*position, change);
+                if is_crowded || (is_wanted && !can_send) {
+                    // This is not counted, because it took a turn or a request to become synced.
+                    self.fall_behind((ticket, id), position.revision, limits);
+                    continue;
+                }
+                work += 1;
+                if is_wanted {
+                    let with_previous = watcher.wants_previous(position.revision);
+                    let shared = shared[usize::from(with_previous)]
+                        .get_or_insert_with(|| Arc::new(key_change(change, with_previous)));
+                    stream.unacknowledged_bytes += shared.size();
+                    self.dirty.extend(watcher.batch.is_empty().then_some((ticket, id)));
+                    watcher.batch.push(shared.clone());
+                }
+            }
+        }
+        (self.cursor, self.late_dispatches) = (store.mvcc.head(), 0);
+    }
+
+    /// Makes a watch lag from `revision` on, and takes those changes out of its batch.
+    fn fall_behind(&mut self, (ticket, id): WatcherId, revision: Revision, limits: &Limits) {
+        let stream = self.streams.get_mut(&ticket).expect("the watch exists");
+        let watcher = stream.watchers.get_mut(&id).expect("the watch exists");
+        let (start, taken) = (Position::start_of(revision), truncate(&mut watcher.batch, revision));
+        watcher.next = if taken > 0 { start } else { watcher.next.max(start) };
+        watcher.is_lagging = true;
+        self.index.remove(&watcher.watch.keys, (ticket, id));
+        stream.unacknowledged_bytes -= taken;
+        stream.lagging.insert(id);
+        stream.schedule(ticket, limits, &mut self.runnable);
+    }
+
+    /// Sends the whole revisions in a watch's batch, if there is memory for them.
+    fn flush(
+        &mut self,
+        (ticket, id): WatcherId,
+        store: &Store,
+        limits: &Limits,
+        accounts: &mut dyn Accounts,
+        out: &mut Responses,
+    ) {
+        let revision = |change: &Arc<KeyChange>| change.item.mod_revision;
+        let open = Some(self.cursor.revision).filter(|_| self.cursor.sub > 0);
+        if open.is_some() && self.streams[&ticket].watchers[&id].batch.last().map(revision) == open
+        {
+            self.fall_behind((ticket, id), self.cursor.revision, limits);
+        }
+        let stream = self.streams.get_mut(&ticket).expect("the watch exists");
+        let batch = &stream.watchers[&id].batch;
+        let Some(first) = batch.first().map(revision) else { return };
+        if !accounts.reserve(stream.demand(ticket, batch)) {
+            return self.fall_behind((ticket, id), first, limits);
+        }
+        let watcher = stream.watchers.get_mut(&id).expect("the watch exists");
+        let changes = std::mem::take(&mut watcher.batch);
+        let event = WatchEvent::Changes { id, changes, partial: false };
+        stream.send(ticket, store.revision(), event, out);
+    }
+
+    /// Gives lagging watches their turns, fairly between flows and in rotation within a stream.
+    fn catch_up(
+        &mut self,
+        store: &Store,
+        limits: &Limits,
+        accounts: &mut dyn Accounts,
+        out: &mut Responses,
+    ) {
+        let mut work = 0;
+        while work < limits.watch_work_max
+            && let Some((ticket, ())) = self.runnable.pop()
+        {
+            work += self.serve_stream(ticket, store, limits, accounts, out).unwrap_or(1);
+            accounts.release(ticket);
+        }
+    }
+
+    /// Gives a stream one turn. Returns the work, if it has scanned the history.
+    fn serve_stream(
+        &mut self,
+        ticket: Ticket,
+        store: &Store,
+        limits: &Limits,
+        accounts: &mut dyn Accounts,
+        out: &mut Responses,
+    ) -> Option<usize> {
+        let stream = self.streams.get_mut(&ticket).filter(|stream| stream.can_send(limits))?;
+        let (id, end) = (stream.next_lagging()?, Position::after(self.cursor.last_revision()));
+        stream.turn = id;
+        if stream.watchers[&id].is_compacted(store) {
+            let event = WatchEvent::Compacted { id, compact_revision: store.compact_revision() };
+            stream.send(ticket, store.revision(), event, out);
+            stream.schedule(ticket, limits, &mut self.runnable);
+            self.remove((ticket, id));
+            return None;
+        }
+        if let Some(next) = stream.take_turn((ticket, end), store, limits, accounts, out) {
+            let watcher = stream.watchers.get_mut(&id).expect("a lagging watch exists");
+            (watcher.next, watcher.is_lagging) = (watcher.next.max(next), next < end);
+            if !watcher.is_lagging {
+                stream.lagging.remove(&id);
+                self.index.insert(&watcher.watch.keys, (ticket, id));
+            }
+            stream.turn = if stream.large.is_some() { id } else { id.wrapping_add(1) };
+        }
+        accounts.add_work(stream.flow, stream.turn_work);
+        stream.schedule(ticket, limits, &mut self.runnable);
+        Some(stream.turn_work)
+    }
+}

@@ -1,0 +1,112 @@
+//! Encodes the events of a watch response, piece by piece and without copying large values.
+//!
+//! A protobuf message is the concatenation of its fields in any order, so events can be appended as
+//! they arrive, and a value can stay in the store's buffer, which all watchers share.
+
+use super::convert;
+use super::framing::{Encoded, MESSAGE_BYTES_MAX};
+use prost::Message as _;
+use prost::encoding::{WireType, encode_key, encode_varint};
+use raft_core::bytes::Bytes;
+use raft_core::store::range::Item;
+use raft_core::store::watch::KeyChange;
+use raft_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
+
+/// The most bytes of events in one fragment. The rest of the message limit is for the header.
+const FRAGMENT_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 256;
+
+// The numbers of `WatchResponse.events`, `Event.kv`, `Event.prev_kv` and `KeyValue.value`.
+const EVENTS: u32 = 11;
+const KV: u32 = 2;
+const PREV_KV: u32 = 3;
+const VALUE: u32 = 5;
+
+/// The encoded length of one of those fields, with content of this length.
+fn field_length(content: usize) -> usize {
+    1 + prost::length_delimiter_len(content) + content
+}
+
+fn begin_field(out: &mut Encoded, number: u32, content: usize) {
+    encode_key(number, WireType::LengthDelimited, out.tail());
+    encode_varint(content as u64, out.tail());
+}
+
+/// An item without its value, the value, and the encoded length of both.
+fn split(item: &Item) -> (KeyValue, Option<&Bytes>, usize) {
+    let rest = convert::key_value(Item { key: item.key.clone(), value: None, ..*item });
+    let value = item.value.as_ref().filter(|value| !value.is_empty());
+    let length = rest.encoded_len() + value.map_or(0, |value| field_length(value.len()));
+    (rest, value, length)
+}
+
+/// Appends an event to the last of `fragments`, or to a new one. A fragment has at least one event.
+pub(super) fn append(fragments: &mut Vec<Encoded>, change: &KeyChange, allows_fragments: bool) {
+    let kind = if change.item.value.is_some() { EventType::Put } else { EventType::Delete };
+    let event = Event { r#type: kind.into(), ..Event::default() };
+    let items =
+        [Some((KV, split(&change.item))), change.previous.as_ref().map(|it| (PREV_KV, split(it)))];
+    let lengths = items.iter().flatten().map(|(_, (.., length))| field_length(*length));
+    let length = event.encoded_len() + lengths.sum::<usize>();
+    let has_room = |last: &mut Encoded| {
+        !allows_fragments || last.len() + field_length(length) <= FRAGMENT_BYTES_MAX
+    };
+    let mut out = fragments.pop_if(has_room).unwrap_or_default();
+    begin_field(&mut out, EVENTS, length);
+    out.push_fields(&event);
+    for (number, (rest, value, length)) in items.into_iter().flatten() {
+        begin_field(&mut out, number, length);
+        out.push_fields(&rest);
+        if let Some(value) = value {
+            begin_field(&mut out, VALUE, value.len());
+            out.push_shared(value);
+        }
+    }
+    fragments.push(out);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::framing::PREFIX_BYTES;
+    use super::*;
+    use raft_core::id::{LeaseId, Revision};
+    use raft_etcd_api::etcdserverpb::WatchResponse;
+
+    fn item(value_bytes: Option<usize>) -> Item {
+        let (key, value) = ("key".into(), value_bytes.map(|bytes| vec![7; bytes].into()));
+        let (create_revision, mod_revision) = (Revision(1), Revision(300));
+        Item { key, value, create_revision, mod_revision, version: 2, lease: Some(LeaseId(9)) }
+    }
+
+    fn events(fragment: Encoded) -> Vec<Event> {
+        let bytes = fragment.into_segments().concat();
+        WatchResponse::decode(&bytes[PREFIX_BYTES..]).unwrap().events
+    }
+
+    #[test]
+    fn events_decode_to_their_items_and_large_values_are_not_copied() {
+        for (kind, bytes) in
+            [(EventType::Delete, None), (EventType::Put, Some(0)), (EventType::Put, Some(200))]
+        {
+            let (item, previous, mut fragments) = (item(bytes), item(Some(70_000)), Vec::new());
+            let change = KeyChange { item: item.clone(), previous: Some(previous.clone()) };
+            append(&mut fragments, &change, false);
+            let value = previous.value.as_ref().unwrap().as_ptr();
+            assert!(fragments[0].clone().into_segments().iter().any(|it| it.as_ptr() == value));
+            let [kv, prev_kv] = [item, previous].map(convert::key_value).map(Some);
+            assert_eq!(events(fragments.remove(0)), [Event { r#type: kind.into(), kv, prev_kv }]);
+        }
+    }
+
+    #[test]
+    fn fragments_fit_the_message_limit_unless_one_event_exceeds_it() {
+        let mut fragments = Vec::new();
+        for kibibytes in [1_000, 1_000, 100, 3_000, 1] {
+            let change = KeyChange { item: item(Some(kibibytes << 10)), previous: None };
+            append(&mut fragments, &change, true);
+        }
+        assert_eq!(
+            fragments.into_iter().map(|it| events(it).len()).collect::<Vec<_>>(),
+            [2, 1, 1, 1]
+        );
+    }
+}

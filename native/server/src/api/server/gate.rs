@@ -1,0 +1,206 @@
+//! The gate that every HTTP request and gRPC call passes before it is routed.
+//!
+//! It checks the connection, identifies the caller, requires a log-in unless the route is open,
+//! charges the caller's account, and only then receives the body. The result is a [`CallContext`],
+//! without which a handler cannot reach the store.
+
+use super::body::ChargedBody;
+use super::routes::{Access, Route};
+use super::upload::Upload;
+use super::{Connection, stream_window};
+use crate::api::admission::{self, Channel};
+use crate::api::auth::ANONYMOUS_BYTES_MAX;
+use crate::api::etcd::{self, MESSAGE_BYTES_MAX};
+use crate::api::http::response::{HttpResponse, rejection};
+use crate::budget::{Charge, ELEMENT_BYTES, Tenant};
+use crate::inbox::{CallContext, Format};
+use crate::transport::PEER_PATH;
+use axum::body::Body;
+use futures_util::FutureExt as _;
+use hyper::body::Body as _;
+use hyper::{Method, Request, Version, header};
+use raft_core::error::Error;
+use raft_core::fair::Purpose;
+use raft_core::store::auth::Caller;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The memory of a call with a small request and a small reply, in bytes.
+const CALL_BYTES: usize = 12 << 10;
+
+/// The same for a call that streams or waits.
+const STREAM_BYTES: usize = 40 << 10;
+
+/// The memory of a header apart from its text, in bytes.
+const HEADER_BYTES: usize = 192;
+
+/// How long the body of a refused call, and of a refused stream, is discarded.
+const DISCARD_TIMEOUTS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(1)];
+
+fn memory_of(request: &Request<Body>, route: Route) -> usize {
+    let headers = request.headers().iter();
+    let headers = headers.map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    headers.sum::<usize>() + 3 * target + if route.is_stream { STREAM_BYTES } else { CALL_BYTES }
+}
+
+impl Connection {
+    /// Lets a request in, and gives it the body that `upload` receives.
+    pub(super) async fn admit(
+        &self,
+        request: &mut Request<Body>,
+        route: Route,
+        upload: &mut Upload,
+    ) -> Result<CallContext, Error> {
+        let api = &self.shared.api;
+        self.check_connection(request, route).inspect_err(|error| self.log.rejected(error))?;
+        let caller = match self.identify(request, route, upload).await {
+            Err(Error::Incomplete) if matches!(route.access, Access::Status | Access::Metrics) => {
+                self.remote.unverified()
+            }
+            caller => caller?,
+        };
+        let (tenant, login) = api.tenant(&caller);
+        let account = self.account.switch(tenant, &self.permit);
+        account.consumer().count_received(1, 0);
+        let needs_slot = !matches!(route.access, Access::Probe | Access::Metrics);
+        let has_slot =
+            needs_slot && request.uri().path() != PEER_PATH && self.permit.admit_as_client();
+        match route.access {
+            Access::Metrics if self.remote.certificate_name.is_some() => {}
+            Access::Closed | Access::Status | Access::Metrics => login.clone()?,
+            Access::Open | Access::Public | Access::Probe => {}
+        }
+        // A connection without a slot is closed soon, so it serves only short requests.
+        if route.purpose == Purpose::Watch && !has_slot {
+            return Err(account.refuse());
+        }
+        let mut charge = account.charge(route.purpose, memory_of(request, route))?;
+        if route.is_duplex {
+            let context = CallContext::new(caller, route.format, charge);
+            *request.body_mut() = std::mem::take(upload).into_stream(context.clone(), login);
+            return Ok(context);
+        }
+        self.receive(request, route, upload, &mut charge, login).await?;
+        Ok(CallContext::new(caller, route.format, charge))
+    }
+
+    /// Checks the client's certificate, and the request's host and origin.
+    fn check_connection(&self, request: &Request<Body>, route: Route) -> Result<(), Error> {
+        let api = &self.shared.api;
+        admission::check(api, &self.channel, request.uri().path())?;
+        // A call of etcd's API may wait for a lock before it responds at all.
+        if request.method() == Method::POST && !self.has_streams.initialized() {
+            let _ = self.has_streams.set(());
+        }
+        match self.channel {
+            // A prober may not know the node's host name.
+            _ if route.access == Access::Probe => Ok(()),
+            Channel::Plaintext => api.hosts.check_request(request),
+            Channel::Tls(_) => api.hosts.check_tls_request(request),
+        }
+    }
+
+    async fn identify(
+        &self,
+        request: &mut Request<Body>,
+        route: Route,
+        upload: &mut Upload,
+    ) -> Result<Caller, Error> {
+        let is_scraper = route.access == Access::Metrics && self.remote.certificate_name.is_some();
+        if is_scraper || matches!(route.access, Access::Public | Access::Probe) {
+            return Ok(self.remote.caller());
+        }
+        let (api, is_http2) = (&self.shared.api, request.version() == Version::HTTP_2);
+        let mut identifying = pin!(api.auth.identify(request.headers(), &self.remote));
+        // Credentials that this node knows to be valid need no waiting.
+        if let Some(caller) = identifying.as_mut().now_or_never() {
+            return caller;
+        }
+        let account = self.account.switch(Tenant::NoLogin, &self.permit);
+        let mut charge = account.charge(route.purpose, memory_of(request, route))?;
+        tokio::select! {
+            caller = &mut identifying => return caller,
+            // A longer body collects in the flow-control window meanwhile.
+            Ok(true) = upload.fill(ANONYMOUS_BYTES_MAX), if is_http2 => {}
+        }
+        charge.grow(stream_window(&api.budget))?;
+        identifying.await
+    }
+
+    /// Receives a whole body, and charges for what decoding it will take.
+    async fn receive(
+        &self,
+        request: &mut Request<Body>,
+        route: Route,
+        upload: &mut Upload,
+        charge: &mut Charge,
+        login: Result<(), Error>,
+    ) -> Result<(), Error> {
+        let limit = match route.format {
+            _ if login.is_err() => ANONYMOUS_BYTES_MAX,
+            Format::Protobuf => MESSAGE_BYTES_MAX + etcd::PREFIX_BYTES,
+            // This fits the largest message in base64.
+            Format::Gateway => 2 * MESSAGE_BYTES_MAX,
+            Format::Binary | Format::Json => self.shared.api.node.inbox.limits().request_bytes_max,
+        };
+        let body = match upload.read_all(route.format == Format::Protobuf, limit, charge).await {
+            Err(error @ Error::TooLarge { .. }) => return login.and(Err(error)),
+            body => body?,
+        };
+        charge.account().consumer().count_received(0, body.len());
+        let elements = etcd::count_elements(route.format, request.uri().path(), &body)?;
+        charge.grow(elements.saturating_sub(4) * ELEMENT_BYTES)?;
+        *request.body_mut() = body.into();
+        Ok(())
+    }
+
+    /// Responds to a request that the gate has refused.
+    ///
+    /// The rest of the body is read first. Otherwise the stream or the connection would be reset,
+    /// and nginx and HAProxy often forward that instead of an error on which the client must act.
+    pub(super) async fn refuse(
+        &self,
+        request: Request<Body>,
+        route: Route,
+        upload: Upload,
+        error: Error,
+    ) -> HttpResponse {
+        let response = match route.format {
+            Format::Gateway if matches!(error, Error::Denied { .. }) => rejection(&error),
+            Format::Protobuf | Format::Gateway => {
+                etcd::refusal(request.uri().path(), route.format, error)
+            }
+            Format::Binary | Format::Json => rejection(&error),
+        };
+        // With `Expect: 100-continue`, reading the body would prompt the client to send it.
+        let is_sending = upload.has_begun() || !request.headers().contains_key(header::EXPECT);
+        let is_http2 = request.version() == Version::HTTP_2;
+        drop(request);
+        let mut discarding = Box::pin(upload.discard());
+        if is_sending
+            && discarding.as_mut().now_or_never().is_none()
+            && let Some(charge) = self.account.get().try_charge(Purpose::Transfer, CALL_BYTES)
+        {
+            let limit = DISCARD_TIMEOUTS[usize::from(route.is_duplex)];
+            let discarding = timeout(limit, discarding).map(|_| drop(charge));
+            if route.is_duplex {
+                tokio::spawn(discarding);
+            } else {
+                discarding.await;
+            }
+        }
+        // HTTP/2 queues a body for as long as the client withholds its window.
+        if is_http2 && !response.body().is_end_stream() {
+            let Some(charge) = self.account.get().try_charge(Purpose::Transfer, CALL_BYTES) else {
+                return response.map(|_| Body::empty());
+            };
+            let context = CallContext::new(self.remote.unverified(), route.format, charge);
+            return response.map(|body| {
+                Body::new(ChargedBody::new(body, context, self.permit.usage().start()))
+            });
+        }
+        response
+    }
+}

@@ -1,0 +1,155 @@
+//! Makes HTTP/2 connections take turns.
+//!
+//! h2 allocates for every frame that it can read, before the gate has seen the first call, and it
+//! keeps reading while the client ignores the responses. The pacer passes on a bounded amount each
+//! time that the connection's task runs, and no new calls while the socket accepts no output.
+
+use super::frame::{HEAD_BYTES, HEADERS, Head};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, ready};
+use tokio::io::ReadBuf;
+
+/// What an HTTP/2 client sends before its first frame (RFC 9113, section 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// A turn ends with the frame that reaches this cost. A frame costs its length and some more.
+const TURN_COST: usize = 32 << 10;
+const FRAME_COST: usize = 192;
+const CALL_COST: usize = 640;
+
+/// How many calls may begin while the output is blocked.
+const BLOCKED_CALLS_MAX: usize = 32;
+
+/// Follows the input of a connection. It does nothing unless that begins with the preface.
+#[derive(Default)]
+pub(super) struct Pacer {
+    /// The connection's task sets this whenever it is polled.
+    pub(super) is_new_turn: Arc<AtomicBool>,
+    cost: usize,
+    /// The calls since the output became blocked, if it is.
+    blocked_calls: Option<usize>,
+    preface_bytes: usize,
+    is_http1: bool,
+    /// The incomplete head of the next frame.
+    head: Vec<u8>,
+    /// The bytes that remain of the current frame.
+    remaining: usize,
+    /// Input that has to wait for a later turn.
+    held: Vec<u8>,
+}
+
+impl Pacer {
+    fn is_blocked(&self) -> bool {
+        self.blocked_calls.is_some_and(|calls| calls >= BLOCKED_CALLS_MAX)
+    }
+
+    fn must_stop(&self) -> bool {
+        self.remaining == 0 && (self.cost >= TURN_COST || self.is_blocked())
+    }
+
+    /// Records whether the socket has accepted output.
+    pub(super) fn on_write(&mut self, is_accepted: bool, context: &Context<'_>) {
+        if is_accepted && self.is_blocked() {
+            context.waker().wake_by_ref();
+        }
+        self.blocked_calls = if is_accepted { None } else { self.blocked_calls.or(Some(0)) };
+    }
+
+    /// Fills `buffer` through `read`, unless the turn is over.
+    pub(super) fn poll_read(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+        read: impl FnOnce(&mut Context<'_>, &mut ReadBuf<'_>) -> Poll<io::Result<()>>,
+    ) -> Poll<io::Result<()>> {
+        if self.is_new_turn.swap(false, Relaxed) {
+            self.cost = 0;
+        }
+        if self.must_stop() {
+            if !self.is_blocked() {
+                context.waker().wake_by_ref();
+            }
+            return Poll::Pending;
+        }
+        let (start, held) = (buffer.filled().len(), std::mem::take(&mut self.held));
+        if held.is_empty() {
+            ready!(read(context, buffer))?;
+            let end = start + self.scan(&buffer.filled()[start..]);
+            self.held = buffer.filled()[end..].to_vec();
+            buffer.set_filled(end);
+        } else {
+            let count = self.scan(&held[..held.len().min(buffer.remaining())]);
+            buffer.put_slice(&held[..count]);
+            self.held = held[count..].to_vec();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Follows the frames in `input`, and returns how many bytes belong to this turn.
+    fn scan(&mut self, input: &[u8]) -> usize {
+        let expected = &PREFACE[self.preface_bytes..];
+        let mut at = expected.len().min(input.len());
+        self.is_http1 |= expected[..at] != input[..at];
+        if self.is_http1 {
+            return input.len();
+        }
+        self.preface_bytes += at;
+        while at < input.len() && !self.must_stop() {
+            let rest = &input[at..];
+            if self.remaining > 0 {
+                let count = self.remaining.min(rest.len());
+                (self.remaining, at) = (self.remaining - count, at + count);
+                continue;
+            }
+            let count = rest.len().min(HEAD_BYTES - self.head.len());
+            self.head.extend_from_slice(&rest[..count]);
+            at += count;
+            let Some(Head { length, kind, .. }) = Head::parse(&self.head) else { break };
+            self.head.clear();
+            self.remaining = length;
+            self.cost += length + if kind == HEADERS { CALL_COST } else { FRAME_COST };
+            self.blocked_calls =
+                self.blocked_calls.map(|calls| calls + usize::from(kind == HEADERS));
+        }
+        at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::frame::encode;
+    use super::*;
+    use std::pin::Pin;
+    use std::task::Waker;
+    use tokio::io::AsyncRead as _;
+
+    /// Returns the number of bytes that one turn passes on, in reads of `size`.
+    fn turn(pacer: &mut Pacer, input: &mut &[u8], size: usize) -> usize {
+        pacer.is_new_turn.store(true, Relaxed);
+        let read = || {
+            let (context, mut bytes) = (&mut Context::from_waker(Waker::noop()), vec![0; size]);
+            let buffer = &mut ReadBuf::new(&mut bytes);
+            let _ =
+                pacer.poll_read(context, buffer, |cx, to| Pin::new(&mut *input).poll_read(cx, to));
+            Some(buffer.filled().len()).filter(|count| *count > 0)
+        };
+        std::iter::from_fn(read).sum()
+    }
+
+    #[test]
+    fn calls_are_limited_per_turn_and_stop_while_the_client_does_not_read() {
+        let sent = [PREFACE, &encode(HEADERS, 0, 1, &[0]).repeat(1_000)].concat();
+        let context = Context::from_waker(Waker::noop());
+        for size in [1, 7, 4_096] {
+            let (pacer, input) = (&mut Pacer::default(), &mut &sent[..]);
+            assert_eq!(turn(pacer, input, size), PREFACE.len() + 520);
+            pacer.on_write(false, &context);
+            assert_eq!([(); 2].map(|()| turn(pacer, input, size)), [10 * BLOCKED_CALLS_MAX, 0]);
+            pacer.on_write(true, &context);
+            assert_eq!(turn(pacer, input, size), 520);
+        }
+        assert_eq!(turn(&mut Pacer::default(), &mut &sent[1..], 7), sent.len() - 1);
+    }
+}

@@ -1,0 +1,228 @@
+//! Receives request bodies into charged memory.
+//!
+//! A body is always read as it arrives. Left unread, it would collect in the flow-control window of
+//! HTTP/2, where nothing counts it.
+
+use crate::api::auth::ANONYMOUS_BYTES_MAX;
+use crate::api::etcd::{self, MESSAGE_BYTES_MAX, PREFIX_BYTES, framed_length};
+use crate::budget::Charge;
+use crate::inbox::CallContext;
+use axum::body::{Body, Bytes};
+use futures_util::{FutureExt as _, stream};
+use http_body_util::BodyExt as _;
+use hyper::body::Body as _;
+use raft_core::error::Error;
+use raft_net::websocket::invalid;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+/// A request is in memory three times: here, decoded, and as a request to the store.
+const COPIES: usize = 3;
+
+/// The charge of every call covers a body of this size.
+const COVERED_BYTES: usize = 512;
+
+/// The memory of queued messages apart from their bytes.
+const QUEUED_BYTES: usize = 128;
+
+/// How long a client may pause in the middle of a message.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// The same while an unwanted body is discarded, and how many bytes are.
+const DISCARD_PAUSE_MAX: Duration = Duration::from_secs(1);
+const DISCARD_BYTES_MAX: usize = 64 << 20;
+
+/// Whole gRPC messages, with their charge.
+type Messages = Result<(Bytes, Charge), Error>;
+
+/// A body, and what has been read of it.
+#[derive(Default)]
+pub(super) struct Upload {
+    body: Body,
+    buffer: Vec<u8>,
+    /// What has arrived and is not in the buffer yet.
+    rest: Bytes,
+}
+
+impl Upload {
+    pub(super) fn new(body: Body) -> Self {
+        Self { body, buffer: Vec::new(), rest: Bytes::new() }
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
+    /// Waits for more data. Returns `false` at the end of the body. Cancel safe.
+    async fn has_more(&mut self, pause_max: Duration) -> Result<bool, Error> {
+        while self.rest.is_empty() {
+            // An empty slice would keep the connection's buffer alive.
+            self.rest = Bytes::new();
+            let frame = match self.body.frame().now_or_never() {
+                Some(frame) => frame,
+                None => timeout(pause_max, self.body.frame()).await.map_err(|_| {
+                    invalid("the request body stopped for 10 seconds; send all of it at once")
+                })?,
+            };
+            let failed =
+                |error| invalid(&format!("cannot read the request body ({error}); send it again"));
+            let Some(frame) = frame.transpose().map_err(failed)? else {
+                self.body = Body::empty();
+                return Ok(false);
+            };
+            self.rest = frame.into_data().unwrap_or_default();
+        }
+        Ok(true)
+    }
+
+    /// Reads until the buffer has `length` bytes. Returns `false` if the body ends before that.
+    /// Cancel safe.
+    pub(super) async fn fill(&mut self, length: usize) -> Result<bool, Error> {
+        while self.buffer.len() < length && self.has_more(PAUSE_MAX).await? {
+            let count = self.rest.len().min(length - self.buffer.len());
+            self.buffer.extend_from_slice(&self.rest.split_to(count));
+        }
+        Ok(self.buffer.len() >= length)
+    }
+
+    /// Reads a body of at most `limit` bytes, and adds its memory to `charge`.
+    pub(super) async fn read_all(
+        &mut self,
+        is_grpc: bool,
+        limit: usize,
+        charge: &mut Charge,
+    ) -> Result<Bytes, Error> {
+        let mut length = usize::try_from(self.body.size_hint().lower()).unwrap_or(usize::MAX);
+        if is_grpc && self.fill(PREFIX_BYTES).await? {
+            length = framed_length(&self.buffer).unwrap_or(0);
+        }
+        let mut covered = COVERED_BYTES;
+        loop {
+            length = length.max(self.buffer.len());
+            Error::check_size(limit, length)?;
+            charge.grow(COPIES * length.saturating_sub(covered))?;
+            covered = covered.max(length);
+            self.buffer.reserve_exact(length - self.buffer.len());
+            if !self.fill(length).await? || !self.has_more(PAUSE_MAX).await? {
+                return Ok(std::mem::take(&mut self.buffer).into());
+            }
+            length = (2 * length).min(limit).max(length + self.rest.len());
+        }
+    }
+
+    /// Turns this into a body of whole gRPC messages. A task queues them as they arrive, and ends
+    /// the stream if its client has no room for them.
+    pub(super) fn into_stream(mut self, context: CallContext, login: Result<(), Error>) -> Body {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            let result = tokio::select! {
+                result = self.queue_messages(&context, login, &sender) => result,
+                () = sender.closed() => Ok(()),
+            };
+            if let Err(error) = result {
+                let _ = sender.send(Err(error));
+            }
+            drop(sender);
+            let _ = timeout(DISCARD_PAUSE_MAX, self.discard()).await;
+        });
+        // tonic keeps its largest buffer for as long as the stream is open.
+        let state = (receiver, None::<Charge>);
+        Body::from_stream(stream::unfold(state, |(mut receiver, largest)| async move {
+            Some(match receiver.recv().await? {
+                Ok((messages, charge)) => {
+                    let largest =
+                        largest.filter(|it| it.bytes() >= charge.bytes()).or(Some(charge));
+                    (Ok(messages), (receiver, largest))
+                }
+                Err(error) => (Err(etcd::refusal_status(error)), (receiver, largest)),
+            })
+        }))
+    }
+
+    async fn queue_messages(
+        &mut self,
+        context: &CallContext,
+        login: Result<(), Error>,
+        sender: &mpsc::UnboundedSender<Messages>,
+    ) -> Result<(), Error> {
+        self.rest = [&std::mem::take(&mut self.buffer)[..], &self.rest].concat().into();
+        let mut total = 0_usize;
+        while self.has_more(Duration::MAX).await? {
+            self.fill(PREFIX_BYTES).await?;
+            let (mut length, mut count) = (framed_length(&self.buffer).unwrap_or(PREFIX_BYTES), 1);
+            let first = length;
+            // The messages that have arrived in full share one allocation.
+            while let Some(rest) = self.rest.get(length - PREFIX_BYTES..)
+                && let Some(next) = framed_length(rest).filter(|next| *next <= rest.len())
+            {
+                (length, count) = (length + next, count + 1);
+            }
+            total = total.saturating_add(length);
+            if total > ANONYMOUS_BYTES_MAX {
+                login.clone()?;
+            }
+            Error::check_size(MESSAGE_BYTES_MAX + PREFIX_BYTES, first)?;
+            let account = context.account();
+            account.consumer().count_received(count, length);
+            let charge =
+                account.charge(context.charge().purpose(), QUEUED_BYTES + COPIES * length)?;
+            self.buffer.reserve_exact(length - self.buffer.len());
+            // tonic reports a message that is cut off.
+            self.fill(length).await?;
+            let _ = sender.send(Ok((std::mem::take(&mut self.buffer).into(), charge)));
+        }
+        Ok(())
+    }
+
+    /// Reads and drops a bounded part of the rest.
+    pub(super) async fn discard(mut self) {
+        self.buffer = Vec::new();
+        let mut bytes = 0;
+        while bytes < DISCARD_BYTES_MAX && self.has_more(DISCARD_PAUSE_MAX).await == Ok(true) {
+            bytes += std::mem::take(&mut self.rest).len();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::budget::tests::accounts;
+    use crate::budget::{OVERLOADED, Tenant};
+    use crate::inbox::Format;
+    use futures_util::StreamExt as _;
+    use raft_core::fair::Purpose;
+    use raft_core::store::auth::Caller;
+
+    fn upload(bytes: &[u8], chunk: usize) -> Upload {
+        let chunks: Vec<_> = bytes.chunks(chunk).map(Bytes::copy_from_slice).collect();
+        Upload::new(Body::from_stream(stream::iter(chunks).map(Ok::<_, Error>)))
+    }
+
+    #[tokio::test]
+    async fn declared_and_undeclared_lengths_are_limited_and_charged() {
+        let [account] = accounts(Tenant::Address);
+        let read = async |bytes: &[u8], is_grpc, limit| {
+            let mut charge = account.charge(Purpose::Write, 0)?;
+            let body = upload(bytes, 7).read_all(is_grpc, limit, &mut charge).await?;
+            Ok((body.len(), charge.bytes()))
+        };
+        assert_eq!(read(&[1; 1_000], false, 1_000).await, Ok((1_000, COPIES * 488)));
+        assert!(matches!(read(&[1; 1_001], false, 1_000).await, Err(Error::TooLarge { .. })));
+        assert_eq!(read(&[0, 0, 16, 0, 0], true, 2 << 20).await, Err(OVERLOADED));
+    }
+
+    #[tokio::test]
+    async fn stream_yields_whole_messages_wherever_the_input_is_split() {
+        let [account] = accounts(Tenant::Address);
+        let sent = [0, 0, 0, 0, 2, 9, 9].repeat(4);
+        for chunk in 1..=sent.len() {
+            let charge = account.charge(Purpose::Watch, 0).unwrap();
+            let context = CallContext::new(Caller::Anonymous, Format::Protobuf, charge);
+            let body = upload(&sent, chunk).into_stream(context, Ok(())).into_data_stream();
+            let pieces: Vec<_> = body.map(Result::unwrap).collect().await;
+            assert!(pieces.iter().all(|piece| piece.len() % 7 == 0) && pieces.concat() == sent);
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! What one user may take on one connection: memory, and turns on the node's threads.
+
+use super::consumers::{Consumer, Tenant};
+use super::{Budget, OVERLOADED, Owner};
+use crate::net::limits::{ConnectionPermit, Usage};
+use raft_core::error::Error;
+use raft_core::fair::{Flow, Purpose, Share};
+use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::spawn_blocking;
+
+/// How long a reservation waits although memory for other purposes is in its way.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// A message that takes more memory than this is converted on another thread.
+const INLINE_BYTES_MAX: usize = 256 << 10;
+
+/// The account of a [`Flow`].
+#[derive(Clone)]
+pub(crate) struct Account(Arc<Inner>);
+
+struct Inner {
+    budget: Arc<Budget>,
+    flow: Flow,
+    connection: Usage,
+    consumer: Arc<Consumer>,
+    /// Held by the connection's next conversion, so that a client's connections take turns.
+    converting: Mutex<()>,
+}
+
+impl Account {
+    pub(crate) fn open(budget: &Arc<Budget>, connection: &Usage, tenant: Tenant) -> Self {
+        let flow = Flow { tenant: tenant.id(connection.source()), connection: connection.id() };
+        let mut state = budget.state();
+        let consumer = state.consumers.get(tenant, connection.source());
+        let owner =
+            Owner { connection: connection.clone(), consumer: consumer.clone(), accounts: 0 };
+        state.owners.entry(flow).or_insert(owner).accounts += 1;
+        let (budget, connection) = (budget.clone(), connection.clone());
+        Self(Arc::new(Inner { budget, flow, connection, consumer, converting: Mutex::new(()) }))
+    }
+
+    pub(crate) fn flow(&self) -> Flow {
+        self.0.flow
+    }
+
+    pub(crate) fn budget(&self) -> &Arc<Budget> {
+        &self.0.budget
+    }
+
+    pub(crate) fn connection(&self) -> &Usage {
+        &self.0.connection
+    }
+
+    /// The counters of this user at this address.
+    pub(crate) fn consumer(&self) -> &Consumer {
+        &self.0.consumer
+    }
+
+    fn share(&self, purpose: Purpose, bytes: usize) -> Share {
+        Share { flow: self.0.flow, purpose, bytes }
+    }
+
+    /// Wraps a share that is reserved in the ledger.
+    pub(super) fn adopt(self, Share { purpose, bytes, .. }: Share) -> Charge {
+        self.0.consumer.memory_bytes.fetch_add(bytes as u64, Relaxed);
+        Charge { account: self, purpose, bytes }
+    }
+
+    /// Reserves `bytes`, if there is room.
+    pub(crate) fn try_charge(&self, purpose: Purpose, bytes: usize) -> Option<Charge> {
+        let share = self.share(purpose, bytes);
+        let is_granted = !self.0.connection.is_evicted() && self.0.budget.try_reserve(share);
+        is_granted.then(|| self.clone().adopt(share))
+    }
+
+    /// Reserves `bytes`, or [refuses](Account::refuse) the request that needs them.
+    pub(crate) fn charge(&self, purpose: Purpose, bytes: usize) -> Result<Charge, Error> {
+        self.try_charge(purpose, bytes).ok_or_else(|| self.refuse())
+    }
+
+    /// Like [`Account::charge`], but [waits](raft_core::fair::Ledger::wait) for room. The caller
+    /// must not hold memory of this purpose that it frees only afterwards.
+    pub(crate) async fn wait_for(&self, purpose: Purpose, bytes: usize) -> Result<Charge, Error> {
+        if let Some(charge) = self.try_charge(purpose, bytes) {
+            return Ok(charge);
+        }
+        if self.0.consumer.tenant == Tenant::NoLogin {
+            return Err(self.refuse());
+        }
+        let (budget, (sender, granted)) = (self.budget(), oneshot::channel());
+        let _waiting = {
+            let mut state = budget.state();
+            state.last_waiter += 1;
+            let id = state.last_waiter;
+            state.ledger.wait(id, self.share(purpose, bytes), budget.clock.now() + PATIENCE);
+            state.waiters.insert(id, (self.clone(), sender));
+            Waiting(budget, id)
+        };
+        budget.changed.notify_one();
+        budget.warn_of_overload();
+        granted.await.map_err(|_| self.refuse())
+    }
+
+    /// Charges for memory that takes the place of other memory of this account.
+    pub(crate) fn force_charge(&self, purpose: Purpose, bytes: usize) -> Charge {
+        let share = self.share(purpose, bytes);
+        self.0.budget.state().ledger.force(share);
+        self.clone().adopt(share)
+    }
+
+    /// Counts and logs that a request is refused for overload, and returns the error.
+    pub(crate) fn refuse(&self) -> Error {
+        self.0.consumer.refusals.fetch_add(1, Relaxed);
+        self.0.budget.warn_of_overload();
+        OVERLOADED
+    }
+
+    /// Encodes or decodes a message of about `bytes`. A large one would delay the other clients of
+    /// this thread, so it goes to another, of which a client gets one at a time.
+    ///
+    /// `work` continues if this future is dropped, so it should own its charge.
+    pub(crate) async fn convert<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        if bytes <= INLINE_BYTES_MAX {
+            return Ok(work());
+        }
+        let _next = self.0.converting.lock().await;
+        let turn = self.0.consumer.converting.clone().lock_owned().await;
+        let converting = spawn_blocking(move || {
+            let _turn = turn;
+            work()
+        });
+        converting.await.map_err(|_| Error::OutcomeUnknown)
+    }
+}
+
+impl fmt::Debug for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.flow.fmt(f)
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        let owners = &mut self.budget.state().owners;
+        match owners.get_mut(&self.flow) {
+            Some(owner) if owner.accounts > 1 => owner.accounts -= 1,
+            _ => _ = owners.remove(&self.flow),
+        }
+    }
+}
+
+/// Withdraws a waiter when it is dropped.
+struct Waiting<'a>(&'a Budget, u64);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state();
+        state.ledger.cancel(self.1);
+        let _waiter = state.waiters.remove(&self.1);
+        drop(state);
+    }
+}
+
+/// Reserved memory, which is released on drop.
+#[derive(Debug)]
+#[must_use]
+pub struct Charge {
+    account: Account,
+    purpose: Purpose,
+    bytes: usize,
+}
+
+impl Charge {
+    pub(crate) fn account(&self) -> &Account {
+        &self.account
+    }
+
+    pub(crate) fn purpose(&self) -> Purpose {
+        self.purpose
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Raises the charge to at least `bytes`. Returns `false` if there is no room.
+    pub(crate) fn try_grow_to(&mut self, bytes: usize) -> bool {
+        if bytes > self.bytes
+            && let Some(mut more) = self.account.try_charge(self.purpose, bytes - self.bytes)
+        {
+            self.bytes += std::mem::take(&mut more.bytes);
+        }
+        bytes <= self.bytes
+    }
+
+    /// Adds `bytes`, or [refuses](Account::refuse) the request that needs them.
+    pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
+        if self.try_grow_to(self.bytes + bytes) { Ok(()) } else { Err(self.account.refuse()) }
+    }
+
+    /// [Converts](Account::convert) the message that this charge is for.
+    pub(crate) async fn convert<T: Send + 'static>(
+        self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<(T, Self), Error> {
+        self.account.clone().convert(self.bytes, move || (work(), self)).await
+    }
+
+    /// Lowers the charge to at most `bytes`.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        let excess = self.bytes.saturating_sub(bytes);
+        if excess > 0 {
+            self.bytes = bytes;
+            self.account.0.consumer.memory_bytes.fetch_sub(excess as u64, Relaxed);
+            self.account.0.budget.release(self.account.share(self.purpose, excess));
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.shrink_to(0);
+    }
+}
+
+/// The account that a connection has used last. Each call or log-in can name another user.
+#[derive(Clone, Debug)]
+pub(crate) struct CurrentAccount(Arc<std::sync::Mutex<Account>>);
+
+impl CurrentAccount {
+    pub(crate) fn new(account: Account) -> Self {
+        Self(Arc::new(account.into()))
+    }
+
+    pub(crate) fn get(&self) -> Account {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns the account of `tenant`, and counts the connection's slot as that tenant's.
+    pub(crate) fn switch(&self, tenant: Tenant, permit: &ConnectionPermit) -> Account {
+        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if current.0.consumer.tenant != tenant {
+            *current = Account::open(current.budget(), permit.usage(), tenant);
+            permit.set_owner(current.0.flow.tenant, current.0.consumer.usage().to_string());
+        }
+        current.clone()
+    }
+}

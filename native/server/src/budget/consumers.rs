@@ -1,0 +1,134 @@
+//! Counts what each user at each address takes of the node, for `raft-cli top` and for warnings.
+
+use crate::net::limits::NO_LOGIN;
+use hashbrown::HashMap;
+use raft_core::store::auth::Name;
+use raft_core::telemetry::ClientUsage;
+use std::cmp::Reverse;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use tokio::sync::Mutex;
+
+/// How many clients are reported, and how many are kept after their last connection has closed.
+const CLIENTS_MAX: usize = 256;
+
+/// Between whom the node is shared.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) enum Tenant {
+    /// All callers that need a log-in and have none.
+    #[default]
+    NoLogin,
+    /// A user, or the name in a certificate.
+    User(Name),
+    /// The client's address, if it needs no log-in and has no name.
+    Address,
+}
+
+impl Tenant {
+    /// The tenant's number in a [`Flow`](raft_core::fair::Flow).
+    pub(super) fn id(&self, address: IpAddr) -> u64 {
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        match self {
+            Self::NoLogin => NO_LOGIN,
+            Self::User(name) => hasher.hash_one(name),
+            Self::Address => hasher.hash_one(address),
+        }
+    }
+}
+
+/// One tenant at one address. The counters are those of [`ClientUsage`].
+#[derive(Debug, Default)]
+pub(crate) struct Consumer {
+    pub(crate) tenant: Tenant,
+    address: String,
+    requests: AtomicU64,
+    received_bytes: AtomicU64,
+    sent_bytes: AtomicU64,
+    pub(super) work: AtomicU64,
+    pub(super) refusals: AtomicU64,
+    pub(super) memory_bytes: AtomicU64,
+    pub(crate) watches: AtomicU64,
+    /// Held while one of its large messages is converted.
+    pub(super) converting: Arc<Mutex<()>>,
+    /// Held by its one WebSocket connection that is in line for the driver's thread.
+    pub(crate) in_line: Mutex<()>,
+}
+
+impl Consumer {
+    pub(crate) fn count_received(&self, requests: usize, bytes: usize) {
+        self.requests.fetch_add(requests as u64, Relaxed);
+        self.received_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(crate) fn count_sent(&self, bytes: usize) {
+        self.sent_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(super) fn usage(&self) -> ClientUsage {
+        ClientUsage {
+            user: if let Tenant::User(name) = &self.tenant { Some(name.to_string()) } else { None },
+            needs_login: self.tenant == Tenant::NoLogin,
+            address: self.address.clone(),
+            requests: self.requests.load(Relaxed),
+            received_bytes: self.received_bytes.load(Relaxed),
+            sent_bytes: self.sent_bytes.load(Relaxed),
+            work: self.work.load(Relaxed),
+            refusals: self.refusals.load(Relaxed),
+            memory_bytes: self.memory_bytes.load(Relaxed),
+            watches: self.watches.load(Relaxed),
+        }
+    }
+}
+
+/// The connected clients, which the limit on connections bounds, and the heaviest former ones.
+#[derive(Debug, Default)]
+pub(super) struct Consumers {
+    all: HashMap<(Tenant, IpAddr), Arc<Consumer>>,
+    /// The number of clients after the table was last pruned.
+    kept: usize,
+}
+
+impl Consumers {
+    pub(super) fn get(&mut self, tenant: Tenant, address: IpAddr) -> Arc<Consumer> {
+        if self.all.len() > self.kept + CLIENTS_MAX {
+            let mut gone: Vec<_> =
+                self.all.extract_if(|_, it| Arc::strong_count(it) == 1).collect();
+            gone.sort_by_cached_key(|(_, consumer)| Reverse(consumer.usage().weight()));
+            self.all.extend(gone.into_iter().take(CLIENTS_MAX));
+            self.kept = self.all.len();
+        }
+        let entry = self.all.entry((tenant.clone(), address));
+        let new = || Consumer { tenant, address: address.to_string(), ..Consumer::default() };
+        entry.or_insert_with(|| Arc::new(new())).clone()
+    }
+
+    /// Half of the report goes to the clients that hold the most now, and half to past use.
+    pub(super) fn report(&self) -> Vec<ClientUsage> {
+        let all = self.all.values().map(|consumer| consumer.usage());
+        let mut clients: Vec<_> = all.filter(|client| client.weight() > 0).collect();
+        clients.sort_by_key(|client| Reverse((client.memory_bytes, client.weight())));
+        if let Some(rest) = clients.get_mut(CLIENTS_MAX / 2..) {
+            rest.sort_by_key(|client| Reverse(client.weight()));
+        }
+        clients.truncate(CLIENTS_MAX);
+        clients
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_light_clients_neither_fill_the_table_nor_hide_a_heavy_one() {
+        let mut consumers = Consumers::default();
+        consumers.get(Tenant::User("heavy".into()), [10, 0, 0, 1].into()).count_received(9, 0);
+        for host in 0..5_000_u32 {
+            consumers.get(Tenant::NoLogin, host.to_be_bytes().into()).count_received(1, 0);
+        }
+        assert!(consumers.all.len() <= 2 * CLIENTS_MAX + 1);
+        assert_eq!(consumers.report()[0].user.as_deref(), Some("heavy"));
+    }
+}

@@ -1,0 +1,95 @@
+//! Who makes a call, and what the call holds of the budget.
+
+use crate::budget::{Account, Charge};
+use raft_core::error::Error;
+use raft_core::fair::Demand;
+use raft_core::store::auth::Caller;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// How a client's responses are encoded, which decides how much memory they take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Binary WebSocket frames, or a raw value.
+    Binary,
+    /// Our JSON, in which a byte can take six.
+    Json,
+    /// etcd's gRPC messages.
+    Protobuf,
+    /// The same, copied and then converted to JSON with base64.
+    Gateway,
+}
+
+impl Format {
+    /// How many times its binary size a message can take.
+    pub(crate) fn copies(self) -> usize {
+        match self {
+            Self::Binary | Self::Protobuf => 1,
+            Self::Gateway => 4,
+            Self::Json => 7,
+        }
+    }
+
+    /// The memory for a message of this format. Only etcd's API joins the pieces of a revision.
+    pub(crate) fn memory(self, demand: Demand) -> usize {
+        let joins = matches!(self, Self::Protobuf | Self::Gateway);
+        let bytes = demand.bytes.saturating_add(if joins { demand.revision_bytes } else { 0 });
+        bytes.saturating_mul(self.copies())
+    }
+}
+
+/// An HTTP request or a gRPC call that has passed the gate. Its memory is released with the last
+/// clone, so whatever works for the call keeps one.
+#[derive(Clone, Debug)]
+pub struct CallContext {
+    /// On whose behalf its requests are made.
+    pub(crate) caller: Caller,
+    pub(crate) format: Format,
+    held: Arc<Held>,
+}
+
+#[derive(Debug)]
+struct Held {
+    request: Charge,
+    reply: Mutex<Option<Charge>>,
+}
+
+impl CallContext {
+    pub(crate) fn new(caller: Caller, format: Format, request: Charge) -> Self {
+        Self { caller, format, held: Arc::new(Held { request, reply: Mutex::default() }) }
+    }
+
+    pub(crate) fn account(&self) -> &Account {
+        self.held.request.account()
+    }
+
+    /// The charge for the call and its request.
+    pub(crate) fn charge(&self) -> &Charge {
+        &self.held.request
+    }
+
+    /// The charge for the latest reply, if that is large.
+    pub(crate) fn reply(&self) -> MutexGuard<'_, Option<Charge>> {
+        self.held.reply.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The size of that charge.
+    pub(crate) fn reply_bytes(&self) -> usize {
+        self.reply().as_ref().map_or(0, Charge::bytes)
+    }
+
+    /// [Converts](Account::convert) the latest reply.
+    pub(crate) async fn encode_reply<T: Send + 'static>(
+        &self,
+        encode: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let held = self.held.clone();
+        Ok(self.account().convert(self.reply_bytes(), move || (encode(), held)).await?.0)
+    }
+
+    /// Lowers that charge, once the reply is encoded.
+    pub(crate) fn shrink_reply(&self, bytes: usize) {
+        if let Some(charge) = &mut *self.reply() {
+            charge.shrink_to(bytes);
+        }
+    }
+}

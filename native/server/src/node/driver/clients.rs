@@ -1,0 +1,186 @@
+//! The driver's open requests and watch streams, and the memory that the replica reserves for them.
+
+use crate::budget::{Account, Budget, Charge};
+use crate::inbox::{Inbound, Inbox, Responder, WatchSink};
+use crate::node::monitor::RequestKind;
+use hashbrown::HashMap;
+use raft_core::error::Error;
+use raft_core::fair::{Accounts, Demand, Flow, Holder, Purpose};
+use raft_core::id::Ticket;
+use raft_core::request::Response;
+use raft_core::store::watch::{WatchEvent, WatchResponse};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// A reply up to this size may count as part of its request, so that it does not wait behind lists.
+const SHORT_REPLY_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Debug)]
+pub(super) struct Clients {
+    budget: Arc<Budget>,
+    inbox: Inbox,
+    requests: HashMap<Ticket, (Responder, RequestKind, Reservation)>,
+    streams: HashMap<Ticket, Stream>,
+}
+
+#[derive(Debug)]
+struct Stream {
+    sink: WatchSink,
+    reservation: Reservation,
+    /// The charges for the changes in the replica's current effects, in order.
+    charges: VecDeque<Charge>,
+}
+
+#[derive(Debug, Default)]
+struct Reservation {
+    charge: Option<Charge>,
+    /// The task that waits for room. Dropping it ends the wait.
+    waiting: Option<JoinSet<()>>,
+}
+
+impl Reservation {
+    /// Reserves `bytes` for the first of `purposes` that has room, or waits under the last.
+    fn reserve(
+        &mut self,
+        account: &Account,
+        purposes: &[Purpose],
+        bytes: usize,
+        demand: Demand,
+        inbox: &Inbox,
+    ) -> bool {
+        // More could never be granted. Most of such a message is shared with the store.
+        let bytes_max = account.budget().capacity() / 2;
+        let bytes = bytes.min(bytes_max);
+        let is_usable = |it: &mut Charge| purposes.contains(&it.purpose()) && it.try_grow_to(bytes);
+        if !self.charge.as_mut().is_some_and(is_usable) {
+            self.charge = None;
+            self.charge = purposes.iter().find_map(|purpose| account.try_charge(*purpose, bytes));
+        }
+        if let (None, true, [.., purpose]) = (&self.charge, demand.may_wait, purposes) {
+            let (account, purpose, inbox) = (account.clone(), *purpose, inbox.clone());
+            self.waiting.insert(JoinSet::new()).spawn(async move {
+                // The result may have grown by the time that it is built again.
+                let charge = account.wait_for(purpose, bytes_max.min(bytes + bytes / 16)).await;
+                inbox.send_for_client(Inbound::Room(demand.holder, charge.ok()));
+            });
+        }
+        self.charge.is_some()
+    }
+}
+
+impl Clients {
+    pub(super) fn new(budget: Arc<Budget>, inbox: Inbox) -> Self {
+        Self { budget, inbox, requests: HashMap::new(), streams: HashMap::new() }
+    }
+
+    pub(super) fn add_request(&mut self, ticket: Ticket, responder: Responder, kind: RequestKind) {
+        self.requests.insert(ticket, (responder, kind, Reservation::default()));
+    }
+
+    /// Removes the requests whose clients have gone, except those that `must_finish`.
+    pub(super) fn take_abandoned(
+        &mut self,
+        must_finish: impl Fn(Ticket) -> bool,
+    ) -> impl Iterator<Item = Ticket> {
+        let abandoned = self.requests.extract_if(move |ticket, (responder, ..)| {
+            responder.is_abandoned() && !must_finish(*ticket)
+        });
+        abandoned.map(|(ticket, _)| ticket)
+    }
+
+    /// Shows a response to `observe` and delivers it, unless its request was abandoned.
+    pub(super) fn respond(
+        &mut self,
+        ticket: Ticket,
+        response: Response,
+        observe: impl FnOnce(RequestKind, &Response),
+    ) {
+        let Some((responder, kind, reservation)) = self.requests.remove(&ticket) else { return };
+        observe(kind, &response);
+        // A wait for memory has counted its own refusal.
+        if let (Err(Error::Overloaded { .. }), None) = (&response, &reservation.waiting)
+            && let Some((charge, _)) = responder.payer()
+        {
+            charge.account().refuse();
+        }
+        responder.send(response, reservation.charge);
+    }
+
+    pub(super) fn open_stream(&mut self, ticket: Ticket, sink: WatchSink) {
+        let stream = Stream { sink, reservation: Reservation::default(), charges: VecDeque::new() };
+        self.streams.insert(ticket, stream);
+    }
+
+    pub(super) fn close_stream(&mut self, ticket: Ticket) {
+        self.streams.remove(&ticket);
+    }
+
+    pub(super) fn flow_of_stream(&self, ticket: Ticket) -> Flow {
+        self.streams.get(&ticket).map(|stream| stream.sink.account.flow()).unwrap_or_default()
+    }
+
+    pub(super) fn send_watched(&mut self, ticket: Ticket, response: WatchResponse) {
+        let Some(stream) = self.streams.get_mut(&ticket) else { return };
+        let has_changes = matches!(response.event, WatchEvent::Changes { .. });
+        let charge = stream.charges.pop_front_if(|_| has_changes);
+        if stream.charges.is_empty() {
+            stream.charges.shrink_to(4);
+        }
+        // Sending fails if the stream was dropped and its `Close` is still in the inbox.
+        let _ = stream.sink.responses.send((response, charge));
+    }
+
+    /// Keeps the result of a wait for the replica's next reservation.
+    pub(super) fn on_room(&mut self, holder: Holder, charge: Option<Charge>) {
+        let reservation = match holder {
+            Holder::Reply(ticket) => self.requests.get_mut(&ticket).map(|(.., it)| it),
+            Holder::Changes(ticket) => self.streams.get_mut(&ticket).map(|it| &mut it.reservation),
+        };
+        if let Some(reservation) = reservation {
+            reservation.charge = charge;
+        }
+    }
+}
+
+impl Accounts for Clients {
+    fn reserve(&mut self, demand: Demand) -> bool {
+        match demand.holder {
+            Holder::Reply(ticket) => {
+                let Some((responder, _, reservation)) = self.requests.get_mut(&ticket) else {
+                    return true;
+                };
+                let Some((request, format)) = responder.payer() else { return true };
+                let (bytes, purposes) =
+                    (format.memory(demand), [request.purpose(), Purpose::Reply]);
+                let purposes = &purposes[usize::from(bytes > SHORT_REPLY_BYTES_MAX)..];
+                reservation.reserve(request.account(), purposes, bytes, demand, &self.inbox)
+            }
+            Holder::Changes(ticket) => {
+                let Some(Stream { sink, reservation, charges }) = self.streams.get_mut(&ticket)
+                else {
+                    return true;
+                };
+                // A revision is held while its pieces wait, so they must not wait behind revisions.
+                let purpose =
+                    if demand.revision_bytes > 0 { Purpose::Reply } else { Purpose::Events };
+                let bytes = sink.format.memory(demand);
+                // Memory that was waited for must not go to another watch of the stream.
+                let reservation =
+                    if demand.may_wait { reservation } else { &mut Reservation::default() };
+                let is_granted =
+                    reservation.reserve(&sink.account, &[purpose], bytes, demand, &self.inbox);
+                charges.extend(reservation.charge.take());
+                is_granted
+            }
+        }
+    }
+
+    fn add_work(&mut self, flow: Flow, units: usize) {
+        self.budget.add_work(flow, units);
+    }
+
+    fn release(&mut self, stream: Ticket) {
+        self.on_room(Holder::Changes(stream), None);
+    }
+}

@@ -1,0 +1,66 @@
+//! A node's budget for replies and watch events. It is the real [`Ledger`], with clients that take
+//! a random time to read.
+
+use raft_core::fair::{Accounts, Demand, Flow, Holder, Ledger, Purpose, Share};
+use raft_core::id::Ticket;
+use raft_core::replica::Input;
+use raft_core::time::Instant;
+use std::collections::BTreeMap;
+
+/// Spreads clients over three tenants.
+pub(crate) fn flow_of(client: u64) -> Flow {
+    Flow { tenant: client % 3, connection: client }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Memory {
+    /// `None` if there is no limit.
+    capacity: Option<usize>,
+    ledger: Ledger<Holder>,
+    /// What waiters have been granted, and have not asked for again.
+    granted: BTreeMap<Holder, usize>,
+    /// The shares whose release is not scheduled yet.
+    pub(crate) taken: Vec<Share>,
+}
+
+impl Memory {
+    pub(crate) fn new(capacity: Option<usize>) -> Self {
+        let ledger = Ledger::new(capacity.unwrap_or(0));
+        Self { capacity, ledger, granted: BTreeMap::new(), taken: Vec::new() }
+    }
+
+    /// Releases `shares`, and returns the inputs for the waiters that have room now.
+    pub(crate) fn free(&mut self, shares: Vec<Share>) -> Vec<Input> {
+        shares.into_iter().for_each(|share| self.ledger.release(share));
+        let mut inputs = Vec::new();
+        for (holder, share) in self.ledger.poll(Instant(0)) {
+            self.granted.extend(share.map(|share| (holder, share.bytes)));
+            self.taken.extend(share);
+            inputs.push(Input::Room { holder, is_granted: share.is_some() });
+        }
+        inputs
+    }
+}
+
+impl Accounts for Memory {
+    fn reserve(&mut self, demand: Demand) -> bool {
+        let Some(capacity) = self.capacity else { return true };
+        let Demand { holder, flow, may_wait, .. } = demand;
+        let bytes = (demand.bytes + demand.revision_bytes).min(capacity / 2);
+        if may_wait && self.granted.get(&holder).is_some_and(|granted| bytes <= *granted) {
+            return true;
+        }
+        let share = Share { flow, purpose: Purpose::Reply, bytes };
+        let is_granted = self.ledger.try_reserve(share);
+        if is_granted {
+            self.taken.push(share);
+        } else if may_wait {
+            self.ledger.wait(holder, share, Instant::MAX);
+        }
+        is_granted
+    }
+
+    fn release(&mut self, stream: Ticket) {
+        self.granted.remove(&Holder::Changes(stream));
+    }
+}
