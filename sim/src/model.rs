@@ -268,7 +268,7 @@ impl Model {
         let Some(quota) = state.quota else { return };
         let room = quota.saturating_sub(self.used(state)).max(quota / 16);
         let version =
-            |it: &Item| VERSION_BYTES + it.key.len() + it.value.as_ref().map_or(0, |it| it.len());
+            |it: &Item| VERSION_BYTES + memory(&it.key) + it.value.as_deref().map_or(0, memory);
         let (mut bytes, mut oldest_fitting) = (0, state.revision);
         for revision in (state.compacted.0..=state.revision.0).rev().map(Revision) {
             let changes = self.changes(revision);
@@ -427,7 +427,14 @@ impl Model {
 
 /// What an item counts for against the quota. A deleted one counts for nothing.
 fn size(item: &Item) -> usize {
-    item.value.as_ref().map_or(0, |value| KEY_BYTES + item.key.len() + value.len())
+    item.value.as_ref().map_or(0, |value| KEY_BYTES + memory(&item.key) + memory(value))
+}
+
+/// With a header of 16 bytes, a key or value takes the next size class from 1 to 512 KiB.
+fn memory(bytes: &[u8]) -> usize {
+    let classes = (8..17).flat_map(|shift| (5..=8).map(move |quarters| (quarters << shift) - 16));
+    let mut classes = classes.take_while(|_| bytes.len() > 1_008);
+    classes.find(|class| *class >= bytes.len()).unwrap_or(bytes.len())
 }
 
 impl State {

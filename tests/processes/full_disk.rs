@@ -59,7 +59,7 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     // Only a node that has lost most of its reserve runs out of space for so little data.
     wait_until("the reserve is complete", || disk.spares().len() == 3);
     cluster.kill(1);
-    fs::remove_file(&disk.spares()[0]).unwrap();
+    disk.spares()[1..].iter().for_each(|spare| fs::remove_file(spare).unwrap());
     disk.fill();
     cluster.start_node(1);
     cluster.leader();

@@ -24,6 +24,15 @@ pub(super) const VERSION_OVERHEAD_BYTES: usize = 160;
 /// The approximate memory of a history entry in bytes.
 const CHANGE_BYTES: usize = 48;
 
+/// The memory of a key or value of `length` bytes. Allocators round a medium-sized block, with its
+/// reference count, up to one of four sizes per power of two, which adds up to a quarter.
+pub(super) fn allocated(length: usize) -> usize {
+    const HEADER_BYTES: usize = 16;
+    let block = length + HEADER_BYTES;
+    let step = if (1 << 10..512 << 10).contains(&block) { 1 << (block.ilog2() - 2) } else { 1 };
+    block.next_multiple_of(step) - HEADER_BYTES
+}
+
 /// A position in the history. A read at a position sees the changes before it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -87,7 +96,7 @@ impl Version {
 
     pub(crate) fn size(&self) -> usize {
         let value_bytes = self.value.as_ref().map_or(0, |value| value.len());
-        VERSION_OVERHEAD_BYTES + self.key.as_bytes().len() + value_bytes
+        VERSION_OVERHEAD_BYTES + allocated(self.key.as_bytes().len()) + allocated(value_bytes)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::config::Limits;
 use crate::store::Store;
 use crate::store::failure::Failure;
 use crate::store::key::Key;
-use crate::store::mvcc::VERSION_OVERHEAD_BYTES;
+use crate::store::mvcc::{VERSION_OVERHEAD_BYTES, allocated};
 use crate::store::txn::{Op, Put};
 
 /// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
@@ -79,7 +79,8 @@ impl Store {
         let Some(quota) = self.quota else { return Ok(()) };
         let room = self.room();
         let size = |put: &Put| {
-            let bytes = put.key.len() + put.value.as_ref().map_or(0, |value| value.len());
+            let bytes = allocated(put.key.len())
+                + put.value.as_ref().map_or(0, |value| allocated(value.len()));
             KEY_OVERHEAD_BYTES + (VERSION_OVERHEAD_BYTES + bytes) as u64
         };
         // Most writes fit even if they replace nothing, which saves the lookups.

@@ -247,6 +247,15 @@ fn by_default_a_revision_is_kept_for_ten_minutes_whatever_its_size() {
     assert_eq!(target(2_000), Some(Revision(247)), "255 replaced values remain");
 }
 
+#[test]
+fn a_value_counts_for_the_block_that_holds_it() {
+    for (length, counted) in [(900, 900), (4_080, 4_080), (4_081, 5_104), (1 << 20, 1 << 20)] {
+        let mut it = Fixture::default();
+        it.txn(put("a", &"x".repeat(length))).unwrap();
+        assert_eq!(it.store.used_bytes(), 257 + counted);
+    }
+}
+
 fn touch(key: &str) -> Op {
     Op::Put(Put { value: None, ..Put::new(key.into(), Bytes::new()) })
 }

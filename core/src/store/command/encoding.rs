@@ -10,6 +10,7 @@ use crate::id::LeaseId;
 use crate::store::auth::Caller;
 use crate::store::command::condition::single_key;
 use crate::store::command::{Command, Session, Write};
+use crate::store::mvcc::allocated;
 use crate::store::range::{KeyRange, Range};
 use crate::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use serde::{Deserialize, Serialize, Serializer};
@@ -110,7 +111,8 @@ impl<'a> Form<'a> {
         let success = match value {
             None => vec![Op::Delete(Delete { keys: KeyRange::Key(key), previous: false })],
             Some(Slice(value)) => {
-                let is_most = bytes.len() - value.len() <= SHARED_EXTRA_BYTES + value.len() / 16;
+                let extra = allocated(bytes.len()) - allocated(value.len());
+                let is_most = extra <= SHARED_EXTRA_BYTES + value.len() / 16;
                 let value =
                     if is_most { bytes.slice_ref(value) } else { Bytes::copy_from_slice(value) };
                 vec![Op::Put(Put { lease, ..Put::new(key, value) })]
@@ -165,7 +167,7 @@ mod tests {
     #[test]
     fn commands_round_trip_and_short_forms_share_long_values() {
         let session = Session { client: ClientId(7), opened: Index(1), sequence: Sequence(300) };
-        let (key, long) = (Bytes::from("key"), Bytes::from("x".repeat(1_000)));
+        let (key, long) = (Bytes::from("key"), Bytes::from("x".repeat(900)));
         let put = || Put::new(key.clone(), long.clone());
         let update = |put| Condition::Revision(Revision(9)).put(put);
         let elsewhere = Vec::from_iter(Condition::Absent.compare(&"other".into()));
