@@ -1,7 +1,7 @@
 //! Sends floods, from a thread of its own so that it cannot starve the bystander. It decodes no
 //! responses after a handshake.
 
-use super::flood::{Caller, Ending, Flood, GRPC, Head, Reading, Transport};
+use super::flood::{Caller, Ending, Flood, Head, Reading, Transport};
 use super::payload::SERIAL;
 use super::{block_on, frames, size};
 use futures_util::future::join_all;
@@ -327,7 +327,7 @@ impl Sender {
         let (response, body) = client.ready().await?.send_request(request.body(())?, false)?;
         let send = async {
             // The response tells of a failure too.
-            let _ = self.send_body(body, head.is_streaming && head.content_type == GRPC).await;
+            let _ = self.send_body(body, head.stays_open).await;
             pending().await
         };
         tokio::select! {

@@ -58,6 +58,8 @@ pub(super) struct Head {
     pub(super) content_type: &'static str,
     /// Whether a burst is the body of one request.
     pub(super) is_streaming: bool,
+    /// Whether that body goes on after the burst.
+    pub(super) stays_open: bool,
     /// The length of a header that means nothing.
     pub(super) padding_bytes: usize,
 }
@@ -89,12 +91,15 @@ pub(super) enum Ending {
 impl Flood {
     pub(super) fn draw(seed: u32, method: &Method, data: Data) -> Self {
         let mut random = Random::new(seed.into());
-        let caller = match random.below(20) {
-            0..4 => Caller::Anonymous,
-            4 => Caller::Forger,
-            5 => Caller::Guesser,
-            6..11 => Caller::User("reader"),
-            _ => Caller::User("writer"),
+        // Most floods use the weakest caller that can make the method do any work. Anyone can open
+        // a stream.
+        let (reader, writer) = (Caller::User("reader"), Caller::User("writer"));
+        let caller = match random.below(10) {
+            0..2 => random.pick(&[Caller::Anonymous, Caller::Forger, Caller::Guesser]),
+            2..4 => random.pick(&[reader, writer]),
+            4..7 if method.is_client_streaming() => Caller::Anonymous,
+            _ if method.mentions(&["read", ".range", "watch", "http get"]) => reader,
+            _ => writer,
         };
         let (mut values, messages) = loop {
             let mut values =
@@ -108,8 +113,9 @@ impl Flood {
         // Many handshakes leave little time for the method.
         let choices = if random.chance(15) { [300, 300, 300, 2_000] } else { [1, 4, 8, 32] };
         let connections = random.pick(&choices);
-        let streams = random.pick(&[1, 16, 200, 1_000]).min(STREAMS_MAX / connections);
-        let burst = random.pick(&[1, 16, 500, 500, 5_000, 50_000]);
+        let streams =
+            random.pick(&[1, 16, 100, 100, 200, 200, 1_000]).min(STREAMS_MAX / connections);
+        let burst = random.pick(&[1, 16, 500, 500, 500, 5_000, 5_000, 50_000]);
         let (streams, burst) = match &transport {
             Transport::Http2(head) => (streams, if head.is_streaming { burst } else { 1 }),
             _ => (1, burst),
@@ -158,6 +164,7 @@ impl Flood {
                 target: "/etcdserverpb.KV/Put".to_owned(),
                 content_type: GRPC,
                 is_streaming: false,
+                stays_open: false,
                 padding_bytes: 0,
             }),
             payload: Payload::new(&(0..1_000).map(put).collect::<Vec<_>>()),
@@ -184,7 +191,7 @@ fn encode(method: &Method, values: &mut Values) -> Vec<Vec<u8>> {
     messages
 }
 
-pub(super) const GRPC: &str = "application/grpc";
+const GRPC: &str = "application/grpc";
 
 impl Transport {
     fn draw(called: &Method, values: &mut Values, random: &mut Random) -> Self {
@@ -198,7 +205,8 @@ impl Transport {
         let padding_bytes =
             if random.chance(8) { random.pick(&[7_000, 15_000, 60_000]) } else { 0 };
         let is_streaming = called.is_client_streaming();
-        let head = Head { method, target, content_type, is_streaming, padding_bytes };
+        let stays_open = is_streaming && content_type == GRPC && values.random("open").chance(60);
+        let head = Head { method, target, content_type, is_streaming, stays_open, padding_bytes };
         if content_type == GRPC || random.chance(50) {
             Self::Http2(head)
         } else {

@@ -97,18 +97,24 @@ impl Method {
     /// Most methods only refuse these callers. Those that reach the keys or keep state have far
     /// more cases to explore.
     fn weight(&self) -> usize {
-        let name = self.to_string().to_lowercase();
-        let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
-        let weight = if self.is_client_streaming() || has(&["txn", "watch.create"]) {
-            16
-        } else if has(&["range", "put", "/kv", "watch", "lease", "lock", "election"]) {
-            3
+        let weight = if self.is_client_streaming() {
+            40
+        } else if self.mentions(&["txn", ".range", "watch.create"]) {
+            20
+        } else if self.mentions(&["range", "put", "/kv", "watch", "lease", "lock", "election"]) {
+            2
         } else {
             return 1;
         };
         // The other APIs are mostly adapters for these two.
         let is_direct = matches!(self, Self::Grpc { .. } | Self::Frame { is_json: false, .. });
-        if is_direct { 3 * weight } else { weight }
+        if is_direct { 4 * weight } else { weight }
+    }
+
+    /// Whether the method's name, in lower case, contains one of `words`.
+    pub(super) fn mentions(&self, words: &[&str]) -> bool {
+        let name = self.to_string().to_lowercase();
+        words.iter().any(|word| name.contains(word))
     }
 
     pub(super) fn is_client_streaming(&self) -> bool {

@@ -78,7 +78,7 @@ impl Values {
     ) -> usize {
         let mut random = self.random(name);
         // APIs list their most important variant first, such as the only operation that reads.
-        let chosen = if random.chance(25) { 0 } else { random.below(count as u64) as usize };
+        let chosen = if random.chance(40) { 0 } else { random.below(count as u64) as usize };
         let is_refused = match name_of(chosen).trim_start_matches("request_") {
             "txn" => self.copies > OPERATIONS_MAX / 2,
             "put" | "delete" | "delete_range" | "claim" => !self.may_write,
@@ -110,7 +110,9 @@ impl Values {
         match name {
             _ if random.chance(3) => extreme,
             "revision" | "before" => random.pick(&[0, 0, 0, revision / 2, revision]),
-            "start_revision" | "from_revision" => random.pick(&[0, 1, revision / 2, revision]),
+            "start_revision" | "from_revision" => {
+                random.pick(&[0, 1, revision / 2, revision, revision])
+            }
             "lease" => random.pick(&[0, 0, lease]),
             "ID" | "id" => random.pick(&[0, lease, lease, unique, bystander::LEASE as u64]),
             "TTL" | "ttl" => random.pick(&[2, 3_600]),
