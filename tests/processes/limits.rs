@@ -15,7 +15,7 @@ use tokio::io::AsyncWriteExt as _;
 use tonic::transport::Channel;
 
 /// The limit on the data segment in KiB, and the default quota that follows from it in bytes.
-const MEMORY_KIB: u64 = 400 << 10;
+const MEMORY_KIB: u64 = 432 << 10;
 const QUOTA_BYTES: u64 = 84 << 20;
 
 /// Sends a request to node 1, and returns the status code and the body of the response.

@@ -20,6 +20,7 @@ pub(crate) mod page;
 pub(crate) mod server;
 pub(crate) mod websocket;
 
+use crate::budget::turns::Turns;
 use crate::budget::{Budget, Tenant};
 use crate::inbox::{CallContext, Responder, WatchStream};
 use crate::net::limits::ConnectionLimits;
@@ -37,7 +38,6 @@ use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::txn::Txn;
 use std::sync::Arc;
-use websocket::Turns;
 
 /// What the clients of a node may use in total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use crate::api::http::response::{HttpResponse, rejection};
 use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
 use crate::api::{Api, http};
 use crate::budget::meter::{self, Meter};
-use crate::budget::{Account, Budget, CurrentAccount, REQUEST_BYTES, Tenant};
+use crate::budget::{Account, Budget, CurrentAccount, REQUEST_BYTES, Tenant, turns};
 use crate::error::StartupError;
 use crate::inbox::CallContext;
 use crate::net::limits::ConnectionPermit;
@@ -140,8 +140,11 @@ impl Server {
         listener.serve(&api.limits, move |stream, permit| {
             let (shared, permit) = (shared.clone(), Arc::new(permit));
             async move {
-                let serving = Box::pin(serve_connection(shared, stream, permit.clone()));
-                permit.unless_evicted(serving).await;
+                let account = Account::open(&shared.api.budget, permit.usage(), Tenant::NoLogin);
+                let account = CurrentAccount::new(account);
+                let serving =
+                    Box::pin(serve_connection(shared, stream, permit.clone(), account.clone()));
+                permit.unless_evicted(pin!(turns::run(|| account.get(), None, serving))).await;
             }
         })?;
         Ok(server)
@@ -251,7 +254,12 @@ async fn negotiate(api: &Api, tcp: TcpStream, log: &RefusalLog) -> io::Result<(S
 }
 
 /// Serves an accepted connection until it closes or is upgraded to WebSocket.
-async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<ConnectionPermit>) {
+async fn serve_connection(
+    shared: Arc<Shared>,
+    stream: TcpStream,
+    permit: Arc<ConnectionPermit>,
+    account: CurrentAccount,
+) {
     let limits = &shared.api.limits;
     let Ok(address) = stream.peer_addr() else { return };
     let log = RefusalLog { throttles: shared.throttles.clone(), client: address };
@@ -265,8 +273,6 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
     let filter = is_http2.then(|| Http2Filter::new(log.clone()));
     let Ok(stream) = SharedStream::new(stream, filter, permit.usage().clone()) else { return };
     let remote = channel.remote(&shared.api, address.ip(), stream.presence());
-    let account = Account::open(&shared.api.budget, permit.usage(), Tenant::NoLogin);
-    let account = CurrentAccount::new(account);
     account.switch(shared.api.tenant(&remote.caller()).0, &permit);
     // gRPC clients send the HTTP/2 preface at once, but may make their first call much later.
     let is_grpc_client = is_http2 && admission::check(&shared.api, &channel, CLIENT_PATH).is_ok();
@@ -310,7 +316,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
         client_closed.await;
     };
     tokio::select! {
-        result = in_turns(serving.as_mut(), &is_new_turn) => return connection.log.closed(result),
+        result = paced(serving.as_mut(), &is_new_turn) => return connection.log.closed(result),
         () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
         () = too_old => {}
@@ -325,7 +331,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
         sleep(SHUTDOWN_GRACE).await;
     };
     tokio::select! {
-        _ = timeout(CLOSE_TIMEOUT, in_turns(serving, &is_new_turn)) => {}
+        _ = timeout(CLOSE_TIMEOUT, paced(serving, &is_new_turn)) => {}
         () = only_streams_remain => {}
     }
 }
@@ -337,7 +343,7 @@ async fn pending_unless(condition: bool) {
 }
 
 /// Tells the connection's [pacer] whenever `serving` is polled.
-fn in_turns<F: Future + Unpin>(
+fn paced<F: Future + Unpin>(
     mut serving: F,
     is_new_turn: &AtomicBool,
 ) -> impl Future<Output = F::Output> {
@@ -436,7 +442,7 @@ impl Connection {
                     let Self { shared, permit, remote, account, .. } = &*connection;
                     let client =
                         Box::pin(serve_client(&shared.api, permit, remote, account, socket));
-                    shared.api.turns.run(account, client).await;
+                    turns::run(|| account.get(), Some(&shared.api.turns), client).await;
                 })
             }
             _ => return Ok(None),

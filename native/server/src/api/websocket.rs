@@ -6,9 +6,6 @@
 //! until responses have been sent.
 
 mod codec;
-mod turns;
-
-pub(crate) use turns::Turns;
 
 use crate::api::auth::Remote;
 use crate::api::methods::Batch;
@@ -16,6 +13,7 @@ use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
 use crate::api::{Api, backup};
 use crate::budget::meter::{self, SMALL_BYTES_MAX};
+use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
 use crate::inbox::{Format, Inbound, Ready, Responder, WatchStream, Watched};
 use crate::metrics::requests::{Outcome, Series};
@@ -278,7 +276,7 @@ impl<'a> Connection<'a> {
                 }
             };
             sent?;
-            self.api.turns.pause_if_due().await;
+            pause_if_due().await;
         }
     }
 
@@ -502,7 +500,7 @@ impl<'a> Connection<'a> {
         let (message, mut charge) = encoded.map_err(ConnectionError::Protocol)?;
         charge.shrink_to(2 * message.len());
         codec::feed(socket, &self.account, message, limit).await?;
-        self.api.turns.pause_if_due().await;
+        pause_if_due().await;
         Ok(())
     }
 
@@ -519,7 +517,7 @@ impl<'a> Connection<'a> {
                 break;
             };
             if count.is_multiple_of(PAUSE_CHECK_INTERVAL) {
-                self.api.turns.pause_if_due().await;
+                pause_if_due().await;
             }
             let Ready { id, response, charges: (_request, charge) } = *ready;
             let Some(InFlight { bytes, is_write, series, read_at }) = self.in_flight.remove(&id)

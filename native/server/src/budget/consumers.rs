@@ -1,5 +1,6 @@
 //! Counts what each user at each address takes of the node, for `raft-cli top` and for warnings.
 
+use super::turns::Turns;
 use crate::net::limits::NO_LOGIN;
 use hashbrown::HashMap;
 use raft_core::store::auth::Name;
@@ -53,7 +54,9 @@ pub(crate) struct Consumer {
     /// Held while one of its large messages is converted.
     pub(super) converting: Arc<Mutex<()>>,
     /// Held by its one WebSocket connection that is in line for the driver's thread.
-    pub(crate) in_line: Mutex<()>,
+    pub(super) in_line: Mutex<()>,
+    /// Its share of the HTTP threads.
+    pub(super) turns: Turns,
 }
 
 impl Consumer {

@@ -4,8 +4,9 @@ use crate::api::Capacity;
 use crate::budget::REQUEST_BYTES;
 use raft_core::config::Limits;
 
-/// The memory of an empty node in bytes: threads, buffers for peers and the disk, and sessions.
-const BASE_BYTES: u64 = 64 << 20;
+/// The memory of an empty node in bytes: threads, the allocator's caches, buffers for peers and the
+/// disk, a password hash, and sessions.
+const BASE_BYTES: u64 = 96 << 20;
 
 /// The least memory that is divided, in bytes. With less, the largest request would not fit.
 const DIVIDED_BYTES_MIN: u64 = 128 << 20;
@@ -69,12 +70,12 @@ mod tests {
 
     #[test]
     fn limits_are_lowered_only_on_a_small_machine() {
-        let (reply_bytes_max, requests_max) = (504 << 20, 672 << 10);
+        let (reply_bytes_max, requests_max) = (500 << 20, 682_666);
         assert_eq!(
             MemoryPlan::new(4 << 30).limits(),
             Limits { reply_bytes_max, requests_max, ..Limits::default() }
         );
-        let small = MemoryPlan::new(400 << 20);
+        let small = MemoryPlan::new(432 << 20);
         let Limits { snapshot_log_bytes, log_keep_bytes, write_window_bytes, .. } = small.limits();
         assert_eq!(small.quota_bytes(), 84 << 20);
         assert!(snapshot_log_bytes + log_keep_bytes + write_window_bytes < 50 << 20);

@@ -3,7 +3,7 @@
 use super::errors;
 use super::framing::{Encoded, EncodedBody, Outgoing};
 use crate::api::Api;
-use crate::budget::Charge;
+use crate::budget::{Charge, turns};
 use crate::inbox::{CallContext, Format};
 use crate::net::presence::Presence;
 use axum::http::HeaderMap;
@@ -228,9 +228,10 @@ impl Backend {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let (sender, mut receiver) = mpsc::channel(STREAM_CAPACITY);
         let outbox = Outbox(sender.clone(), self.context.clone());
-        let producing = produce(self.clone(), request.into_inner(), outbox);
+        let producing = Box::pin(produce(self.clone(), request.into_inner(), outbox));
         let backend = self.clone();
         tokio::spawn(async move {
+            let producing = turns::run(|| backend.context.account().clone(), None, producing);
             let result = tokio::select! {
                 result = producing => result.map_err(errors::from_transport),
                 status = backend.interrupted(requires_leader) => Err(status),

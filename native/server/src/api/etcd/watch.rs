@@ -8,6 +8,7 @@ use super::backend::{Answer, Backend, Outbox};
 use super::framing::Encoded;
 use super::{convert, errors, events};
 use crate::budget::Charge;
+use crate::budget::turns::pause_if_due;
 use crate::inbox::{WatchStream, Watched};
 use futures_util::FutureExt as _;
 use raft_core::error::Error;
@@ -20,7 +21,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::yield_now;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Status, Streaming};
@@ -34,9 +34,6 @@ const NO_WATCH: WatchId = WatchId::MAX;
 
 /// How many compacted watches a stream remembers, in order to confirm their cancellation.
 const COMPACTED_MAX: usize = 1_024;
-
-/// A stream yields its thread after encoding more changes than this.
-const CHANGES_PER_TURN: usize = 256;
 
 #[tonic::async_trait]
 impl watch_server::Watch for Backend {
@@ -290,13 +287,10 @@ impl Session {
         let Some(state) = self.watches.get_mut(&id) else { return Ok(()) };
         state.is_active = true;
         let (mut fragments, mut charge) = state.joined.take().unwrap_or((Vec::new(), charge));
-        let is_long = changes.len() > CHANGES_PER_TURN;
         for change in changes {
             events::append(&mut fragments, &change, state.allows_fragments);
         }
-        if is_long {
-            yield_now().await;
-        }
+        pause_if_due().await;
         let Some(revision) = revision else {
             state.joined = Some((fragments, charge));
             return Ok(());
