@@ -127,6 +127,14 @@ impl Raft {
         })
     }
 
+    /// How many times longer than it should the latest commit took, rounded down. Beyond the disk's
+    /// own latency, a commit should take at most two heartbeat intervals.
+    pub fn commit_slowdown(&self) -> usize {
+        let Role::Leader(leader) = &self.role else { return 0 };
+        let expected = 2 * (self.config.timing.heartbeat_interval + self.disk.latency);
+        (micros(leader.commit_latency) / micros(expected).max(1)) as usize
+    }
+
     /// Appends an entry with the current term to the leader's log.
     pub(super) fn append(&mut self, payload: Payload) -> EntryId {
         let (now, term) = (self.now, self.term());

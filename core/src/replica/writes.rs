@@ -13,12 +13,11 @@ use crate::fair::{FairQueue, Flow};
 use crate::id::{NodeId, Ticket};
 use crate::raft::message::Payload;
 use crate::replica::pending::{Origin, PendingForward, Slot};
-use crate::replica::requests::OVERLOADED;
 use crate::replica::{PeerBody, Replica};
 use crate::request::Request;
 use crate::store::command::{Command, Write};
 use crate::store::txn::Shape;
-use crate::time::Instant;
+use crate::time::{Instant, micros};
 
 /// What an entry, and each of its comparisons and operations, costs of the window, in bytes.
 const ELEMENT_COST: usize = 128;
@@ -28,6 +27,9 @@ const WORK_COST: usize = 8;
 
 /// A lane is guaranteed this fraction of the window, and one scan costs at most twice as much.
 const GUARANTEE_DIVISOR: usize = 64;
+
+/// Slow commits shrink the window by at most this factor.
+const SLOWDOWN_MAX: usize = 8;
 
 /// The writes that wait for the window, by their forwarding node and ticket.
 #[derive(Clone, Debug, Default)]
@@ -110,7 +112,8 @@ impl Replica {
             return is_guaranteed && !write.can_put;
         }
         // A lane's own writes count twice, which leaves room for the other lanes.
-        is_guaranteed || total + own <= window
+        // On a slow link the window shrinks, because renewals queue behind all that is in it.
+        is_guaranteed || total + own <= window / self.raft.commit_slowdown().clamp(1, SLOWDOWN_MAX)
     }
 
     /// Starts the writes for which the window has room, and refuses those that have waited for half
@@ -124,11 +127,12 @@ impl Replica {
         }
         let timing = &self.config.timing;
         self.writes.sweep_at = self.now + timing.heartbeat_interval;
+        let retry_after_ms = micros(timing.request_timeout) / 5_000;
         let is_late = |write: &Waiting| self.now - write.since >= timing.request_timeout / 2;
         let late = self.writes.queue.iter().filter(|(_, write)| is_late(write));
         for (key, origin) in late.map(|(key, write)| (key, write.origin)).collect::<Vec<_>>() {
             self.writes.queue.remove(key);
-            self.respond(origin, Err(OVERLOADED));
+            self.respond(origin, Err(Error::Overloaded { retry_after_ms }));
         }
     }
 

@@ -26,7 +26,7 @@ use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -41,6 +41,9 @@ pub(crate) const ELEMENT_BYTES: usize = 640;
 
 /// All callers without a log-in share this fraction of the budget.
 const NO_LOGIN_DIVISOR: usize = 16;
+
+/// Two large messages may be converted at once, and one more for each this many bytes of the budget.
+const CONVERSION_BYTES: usize = 512 << 20;
 
 /// While memory is short, a connection that holds some and has not moved a byte for this long is
 /// closed.
@@ -57,6 +60,7 @@ pub struct Budget {
     state: Mutex<State>,
     /// Notified when a waiter may have room.
     changed: Notify,
+    conversions: Arc<Semaphore>,
     shortage_throttle: Throttle,
     stall_throttle: Throttle,
 }
@@ -99,6 +103,7 @@ impl Budget {
             clock: Clock::start(),
             state: Mutex::new(state),
             changed: Notify::new(),
+            conversions: Arc::new(Semaphore::new(2 + capacity / CONVERSION_BYTES)),
             shortage_throttle: Throttle::new(),
             stall_throttle: Throttle::new(),
         })

@@ -125,9 +125,11 @@ impl Sim {
         let nodes: Vec<_> = self.nodes.iter().map(|node| (node.id, node.incarnation())).collect();
         let node = &mut self.nodes[index];
         if let Some(replica) = &mut node.replica {
-            nodes
-                .into_iter()
-                .for_each(|(id, incarnation)| replica.set_quota(id, incarnation, bytes));
+            for (id, incarnation) in nodes {
+                // The quota rises only with a report from every member, even one that is gone.
+                let admitted = replica.raft().configuration().incarnation_of(id);
+                replica.set_quota(id, if self.is_recovering { admitted } else { incarnation }, bytes);
+            }
             // Nodes with odd IDs are short of disk space, so the quota changes with the quorum.
             let is_short = node.id.0 % 2 == 1 && !self.is_recovering;
             replica.set_disk_quota(if is_short { bytes - bytes / 8 } else { bytes });

@@ -171,8 +171,7 @@ impl Drop for Server {
 fn new_runtime() -> io::Result<Runtime> {
     let threads = available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, THREADS_MAX);
     let mut builder = runtime::Builder::new_multi_thread();
-    builder.worker_threads(threads).max_blocking_threads(2 * threads + 2);
-    builder.thread_name(THREAD_NAME).enable_all().build()
+    builder.worker_threads(threads).thread_name(THREAD_NAME).enable_all().build()
 }
 
 /// The HTTP/2 flow-control window of a stream, in bytes.

@@ -132,9 +132,10 @@ impl Account {
             return Ok(work());
         }
         let _next = self.0.converting.lock().await;
-        let turn = self.0.consumer.converting.clone().lock_owned().await;
+        let turn = self.0.consumer.threads.converting.clone().lock_owned().await;
+        let thread = self.0.budget.conversions.clone().acquire_owned().await;
         let converting = spawn_blocking(move || {
-            let _turn = turn;
+            let _held = (turn, thread);
             work()
         });
         converting.await.map_err(|_| Error::OutcomeUnknown)

@@ -51,6 +51,12 @@ pub(crate) struct Consumer {
     pub(super) refusals: AtomicU64,
     pub(super) memory_bytes: AtomicU64,
     pub(crate) watches: AtomicU64,
+    pub(super) threads: Arc<Threads>,
+}
+
+/// A tenant's share of the node's threads, from all its addresses.
+#[derive(Debug, Default)]
+pub(super) struct Threads {
     /// Held while one of its large messages is converted.
     pub(super) converting: Arc<Mutex<()>>,
     /// Held by its one WebSocket connection that is in line for the driver's thread.
@@ -89,6 +95,7 @@ impl Consumer {
 #[derive(Debug, Default)]
 pub(super) struct Consumers {
     all: HashMap<(Tenant, IpAddr), Arc<Consumer>>,
+    threads: HashMap<u64, Arc<Threads>>,
     /// The number of clients after the table was last pruned.
     kept: usize,
 }
@@ -100,10 +107,12 @@ impl Consumers {
                 self.all.extract_if(|_, it| Arc::strong_count(it) == 1).collect();
             gone.sort_by_cached_key(|(_, consumer)| Reverse(consumer.usage().weight()));
             self.all.extend(gone.into_iter().take(CLIENTS_MAX));
+            self.threads.retain(|_, threads| Arc::strong_count(threads) > 1);
             self.kept = self.all.len();
         }
+        let threads = self.threads.entry(tenant.id(address)).or_default().clone();
         let entry = self.all.entry((tenant.clone(), address));
-        let new = || Consumer { tenant, address: address.to_string(), ..Consumer::default() };
+        let new = || Consumer { tenant, threads, address: address.to_string(), ..Consumer::default() };
         entry.or_insert_with(|| Arc::new(new())).clone()
     }
 

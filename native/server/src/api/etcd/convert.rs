@@ -179,13 +179,18 @@ fn txn_within(request: &pb::TxnRequest, limit: usize, is_compacted: bool) -> Res
 }
 
 pub(super) fn key_value(item: Item) -> KeyValue {
+    let numbers = numbers(&item);
+    KeyValue { key: shared(item.key), value: item.value.map(shared).unwrap_or_default(), ..numbers }
+}
+
+/// An item without its key and its value.
+pub(super) fn numbers(item: &Item) -> KeyValue {
     KeyValue {
-        key: shared(item.key),
         create_revision: item.create_revision.0.cast_signed(),
         mod_revision: item.mod_revision.0.cast_signed(),
         version: item.version.cast_signed(),
-        value: item.value.map(shared).unwrap_or_default(),
         lease: item.lease.map_or(0, |lease| lease.0.cast_signed()),
+ ..KeyValue::default()
     }
 }
 

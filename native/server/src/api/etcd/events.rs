@@ -15,10 +15,11 @@ use raft_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
 /// The most bytes of events in one fragment. The rest of the message limit is for the header.
 const FRAGMENT_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 256;
 
-// The numbers of `WatchResponse.events`, `Event.kv`, `Event.prev_kv` and `KeyValue.value`.
+// The numbers of `WatchResponse.events`, `Event.kv`, `Event.prev_kv`, and the key and the value.
 const EVENTS: u32 = 11;
 const KV: u32 = 2;
 const PREV_KV: u32 = 3;
+const KEY: u32 = 1;
 const VALUE: u32 = 5;
 
 /// The encoded length of one of those fields, with content of this length.
@@ -31,12 +32,13 @@ fn begin_field(out: &mut Encoded, number: u32, content: usize) {
     encode_varint(content as u64, out.tail());
 }
 
-/// An item without its value, the value, and the encoded length of both.
-fn split(item: &Item) -> (KeyValue, Option<&Bytes>, usize) {
-    let rest = convert::key_value(Item { key: item.key.clone(), value: None, ..*item });
-    let value = item.value.as_ref().filter(|value| !value.is_empty());
-    let length = rest.encoded_len() + value.map_or(0, |value| field_length(value.len()));
-    (rest, value, length)
+/// An item's numbers, its fields of bytes, and the encoded length of all.
+fn split(item: &Item) -> (KeyValue, impl Iterator<Item = (u32, &Bytes)>, usize) {
+    let numbers = convert::numbers(item);
+    let value = item.value.iter().filter(|value| !value.is_empty()).map(|value| (VALUE, value));
+    let fields = [(KEY, &item.key)].into_iter().chain(value);
+    let length = numbers.encoded_len() + fields.clone().map(|(_, it)| field_length(it.len())).sum::<usize>();
+    (numbers, fields, length)
 }
 
 /// Appends an event to the last of `fragments`, or to a new one. A fragment has at least one event.
@@ -53,12 +55,12 @@ pub(super) fn append(fragments: &mut Vec<Encoded>, change: &KeyChange, allows_fr
     let mut out = fragments.pop_if(has_room).unwrap_or_default();
     begin_field(&mut out, EVENTS, length);
     out.push_fields(&event);
-    for (number, (rest, value, length)) in items.into_iter().flatten() {
+    for (number, (numbers, fields, length)) in items.into_iter().flatten() {
         begin_field(&mut out, number, length);
-        out.push_fields(&rest);
-        if let Some(value) = value {
-            begin_field(&mut out, VALUE, value.len());
-            out.push_shared(value);
+        out.push_fields(&numbers);
+        for (number, bytes) in fields {
+            begin_field(&mut out, number, bytes.len());
+            out.push_shared(bytes);
         }
     }
     fragments.push(out);

@@ -24,7 +24,7 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 /// How deeply protobuf messages may nest before prost rejects them.
 const NESTING_MAX: usize = 100;
 
-/// A shorter value is copied, which is cheaper than sharing it.
+/// A shorter key or value is copied, which is cheaper than sharing it.
 const SHARED_BYTES_MIN: usize = 512;
 
 /// A segment is closed at about this size, so that no buffer doubles far beyond its content.
