@@ -7,6 +7,9 @@
 //! Each tenant has three *lanes*: for renewals, for writes that can add data, and for the rest. A
 //! lane may always have a few small writes in flight, so none starves another. The leader's own
 //! maintenance bypasses the window.
+//!
+//! The leader also *paces* each tenant's puts, so that they take about a second to replace the whole
+//! history. Otherwise one writer in a full store would fail every paged list as compacted.
 
 use crate::error::Error;
 use crate::fair::{FairQueue, Flow};
@@ -18,6 +21,8 @@ use crate::request::Request;
 use crate::store::command::{Command, Write};
 use crate::store::txn::Shape;
 use crate::time::{Instant, micros};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// What an entry, and each of its comparisons and operations, costs of the window, in bytes.
 const ELEMENT_COST: usize = 128;
@@ -31,12 +36,20 @@ const GUARANTEE_DIVISOR: usize = 64;
 /// Slow commits shrink the window by at most this factor.
 const SLOWDOWN_MAX: usize = 8;
 
+/// The least time in which one tenant may replace the whole history. It may run a quarter ahead.
+const TURNOVER: Duration = Duration::from_secs(1);
+
+/// Pacing assumes a history of at least this many bytes.
+const HISTORY_BYTES_MIN: u64 = 2 << 20;
+
 /// The writes that wait for the window, by their forwarding node and ticket.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writes {
     queue: FairQueue<(Option<NodeId>, Ticket), Waiting>,
     /// When to look for writes that have waited too long.
     sweep_at: Instant,
+    /// Until when the puts that each lane has made last, at its pace.
+    paced_until: BTreeMap<u64, Instant>,
 }
 
 #[derive(Clone, Debug)]
@@ -101,7 +114,9 @@ impl Replica {
     fn may_start(&self, write: &Waiting) -> bool {
         let limits = &self.config.limits;
         let is_leader = self.raft.leader() == Some(self.config.id);
-        if is_leader && write.can_put && self.has_compaction_backlog() {
+        let paced_until = self.writes.paced_until.get(&write.slot.lane);
+        let is_early = paced_until.is_some_and(|until| *until > self.now + TURNOVER / 4);
+        if is_leader && write.can_put && (is_early || self.has_compaction_backlog()) {
             return false;
         }
         let (window, (total, own)) =
@@ -119,6 +134,7 @@ impl Replica {
     /// Starts the writes for which the window has room, and refuses those that have waited for half
     /// of the request timeout.
     pub(super) fn serve_writes(&mut self) {
+        self.writes.paced_until.retain(|_, until| *until > self.now);
         while let Some(write) = self.next_write() {
             self.start_write(write);
         }
@@ -148,12 +164,24 @@ impl Replica {
         }
     }
 
+    fn pace(&mut self, lane: u64, write: &Write) {
+        let Write::Txn(txn) = write else { return };
+        let history_bytes = self.store.history_bytes_max().max(HISTORY_BYTES_MIN);
+        let bytes = self.store.put_bytes(txn).min(history_bytes);
+        let delay = Duration::from_micros(micros(TURNOVER).saturating_mul(bytes) / history_bytes);
+        if !delay.is_zero() {
+            let until = self.writes.paced_until.entry(lane).or_default();
+            *until = self.now.max(*until) + delay;
+        }
+    }
+
     fn start_write(&mut self, Waiting { origin, command, count_replicas, slot, .. }: Waiting) {
         match (self.raft.leader(), origin) {
             (Some(leader), _) if leader == self.config.id => {
                 if self.is_short_of_disk() && command.write.can_put() {
                     return self.respond(origin, Err(Error::DiskFull));
                 }
+                self.pace(slot.lane, &command.write);
                 match self.raft.propose(self.now, Payload::Command(command.encode())) {
                     Ok(id) => self.pending.add_write(id, origin, count_replicas, slot),
                     Err(error) => self.respond(origin, Err(error)),

@@ -56,7 +56,7 @@ impl Store {
     }
 
     /// How many bytes of history the quota leaves room for.
-    fn history_bytes_max(&self) -> u64 {
+    pub(crate) fn history_bytes_max(&self) -> u64 {
         let unused = |quota: u64| quota.saturating_sub(self.used_bytes());
         self.quota.map_or(u64::MAX, |quota| unused(quota).max(quota / HISTORY_DIVISOR))
     }

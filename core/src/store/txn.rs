@@ -14,7 +14,7 @@ use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
 use crate::store::failure::Failure;
 use crate::store::key::Key;
-use crate::store::mvcc::{Position, Version};
+use crate::store::mvcc::{Position, VERSION_OVERHEAD_BYTES, Version};
 use crate::store::range::{Item, KeyRange, Range, RangeResult};
 use crate::text;
 use serde::de::{SeqAccess, Visitor};
@@ -740,6 +740,19 @@ impl Store {
             Op::Delete(delete) => charge(&delete.keys, 0, budget),
             Op::Txn(nested) => self.charge_txn(nested, budget),
         })
+    }
+
+    /// The most memory that the versions of `txn` can take, including the values that it keeps.
+    pub(crate) fn put_bytes(&self, txn: &Txn) -> u64 {
+        let bytes = |op: &Op| match op {
+            Op::Put(Put { key, value: Some(value), .. }) => {
+                (VERSION_OVERHEAD_BYTES + key.len() + value.len()) as u64
+            }
+            Op::Put(put) => self.mvcc.get(&put.key).map_or(0, Version::size) as u64,
+            Op::Txn(nested) => self.put_bytes(nested),
+            Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => 0,
+        };
+        txn.operations().map(bytes).sum()
     }
 
     /// Evaluates a read-only transaction at the current revision.

@@ -128,7 +128,11 @@ impl Sim {
             for (id, incarnation) in nodes {
                 // The quota rises only with a report from every member, even one that is gone.
                 let admitted = replica.raft().configuration().incarnation_of(id);
-                replica.set_quota(id, if self.is_recovering { admitted } else { incarnation }, bytes);
+                replica.set_quota(
+                    id,
+                    if self.is_recovering { admitted } else { incarnation },
+                    bytes,
+                );
             }
             // Nodes with odd IDs are short of disk space, so the quota changes with the quorum.
             let is_short = node.id.0 % 2 == 1 && !self.is_recovering;

@@ -112,7 +112,8 @@ impl Consumers {
         }
         let threads = self.threads.entry(tenant.id(address)).or_default().clone();
         let entry = self.all.entry((tenant.clone(), address));
-        let new = || Consumer { tenant, threads, address: address.to_string(), ..Consumer::default() };
+        let new =
+            || Consumer { tenant, threads, address: address.to_string(), ..Consumer::default() };
         entry.or_insert_with(|| Arc::new(new())).clone()
     }
 

@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 /// Capacity of a link's main queue. A batch that does not fit is dropped, and Raft retransmits.
 const QUEUE_BATCHES_MAX: usize = 128;
 
-/// Capacity of a link's bulk queue. The core keeps few large messages in flight.
-const BULK_BATCHES_MAX: usize = 64;
+/// Capacity of a link's bulk queue. It fits the core's window of forwarded writes.
+const BULK_BATCHES_MAX: usize = 512;
 
 /// How long a link to a non-member is kept after that node was last connected: long enough for a
 /// removed node to learn of its removal.

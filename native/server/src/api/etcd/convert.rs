@@ -190,7 +190,7 @@ pub(super) fn numbers(item: &Item) -> KeyValue {
         mod_revision: item.mod_revision.0.cast_signed(),
         version: item.version.cast_signed(),
         lease: item.lease.map_or(0, |lease| lease.0.cast_signed()),
- ..KeyValue::default()
+        ..KeyValue::default()
     }
 }
 

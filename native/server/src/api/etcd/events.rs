@@ -37,7 +37,8 @@ fn split(item: &Item) -> (KeyValue, impl Iterator<Item = (u32, &Bytes)>, usize) 
     let numbers = convert::numbers(item);
     let value = item.value.iter().filter(|value| !value.is_empty()).map(|value| (VALUE, value));
     let fields = [(KEY, &item.key)].into_iter().chain(value);
-    let length = numbers.encoded_len() + fields.clone().map(|(_, it)| field_length(it.len())).sum::<usize>();
+    let length =
+        numbers.encoded_len() + fields.clone().map(|(_, it)| field_length(it.len())).sum::<usize>();
     (numbers, fields, length)
 }
 

@@ -1,0 +1,115 @@
+//! Shares a thread between clients, and with everything else on it.
+//!
+//! The runtime runs each ready task once before it runs any task again. With thousands of busy
+//! tasks, one such round would outlast an election timeout. A group of tasks therefore gets a slice
+//! of time together, and once it is used up they wait in line while the others run.
+
+use super::Account;
+use futures_util::future::poll_immediate;
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::mem::replace;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+use tokio::task::yield_now;
+
+/// How long a group may run before it yields. It is a fraction of a heartbeat interval.
+const SLICE: Duration = Duration::from_millis(4);
+
+thread_local! {
+    /// When the current poll of a client began.
+    static STARTED_AT: Cell<Instant> = Cell::new(Instant::now());
+}
+
+/// A group's share of a thread.
+#[derive(Debug, Default)]
+pub struct Turns {
+    spent_nanoseconds: AtomicU64,
+    /// First come, first served.
+    line: Mutex<()>,
+}
+
+impl Turns {
+    fn is_used_up(&self) -> bool {
+        Duration::from_nanos(self.spent_nanoseconds.load(Relaxed)) >= SLICE
+    }
+
+    async fn wait(&self) {
+        let _first = self.line.lock().await;
+        if self.is_used_up() {
+            // This returns once the runtime has polled the sockets and the timers.
+            yield_now().await;
+            self.spent_nanoseconds.store(0, Relaxed);
+        }
+    }
+}
+
+/// Ends the running task's turn if it has taken a whole slice. Long loops must call this.
+pub(crate) async fn pause_if_due() {
+    if STARTED_AT.get().elapsed() >= SLICE {
+        yield_now().await;
+    }
+}
+
+/// Runs a client's task, which is polled only while its slice lasts.
+///
+/// On the driver's thread, all clients have one `shared` slice, in whose line each takes one place.
+/// Elsewhere each has its own.
+pub(crate) async fn run<F: Future + Unpin>(
+    account: impl Fn() -> Account,
+    shared: Option<&Turns>,
+    mut task: F,
+) -> F::Output {
+    loop {
+        let account = account();
+        let turns = shared.unwrap_or(&account.consumer().threads.turns);
+        if turns.is_used_up() {
+            let _place = if shared.is_some() {
+                Some(account.consumer().threads.in_line.lock().await)
+            } else {
+                None
+            };
+            turns.wait().await;
+        }
+        STARTED_AT.set(Instant::now());
+        let output = poll_immediate(&mut task).await;
+        turns.spent_nanoseconds.fetch_add(STARTED_AT.get().elapsed().as_nanos() as u64, Relaxed);
+        if let Some(output) = output {
+            return output;
+        }
+        // The task has arranged to be woken.
+        let mut is_woken = false;
+        poll_fn(|_| if replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending })
+            .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::budget::Tenant;
+    use crate::budget::tests::accounts;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn other_tasks_run_after_one_slice_however_many_of_a_client_are_ready() {
+        for shared in [None, Some(Arc::new(Turns::default()))] {
+            let finished = Arc::new(AtomicU64::new(0));
+            let tasks = accounts::<10>(Tenant::Address).map(|account| {
+                let (shared, finished) = (shared.clone(), finished.clone());
+                let work = Box::pin(async move {
+                    std::thread::sleep(SLICE);
+                    finished.fetch_add(1, Relaxed);
+                });
+                tokio::spawn(async move { run(|| account.clone(), shared.as_deref(), work).await })
+            });
+            let other = tokio::spawn(async move { finished.load(Relaxed) });
+            assert_eq!(other.await.unwrap(), 1);
+            for task in tasks {
+                task.await.unwrap();
+            }
+        }
+    }
+}
