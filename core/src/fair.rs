@@ -10,10 +10,10 @@
 mod ledger;
 mod queue;
 
-pub use ledger::{Ledger, Purpose, Share};
+pub use ledger::{Ledger, Purpose, Share, share_max};
 pub(crate) use queue::FairQueue;
 
-use crate::id::Ticket;
+use crate::id::{Revision, Ticket};
 use serde::{Deserialize, Serialize};
 
 /// The requests of one tenant on one connection. The default is the node's own.
@@ -45,12 +45,28 @@ pub struct Demand {
     pub flow: Flow,
     /// The size of the message in memory, together with its binary encoding.
     pub bytes: usize,
-    /// If the changes are the first piece of a revision, the encoded size of all pieces, and
-    /// otherwise 0. A driver that joins the pieces must reserve that too.
-    pub revision_bytes: usize,
+    /// Empty unless the changes are the first piece of a revision. A driver that joins the pieces
+    /// must reserve for all of them.
+    pub pieces: Pieces,
     /// Whether the replica waits if there is no room. The driver must then step
     /// [`Input::Room`](crate::replica::Input::Room), unless the client goes away first.
     pub may_wait: bool,
+}
+
+/// The changes of one revision that a watch gets. Watches with the same changes have equal values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Pieces {
+    /// The revision, and the number of the last change within it.
+    pub last: (Revision, u64),
+    /// Their encoded size.
+    pub bytes: usize,
+    /// The part of that in keys and values of at least [`Pieces::SHARED_BYTES_MIN`].
+    pub shared_bytes: usize,
+}
+
+impl Pieces {
+    /// A driver need not copy keys and values of this length, so watches can share them.
+    pub const SHARED_BYTES_MIN: usize = 512;
 }
 
 /// The driver's accounts of its clients. The methods must not block.

@@ -1,7 +1,7 @@
 //! A node's budget for replies and watch events. It is the real [`Ledger`], with clients that take
 //! a random time to read.
 
-use raft_core::fair::{Accounts, Demand, Flow, Holder, Ledger, Purpose, Share};
+use raft_core::fair::{Accounts, Demand, Flow, Holder, Ledger, Purpose, Share, share_max};
 use raft_core::id::Ticket;
 use raft_core::replica::Input;
 use raft_core::time::Instant;
@@ -46,7 +46,7 @@ impl Accounts for Memory {
     fn reserve(&mut self, demand: Demand) -> bool {
         let Some(capacity) = self.capacity else { return true };
         let Demand { holder, flow, may_wait, .. } = demand;
-        let bytes = (demand.bytes + demand.revision_bytes).min(capacity / 2);
+        let bytes = (demand.bytes + demand.pieces.bytes).min(share_max(capacity));
         if may_wait && self.granted.get(&holder).is_some_and(|granted| bytes <= *granted) {
             return true;
         }

@@ -355,8 +355,8 @@ impl Model {
         fitting.count().max(1)
     }
 
-    /// Whether a node may give `response` where `expected` is correct. It must withhold a reply that
-    /// is too large.
+    /// Whether a node may give `response` where `expected` is correct. It must withhold a reply
+    /// that is too large.
     pub(crate) fn allows(&self, expected: &Response, response: &Response) -> bool {
         let bytes = expected.as_ref().map_or(0, |reply| reply.size().memory());
         let is_too_large = bytes > self.limits.reply_bytes_max;

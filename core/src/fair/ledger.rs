@@ -2,20 +2,22 @@
 //!
 //! There are no fixed shares. A reservation is granted if it leaves enough *headroom*, which grows
 //! with what its tenant and its connection hold already (dynamic thresholds: Choudhury and Hahne,
-//! 1998). A lone client can thus use over half of the budget, and the heaviest is refused first.
+//! 1998). The heaviest client is thus refused first. The rule applies to the whole budget, and
+//! again to the part that one tenant may have, which leaves room for another's largest message.
 
 use crate::fair::{FairQueue, Flow};
 use crate::time::Instant;
 use std::collections::BTreeMap;
 
-/// What memory is held for. A tenant that has run out for one purpose still has room for the others.
+/// What memory is held for. A tenant that has run out for one purpose still has room for the
+/// others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// A read in progress.
     Read,
     /// A write in progress.
     Write,
-    /// A renewal, a delete or an operator's request. It may use some of its tenant's headroom.
+    /// A renewal, a delete or an operator's request. Its tenant may hold a little more for it.
     Control,
     /// A watch, or another call that lasts indefinitely.
     Watch,
@@ -57,8 +59,13 @@ pub struct Ledger<K> {
 /// The balances of the node, of a tenant and of one of its connections.
 type Balances = [Balance; 3];
 
+/// The largest share of a budget of `capacity` bytes that can be granted.
+pub const fn share_max(capacity: usize) -> usize {
+    capacity / 3
+}
+
 impl<K: Copy + Ord> Ledger<K> {
-    /// Creates a budget of `capacity` bytes. A lone client can reserve half of it at once.
+    /// Creates a budget of `capacity` bytes. One reservation may take [`share_max`] of it.
     pub fn new(capacity: usize) -> Self {
         let (tenants, flows) = (BTreeMap::new(), BTreeMap::new());
         Self { capacity, total: Balance::default(), tenants, flows, waiting: Default::default() }
@@ -67,11 +74,6 @@ impl<K: Copy + Ord> Ledger<K> {
     /// The reserved bytes.
     pub fn used(&self) -> usize {
         self.total.iter().sum()
-    }
-
-    /// The bytes that `tenant` holds.
-    pub fn used_by(&self, tenant: u64) -> usize {
-        self.tenants.get(&tenant).map_or(0, |balance| balance.iter().sum())
     }
 
     /// The flows of `tenant` that hold memory, with their bytes.
@@ -153,7 +155,7 @@ impl<K: Copy + Ord> Ledger<K> {
     }
 
     fn may_grant(&self, share: Share, waiter: Option<K>) -> bool {
-        let first = self.waiting[share.purpose as usize].heads().next();
+        let first = self.waiting[share.purpose as usize].head_of(share.flow.tenant);
         self.fits(share, self.balances(share.flow))
             && first.is_none_or(|(key, it)| Some(key) == waiter || self.may_overtake(share, it.0))
     }
@@ -164,22 +166,28 @@ impl<K: Copy + Ord> Ledger<K> {
             return false;
         }
         let sum = |balance: Balance| balance.iter().sum::<usize>() + bytes;
-        let tenant_headroom_max = capacity / if purpose == Purpose::Control { 5 } else { 4 };
-        let for_other_tenants = (sum(tenant) / 2).min(tenant_headroom_max);
-        let for_other_purposes = ((tenant[purpose as usize] + bytes) / 4).min(capacity / 8);
-        let for_other_connections = ((flow[purpose as usize] + bytes) / 2).min(capacity / 16);
-        sum(total) + for_other_tenants + for_other_purposes + for_other_connections <= capacity
+        // A single large message needs less headroom than as many bytes of small ones.
+        let [of_tenant, of_flow] =
+            [tenant, flow].map(|it| it[purpose as usize] + bytes.min(capacity / 16));
+        let for_other_purposes = (of_tenant / 4).min(capacity / 12);
+        let for_other_connections = (of_flow / 2).min(capacity / 24);
+        let headroom = for_other_purposes + for_other_connections;
+        let tenant_max = capacity / 20 * if purpose == Purpose::Control { 12 } else { 11 };
+        // One message of the largest size does not count, or it would block its own tenant.
+        let replies =
+            tenant[Purpose::Reply as usize] + if purpose == Purpose::Reply { bytes } else { 0 };
+        let for_other_tenants =
+            ((sum(tenant) - replies.min(share_max(capacity))) / 2).min(capacity / 8);
+        sum(tenant) + headroom <= tenant_max
+            && sum(total) + for_other_tenants + headroom / 2 <= capacity
     }
 
-    /// Only a much lighter client may overtake a large `first` waiter, which would otherwise starve.
+    /// Only a much lighter connection may overtake its tenant's `first` waiter, if that is large
+    /// and would otherwise starve.
     fn may_overtake(&self, share: Share, first: Share) -> bool {
-        let [_, tenant, flow] = self.balances(share.flow).map(|it| it[share.purpose as usize]);
-        let (own, theirs) = if share.flow.tenant == first.flow.tenant {
-            (flow, self.balances(first.flow)[2][share.purpose as usize])
-        } else {
-            (tenant, self.used_by(first.flow.tenant))
-        };
-        first.bytes <= self.capacity / 16 || own + share.bytes <= theirs + first.bytes / 4
+        let held = |flow| self.balances(flow)[2][share.purpose as usize];
+        first.bytes <= self.capacity / 16
+            || held(share.flow) + share.bytes <= held(first.flow) + first.bytes / 4
     }
 
     fn is_hopeless(&self, share: Share) -> bool {
@@ -213,8 +221,8 @@ mod tests {
 
     #[test]
     fn full_connection_leaves_room_for_other_connections_and_purposes() {
-        let mut ledger = Ledger::new(1_600);
-        assert_eq!(fill(&mut ledger, 1, 1, Reply), 900);
+        let mut ledger = Ledger::new(2_400);
+        assert_eq!(fill(&mut ledger, 1, 1, Reply), 1_020);
         assert!(fill(&mut ledger, 1, 2, Reply) > 60);
         assert!(fill(&mut ledger, 1, 1, Write) > 100);
     }
@@ -225,21 +233,23 @@ mod tests {
         for purpose in [Read, Write, Watch, Transfer, Reply, Events] {
             (0..100).for_each(|connection| _ = fill(&mut ledger, 1, connection, purpose));
         }
-        assert!(ledger.used() <= 1_200);
+        assert!(ledger.used() <= 880);
         assert!(fill(&mut ledger, 1, 1, Control) > 40);
         (0..100).for_each(|connection| _ = fill(&mut ledger, 1, connection, Control));
-        assert!(ledger.try_reserve(share(2, 1, Reply, 1_600 / 12)));
+        assert!(ledger.try_reserve(share(2, 1, Reply, share_max(1_600))));
+        assert!(fill(&mut ledger, 2, 1, Events) > 40);
+        assert!(fill(&mut ledger, 3, 1, Write) > 10);
     }
 
     #[test]
     fn large_waiter_is_overtaken_only_by_a_much_lighter_client() {
         let mut ledger = Ledger::new(1_600);
-        let (held, wanted) = (share(1, 1, Reply, 500), share(2, 2, Reply, 800));
+        let (held, wanted) = (share(1, 1, Reply, 400), share(1, 2, Reply, 500));
         assert!(ledger.try_reserve(held));
         ledger.wait(7, wanted, Instant(0));
         assert_eq!(ledger.poll(Instant(1)), []);
         assert!(!ledger.try_reserve(share(1, 1, Reply, 10)));
-        assert!(ledger.try_reserve(share(3, 3, Reply, 10)));
+        assert!(ledger.try_reserve(share(1, 3, Reply, 10)));
         ledger.release(held);
         assert_eq!(ledger.poll(Instant(2)), [(7, Some(wanted))]);
     }

@@ -77,8 +77,13 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
 
     /// The next item of each tenant, in the order of their turns.
     pub(crate) fn heads(&self) -> impl Iterator<Item = (K, &T)> {
-        let heads = self.order.iter().filter_map(|(_, id)| self.tenants[id].order.first());
-        heads.map(|(_, key)| (*key, &self.items[key].item))
+        self.order.iter().filter_map(|(_, tenant)| self.head_of(*tenant))
+    }
+
+    /// The next item of `tenant`.
+    pub(crate) fn head_of(&self, tenant: u64) -> Option<(K, &T)> {
+        let (_, key) = self.tenants.get(&tenant)?.order.first()?;
+        Some((*key, &self.items[key].item))
     }
 
     /// All items, tenant by tenant in the order of their turns.

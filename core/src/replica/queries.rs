@@ -6,7 +6,7 @@
 //! point only after it has been applied, so nothing here ever waits for a commit.
 
 use crate::error::Error;
-use crate::fair::{Accounts, Demand, FairQueue, Flow, Holder};
+use crate::fair::{Accounts, Demand, FairQueue, Flow, Holder, Pieces};
 use crate::id::{Revision, Ticket};
 use crate::replica::Replica;
 use crate::replica::jobs::{Built, Job, Query};
@@ -223,7 +223,13 @@ impl Replica {
         let (holder, flow) = (Holder::Reply(ticket), deferred.flow);
         deferred.reserved_items = items;
         if bytes > self.config.limits.small_reply_bytes_max
-            && !accounts.reserve(Demand { holder, flow, bytes, revision_bytes: 0, may_wait: true })
+            && !accounts.reserve(Demand {
+                holder,
+                flow,
+                bytes,
+                pieces: Pieces::default(),
+                may_wait: true,
+            })
         {
             return;
         }

@@ -8,8 +8,8 @@
 //! lane may always have a few small writes in flight, so none starves another. The leader's own
 //! maintenance bypasses the window.
 //!
-//! The leader also *paces* each tenant's puts, so that they take about a second to replace the whole
-//! history. Otherwise one writer in a full store would fail every paged list as compacted.
+//! The leader also *paces* each tenant's puts, so that they take about a second to replace the
+//! whole history. Otherwise one writer in a full store would fail every paged list as compacted.
 
 use crate::error::Error;
 use crate::fair::{FairQueue, Flow};
@@ -36,7 +36,7 @@ const GUARANTEE_DIVISOR: usize = 64;
 /// Slow commits shrink the window by at most this factor.
 const SLOWDOWN_MAX: usize = 8;
 
-/// The least time in which one tenant may replace the whole history. It may run a quarter ahead.
+/// The least time in which one tenant may replace the whole history.
 const TURNOVER: Duration = Duration::from_secs(1);
 
 /// Pacing assumes a history of at least this many bytes.
@@ -58,6 +58,8 @@ struct Waiting {
     command: Command,
     count_replicas: bool,
     can_put: bool,
+    /// How long the write lasts at its pace.
+    duration: Duration,
     slot: Slot,
     since: Instant,
 }
@@ -89,7 +91,9 @@ impl Replica {
         let lane = flow.tenant << 2 | u64::from(can_put) << 1 | u64::from(is_renewal);
         let cost = self.cost_of(&command.write);
         let slot = Slot { lane, cost: cost.min(self.config.limits.write_window_bytes) };
-        let write = Waiting { origin, command, count_replicas, can_put, slot, since: self.now };
+        let (put_bytes, duration) = self.turnover_of(&command.write);
+        let write =
+            Waiting { origin, command, count_replicas, can_put, duration, slot, since: self.now };
         if !self.writes.queue.has_tenant(lane) && self.may_start(&write) {
             return self.start_write(write);
         }
@@ -97,7 +101,7 @@ impl Replica {
             Origin::Client(ticket, _) => (None, ticket),
             Origin::Peer { node, ticket, .. } => (Some(node), ticket),
         };
-        self.writes.queue.push(key, Flow { tenant: lane, ..flow }, cost, write);
+        self.writes.queue.push(key, Flow { tenant: lane, ..flow }, cost.max(put_bytes), write);
     }
 
     /// A scan is charged for the whole store, because its range may fill up before it is applied.
@@ -115,7 +119,8 @@ impl Replica {
         let limits = &self.config.limits;
         let is_leader = self.raft.leader() == Some(self.config.id);
         let paced_until = self.writes.paced_until.get(&write.slot.lane);
-        let is_early = paced_until.is_some_and(|until| *until > self.now + TURNOVER / 4);
+        let is_early =
+            paced_until.is_some_and(|until| *until + write.duration > self.now + TURNOVER);
         if is_leader && write.can_put && (is_early || self.has_compaction_backlog()) {
             return false;
         }
@@ -164,11 +169,20 @@ impl Replica {
         }
     }
 
-    fn pace(&mut self, lane: u64, write: &Write) {
-        let Write::Txn(txn) = write else { return };
+    /// The bytes of history that a write can displace, and their part of the [`TURNOVER`].
+    fn turnover_of(&self, write: &Write) -> (usize, Duration) {
         let history_bytes = self.store.history_bytes_max().max(HISTORY_BYTES_MIN);
-        let bytes = self.store.put_bytes(txn).min(history_bytes);
-        let delay = Duration::from_micros(micros(TURNOVER).saturating_mul(bytes) / history_bytes);
+        let bytes = if let Write::Txn(txn) = write { self.store.put_bytes(txn) } else { 0 };
+        let bytes = bytes.min(history_bytes);
+        (
+            bytes as usize,
+            Duration::from_micros(micros(TURNOVER).saturating_mul(bytes) / history_bytes),
+        )
+    }
+
+    fn pace(&mut self, lane: u64, write: &Write) {
+        // The values that the write keeps may have grown while it has waited.
+        let (_, delay) = self.turnover_of(write);
         if !delay.is_zero() {
             let until = self.writes.paced_until.entry(lane).or_default();
             *until = self.now.max(*until) + delay;

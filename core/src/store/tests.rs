@@ -320,7 +320,7 @@ fn a_transaction_with_too_many_elements_does_not_decode() {
 fn sorting_counts_bytes_and_a_transaction_cannot_repeat_it_without_bound() {
     let mut it = Fixture::default();
     (0..8).for_each(|number| {
-        drop(it.txn(put(&number.to_string(), &number.to_string().repeat(1 << 20))))
+        drop(it.txn(put(&number.to_string(), &number.to_string().repeat(1 << 20))));
     });
     let sorted = Range { sort_by: range::SortBy::Value, ..Range::new(all()) };
     let fits = |range| it.store.read_range(range, &mut Budget::new(2_048)).is_ok();

@@ -39,10 +39,14 @@ pub(crate) const REQUEST_BYTES: usize = 3 << 10;
 /// The memory of a comparison or an operation in all copies of its request, in bytes.
 pub(crate) const ELEMENT_BYTES: usize = 640;
 
-/// All callers without a log-in share this fraction of the budget.
-const NO_LOGIN_DIVISOR: usize = 16;
+/// All callers without a log-in share this fraction of the budget, in addition to it.
+const NO_LOGIN_DIVISOR: usize = 24;
 
-/// Two large messages may be converted at once, and one more for each this many bytes of the budget.
+/// Their connections count as equally heavy unless they differ by about this many bytes.
+const WEIGHT_BYTES: usize = 64 << 10;
+
+/// Two large messages may be converted at once, and one more for each this many bytes of the
+/// budget.
 const CONVERSION_BYTES: usize = 512 << 20;
 
 /// While memory is short, a connection that holds some and has not moved a byte for this long is
@@ -68,6 +72,8 @@ pub struct Budget {
 #[derive(Debug)]
 struct State {
     ledger: Ledger<u64>,
+    /// What the callers without a log-in hold, and how many reservations they have made.
+    no_login: (Ledger<u64>, u64),
     waiters: HashMap<u64, (Account, oneshot::Sender<Charge>)>,
     last_waiter: u64,
     owners: HashMap<Flow, Owner>,
@@ -82,6 +88,8 @@ struct Owner {
     connection: Usage,
     consumer: Arc<Consumer>,
     accounts: usize,
+    /// The number of its latest reservation without a log-in.
+    reserved_at: u64,
 }
 
 /// The progress of each connection that is transferring, and when that last changed.
@@ -92,6 +100,7 @@ impl Budget {
     pub(crate) fn new(capacity: usize) -> Arc<Self> {
         let state = State {
             ledger: Ledger::new(capacity),
+            no_login: (Ledger::new(0), 0),
             waiters: HashMap::new(),
             last_waiter: 0,
             owners: HashMap::new(),
@@ -203,7 +212,7 @@ impl Budget {
 
     fn release(&self, share: Share) {
         let mut state = self.state();
-        state.ledger.release(share);
+        state.ledger_of(share).release(share);
         if !state.waiters.is_empty() {
             self.changed.notify_one();
         }
@@ -214,10 +223,10 @@ impl Budget {
             && let Some(largest) = self.clients().into_iter().max_by_key(|it| it.memory_bytes)
         {
             warn!(
-                "a client has used up its share of the node, so its requests wait or are refused; \
-                 the largest consumer is {largest}, with {} watches and {} of the {} bytes for \
-                 clients; see raft-cli top",
-                largest.watches, largest.memory_bytes, self.capacity
+                "a client has used up its share of the memory or of the writes, so its requests \
+                 wait or are refused; the largest consumer is {largest}, which holds {} watches \
+                 and {} bytes; see raft-cli top",
+                largest.watches, largest.memory_bytes
             );
         }
     }
@@ -228,28 +237,35 @@ impl Budget {
 }
 
 impl State {
-    /// These callers include log-ins and health probes, and anyone could keep their part full. So a
-    /// heavier connection makes way, instead of the newcomer being refused.
+    fn ledger_of(&mut self, share: Share) -> &mut Ledger<u64> {
+        if share.flow.tenant == NO_LOGIN { &mut self.no_login.0 } else { &mut self.ledger }
+    }
+
+    /// These callers include log-ins and health probes, and anyone could keep their part full. So
+    /// the heaviest connection makes way. Among equals it is the one that has waited longest,
+    /// preferably one on which nobody has ever logged in.
     fn reserve_without_login(&mut self, share: Share, bytes_max: usize) -> bool {
-        if self.ledger.used_by(NO_LOGIN) + share.bytes > bytes_max {
-            let flows = || self.ledger.flows_of(NO_LOGIN);
-            let own = flows().find(|(flow, _)| *flow == share.flow).map_or(0, |(_, bytes)| bytes);
-            let open = flows().filter_map(|(flow, bytes)| {
-                let connection = &self.owners.get(&flow)?.connection;
-                // Calls differ a little in size, which must not protect the slightly smaller ones.
-                let is_heavier = bytes > own && 2 * bytes >= own + share.bytes;
-                (is_heavier && !connection.is_evicted()).then_some((connection, bytes))
+        let (ledger, count) = &mut self.no_login;
+        let wanted = ledger.used() + share.bytes;
+        if wanted > bytes_max {
+            let ranked = ledger.flows_of(NO_LOGIN).filter_map(|(flow, bytes)| {
+                let Owner { connection, reserved_at, .. } = self.owners.get(&flow)?;
+                let rank = (bytes / WEIGHT_BYTES, !connection.has_owner(), Reverse(*reserved_at));
+                (!connection.is_evicted()).then_some((rank, flow))
             });
-            let Some((victim, _)) = open.min_by_key(|(_, bytes)| Reverse(*bytes)) else {
-                return false;
-            };
-            victim.evict();
+            match ranked.max() {
+                Some((_, flow)) if flow == share.flow => return false,
+                Some((_, flow)) => self.owners[&flow].connection.evict(),
+                None => {}
+            }
         }
-        let is_granted = self.ledger.used_by(NO_LOGIN) + share.bytes <= 2 * bytes_max;
-        if is_granted {
-            self.ledger.force(share);
-        }
-        is_granted
+        // An evicted connection takes a moment to free its memory.
+        let owner = self.owners.get_mut(&share.flow).filter(|_| wanted <= 2 * bytes_max);
+        let Some(owner) = owner else { return false };
+        *count += 1;
+        owner.reserved_at = *count;
+        ledger.force(share);
+        true
     }
 }
 
@@ -261,9 +277,9 @@ pub(crate) mod tests {
     use futures_util::FutureExt as _;
     use raft_core::fair::Purpose;
 
-    /// Opens accounts on different connections, in a budget of 1,600,000 bytes.
+    /// Opens accounts on different connections, in a budget of 2,400,000 bytes.
     pub(crate) fn accounts<const N: usize>(tenant: Tenant) -> [Account; N] {
-        let (budget, limits) = (Budget::new(1_600_000), Arc::new(ConnectionLimits::new(8)));
+        let (budget, limits) = (Budget::new(2_400_000), Arc::new(ConnectionLimits::new(8)));
         [(); N].map(|()| Account::open(&budget, connect(&limits, 1).usage(), tenant.clone()))
     }
 
@@ -293,6 +309,27 @@ pub(crate) mod tests {
         drop(waiters);
         account.budget().serve_waiters(Instant(0));
         assert_eq!(account.budget().used(), 0);
+    }
+
+    #[test]
+    fn oldest_call_without_a_login_makes_way_although_a_newer_one_is_larger() {
+        let [login, old, new] = accounts(Tenant::NoLogin);
+        let calls = [(&old, 40_000), (&login, 41_000), (&new, 40_000)];
+        let _charges = calls.map(|(it, bytes)| it.charge(Purpose::Control, bytes).unwrap());
+        assert_eq!(calls.map(|(it, _)| it.connection().is_evicted()), [true, false, false]);
+    }
+
+    #[test]
+    fn shared_memory_is_charged_once_and_until_its_last_user_is_done() {
+        let [first, second] = accounts(Tenant::Address);
+        let mut whole = first.charge(Purpose::Reply, 1_000).unwrap();
+        let mut own = second.charge(Purpose::Reply, 10).unwrap();
+        own.share_beyond(10, whole.share_beyond(10, None).upgrade());
+        assert_eq!(first.budget().used(), 1_010);
+        drop(whole);
+        assert_eq!(first.budget().used(), 1_000);
+        drop(own);
+        assert_eq!(first.budget().used(), 0);
     }
 
     #[test]

@@ -66,8 +66,8 @@ fn too_many_uncommitted_bytes_are_detected() {
         entries: vec![command(); commands],
         ..Node::new(1, 2, &[])
     };
-    cluster.show(leader(2)).unwrap();
-    assert_eq!(violated(cluster.show(leader(3))), Property::Bounds);
+    cluster.show(leader(4)).unwrap();
+    assert_eq!(violated(cluster.show(leader(5))), Property::Bounds);
 }
 
 #[test]

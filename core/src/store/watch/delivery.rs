@@ -5,7 +5,7 @@ use super::{
     report_progress,
 };
 use crate::config::Limits;
-use crate::fair::{Accounts, Demand, Holder};
+use crate::fair::{Accounts, Demand, Holder, Pieces};
 use crate::id::{Revision, Ticket};
 use crate::store::Store;
 use crate::store::budget::BYTES_PER_UNIT;
@@ -32,11 +32,11 @@ pub(super) enum LargeRevision {
     /// The watch's changes before `next` have this size.
     Measuring {
         next: Position,
-        bytes: usize,
+        pieces: Pieces,
     },
     /// All of them have this size, and none has been sent.
     Measured {
-        bytes: usize,
+        pieces: Pieces,
     },
     Sending,
 }
@@ -87,21 +87,30 @@ impl Stream {
     fn demand(&self, ticket: Ticket, changes: &[Arc<KeyChange>]) -> Demand {
         let bytes = size_of_all(changes) + 2 * (1 + changes.len()) * Item::OVERHEAD_BYTES;
         let (holder, flow) = (Holder::Changes(ticket), self.flow);
-        Demand { holder, flow, bytes, revision_bytes: 0, may_wait: false }
+        Demand { holder, flow, bytes, pieces: Pieces::default(), may_wait: false }
     }
 
     /// Continues to measure a large revision.
-    fn measure(&mut self, from: Position, mut bytes: usize, store: &Store, limits: &Limits) {
+    fn measure(&mut self, from: Position, mut pieces: Pieces, store: &Store, limits: &Limits) {
         let end = Position::after(from.revision);
-        let (next, work) = self.watchers[&self.turn].scan(store, from..end, limits, |_, change| {
-            bytes = bytes.saturating_add(change.size());
-            end
-        });
+        let (next, work) =
+            self.watchers[&self.turn].scan(store, from..end, limits, |position, change| {
+                let items = [&change.item].into_iter().chain(&change.previous);
+                let lengths =
+                    items.flat_map(|it| it.value.iter().chain([&it.key]).map(|it| it.len()));
+                let shared = lengths.filter(|length| *length >= Pieces::SHARED_BYTES_MIN).sum();
+                pieces = Pieces {
+                    last: (position.revision, position.sub),
+                    bytes: pieces.bytes.saturating_add(change.size()),
+                    shared_bytes: pieces.shared_bytes.saturating_add(shared),
+                };
+                end
+            });
         self.turn_work = FIXED_WORK + work;
         self.large = Some(if next < end {
-            LargeRevision::Measuring { next, bytes }
+            LargeRevision::Measuring { next, pieces }
         } else {
-            LargeRevision::Measured { bytes }
+            LargeRevision::Measured { pieces }
         });
     }
 
@@ -133,7 +142,8 @@ impl Stream {
         } else if next.revision > watcher.next.revision {
             Some((changes, Position::start_of(next.revision)))
         } else {
-            self.large = Some(LargeRevision::Measuring { next: watcher.next, bytes: 0 });
+            self.large =
+                Some(LargeRevision::Measuring { next: watcher.next, pieces: Pieces::default() });
             None
         }
     }
@@ -147,8 +157,8 @@ impl Stream {
         accounts: &mut dyn Accounts,
         out: &mut Responses,
     ) -> Option<Position> {
-        if let Some(LargeRevision::Measuring { next, bytes }) = self.large {
-            self.measure(next, bytes, store, limits);
+        if let Some(LargeRevision::Measuring { next, pieces }) = self.large {
+            self.measure(next, pieces, store, limits);
             return None;
         }
         let (changes, next) = self.collect(end, store, limits)?;
@@ -157,8 +167,8 @@ impl Stream {
             return Some(next);
         }
         let mut demand = self.demand(ticket, &changes);
-        if let (Some(LargeRevision::Measured { bytes }), true) = (self.large, partial) {
-            demand.revision_bytes = bytes;
+        if let (Some(LargeRevision::Measured { pieces }), true) = (self.large, partial) {
+            demand.pieces = pieces;
         }
         // A response with several revisions is made smaller instead of waiting.
         let revision = |change: &Arc<KeyChange>| change.item.mod_revision;

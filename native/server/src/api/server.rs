@@ -24,7 +24,7 @@ use crate::api::{Api, http};
 use crate::budget::meter::{self, Meter};
 use crate::budget::{Account, Budget, CurrentAccount, REQUEST_BYTES, Tenant, turns};
 use crate::error::StartupError;
-use crate::inbox::CallContext;
+use crate::inbox::{CallContext, Format};
 use crate::net::limits::ConnectionPermit;
 use crate::net::listener::Listener;
 use crate::transport::{PEER_PATH, accept};
@@ -368,7 +368,10 @@ impl Connection {
         let mut response = match self.admit(&mut request, route, &mut upload).await {
             Ok(context) => {
                 let response = self.dispatch(request, &context).await?;
-                response.map(|body| Body::new(ChargedBody::new(body, context, in_use)))
+                let keeps_frames = route.format == Format::Gateway && !is_http2;
+                response.map(|body| {
+                    Body::new(ChargedBody::new(body, context, in_use).keeping_frames(keeps_frames))
+                })
             }
             Err(error) => Box::pin(self.refuse(request, route, upload, error)).await,
         };

@@ -167,7 +167,8 @@ enum Login {
     Missing,
     /// The future resolves when the credential ends.
     Valid(BoxFuture<'static, Error>),
-    /// The connection closes once the requests in flight are answered. One of them may be the cause.
+    /// The connection closes once the requests in flight are answered. One of them may be the
+    /// cause.
     Ended(Error),
 }
 
@@ -430,7 +431,14 @@ impl<'a> Connection<'a> {
             _ => (false, 0),
         };
         let memory = REQUEST_BYTES + 2 * bytes + elements * ELEMENT_BYTES;
-        let charge = self.account.charge(request.purpose(), memory)?;
+        let charge = match (request.purpose(), memory < 2 * REQUEST_BYTES) {
+            // A connection always has room for one renewal, delete or request for the status.
+            (Purpose::Control, true) if self.in_flight.is_empty() => {
+                self.account.force_charge(Purpose::Control, memory)
+            }
+            (Purpose::Control, false) => self.account.charge(Purpose::Write, memory)?,
+            (purpose, _) => self.account.charge(purpose, memory)?,
+        };
         let (series, read_at) = (self.api.methods.websocket(&request), self.read_at);
         self.in_flight.insert(id, InFlight { bytes, is_write, series, read_at });
         self.in_flight_bytes += bytes;

@@ -7,7 +7,7 @@ use raft_core::error::Error;
 use raft_core::fair::{Flow, Purpose, Share};
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::spawn_blocking;
@@ -36,8 +36,12 @@ impl Account {
         let flow = Flow { tenant: tenant.id(connection.source()), connection: connection.id() };
         let mut state = budget.state();
         let consumer = state.consumers.get(tenant, connection.source());
-        let owner =
-            Owner { connection: connection.clone(), consumer: consumer.clone(), accounts: 0 };
+        let owner = Owner {
+            connection: connection.clone(),
+            consumer: consumer.clone(),
+            accounts: 0,
+            reserved_at: 0,
+        };
         state.owners.entry(flow).or_insert(owner).accounts += 1;
         let (budget, connection) = (budget.clone(), connection.clone());
         Self(Arc::new(Inner { budget, flow, connection, consumer, converting: Mutex::new(()) }))
@@ -65,9 +69,9 @@ impl Account {
     }
 
     /// Wraps a share that is reserved in the ledger.
-    pub(super) fn adopt(self, Share { purpose, bytes, .. }: Share) -> Charge {
+    pub(super) fn adopt(self, Share { flow, purpose, bytes }: Share) -> Charge {
         self.0.consumer.memory_bytes.fetch_add(bytes as u64, Relaxed);
-        Charge { account: self, purpose, bytes }
+        Charge { account: self, connection: flow.connection, purpose, bytes, shared: None }
     }
 
     /// Reserves `bytes`, if there is room.
@@ -105,10 +109,13 @@ impl Account {
         granted.await.map_err(|_| self.refuse())
     }
 
-    /// Charges for memory that takes the place of other memory of this account.
+    /// Charges for memory that another charge of this account, or its connection, has room for.
     pub(crate) fn force_charge(&self, purpose: Purpose, bytes: usize) -> Charge {
-        let share = self.share(purpose, bytes);
-        self.0.budget.state().ledger.force(share);
+        self.force(self.share(purpose, bytes))
+    }
+
+    fn force(&self, share: Share) -> Charge {
+        self.0.budget.state().ledger_of(share).force(share);
         self.clone().adopt(share)
     }
 
@@ -175,8 +182,11 @@ impl Drop for Waiting<'_> {
 #[must_use]
 pub struct Charge {
     account: Account,
+    /// That of the account, or 0 if the charge belongs to its whole tenant.
+    connection: u64,
     purpose: Purpose,
     bytes: usize,
+    shared: Option<Arc<Self>>,
 }
 
 impl Charge {
@@ -215,13 +225,29 @@ impl Charge {
         self.account.clone().convert(self.bytes, move || (work(), self)).await
     }
 
+    /// Keeps `bytes`, and shares the rest with other connections: in the `existing` charge for the
+    /// same memory, or else in a new one.
+    pub(crate) fn share_beyond(&mut self, bytes: usize, existing: Option<Arc<Self>>) -> Weak<Self> {
+        let shared = existing.unwrap_or_else(|| {
+            let flow = Flow { connection: 0, ..self.account.flow() };
+            Arc::new(self.account.force(Share {
+                flow,
+                purpose: self.purpose,
+                bytes: self.bytes.saturating_sub(bytes),
+            }))
+        });
+        self.shrink_to(bytes);
+        Arc::downgrade(self.shared.insert(shared))
+    }
+
     /// Lowers the charge to at most `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let excess = self.bytes.saturating_sub(bytes);
         if excess > 0 {
             self.bytes = bytes;
             self.account.0.consumer.memory_bytes.fetch_sub(excess as u64, Relaxed);
-            self.account.0.budget.release(self.account.share(self.purpose, excess));
+            let flow = Flow { connection: self.connection, ..self.account.flow() };
+            self.account.0.budget.release(Share { flow, purpose: self.purpose, bytes: excess });
         }
     }
 }

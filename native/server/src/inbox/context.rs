@@ -32,7 +32,7 @@ impl Format {
     /// The memory for a message of this format. Only etcd's API joins the pieces of a revision.
     pub(crate) fn memory(self, demand: Demand) -> usize {
         let joins = matches!(self, Self::Protobuf | Self::Gateway);
-        let bytes = demand.bytes.saturating_add(if joins { demand.revision_bytes } else { 0 });
+        let bytes = demand.bytes.saturating_add(if joins { demand.pieces.bytes } else { 0 });
         bytes.saturating_mul(self.copies())
     }
 }

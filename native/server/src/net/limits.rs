@@ -366,6 +366,11 @@ impl Usage {
         self.activity.id
     }
 
+    /// Whether anyone has logged in on the connection.
+    pub fn has_owner(&self) -> bool {
+        self.activity.owner.get().is_some()
+    }
+
     /// The client's address.
     pub fn source(&self) -> IpAddr {
         self.activity.source

@@ -108,7 +108,7 @@ impl QuotaLog {
                 "the quota of {quota} bytes has forced out history older than {} s, so paged lists \
                  and resumed watches may fail as compacted; raise --quota on every node, or check \
                  {}, which has sent this node the most",
-                reach.as_secs(),
+                reach.as_secs() + 1,
                 budget.largest_sender()
             );
         }

@@ -3,6 +3,7 @@
 use crate::api::Capacity;
 use crate::budget::REQUEST_BYTES;
 use raft_core::config::Limits;
+use raft_core::fair::share_max;
 
 /// The memory of an empty node in bytes: threads, the allocator's caches, buffers for peers and the
 /// disk, a password hash, and sessions.
@@ -50,7 +51,9 @@ impl MemoryPlan {
             write_window_bytes: default.write_window_bytes.min(self.bytes / 64),
             inflight_bytes_max: default.inflight_bytes_max.min(self.bytes / 64),
             requests_max: 2 * self.capacity(None).budget_bytes / REQUEST_BYTES,
-            reply_bytes_max: default.reply_bytes_max.min(self.capacity(None).budget_bytes / 2),
+            reply_bytes_max: default
+                .reply_bytes_max
+                .min(share_max(self.capacity(None).budget_bytes)),
             ..default
         }
     }
@@ -59,7 +62,7 @@ impl MemoryPlan {
     pub(crate) fn capacity(self, clients_max: Option<usize>) -> Capacity {
         Capacity {
             clients_max: clients_max.unwrap_or(self.bytes / 8 / CONNECTION_BYTES),
-            budget_bytes: BUDGET_BYTES_MAX.min(self.bytes / 4),
+            budget_bytes: BUDGET_BYTES_MAX.min(self.bytes / 8 * 3),
         }
     }
 }
@@ -70,7 +73,7 @@ mod tests {
 
     #[test]
     fn limits_are_lowered_only_on_a_small_machine() {
-        let (reply_bytes_max, requests_max) = (500 << 20, 682_666);
+        let (reply_bytes_max, requests_max) = (500 << 20, 1_024_000);
         assert_eq!(
             MemoryPlan::new(4 << 30).limits(),
             Limits { reply_bytes_max, requests_max, ..Limits::default() }

@@ -11,6 +11,7 @@ use futures_util::{Stream, StreamExt as _, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use raft_core::fair::Pieces;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use tonic::Status;
@@ -23,9 +24,6 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// How deeply protobuf messages may nest before prost rejects them.
 const NESTING_MAX: usize = 100;
-
-/// A shorter key or value is copied, which is cheaper than sharing it.
-const SHARED_BYTES_MIN: usize = 512;
 
 /// A segment is closed at about this size, so that no buffer doubles far beyond its content.
 const SEGMENT_BYTES: usize = 15 << 10;
@@ -103,7 +101,7 @@ impl Encoded {
     }
 
     pub(super) fn push_shared(&mut self, bytes: &raft_core::bytes::Bytes) {
-        if bytes.len() < SHARED_BYTES_MIN {
+        if bytes.len() < Pieces::SHARED_BYTES_MIN {
             return self.tail().extend_from_slice(bytes);
         }
         self.close_tail();

@@ -20,6 +20,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor};
+use raft_core::fair::share_max;
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::LazyLock;
@@ -204,7 +205,7 @@ async fn call(
     let state = (response.into_body(), method.output(), context);
     let responses = stream::try_unfold(state, |(mut body, output, context)| async move {
         let account = context.account();
-        let bytes_max = account.budget().capacity() / 2 / context.format.copies();
+        let bytes_max = share_max(account.budget().capacity()) / 2;
         let Some(message) = next_message(&mut body, bytes_max).await? else { return Ok(None) };
         let (descriptor, work) = (output.clone(), WORK_FACTOR * message.len());
         let json = account.convert(work, move || convert(&descriptor, &message[PREFIX_BYTES..]));
@@ -231,7 +232,7 @@ async fn next_message(body: &mut Body, bytes_max: usize) -> Result<Option<Vec<u8
             Some(length) if length > bytes_max => {
                 return Err(Status::resource_exhausted(format!(
                     "the response has {length} bytes, and this node converts at most {bytes_max} \
-                     to JSON; read in pages, or use gRPC"
+                     to JSON; use gRPC, or ask for less"
                 )));
             }
             Some(length) => message.reserve_exact(length - message.len()),

@@ -2,15 +2,16 @@
 
 use super::backend::{Answer, Backend};
 use super::{convert, errors};
-use crate::budget::REQUEST_BYTES;
-use crate::inbox::CallContext;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use crate::budget::{Charge, REQUEST_BYTES};
+use futures_util::future::Either;
+use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use raft_core::error::Error;
 use raft_core::fair::Purpose;
 use raft_core::store::command::{LeaseList, Read, Write};
 use raft_core::store::lease::{LeaseInfo, TTL_MAX};
 use raft_etcd_api::etcdserverpb::{self as pb, lease_server::Lease};
-use std::pin::pin;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::codegen::BoxStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -50,9 +51,12 @@ impl Lease for Backend {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Answer<Self::LeaseKeepAliveStream> {
         self.respond_with_stream(request, |backend, requests, outbox| async move {
-            let admitted = requests.and_then(|request| admit(backend.clone(), request.id));
-            let renewals = admitted.map(|it| async { renew(it?).await });
-            let mut renewals = pin!(renewals.buffered(RENEWALS_MAX));
+            let covered = Arc::new(Semaphore::new(1));
+            let admitted =
+                requests.and_then(|request| admit(&backend, covered.clone(), request.id));
+            let renewals =
+                admitted.map_ok(|(id, room)| renew(&backend, id).map_ok(|it| (it, room)));
+            let mut renewals = renewals.try_buffered(RENEWALS_MAX).boxed();
             while let Some((response, _charged)) = renewals.try_next().await? {
                 outbox.send(response).await?;
             }
@@ -110,22 +114,26 @@ impl Backend {
     }
 }
 
-/// Makes a renewal a call of its own. Its stream waits while there is no room for that.
-async fn admit(backend: Backend, id: i64) -> Result<(Backend, i64), Status> {
-    let charge = backend.context.account().wait_for(Purpose::Control, REQUEST_BYTES).await;
-    let CallContext { caller, format, .. } = backend.context;
-    let context = CallContext::new(caller, format, charge.map_err(errors::status)?);
-    Ok((Backend { context, ..backend }, id))
+/// Waits until a renewal has room. The charge of its stream has `covered` one at a time.
+async fn admit(
+    backend: &Backend,
+    covered: Arc<Semaphore>,
+    id: i64,
+) -> Result<(i64, Either<OwnedSemaphorePermit, Charge>), Status> {
+    let charging = backend.context.account().wait_for(Purpose::Control, REQUEST_BYTES);
+    tokio::select! {
+        biased;
+        Ok(permit) = covered.acquire_owned() => Ok((id, Either::Left(permit))),
+        Ok(charge) = charging => Ok((id, Either::Right(charge))),
+    }
 }
 
-async fn renew(
-    (backend, id): (Backend, i64),
-) -> Result<(pb::LeaseKeepAliveResponse, CallContext), Status> {
+async fn renew(backend: &Backend, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let renewal = Write::KeepAlive { id: convert::lease_id(id) };
     let (header, ttl) = match backend.try_call::<LeaseInfo>(renewal).await {
         Ok(lease) => (backend.header(lease.revision), lease.ttl.cast_signed()),
         Err(Error::LeaseNotFound) => (backend.current_header(), 0),
         Err(error) => return Err(errors::status(error)),
     };
-    Ok((pb::LeaseKeepAliveResponse { header, id, ttl }, backend.context))
+    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
 }

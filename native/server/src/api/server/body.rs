@@ -8,17 +8,22 @@ use crate::budget::Charge;
 use crate::inbox::CallContext;
 use crate::net::limits::InUse;
 use axum::body::{Body, Bytes};
+use futures_util::task::AtomicWaker;
 use hyper::body::{Frame, SizeHint};
 use raft_core::fair::Purpose;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::task::{Context, Poll};
 
 /// The largest chunk. It is also the largest HTTP/2 frame by default.
 const CHUNK_BYTES_MAX: usize = 16 << 10;
 
-/// The memory of a queued chunk apart from its bytes. A call's charge covers one of twice this size.
-const CHUNK_OVERHEAD_BYTES: usize = 512;
+/// A call's charge covers chunks of this size. A larger one takes over from that of its message.
+const COVERED_BYTES: usize = 1 << 10;
+
+/// How many chunks of one body may wait to be written.
+const CHUNKS_MAX: usize = 3;
 
 type Polled = Option<Result<Frame<Bytes>, axum::Error>>;
 
@@ -28,13 +33,31 @@ pub(super) struct ChargedBody {
     rest: Bytes,
     /// The trailers, the error or the end that follows the data.
     last: Option<Polled>,
-    call: Arc<(CallContext, InUse)>,
+    keeps_frames: bool,
+    call: Arc<Call>,
+}
+
+/// What a body and its chunks share.
+struct Call {
+    context: CallContext,
+    _in_use: InUse,
+    chunks: AtomicUsize,
+    waker: AtomicWaker,
 }
 
 /// A chunk that hyper drops once it has written it.
 struct Chunk {
-    bytes: Vec<u8>,
-    _held: (Option<Charge>, Arc<(CallContext, InUse)>),
+    bytes: Bytes,
+    _charge: Option<Charge>,
+    call: Arc<Call>,
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        self.call.context.account().connection().record_progress();
+        self.call.chunks.fetch_sub(1, SeqCst);
+        self.call.waker.wake();
+    }
 }
 
 impl AsRef<[u8]> for Chunk {
@@ -45,18 +68,23 @@ impl AsRef<[u8]> for Chunk {
 
 impl ChargedBody {
     pub(super) fn new(body: Body, context: CallContext, in_use: InUse) -> Self {
-        Self { body, rest: Bytes::new(), last: None, call: Arc::new((context, in_use)) }
+        let call = Call { context, _in_use: in_use, chunks: 0.into(), waker: AtomicWaker::new() };
+        Self { body, rest: Bytes::new(), last: None, keeps_frames: false, call: Arc::new(call) }
     }
 
-    fn chunk(&self, bytes: Vec<u8>) -> Bytes {
-        let account = self.call.0.account();
+    /// Passes on each frame as it is, and waits until it is written. Some clients of the gateway
+    /// expect exactly one message in each chunk of HTTP/1.1.
+    pub(super) fn keeping_frames(self, keeps_frames: bool) -> Self {
+        Self { keeps_frames, ..self }
+    }
+
+    fn chunk(&self, bytes: Bytes) -> Bytes {
+        let account = self.call.context.account();
         account.consumer().count_sent(bytes.len());
-        let is_covered =
-            bytes.len() <= 2 * CHUNK_OVERHEAD_BYTES && Arc::strong_count(&self.call) == 1;
-        let charge =
-            || account.force_charge(Purpose::Reply, CHUNK_OVERHEAD_BYTES + bytes.capacity());
-        let _held = ((!is_covered).then(charge), self.call.clone());
-        Bytes::from_owner(Chunk { bytes, _held })
+        self.call.chunks.fetch_add(1, SeqCst);
+        let charge = || account.force_charge(Purpose::Reply, bytes.len());
+        let _charge = (bytes.len() > COVERED_BYTES && !self.keeps_frames).then(charge);
+        Bytes::from_owner(Chunk { bytes, _charge, call: self.call.clone() })
     }
 }
 
@@ -65,6 +93,18 @@ impl hyper::body::Body for ChargedBody {
     type Error = axum::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Polled> {
+        let is_full =
+            || self.call.chunks.load(SeqCst) >= if self.keeps_frames { 1 } else { CHUNKS_MAX };
+        if is_full() {
+            self.call.waker.register(context.waker());
+            if is_full() {
+                return Poll::Pending;
+            }
+        }
+        if self.keeps_frames {
+            let polled = Pin::new(&mut self.body).poll_frame(context);
+            return polled.map_ok(|frame| frame.map_data(|bytes| self.chunk(bytes)));
+        }
         let mut bytes = Vec::new();
         loop {
             let count = self.rest.len().min(CHUNK_BYTES_MAX - bytes.len());
@@ -85,7 +125,7 @@ impl hyper::body::Body for ChargedBody {
         if bytes.is_empty() {
             return self.last.as_mut().map_or(Poll::Pending, |last| Poll::Ready(last.take()));
         }
-        Poll::Ready(Some(Ok(Frame::data(self.chunk(bytes)))))
+        Poll::Ready(Some(Ok(Frame::data(self.chunk(bytes.into_boxed_slice().into())))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -96,5 +136,33 @@ impl hyper::body::Body for ChargedBody {
     fn size_hint(&self) -> SizeHint {
         let exact = self.body.size_hint().exact();
         exact.map(|bytes| SizeHint::with_exact(bytes + self.rest.len() as u64)).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::budget::Tenant;
+    use crate::budget::tests::accounts;
+    use crate::inbox::Format;
+    use futures_util::FutureExt as _;
+    use http_body_util::BodyExt as _;
+    use raft_core::store::auth::Caller;
+
+    #[test]
+    fn few_chunks_wait_and_only_a_written_one_is_progress() {
+        let [account] = accounts(Tenant::Address);
+        let context = CallContext::new(
+            Caller::Anonymous,
+            Format::Binary,
+            account.force_charge(Purpose::Read, 0),
+        );
+        let mut body =
+            ChargedBody::new(vec![0; 1 << 20].into(), context, account.connection().start());
+        let mut take = || std::iter::from_fn(|| body.frame().now_or_never()?).collect::<Vec<_>>();
+        let mut chunks = take();
+        assert_eq!((chunks.len(), account.connection().progress()), (CHUNKS_MAX, 0));
+        chunks.pop();
+        assert_eq!((account.connection().progress(), take().len()), (1, 1));
     }
 }

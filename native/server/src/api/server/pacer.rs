@@ -31,7 +31,7 @@ pub(super) struct Pacer {
     /// The calls since the output became blocked, if it is.
     blocked_calls: Option<usize>,
     preface_bytes: usize,
-    is_http1: bool,
+    pub(super) is_http1: bool,
     /// The incomplete head of the next frame.
     head: Vec<u8>,
     /// The bytes that remain of the current frame.

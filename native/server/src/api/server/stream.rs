@@ -106,7 +106,10 @@ impl AsyncWrite for SharedStream {
         let written = Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices);
         pacer.on_write(written.is_ready(), context);
         let count = ready!(written)?;
-        usage.record_progress();
+        // In HTTP/2 a write may be a mere reply to a ping, so there the bodies record progress.
+        if pacer.is_http1 {
+            usage.record_progress();
+        }
         if let Some(filter) = http2 {
             filter.wrote(slices, count);
         }

@@ -12,7 +12,9 @@ use futures_util::{FutureExt as _, stream};
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
 use raft_core::error::Error;
+use raft_core::fair::Purpose;
 use raft_net::websocket::invalid;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -22,6 +24,9 @@ const COPIES: usize = 3;
 
 /// The charge of every call covers a body of this size.
 const COVERED_BYTES: usize = 512;
+
+/// An open stream always has room for this many such messages, so that it can renew its leases.
+const COVERED_MESSAGES: usize = 4;
 
 /// The memory of queued messages apart from their bytes.
 const QUEUED_BYTES: usize = 128;
@@ -33,8 +38,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const DISCARD_PAUSE_MAX: Duration = Duration::from_secs(1);
 const DISCARD_BYTES_MAX: usize = 64 << 20;
 
-/// Whole gRPC messages, with their charge.
-type Messages = Result<(Bytes, Charge), Error>;
+/// Whole gRPC messages, with their charge and a token that counts them.
+type Messages = Result<(Bytes, Charge, Arc<()>), Error>;
 
 /// A body, and what has been read of it.
 #[derive(Default)]
@@ -101,6 +106,10 @@ impl Upload {
         loop {
             length = length.max(self.buffer.len());
             Error::check_size(limit, length)?;
+            // Large requests must not take the room of renewals.
+            if length > COVERED_BYTES && charge.purpose() == Purpose::Control {
+                *charge = charge.account().charge(Purpose::Write, charge.bytes())?;
+            }
             charge.grow(COPIES * length.saturating_sub(covered))?;
             covered = covered.max(length);
             self.buffer.reserve_exact(length - self.buffer.len());
@@ -130,7 +139,7 @@ impl Upload {
         let state = (receiver, None::<Charge>);
         Body::from_stream(stream::unfold(state, |(mut receiver, largest)| async move {
             Some(match receiver.recv().await? {
-                Ok((messages, charge)) => {
+                Ok((messages, charge, _)) => {
                     let largest =
                         largest.filter(|it| it.bytes() >= charge.bytes()).or(Some(charge));
                     (Ok(messages), (receiver, largest))
@@ -147,7 +156,7 @@ impl Upload {
         sender: &mpsc::UnboundedSender<Messages>,
     ) -> Result<(), Error> {
         self.rest = [&std::mem::take(&mut self.buffer)[..], &self.rest].concat().into();
-        let mut total = 0_usize;
+        let (mut total, queued) = (0_usize, Arc::new(()));
         while self.has_more(Duration::MAX).await? {
             self.fill(PREFIX_BYTES).await?;
             let (mut length, mut count) = (framed_length(&self.buffer).unwrap_or(PREFIX_BYTES), 1);
@@ -165,12 +174,22 @@ impl Upload {
             Error::check_size(MESSAGE_BYTES_MAX + PREFIX_BYTES, first)?;
             let account = context.account();
             account.consumer().count_received(count, length);
-            let charge =
-                account.charge(context.charge().purpose(), QUEUED_BYTES + COPIES * length)?;
+            let bytes = QUEUED_BYTES + COPIES * length;
+            let charge = if length <= COVERED_BYTES
+                && Arc::strong_count(&queued) <= COVERED_MESSAGES
+            {
+                account.force_charge(Purpose::Watch, 0)
+            } else {
+                account.charge(
+                    if first > COVERED_BYTES { Purpose::Write } else { context.charge().purpose() },
+                    bytes,
+                )?
+            };
             self.buffer.reserve_exact(length - self.buffer.len());
             // tonic reports a message that is cut off.
             self.fill(length).await?;
-            let _ = sender.send(Ok((std::mem::take(&mut self.buffer).into(), charge)));
+            let _ =
+                sender.send(Ok((std::mem::take(&mut self.buffer).into(), charge, queued.clone())));
         }
         Ok(())
     }
@@ -192,7 +211,6 @@ mod tests {
     use crate::budget::{OVERLOADED, Tenant};
     use crate::inbox::Format;
     use futures_util::StreamExt as _;
-    use raft_core::fair::Purpose;
     use raft_core::store::auth::Caller;
 
     fn upload(bytes: &[u8], chunk: usize) -> Upload {

@@ -1,16 +1,16 @@
 //! The driver's open requests and watch streams, and the memory that the replica reserves for them.
 
 use crate::budget::{Account, Budget, Charge};
-use crate::inbox::{Inbound, Inbox, Responder, WatchSink};
+use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink};
 use crate::node::monitor::RequestKind;
 use hashbrown::HashMap;
 use raft_core::error::Error;
-use raft_core::fair::{Accounts, Demand, Flow, Holder, Purpose};
+use raft_core::fair::{Accounts, Demand, Flow, Holder, Pieces, Purpose, share_max};
 use raft_core::id::Ticket;
 use raft_core::request::Response;
 use raft_core::store::watch::{WatchEvent, WatchResponse};
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio::task::JoinSet;
 
 /// A reply up to this size may count as part of its request, so that it does not wait behind lists.
@@ -22,6 +22,8 @@ pub(super) struct Clients {
     inbox: Inbox,
     requests: HashMap<Ticket, (Responder, RequestKind, Reservation)>,
     streams: HashMap<Ticket, Stream>,
+    /// The charges for large revisions, which each tenant pays once for all its watches.
+    revisions: HashMap<(u64, Pieces), Weak<Charge>>,
 }
 
 #[derive(Debug)]
@@ -50,7 +52,7 @@ impl Reservation {
         inbox: &Inbox,
     ) -> bool {
         // More could never be granted. Most of such a message is shared with the store.
-        let bytes_max = account.budget().capacity() / 2;
+        let bytes_max = share_max(account.budget().capacity());
         let bytes = bytes.min(bytes_max);
         let is_usable = |it: &mut Charge| purposes.contains(&it.purpose()) && it.try_grow_to(bytes);
         if !self.charge.as_mut().is_some_and(is_usable) {
@@ -71,7 +73,13 @@ impl Reservation {
 
 impl Clients {
     pub(super) fn new(budget: Arc<Budget>, inbox: Inbox) -> Self {
-        Self { budget, inbox, requests: HashMap::new(), streams: HashMap::new() }
+        Self {
+            budget,
+            inbox,
+            requests: HashMap::new(),
+            streams: HashMap::new(),
+            revisions: HashMap::new(),
+        }
     }
 
     pub(super) fn add_request(&mut self, ticket: Ticket, responder: Responder, kind: RequestKind) {
@@ -163,13 +171,26 @@ impl Accounts for Clients {
                 };
                 // A revision is held while its pieces wait, so they must not wait behind revisions.
                 let purpose =
-                    if demand.revision_bytes > 0 { Purpose::Reply } else { Purpose::Events };
-                let bytes = sink.format.memory(demand);
+                    if demand.pieces.bytes > 0 { Purpose::Reply } else { Purpose::Events };
+                // Each use of a shared value still takes some memory.
+                let shared = if sink.format == Format::Protobuf {
+                    demand.pieces.shared_bytes / 8 * 7
+                } else {
+                    0
+                };
+                let (own, key) =
+                    (sink.format.memory(demand) - shared, (demand.flow.tenant, demand.pieces));
+                let paid = self.revisions.get(&key).and_then(Weak::upgrade);
+                let bytes = if paid.is_some() { own } else { own + shared };
                 // Memory that was waited for must not go to another watch of the stream.
                 let reservation =
                     if demand.may_wait { reservation } else { &mut Reservation::default() };
                 let is_granted =
                     reservation.reserve(&sink.account, &[purpose], bytes, demand, &self.inbox);
+                if let Some(charge) = reservation.charge.as_mut().filter(|_| shared > 0) {
+                    self.revisions.retain(|_, charge| charge.strong_count() > 0);
+                    self.revisions.insert(key, charge.share_beyond(own, paid));
+                }
                 charges.extend(reservation.charge.take());
                 is_granted
             }
