@@ -1,7 +1,7 @@
 //! Shares a node's memory and work between its clients.
 //!
 //! Every request belongs to a [`Flow`]. Memory is reserved in one [`Ledger`], which leaves room for
-//! the flows that hold less. Work that cannot start at once waits in a `FairQueue`, which serves
+//! the flows that hold less. Work that cannot start at once waits in a [`FairQueue`], which serves
 //! the flows in turn. docs/guarantees.md describes the result under "Resources".
 //!
 //! The driver owns the ledger, because it allocates most of the memory. The replica reaches it
@@ -11,7 +11,7 @@ mod ledger;
 mod queue;
 
 pub use ledger::{Ledger, Purpose, Share, share_max};
-pub(crate) use queue::FairQueue;
+pub use queue::FairQueue;
 
 use crate::id::{Revision, Ticket};
 use serde::{Deserialize, Serialize};

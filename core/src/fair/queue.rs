@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A queue of items with unique keys. The items of one flow stay in order.
 #[derive(Clone, Debug)]
-pub(crate) struct FairQueue<K, T> {
+pub struct FairQueue<K, T> {
     items: BTreeMap<K, Queued<T>>,
     tenants: BTreeMap<u64, Tenant<K>>,
     /// The tenants by their stamps.
@@ -48,7 +48,8 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
         self.items.len()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether there is no item.
+    pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
@@ -61,7 +62,7 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
     }
 
     /// Adds an item, unless its key is in the queue already.
-    pub(crate) fn push(&mut self, key: K, flow: Flow, cost: usize, item: T) {
+    pub fn push(&mut self, key: K, flow: Flow, cost: usize, item: T) {
         let Entry::Vacant(entry) = self.items.entry(key) else { return };
         let cost = cost.clamp(1, u32::MAX as usize) as u64;
         let tenant = self.tenants.entry(flow.tenant).or_insert_with(|| {
@@ -93,7 +94,7 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
     }
 
     /// Serves the item whose turn it is.
-    pub(crate) fn pop(&mut self) -> Option<(K, T)> {
+    pub fn pop(&mut self) -> Option<(K, T)> {
         let (key, _) = self.heads().next()?;
         Some((key, self.serve(key)?))
     }

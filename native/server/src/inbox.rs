@@ -24,9 +24,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-/// The capacity of the queue for peers, and the most inputs that the driver takes from a queue at
-/// once. The queue for clients needs no capacity, because all that is in it is charged.
+/// The capacity of the queue for peers. That for clients needs none, because what is in it is
+/// charged.
 pub(crate) const INBOX_CAPACITY: usize = 256;
+
+/// The most inputs of clients that the driver takes at once. Requests only move to a fair queue.
+const CLIENT_INPUTS_MAX: usize = 4_096;
 
 /// An input for the driver.
 #[derive(Debug)]
@@ -96,10 +99,10 @@ impl Inputs {
         input.map(|input| batch.push(input)).is_some()
     }
 
-    /// Adds the queued inputs to `batch`, up to one queue's capacity from each.
+    /// Adds a bounded number of inputs from each queue to `batch`.
     pub fn take_ready(&mut self, batch: &mut Vec<Inbound>) {
         batch.extend(std::iter::from_fn(|| self.internal.try_recv().ok()).take(INBOX_CAPACITY));
-        batch.extend(std::iter::from_fn(|| self.clients.try_recv().ok()).take(INBOX_CAPACITY));
+        batch.extend(std::iter::from_fn(|| self.clients.try_recv().ok()).take(CLIENT_INPUTS_MAX));
     }
 }
 
@@ -193,11 +196,11 @@ mod tests {
     fn peer_input_overtakes_a_long_queue_of_clients() {
         let (inbox, mut inputs) = Inbox::new(Timing::default(), Limits::default());
         let client = || Inbound::Watch(Ticket(0), Caller::Anonymous, WatchRequest::Close, None);
-        (0..2 * INBOX_CAPACITY).for_each(|_| inbox.send_for_client(client()));
+        (0..2 * CLIENT_INPUTS_MAX).for_each(|_| inbox.send_for_client(client()));
         assert!(inbox.send(Inbound::Peer(Vec::new())).now_or_never().is_some());
         let mut batch = Vec::new();
         inputs.take_ready(&mut batch);
         assert!(matches!(batch[0], Inbound::Peer(_)));
-        assert_eq!(batch.len(), 1 + INBOX_CAPACITY);
+        assert_eq!(batch.len(), 1 + CLIENT_INPUTS_MAX);
     }
 }

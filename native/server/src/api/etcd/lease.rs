@@ -2,9 +2,9 @@
 
 use super::backend::{Answer, Backend};
 use super::{convert, errors};
-use crate::budget::{Charge, REQUEST_BYTES};
-use futures_util::future::Either;
-use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use crate::budget::REQUEST_BYTES;
+use crate::inbox::CallContext;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use raft_core::error::Error;
 use raft_core::fair::Purpose;
 use raft_core::store::command::{LeaseList, Read, Write};
@@ -54,9 +54,7 @@ impl Lease for Backend {
             let covered = Arc::new(Semaphore::new(1));
             let admitted =
                 requests.and_then(|request| admit(&backend, covered.clone(), request.id));
-            let renewals =
-                admitted.map_ok(|(id, room)| renew(&backend, id).map_ok(|it| (it, room)));
-            let mut renewals = renewals.try_buffered(RENEWALS_MAX).boxed();
+            let mut renewals = admitted.map_ok(renew).try_buffered(RENEWALS_MAX).boxed();
             while let Some((response, _charged)) = renewals.try_next().await? {
                 outbox.send(response).await?;
             }
@@ -114,26 +112,34 @@ impl Backend {
     }
 }
 
-/// Waits until a renewal has room. The charge of its stream has `covered` one at a time.
-async fn admit(
-    backend: &Backend,
-    covered: Arc<Semaphore>,
+/// A renewal that has room. It is a call of its own, so it stays charged if its stream is dropped.
+struct Renewal {
     id: i64,
-) -> Result<(i64, Either<OwnedSemaphorePermit, Charge>), Status> {
-    let charging = backend.context.account().wait_for(Purpose::Control, REQUEST_BYTES);
-    tokio::select! {
-        biased;
-        Ok(permit) = covered.acquire_owned() => Ok((id, Either::Left(permit))),
-        Ok(charge) = charging => Ok((id, Either::Right(charge))),
-    }
+    backend: Backend,
+    _covered: Option<OwnedSemaphorePermit>,
 }
 
-async fn renew(backend: &Backend, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
+/// Waits until a renewal has room. A stream always has room for the one that is `covered`.
+async fn admit(backend: &Backend, covered: Arc<Semaphore>, id: i64) -> Result<Renewal, Status> {
+    let (stream, account) = (&backend.context, backend.context.account());
+    let (context, _covered) = tokio::select! {
+        biased;
+        permit = covered.acquire_owned() => (stream.clone(), permit.ok()),
+        Ok(charge) = account.wait_for(Purpose::Control, REQUEST_BYTES) => {
+            (CallContext::new(stream.caller.clone(), stream.format, charge), None)
+        }
+    };
+    Ok(Renewal { id, backend: Backend { context, ..backend.clone() }, _covered })
+}
+
+/// Returns the renewal with its response, which stays charged until it is sent.
+async fn renew(admitted: Renewal) -> Result<(pb::LeaseKeepAliveResponse, Renewal), Status> {
+    let Renewal { id, ref backend, .. } = admitted;
     let renewal = Write::KeepAlive { id: convert::lease_id(id) };
     let (header, ttl) = match backend.try_call::<LeaseInfo>(renewal).await {
         Ok(lease) => (backend.header(lease.revision), lease.ttl.cast_signed()),
         Err(Error::LeaseNotFound) => (backend.current_header(), 0),
         Err(error) => return Err(errors::status(error)),
     };
-    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+    Ok((pb::LeaseKeepAliveResponse { header, id, ttl }, admitted))
 }

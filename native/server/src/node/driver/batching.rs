@@ -2,12 +2,13 @@
 //!
 //! Without it, closed-loop clients split into alternating groups: one sends its next requests while
 //! the other's are in flight. Each group then pays for its own round of messages and its own fsync.
+//! A backlog is released in fair order.
 
 use crate::inbox::Responder;
+use raft_core::fair::FairQueue;
 use raft_core::request::{Consistency, Request};
 use raft_core::store::auth::Caller;
 use raft_core::time::Instant;
-use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The longest that a request is delayed. Timers have no finer resolution.
@@ -28,7 +29,9 @@ type ClientRequests = (Vec<(Request, Responder)>, Caller);
 /// ones. A request that needs no quorum is delayed only if it is queued with one that does.
 #[derive(Debug, Default)]
 pub(super) struct Batcher {
-    queue: VecDeque<ClientRequests>,
+    /// The requests with the bytes that they are charged, by their order of arrival.
+    queue: FairQueue<u64, (ClientRequests, usize)>,
+    arrivals: u64,
     /// The number of requests in `queue`.
     count: usize,
     /// Whether any queued request needs a round of messages.
@@ -56,7 +59,11 @@ impl Batcher {
             // The last responses are too old to expect follow-up requests.
             0
         };
-        self.queue.push_back(requests);
+        let charges = || requests.0.iter().filter_map(|(_, responder)| Some(responder.payer()?.0));
+        let flow = charges().next().map(|charge| charge.account().flow()).unwrap_or_default();
+        let bytes = charges().map(|charge| charge.bytes()).sum();
+        self.arrivals += 1;
+        self.queue.push(self.arrivals, flow, bytes, (requests, bytes));
     }
 
     /// When [`Self::take`] will next release requests. [`Instant::MAX`] if none are queued.
@@ -90,11 +97,10 @@ impl Batcher {
         let (mut taken, mut count, mut bytes) = (Vec::new(), 0, 0);
         while count < BATCH_SIZE
             && bytes < BATCH_BYTES_MAX
-            && let Some(requests) = self.queue.pop_front()
+            && let Some((_, (requests, charged))) = self.queue.pop()
         {
             count += requests.0.len();
-            let payers = requests.0.iter().filter_map(|(_, responder)| responder.payer());
-            bytes += payers.map(|(charge, _)| charge.bytes()).sum::<usize>();
+            bytes += charged;
             taken.push(requests);
         }
         self.count -= count;
