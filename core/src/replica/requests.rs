@@ -124,7 +124,7 @@ impl Replica {
     fn handle_as_leader(&mut self, origin: Origin, caller: Caller, request: Request) {
         #[cfg(injected_bugs)]
         if self.raft.has_committed_by_counting()
-            && let Request::Write { session: Some(session), write: write, .. } = &request
+            && let Request::Write { session: Some(session), write, .. } = &request
             && let crate::store::command::Write::Txn(txn) = write
             && write.as_key_write().is_some_and(|it| it.value.is_some())
             && let Some((index, outcome)) = self.store.cached_outcome(session, &caller, write)
