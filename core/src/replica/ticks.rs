@@ -57,16 +57,16 @@ impl Ticks {
 impl Schedule {
     /// Forgets the proposals that are applied. Returns whether the oldest was or is overdue.
     fn update(&mut self, now: Instant, applied: EntryId) -> bool {
-        let patience = GAP_MAX + 2 * self.latency;
+        let timeout = GAP_MAX + 2 * self.latency;
         let Some(&(oldest, at)) = self.in_flight.front() else { return false };
-        if now - at > patience {
+        if now - at > timeout {
             self.grace_until = now + GAP_MAX;
         }
         if oldest <= applied {
             self.latency = now - at;
             self.in_flight.retain(|(id, _)| *id > applied);
         }
-        now - at > patience || self.in_flight.len() >= IN_FLIGHT_MAX
+        now - at > timeout || self.in_flight.len() >= IN_FLIGHT_MAX
     }
 }
 

@@ -136,7 +136,7 @@ impl Sender {
     }
 
     async fn connection(&self, stream: Stream, address: &str) -> Attempt {
-        let (head, patience) = match (&self.flood.transport, self.flood.ending) {
+        let (head, timeout) = match (&self.flood.transport, self.flood.ending) {
             (Transport::Http2(head), Ending::Disconnects(after)) => (Some(head), Some(after)),
             (Transport::Http2(head), _) => (Some(head), None),
             (_, Ending::Abandons(after) | Ending::Disconnects(after)) => (None, Some(after)),
@@ -152,7 +152,7 @@ impl Sender {
                 result = self.read_socket(reader) => result,
             }
         };
-        give_up_after(patience, serve).await
+        give_up_after(timeout, serve).await
     }
 
     async fn connect(&self, address: &str) -> Attempt<Stream> {
@@ -296,12 +296,11 @@ impl Sender {
         builder.initial_connection_window_size(1 << 30).max_send_buffer_size(32 << 10);
         builder.max_local_error_reset_streams(None);
         let (client, connection) = builder.handshake(stream).await?;
-        let patience =
+        let timeout =
             if let Ending::Abandons(after) = self.flood.ending { Some(after) } else { None };
         let calls = async || {
             loop {
-                let result =
-                    give_up_after(patience, self.call(client.clone(), address, head)).await;
+                let result = give_up_after(timeout, self.call(client.clone(), address, head)).await;
                 if matches!(self.flood.ending, Ending::Holds | Ending::Unfinished) {
                     pending::<()>().await;
                 } else if result.is_err() {
@@ -370,9 +369,9 @@ impl Sender {
     }
 }
 
-async fn give_up_after(patience: Option<Duration>, work: impl Future<Output = Attempt>) -> Attempt {
-    match patience {
-        Some(patience) => tokio::time::timeout(patience, work).await.unwrap_or(Ok(())),
+async fn give_up_after(timeout: Option<Duration>, work: impl Future<Output = Attempt>) -> Attempt {
+    match timeout {
+        Some(timeout) => tokio::time::timeout(timeout, work).await.unwrap_or(Ok(())),
         None => work.await,
     }
 }

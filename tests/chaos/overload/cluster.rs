@@ -35,7 +35,7 @@ const MEMORY_KIB: u64 = 256 << 10;
 pub(super) const PASSWORD: &str = "password";
 
 /// How long the operator waits for anything, including a restart.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A gRPC connection with a user's token.
 pub(super) type Link = InterceptedService<Channel, Token>;
@@ -261,12 +261,12 @@ impl Cluster {
     }
 }
 
-/// Repeats `call` until it succeeds, for at most [`PATIENCE`].
+/// Repeats `call` until it succeeds, for at most [`RETRY_TIMEOUT`].
 pub(super) async fn retry<T>(
     what: &str,
     call: impl AsyncFnMut() -> Result<Response<T>, Status>,
 ) -> Result<T, String> {
-    retry_for(PATIENCE, what, call).await.map(Response::into_inner)
+    retry_for(RETRY_TIMEOUT, what, call).await.map(Response::into_inner)
 }
 
 pub(super) async fn retry_for<T>(

@@ -120,13 +120,13 @@ impl Flood {
             Transport::Http2(head) => (streams, if head.is_streaming { burst } else { 1 }),
             _ => (1, burst),
         };
-        let patience = Duration::from_millis(random.pick(&[5, 100, 500]));
+        let timeout = Duration::from_millis(random.pick(&[5, 100, 500]));
         let ending = match random.below(10) {
             0..4 => Ending::Repeats,
             4..6 => Ending::Holds,
             6 => Ending::Unfinished,
-            7..9 => Ending::Abandons(patience),
-            _ => Ending::Disconnects(patience),
+            7..9 => Ending::Abandons(timeout),
+            _ => Ending::Disconnects(timeout),
         };
         let reading = match random.below(7) {
             0..3 => Reading::Fast,

@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::task::spawn_blocking;
 
 /// How long a reservation waits although memory for other purposes is in its way.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A message that takes more memory than this is converted on another thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;
@@ -100,7 +100,7 @@ impl Account {
             let mut state = budget.state();
             state.last_waiter += 1;
             let id = state.last_waiter;
-            state.ledger.wait(id, self.share(purpose, bytes), budget.clock.now() + PATIENCE);
+            state.ledger.wait(id, self.share(purpose, bytes), budget.clock.now() + WAIT_TIMEOUT);
             state.waiters.insert(id, (self.clone(), sender));
             Waiting(budget, id)
         };

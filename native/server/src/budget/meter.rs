@@ -88,7 +88,7 @@ impl Meter {
         }
     }
 
-    /// Passes on held input. Returns `false` if more has to be read first.
+    /// Forwards held input. Returns `false` if more has to be read first.
     fn poll_held(
         &mut self,
         context: &mut Context,

@@ -72,7 +72,7 @@ impl ChargedBody {
         Self { body, rest: Bytes::new(), last: None, keeps_frames: false, call: Arc::new(call) }
     }
 
-    /// Passes on each frame as it is, and waits until it is written. Some clients of the gateway
+    /// Forwards each frame as it is, and waits until it is written. Some clients of the gateway
     /// expect exactly one message in each chunk of HTTP/1.1.
     pub(super) fn keeping_frames(self, keeps_frames: bool) -> Self {
         Self { keeps_frames, ..self }

@@ -1,7 +1,7 @@
 //! Makes HTTP/2 connections take turns.
 //!
 //! h2 allocates for every frame that it can read, before the gate has seen the first call, and it
-//! keeps reading while the client ignores the responses. The pacer passes on a bounded amount each
+//! keeps reading while the client ignores the responses. The pacer forwards a bounded amount each
 //! time that the connection's task runs, and no new calls while the socket accepts no output.
 
 use super::frame::{HEAD_BYTES, HEADERS, Head};
@@ -125,7 +125,7 @@ mod tests {
     use std::task::Waker;
     use tokio::io::AsyncRead as _;
 
-    /// Returns the number of bytes that one turn passes on, in reads of `size`.
+    /// Returns the number of bytes that one turn forwards, in reads of `size`.
     fn turn(pacer: &mut Pacer, input: &mut &[u8], size: usize) -> usize {
         pacer.is_new_turn.store(true, Relaxed);
         let read = || {
