@@ -34,12 +34,12 @@ pub mod restore;
 pub mod session;
 pub(crate) mod state;
 pub mod txn;
+mod value;
 pub mod watch;
 
 pub use budget::{Budget, ReadError};
 pub use history::Evictions;
 
-use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
 use crate::config::Limits;
 use crate::error::Error;
@@ -55,9 +55,13 @@ use mvcc::Mvcc;
 use session::{CachedResponse, Sessions};
 use std::hint::black_box;
 use std::sync::Arc;
+use value::Value;
 
 /// The most leases that one tick ends. The next tick follows at once if more have expired.
 const EXPIRIES_MAX: usize = 1_000;
+
+/// The store is defragmented whenever this fraction of the quota may have been left in holes.
+const HOLES_DIVISOR: u64 = 8;
 
 /// How many leading bytes of a value to prefetch. The hardware prefetcher handles the rest.
 const PREFETCH_BYTES: usize = 512;
@@ -202,7 +206,7 @@ impl Store {
     }
 
     /// Puts or deletes one key and updates its lease. Returns whether the key existed.
-    fn write_key(&mut self, key: Key, value: Option<Bytes>, lease: LeaseId) -> bool {
+    fn write_key(&mut self, key: Key, value: Option<Value>, lease: LeaseId) -> bool {
         let (key, replaced) = self.mvcc.write(key, value, lease, self.leases.clock.last_command);
         self.leases.move_key(&key, replaced.as_ref().map_or(LeaseId::NONE, |old| old.lease), lease);
         self.end_claim(&key);
@@ -263,6 +267,13 @@ impl Store {
     /// Frees up to `count` compacted changes, but none that a read at `pinned` or later needs.
     pub fn collect_garbage(&mut self, pinned: Revision, count: usize) {
         self.mvcc.collect_garbage(pinned, count.max(1));
+    }
+
+    /// Does a bounded part of the work that lets the allocator free sparsely used pages. Returns
+    /// `false` if there is none, or if it has to wait until no clone of the store is left.
+    pub(crate) fn defragment(&mut self, limits: &Limits) -> bool {
+        let hole_bytes_max = self.quota.unwrap_or(u64::MAX) / HOLES_DIVISOR;
+        self.mvcc.defragment(hole_bytes_max, limits.inline_work_max.saturating_mul(2))
     }
 
     /// When a [`Write::Tick`] can end the next lease, or `None` if there are no leases.

@@ -48,7 +48,7 @@ const LEASE_BYTES: usize = 128;
 const CLAIM_BYTES: usize = 64;
 
 /// What the history counts for a change, and for a replaced version or a tombstone.
-const CHANGE_BYTES: usize = 48;
+const CHANGE_BYTES: usize = 80;
 const VERSION_BYTES: usize = 160;
 
 /// Every state that the committed log has passed through.

@@ -2,24 +2,47 @@
 //!
 //! Cloning the map takes constant time. A write copies the shared nodes on its path and modifies
 //! the others in place. Snapshots and large reads work on such clones while writes continue.
+//!
+//! A branch can keep a [`Summary`] of each child, to count or skip entries without visiting them.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// A node splits when it reaches this many entries or children.
 const NODE_CAPACITY: usize = 32;
 
+/// Describes a set of values. The default describes the empty set.
+pub trait Summary<V>: Copy + Default {
+    /// The summary of one value.
+    fn of(value: &V) -> Self;
+
+    /// The summary of the union with a disjoint set.
+    #[must_use]
+    fn plus(self, other: Self) -> Self;
+
+    /// The summary without a subset. An upper bound may stay as it is.
+    #[must_use]
+    fn minus(self, part: Self) -> Self;
+}
+
+impl<V> Summary<V> for () {
+    fn of(_: &V) {}
+    fn plus(self, (): ()) {}
+    fn minus(self, (): ()) {}
+}
+
 /// An ordered map whose clones share unmodified nodes.
 #[derive(Clone)]
-pub struct CowMap<K, V> {
-    root: Arc<Node<K, V>>,
+pub struct CowMap<K, V, S = ()> {
+    root: Arc<Node<K, V, S>>,
     len: usize,
 }
 
 /// Only the root may be empty. All leaves are at the same depth.
 #[derive(Clone)]
-enum Node<K, V> {
+enum Node<K, V, S> {
     Leaf {
         keys: Vec<K>,
         values: Vec<V>,
@@ -29,20 +52,22 @@ enum Node<K, V> {
     Branch {
         separators: Vec<K>,
         children: Vec<Arc<Self>>,
+        /// One for each child.
+        summaries: Vec<S>,
     },
 }
 
 /// The upper part of a node that has split, and the separator before it.
-type Split<K, V> = Option<(K, Node<K, V>)>;
+type Split<K, V, S> = Option<(K, Node<K, V, S>)>;
 
-impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
+impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
     /// The value for `key`.
     pub fn get(&self, key: &K) -> Option<&V> {
         let mut node = &*self.root;
         loop {
             match node {
                 Node::Leaf { keys, values } => return values.get(keys.binary_search(key).ok()?),
-                Node::Branch { separators, children } => {
+                Node::Branch { separators, children, .. } => {
                     node = &children[child_index(separators, key)];
                 }
             }
@@ -61,7 +86,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
             }
             for (node, key) in nodes.iter_mut().zip(keys) {
                 match *node {
-                    Node::Branch { separators, children } => {
+                    Node::Branch { separators, children, .. } => {
                         *node = &children[child_index(separators, key)];
                     }
                     Node::Leaf { keys, values } => {
@@ -74,15 +99,17 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         found
     }
 
-    /// The value for `key`, mutably. Copies the shared nodes on its path even if it is absent.
-    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+    /// The stored key and the value for `key`, mutably. The caller must not change the key's order
+    /// or the value's summary. Copies the shared nodes on its path even if it is absent.
+    pub fn entry_mut(&mut self, key: &K) -> Option<(&mut K, &mut V)> {
         let mut node = &mut self.root;
         loop {
             match Arc::make_mut(node) {
                 Node::Leaf { keys, values } => {
-                    return values.get_mut(keys.binary_search(key).ok()?);
+                    let at = keys.binary_search(key).ok()?;
+                    return Some((&mut keys[at], &mut values[at]));
                 }
-                Node::Branch { separators, children } => {
+                Node::Branch { separators, children, .. } => {
                     node = &mut children[child_index(separators, key)];
                 }
             }
@@ -96,10 +123,11 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
 
     /// Like [`CowMap::insert`], but computes the value from the stored key and the previous value.
     pub fn insert_with(&mut self, key: K, make: impl FnOnce(&K, Option<&V>) -> V) -> Option<V> {
-        let (previous, split) = Arc::make_mut(&mut self.root).insert(key, make, true);
+        let (previous, _, split) = Arc::make_mut(&mut self.root).insert(key, make, true);
         if let Some((separator, upper)) = split {
+            let summaries = vec![self.root.summary(), upper.summary()];
             let children = vec![self.root.clone(), Arc::new(upper)];
-            self.root = Arc::new(Node::Branch { separators: vec![separator], children });
+            self.root = Arc::new(Node::Branch { separators: vec![separator], children, summaries });
         }
         self.len += usize::from(previous.is_none());
         previous
@@ -117,18 +145,50 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         Some(value)
     }
 
+    /// The summary of the entries whose keys are below `end`, or of all entries if it is `None`.
+    pub fn summary_before(&self, end: Option<&K>) -> S {
+        let Some(end) = end else { return self.root.summary() };
+        let (mut node, mut sum) = (&*self.root, S::default());
+        loop {
+            match node {
+                Node::Leaf { keys, values } => {
+                    let count = keys.partition_point(|key| key < end);
+                    return values[..count].iter().map(S::of).fold(sum, S::plus);
+                }
+                Node::Branch { separators, children, summaries } => {
+                    let at = child_index(separators, end);
+                    (node, sum) =
+                        (&children[at], summaries[..at].iter().copied().fold(sum, S::plus));
+                }
+            }
+        }
+    }
+
+    /// Passes the values from the key `start` up to but excluding `end` to `visit`, until that
+    /// breaks. Skips the nodes whose summary `enter` rejects.
+    pub fn walk<'a, B>(
+        &'a self,
+        start: &K,
+        end: Option<&K>,
+        descending: bool,
+        enter: impl Fn(&S) -> bool,
+        mut visit: impl FnMut(&'a V) -> ControlFlow<B>,
+    ) -> ControlFlow<B> {
+        self.root.walk((Some(start), end), descending, &enter, &mut visit)
+    }
+
     /// Iterates in order over the entries whose keys are at least `first`.
-    pub fn iter_from(&self, first: &K) -> Iter<'_, K, V> {
+    pub fn iter_from(&self, first: &K) -> Iter<'_, K, V, S> {
         self.seek(|key| key < first)
     }
 
     /// Iterates in order over the entries after `last`, or over all entries if it is `None`.
-    pub fn iter_after(&self, last: Option<&K>) -> Iter<'_, K, V> {
+    pub fn iter_after(&self, last: Option<&K>) -> Iter<'_, K, V, S> {
         self.seek(|key| Some(key) <= last)
     }
 }
 
-impl<K, V> CowMap<K, V> {
+impl<K, V, S> CowMap<K, V, S> {
     /// The number of entries.
     pub fn len(&self) -> usize {
         self.len
@@ -151,12 +211,12 @@ impl<K, V> CowMap<K, V> {
     }
 
     /// Iterates over all entries in order.
-    pub fn iter(&self) -> Iter<'_, K, V> {
+    pub fn iter(&self) -> Iter<'_, K, V, S> {
         self.seek(|_| false)
     }
 
     /// Iterates from the first key for which `is_before` is false.
-    fn seek(&self, is_before: impl Fn(&K) -> bool) -> Iter<'_, K, V> {
+    fn seek(&self, is_before: impl Fn(&K) -> bool) -> Iter<'_, K, V, S> {
         let mut iter = Iter { path: Vec::new(), leaf: [].iter().zip([].iter()) };
         iter.descend(&self.root, is_before);
         iter
@@ -167,12 +227,44 @@ fn child_index<K: Ord>(separators: &[K], key: &K) -> usize {
     separators.partition_point(|separator| separator <= key)
 }
 
-impl<K: Ord + Clone, V: Clone> Node<K, V> {
+impl<K: Ord + Clone, V: Clone, S: Summary<V>> Node<K, V, S> {
     fn len(&self) -> usize {
         match self {
             Self::Leaf { keys, .. } => keys.len(),
             Self::Branch { children, .. } => children.len(),
         }
+    }
+
+    fn summary(&self) -> S {
+        match self {
+            Self::Leaf { values, .. } => values.iter().map(S::of).fold(S::default(), S::plus),
+            Self::Branch { summaries, .. } => summaries.iter().copied().fold(S::default(), S::plus),
+        }
+    }
+
+    fn walk<'a, B>(
+        &'a self,
+        (start, end): (Option<&K>, Option<&K>),
+        descending: bool,
+        enter: &impl Fn(&S) -> bool,
+        visit: &mut impl FnMut(&'a V) -> ControlFlow<B>,
+    ) -> ControlFlow<B> {
+        let (Self::Leaf { keys, .. } | Self::Branch { separators: keys, .. }) = self;
+        let rank = |bound: &K| keys.partition_point(|key| key < bound);
+        let (first, last) = (start.map_or(0, rank), end.map_or(keys.len(), rank));
+        let mut indexes = first..last + usize::from(matches!(self, Self::Branch { .. }));
+        while let Some(at) = if descending { indexes.next_back() } else { indexes.next() } {
+            match self {
+                Self::Leaf { values, .. } => visit(&values[at])?,
+                Self::Branch { children, summaries, .. } if enter(&summaries[at]) => {
+                    // Only the outermost children can have keys beyond the bounds.
+                    let bounds = (start.filter(|_| at == first), end.filter(|_| at == last));
+                    children[at].walk(bounds, descending, enter, visit)?;
+                }
+                Self::Branch { .. } => {}
+            }
+        }
+        ControlFlow::Continue(())
     }
 
     fn first_key(&self) -> Option<&K> {
@@ -182,45 +274,53 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// Returns the previous value, and the new sibling if this node has split. `is_last` says
-    /// whether this is the rightmost node of its level.
+    /// Returns the previous value, the summary of the new one, and the new sibling if this node has
+    /// split. `is_last` says whether this is the rightmost node of its level.
     fn insert(
         &mut self,
         key: K,
         make: impl FnOnce(&K, Option<&V>) -> V,
         is_last: bool,
-    ) -> (Option<V>, Split<K, V>) {
-        let inserted_at = match self {
+    ) -> (Option<V>, S, Split<K, V, S>) {
+        let (inserted_at, added) = match self {
             Self::Leaf { keys, values } => match keys.binary_search(&key) {
                 Ok(at) => {
                     let value = make(&keys[at], Some(&values[at]));
-                    return (Some(std::mem::replace(&mut values[at], value)), None);
+                    let previous = std::mem::replace(&mut values[at], value);
+                    return (Some(previous), S::of(&values[at]), None);
                 }
                 Err(at) => {
                     values.insert(at, make(&key, None));
                     keys.insert(at, key);
-                    at
+                    (at, S::of(&values[at]))
                 }
             },
-            Self::Branch { separators, children } => {
+            Self::Branch { separators, children, summaries } => {
                 let at = child_index(separators, &key);
                 let is_last = is_last && at == separators.len();
-                let (previous, split) = Arc::make_mut(&mut children[at]).insert(key, make, is_last);
-                let Some((separator, upper)) = split else { return (previous, None) };
+                let (previous, added, split) =
+                    Arc::make_mut(&mut children[at]).insert(key, make, is_last);
+                let Some((separator, upper)) = split else {
+                    let removed = previous.as_ref().map(S::of).unwrap_or_default();
+                    summaries[at] = summaries[at].minus(removed).plus(added);
+                    return (previous, added, None);
+                };
+                summaries[at] = children[at].summary();
+                summaries.insert(at + 1, upper.summary());
                 separators.insert(at, separator);
                 children.insert(at + 1, Arc::new(upper));
-                at + 1
+                (at + 1, added)
             }
         };
         if self.len() < NODE_CAPACITY {
-            return (None, None);
+            return (None, added, None);
         }
         // Split in half, except when appending: ascending inserts should leave full nodes.
         let is_append = is_last && inserted_at == NODE_CAPACITY - 1;
-        (None, self.split_off(if is_append { inserted_at } else { NODE_CAPACITY / 2 }))
+        (None, added, self.split_off(if is_append { inserted_at } else { NODE_CAPACITY / 2 }))
     }
 
-    fn split_off(&mut self, at: usize) -> Split<K, V> {
+    fn split_off(&mut self, at: usize) -> Split<K, V, S> {
         fn tail<T>(items: &mut Vec<T>, at: usize) -> Vec<T> {
             let mut tail = Vec::with_capacity(NODE_CAPACITY);
             tail.extend(items.drain(at..));
@@ -231,9 +331,12 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 let separator = keys[at].clone();
                 Some((separator, Self::Leaf { keys: tail(keys, at), values: tail(values, at) }))
             }
-            Self::Branch { separators, children } => {
-                let upper =
-                    Self::Branch { separators: tail(separators, at), children: tail(children, at) };
+            Self::Branch { separators, children, summaries } => {
+                let upper = Self::Branch {
+                    separators: tail(separators, at),
+                    children: tail(children, at),
+                    summaries: tail(summaries, at),
+                };
                 Some((separators.pop()?, upper))
             }
         }
@@ -246,9 +349,10 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 keys.remove(at);
                 Some(values.remove(at))
             }
-            Self::Branch { separators, children } => {
+            Self::Branch { separators, children, summaries } => {
                 let at = child_index(separators, key);
                 let value = Arc::make_mut(&mut children[at]).remove(key)?;
+                summaries[at] = summaries[at].minus(S::of(&value));
                 // A separator must not keep a removed key alive, because keys can be large.
                 if at > 0
                     && separators[at - 1] == *key
@@ -260,6 +364,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 let lower = at.saturating_sub(1);
                 if children[at].len() == 0 {
                     children.remove(at);
+                    summaries.remove(at);
                     if !separators.is_empty() {
                         separators.remove(lower);
                     }
@@ -267,6 +372,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                     && let Some([left, right]) = children.get(lower..lower + 2)
                     && left.len() + right.len() < NODE_CAPACITY
                 {
+                    summaries[lower] = summaries.remove(lower + 1).plus(summaries[lower]);
                     let right = Arc::unwrap_or_clone(children.remove(lower + 1));
                     Arc::make_mut(&mut children[lower]).append(separators.remove(lower), right);
                 }
@@ -282,12 +388,17 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 values.extend(more_values);
             }
             (
-                Self::Branch { separators, children },
-                Self::Branch { separators: more_separators, children: more_children },
+                Self::Branch { separators, children, summaries },
+                Self::Branch {
+                    separators: more_separators,
+                    children: more_children,
+                    summaries: more_summaries,
+                },
             ) => {
                 separators.push(separator);
                 separators.extend(more_separators);
                 children.extend(more_children);
+                summaries.extend(more_summaries);
             }
             _ => unreachable!("siblings are at the same depth"),
         }
@@ -295,14 +406,14 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
 }
 
 /// An in-order iterator over a [`CowMap`].
-pub struct Iter<'a, K, V> {
+pub struct Iter<'a, K, V, S> {
     /// The unvisited children of each branch above the current leaf.
-    path: Vec<std::slice::Iter<'a, Arc<Node<K, V>>>>,
+    path: Vec<std::slice::Iter<'a, Arc<Node<K, V, S>>>>,
     leaf: std::iter::Zip<std::slice::Iter<'a, K>, std::slice::Iter<'a, V>>,
 }
 
-impl<'a, K, V> Iter<'a, K, V> {
-    fn descend(&mut self, mut node: &'a Node<K, V>, is_before: impl Fn(&K) -> bool) {
+impl<'a, K, V, S> Iter<'a, K, V, S> {
+    fn descend(&mut self, mut node: &'a Node<K, V, S>, is_before: impl Fn(&K) -> bool) {
         loop {
             match node {
                 Node::Leaf { keys, values } => {
@@ -310,7 +421,7 @@ impl<'a, K, V> Iter<'a, K, V> {
                     self.leaf = keys[at..].iter().zip(&values[at..]);
                     return;
                 }
-                Node::Branch { separators, children } => {
+                Node::Branch { separators, children, .. } => {
                     let at = separators.partition_point(&is_before);
                     self.path.push(children[at + 1..].iter());
                     node = &children[at];
@@ -320,7 +431,7 @@ impl<'a, K, V> Iter<'a, K, V> {
     }
 }
 
-impl<'a, K, V> Iterator for Iter<'a, K, V> {
+impl<'a, K, V, S> Iterator for Iter<'a, K, V, S> {
     type Item = (&'a K, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -336,13 +447,13 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
     }
 }
 
-impl<K, V> Default for CowMap<K, V> {
+impl<K, V, S> Default for CowMap<K, V, S> {
     fn default() -> Self {
         Self { root: Arc::new(Node::Leaf { keys: Vec::new(), values: Vec::new() }), len: 0 }
     }
 }
 
-impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for CowMap<K, V> {
+impl<K: fmt::Debug, V: fmt::Debug, S> fmt::Debug for CowMap<K, V, S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
@@ -370,9 +481,24 @@ mod tests {
     use rand_pcg::Pcg32;
     use std::collections::BTreeMap;
 
+    /// The sum of the values.
+    impl Summary<u32> for u64 {
+        fn of(value: &u32) -> Self {
+            (*value).into()
+        }
+
+        fn plus(self, other: Self) -> Self {
+            self + other
+        }
+
+        fn minus(self, part: Self) -> Self {
+            self - part
+        }
+    }
+
     #[test]
     fn removed_keys_are_freed() {
-        let (keys, mut map) = (Vec::from_iter((0..3_000).map(Arc::new)), CowMap::default());
+        let (keys, mut map) = (Vec::from_iter((0..3_000).map(Arc::new)), CowMap::<_, _>::default());
         keys.iter().for_each(|key| _ = map.insert(key.clone(), ()));
         for key in (0..3_000).map(|number| &keys[number * 7 % 3_000]) {
             map.remove(key).unwrap();
@@ -383,7 +509,7 @@ mod tests {
     #[test]
     fn behaves_like_a_btree_map_and_clones_are_isolated() {
         let mut rng = Pcg32::seed_from_u64(1);
-        let (mut map, mut model) = (CowMap::default(), BTreeMap::new());
+        let (mut map, mut model) = (CowMap::<u32, u32, u64>::default(), BTreeMap::new());
         let mut clones = Vec::new();
         // The map grows to three levels, shrinks, and grows again.
         for step in 0..60_000_u32 {
@@ -401,6 +527,22 @@ mod tests {
             assert!(map.iter_from(&probe).take(3).eq(model.range(probe..).take(3)));
             assert_eq!(map.iter_after(Some(&probe)).next(), model.range(probe + 1..).next());
             assert_eq!((map.len(), map.last_key()), (model.len(), model.keys().next_back()));
+            if step % 50 == 0 {
+                let sum = model.range(..probe).map(|(_, value)| u64::from(*value)).sum();
+                assert_eq!(map.summary_before(Some(&probe)), sum);
+                let mut walked = Vec::new();
+                let _ = map.walk(
+                    &key,
+                    Some(&probe),
+                    true,
+                    |_| true,
+                    |value| {
+                        walked.push(value);
+                        ControlFlow::<()>::Continue(())
+                    },
+                );
+                assert!(model.range(key..probe.max(key)).map(|it| it.1).rev().eq(walked));
+            }
             if step % 3_000 == 0 {
                 clones.push((map.clone(), model.clone()));
             }
@@ -411,7 +553,7 @@ mod tests {
     #[test]
     fn works_as_a_queue_until_it_is_empty() {
         for count in [1, 31, 32, 33, 993, 2_000] {
-            let mut map = CowMap::default();
+            let mut map = CowMap::<_, _>::default();
             (0..count).for_each(|key| assert_eq!(map.insert(key, key), None));
             let mut reversed = map.clone();
             (0..count).for_each(|key| assert_eq!(map.remove(&key), Some(key)));

@@ -24,7 +24,7 @@ pub struct Job(Box<(Store, Task)>);
 enum Task {
     Apply { id: EntryId, time: ClusterTime, command: Command },
     Query { ticket: Ticket, query: Query, limits: Limits, items_max: usize },
-    Hash,
+    Hash { round: u64 },
 }
 
 /// The result of a [`Job`], for [`Input::JobDone`](super::Input::JobDone).
@@ -132,8 +132,8 @@ impl Job {
         Self(Box::new((store, Task::Query { ticket, query, limits, items_max })))
     }
 
-    pub(super) fn hash(store: Store) -> Self {
-        Self(Box::new((store, Task::Hash)))
+    pub(super) fn hash(store: Store, round: u64) -> Self {
+        Self(Box::new((store, Task::Hash { round })))
     }
 
     /// Does the work. This may take seconds, and touches nothing outside the job.
@@ -144,7 +144,7 @@ impl Job {
                 let result = store.apply(id.index, time, &command);
                 Done::Applied { id, command, result, store }
             }
-            Task::Hash => Done::Hashed(store.state_hash()),
+            Task::Hash { round } => Done::Hashed(store.state_hash(round)),
             Task::Query { ticket, query, limits, items_max } => {
                 let mut work = 0;
                 let result = Budget::unlimited(|budget| {

@@ -27,10 +27,6 @@ use std::time::Duration;
 /// The cluster version from which all members take part in checks, and compute the same hash.
 const CLUSTER_VERSION: u32 = 2;
 
-/// A low estimate of how much of [`Store::bytes`](crate::store::Store::bytes) is hashed per
-/// microsecond.
-const HASHED_BYTES_PER_US: u64 = 200;
-
 /// Periodic checks are this many times further apart than a hash takes: 1 % of a core.
 const PERIODIC_SPACING: u32 = 100;
 
@@ -80,6 +76,8 @@ pub(super) struct StateChecks {
     target: Option<StateCheckId>,
     /// The check for which a job is hashing.
     hashing: Option<StateCheckId>,
+    /// How many hashes this node has started.
+    round: u64,
     /// By member, including this node.
     reports: BTreeMap<NodeId, Report>,
     result: StateCheckResult,
@@ -114,7 +112,7 @@ impl Replica {
             return;
         }
         let is_wanted = checks.result != StateCheckResult::Verified;
-        let hash_time = Duration::from_micros(self.store.bytes() as u64 / HASHED_BYTES_PER_US);
+        let hash_time = self.store.hash_time();
         let spacing = if is_wanted || checks.is_requested {
             hash_time * REQUESTED_SPACING
         } else {
@@ -168,7 +166,8 @@ impl Replica {
         let reached = checks.target.take_if(|it| it.index <= applied && !self.raft.is_loading());
         if reached.is_some_and(|it| it.index == applied) && checks.hashing.is_none() {
             checks.hashing = reached;
-            self.effects.jobs.push(Job::hash(self.store.clone()));
+            checks.round += 1;
+            self.effects.jobs.push(Job::hash(self.store.clone(), checks.round));
         }
     }
 

@@ -2,27 +2,31 @@
 //!
 //! Every put or delete appends a change to the history, which links the key's new version to its
 //! previous one. A read of the past starts at the index and follows these links. A watch is a
-//! cursor into the history.
+//! cursor into the history. [`search`] has the shortcuts for both.
 //!
 //! Compaction has two steps. [`Mvcc::compact`] is replicated and only moves the lowest readable
 //! revision. [`Mvcc::collect_garbage`] is local and frees the memory a little at a time.
 
-use crate::bytes::Bytes;
+mod defragment;
+mod search;
+
 use crate::collections::cow_map::CowMap;
 use crate::id::{LeaseId, Revision};
-use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
 use crate::store::failure::Failure;
 use crate::store::key::Key;
-use crate::store::range::{Item, KeyRange, Page, Range, RangeResult, SortBy};
+use crate::store::range::Item;
+use crate::store::value::Value;
 use crate::time::ClusterTime;
+use defragment::Defragmenter;
+use search::Subtree;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The approximate memory of a version apart from its key and value, in bytes.
 pub(super) const VERSION_OVERHEAD_BYTES: usize = 160;
 
-/// The approximate memory of a history entry in bytes.
-const CHANGE_BYTES: usize = 48;
+/// The approximate memory of a history entry in bytes, with its share of the other indexes.
+const CHANGE_BYTES: usize = 80;
 
 /// The memory of a key or value of `length` bytes. Allocators round a medium-sized block, with its
 /// reference count, up to one of four sizes per power of two, which adds up to a quarter.
@@ -69,7 +73,7 @@ impl Position {
 pub(crate) struct Version {
     pub(crate) key: Key,
     /// `None` in a tombstone, whose remaining fields are zero except for `position`.
-    pub(crate) value: Option<Bytes>,
+    pub(crate) value: Option<Value>,
     /// The change that wrote this version. Its revision is the key's `mod_revision`.
     pub(crate) position: Position,
     pub(crate) create_revision: Revision,
@@ -86,7 +90,7 @@ impl Version {
     pub(crate) fn item(&self, keys_only: bool) -> Item {
         Item {
             key: self.key.to_bytes(),
-            value: self.value.as_ref().filter(|_| !keys_only).cloned(),
+            value: self.value.as_ref().filter(|_| !keys_only).map(|it| it.bytes.clone()),
             create_revision: self.create_revision,
             mod_revision: self.position.revision,
             version: self.version,
@@ -118,6 +122,10 @@ impl Change {
         self.previous.as_ref().filter(|old| old.is_live()).map(|old| old.item(false))
     }
 
+    fn creates_or_deletes(&self) -> bool {
+        self.new.is_live() != self.previous.as_ref().is_some_and(|old| old.is_live())
+    }
+
     /// The memory that compacting this change frees.
     pub(crate) fn garbage_bytes(&self) -> usize {
         let replaced = self.previous.as_ref().filter(|old| old.is_live());
@@ -134,8 +142,12 @@ impl Change {
 #[derive(Clone, Debug)]
 pub(crate) struct Mvcc {
     /// The newest version of each key. A tombstone stays until it is garbage collected.
-    index: CowMap<Key, Arc<Version>>,
+    index: CowMap<Key, Arc<Version>, Subtree>,
     history: CowMap<Position, Change>,
+    /// The changes of the history that are [landmarks](search), by key.
+    landmarks: CowMap<(Key, Position), ()>,
+    /// The new versions of those that change the number of keys.
+    creations_and_deletions: CowMap<Position, Arc<Version>>,
     /// The position of the next change. Its `sub` is 0 between commands.
     next: Position,
     /// The lowest revision that clients may read.
@@ -152,6 +164,7 @@ pub(crate) struct Mvcc {
     freeable_total: u64,
     /// The bytes of the current revision's entries and tombstones, which no compaction can free.
     newest_bytes: u64,
+    defragmenter: Defragmenter,
 }
 
 impl Default for Mvcc {
@@ -167,6 +180,8 @@ impl Mvcc {
         Self {
             index: CowMap::default(),
             history: CowMap::default(),
+            landmarks: CowMap::default(),
+            creations_and_deletions: CowMap::default(),
             next: Position::after(revision),
             compacted,
             floor: compacted,
@@ -176,6 +191,7 @@ impl Mvcc {
             history_bytes: 0,
             freeable_total: 0,
             newest_bytes: 0,
+            defragmenter: Defragmenter::default(),
         }
     }
 
@@ -225,7 +241,7 @@ impl Mvcc {
         self.history.get(&Position::after(revision.max(Revision(1))))
     }
 
-    pub(crate) fn index(&self) -> &CowMap<Key, Arc<Version>> {
+    pub(crate) fn index(&self) -> &CowMap<Key, Arc<Version>, Subtree> {
         &self.index
     }
 
@@ -254,125 +270,13 @@ impl Mvcc {
         self.history.get(&version.position)?.previous.as_ref()
     }
 
-    /// Follows a key's versions from `newest` back to the one that is visible at `at`.
-    pub(crate) fn version_at<'a>(
-        &'a self,
-        newest: &'a Arc<Version>,
-        at: Position,
-        budget: &mut Budget,
-    ) -> Result<Option<&'a Arc<Version>>, ReadError> {
-        let mut version = newest;
-        budget.spend(newest.key.as_bytes().len() / BYTES_PER_UNIT)?;
-        loop {
-            budget.spend(1)?;
-            if version.position < at {
-                return Ok(Some(version).filter(|version| version.is_live()));
-            }
-            let Some(previous) = self.previous(version) else { return Ok(None) };
-            version = previous;
-        }
-    }
-
-    /// Calls `visit` in key order for each key in `keys` that exists at `at`.
-    pub(crate) fn scan<'a>(
-        &'a self,
-        keys: &KeyRange,
-        at: Position,
-        budget: &mut Budget,
-        mut visit: impl FnMut(&'a Arc<Version>),
-    ) -> Result<(), ReadError> {
-        self.scan_while(keys, at, budget, |version, _| {
-            visit(version);
-            true
-        })
-    }
-
-    /// Like [`Mvcc::scan`], but stops once `visit` returns `false`.
-    fn scan_while<'a>(
-        &'a self,
-        keys: &KeyRange,
-        at: Position,
-        budget: &mut Budget,
-        mut visit: impl FnMut(&'a Arc<Version>, &mut Budget) -> bool,
-    ) -> Result<(), ReadError> {
-        let start = Key::new(keys.start());
-        let mut visit_key = |newest| {
-            self.version_at(newest, at, budget)
-                .map(|version| version.is_none_or(|it| visit(it, budget)))
-        };
-        if let KeyRange::Key(_) = keys {
-            return self.index.get(&start).map_or(Ok(true), visit_key).map(drop);
-        }
-        for (key, newest) in self.index.iter_from(&start) {
-            if !keys.contains(key.as_bytes()) || !visit_key(newest)? {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Evaluates `range` as of `now`, or as of its own revision. That revision must be intact.
-    pub(crate) fn range(
-        &self,
-        range: &Range,
-        now: Position,
-        budget: &mut Budget,
-    ) -> Result<RangeResult, ReadError> {
-        let at = range.revision.map_or(now, Position::after);
-        let mut page =
-            Page::new(range.limit.unwrap_or(u64::MAX), range.bytes_max.unwrap_or(u64::MAX));
-        let is_key_order = range.sort_by == SortBy::Key && !range.descending;
-        let (mut count, mut selected) = (0, Vec::new());
-        self.scan_while(&range.keys, at, budget, |version, budget| {
-            count += 1;
-            if !range.count_only
-                && !page.is_cut
-                && range.mod_revision.admits(version.position.revision)
-                && range.create_revision.admits(version.create_revision)
-            {
-                if is_key_order {
-                    page.push(version.item(range.keys_only), budget);
-                } else {
-                    selected.push(version);
-                }
-            }
-            !(page.is_cut && range.skip_count)
-        })?;
-        if !is_key_order {
-            let compared = |it: &&Arc<Version>| match range.sort_by {
-                SortBy::Key => it.key.as_bytes().len(),
-                SortBy::Value => it.value.as_ref().map_or(0, |value| value.len()),
-                SortBy::Version | SortBy::CreateRevision | SortBy::ModRevision => 0,
-            };
-            let bytes: usize = selected.iter().map(compared).sum();
-            let passes = selected.len().checked_ilog2().unwrap_or(0) as usize;
-            budget.spend(passes * (selected.len() / 2 + bytes / BYTES_PER_UNIT))?;
-            selected.sort_by(|a, b| {
-                let order = match range.sort_by {
-                    SortBy::Key => a.key.cmp(&b.key),
-                    SortBy::Version => a.version.cmp(&b.version),
-                    SortBy::CreateRevision => a.create_revision.cmp(&b.create_revision),
-                    SortBy::ModRevision => a.position.revision.cmp(&b.position.revision),
-                    SortBy::Value => a.value.cmp(&b.value),
-                };
-                if range.descending { order.reverse() } else { order }
-            });
-            selected.iter().all(|version| page.push(version.item(range.keys_only), budget));
-        }
-        let (items, more) = (page.items, page.is_cut);
-        if range.skip_count {
-            count = items.len() as u64;
-        }
-        Ok(RangeResult { revision: now.last_revision(), items, count, more })
-    }
-
     /// Writes a version of `key`, or a tombstone if `value` is `None`, as part of the next
     /// revision. Returns the stored copy of the key, and the version that it replaces if the key
     /// existed.
     pub(crate) fn write(
         &mut self,
         key: Key,
-        value: Option<Bytes>,
+        value: Option<Value>,
         lease: LeaseId,
         time: ClusterTime,
     ) -> (Key, Option<Arc<Version>>) {
@@ -416,6 +320,12 @@ impl Mvcc {
             self.live_bytes += change.new.size();
         }
         self.history_bytes += change.garbage_bytes();
+        if change.new.is_landmark() {
+            self.landmarks.insert((change.new.key.clone(), change.new.position), ());
+        }
+        if change.creates_or_deletes() {
+            self.creations_and_deletions.insert(change.new.position, change.new.clone());
+        }
         self.history.insert(change.new.position, change);
         replaced
     }
@@ -468,6 +378,13 @@ impl Mvcc {
         for position in positions {
             let Some(change) = self.history.remove(&position) else { continue };
             self.history_bytes -= change.garbage_bytes();
+            self.defragmenter.on_collected(&change);
+            if change.new.is_landmark() {
+                self.landmarks.remove(&(change.new.key.clone(), position));
+            }
+            if change.creates_or_deletes() {
+                self.creations_and_deletions.remove(&position);
+            }
             let is_newest = |newest: &Arc<Version>| Arc::ptr_eq(newest, &change.new);
             if !change.new.is_live() && self.index.get(&change.new.key).is_some_and(is_newest) {
                 self.index.remove(&change.new.key);

@@ -150,8 +150,8 @@ pub struct Range {
     /// except that the first item always fits.
     #[serde(default)]
     pub bytes_max: Option<u64>,
-    /// Whether to count only the returned items. A read in ascending key order then stops at its
-    /// limit, so its cost does not depend on the size of the range.
+    /// Whether to count only the returned items. Counting the whole range at an earlier revision
+    /// takes a step for each key that has been created or deleted since.
     #[serde(default)]
     pub skip_count: bool,
 }

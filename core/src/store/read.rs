@@ -49,6 +49,10 @@ impl Store {
         let compact_revision = self.compact_revision();
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
         let mut next = self.mvcc.index().get(&Key::new(key));
+        if let Some((newest, before)) = next.zip(before) {
+            let at = Position::start_of(before).max(Position::after(compact_revision));
+            next = self.mvcc.version_at(newest, at, budget)?;
+        }
         while let Some(version) = next {
             budget.spend(1)?;
             let revision = version.position.revision;
@@ -104,7 +108,9 @@ impl Store {
         budget.spend(self.bytes() >> 8)?;
         let first = Position::after(compact_revision);
         for (_, newest) in self.mvcc.index().iter() {
-            if let Some(version) = self.mvcc.version_at(newest, first, budget)? {
+            if let Some(version) =
+                self.mvcc.version_at(newest, first, budget)?.filter(|it| it.is_live())
+            {
                 add(version);
             }
         }

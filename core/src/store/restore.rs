@@ -70,6 +70,7 @@ impl Import {
             self.add_lease(lease, TTL_MIN);
         }
         self.store.leases.move_key(&key, LeaseId::NONE, lease);
+        let value = value.map(Into::into);
         let at =
             |position| Arc::new(Version { key, value, position, create_revision, version, lease });
         let is_added = if mod_revision == self.next.revision {

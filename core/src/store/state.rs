@@ -17,9 +17,16 @@ use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How many encoded bytes are hashed at a time. Short inputs would make the CRC slow.
 const HASH_BLOCK_BYTES: usize = 64 << 10;
+
+/// A state check reads one in this many values.
+pub(crate) const SCRUB_ROUNDS: u64 = 16;
+
+/// A low estimate of the speed of hashing.
+const HASHED_BYTES_PER_US: u64 = 200;
 
 /// The scalar part of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -150,18 +157,44 @@ impl Store {
         data.chain(sessions).chain(auth).chain(claims)
     }
 
-    /// The CRC-32 of the encoded header and parts. All builds that support the current cluster
-    /// version must compute the same value.
-    pub(crate) fn state_hash(&self) -> u32 {
+    /// The CRC-32 of the encoded header and parts, with each value replaced by its length and its
+    /// checksum. All builds that support the current cluster version must compute the same value.
+    ///
+    /// To detect damage in memory, it recomputes some checksums. [`SCRUB_ROUNDS`] consecutive
+    /// values of `round` cover all. `round` does not affect the result for an intact store.
+    pub(crate) fn state_hash(&self, round: u64) -> u32 {
+        let append = |it: &Version, block: &mut Vec<u8>| {
+            let value = it.value.as_ref().map(|value| {
+                let is_due = u64::from(value.checksum) % SCRUB_ROUNDS == round % SCRUB_ROUNDS;
+                (value.len(), if is_due { crc32(0, value) } else { value.checksum })
+            });
+            binary::append(
+                &(&it.key, value, it.position, it.create_revision, it.version, it.lease),
+                block,
+            );
+        };
         let (mut hash, mut block) = (0, binary::encode(&[], &self.header()));
         for part in self.parts() {
-            binary::append(&part, &mut block);
+            match part {
+                Part::Key(version) => append(&version, &mut block),
+                Part::Change { new, time, base } => {
+                    binary::append(&time, &mut block);
+                    base.iter().chain([&new]).for_each(|version| append(version, &mut block));
+                }
+                part => binary::append(&part, &mut block),
+            }
             if block.len() >= HASH_BLOCK_BYTES {
                 hash = crc32(hash, &block);
                 block.clear();
             }
         }
         crc32(hash, &block)
+    }
+
+    /// A high estimate of how long [`Store::state_hash`] takes.
+    pub(crate) fn hash_time(&self) -> Duration {
+        let versions = (self.mvcc.index().len() + self.mvcc.history().len()) as u64;
+        Duration::from_micros(versions + self.bytes() as u64 / SCRUB_ROUNDS / HASHED_BYTES_PER_US)
     }
 
     fn parts(&self) -> impl Iterator<Item = Part> {

@@ -1,7 +1,10 @@
+mod cost;
+
 use super::command::Condition;
 use super::range::{KeyRange, Range};
 use super::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
 use super::*;
+use crate::bytes::Bytes;
 use crate::config::Retention;
 use crate::id::{ClientId, Sequence};
 use std::time::Duration;

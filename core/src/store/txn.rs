@@ -574,7 +574,7 @@ impl Compare {
                 claim.copied().unwrap_or_default().cmp(operand)
             }
             Target::Value(operand) => match version.and_then(|key| key.value.as_ref()) {
-                Some(value) => value.cmp(operand),
+                Some(value) => value.bytes.cmp(operand),
                 None => return false,
             },
         };
@@ -692,7 +692,8 @@ impl Store {
                 Op::Put(put) => {
                     let needs_current = put.value.is_none() || put.keep_lease;
                     let current = needs_current.then(|| self.mvcc.get(&put.key)).flatten();
-                    let value = put.value.clone().or_else(|| current?.value.clone());
+                    let value =
+                        put.value.clone().map(Into::into).or_else(|| current?.value.clone());
                     let lease = if put.keep_lease { current.map(|it| it.lease) } else { put.lease };
                     let lease = lease.unwrap_or(LeaseId::NONE);
                     let value = Some(value.unwrap_or_default());

@@ -14,6 +14,7 @@
 
 mod delivery;
 mod index;
+mod search;
 
 use crate::config::Limits;
 use crate::error::Error;
@@ -25,6 +26,7 @@ use crate::store::mvcc::{Change, Position};
 use crate::store::range::{Item, KeyRange};
 use delivery::LargeRevision;
 use index::RangeIndex;
+use search::Search;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -108,6 +110,11 @@ pub struct KeyChange {
 }
 
 impl KeyChange {
+    fn of(change: &Change, with_previous: bool) -> Self {
+        let previous = with_previous.then(|| change.previous_item()).flatten();
+        Self { item: change.new.item(false), previous }
+    }
+
     /// The approximate size in bytes, in memory or encoded.
     pub fn size(&self) -> usize {
         self.item.size() + self.previous.as_ref().map_or(0, Item::size)
@@ -260,6 +267,7 @@ struct Watcher {
     /// No change before this position is due. For a lagging watch, this is its cursor.
     next: Position,
     is_lagging: bool,
+    search: Search,
     /// The compacted revision when the watch was created. Changes up to it have no previous item.
     compacted_at_start: Revision,
     /// The changes of the next response. It is empty between dispatches.
@@ -441,6 +449,7 @@ impl Watchers {
             first: next.revision,
             next,
             is_lagging: next < self.cursor,
+            search: Search::default(),
             compacted_at_start: store.compact_revision(),
             batch: Vec::new(),
         };

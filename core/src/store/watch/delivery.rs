@@ -1,20 +1,15 @@
 //! Moves the cursors of synced and lagging watches, and sends what they find.
 
 use super::{
-    KeyChange, Responses, Stream, WatchEvent, WatchId, Watcher, WatcherId, Watchers,
-    report_progress,
+    KeyChange, Responses, Stream, WatchEvent, WatchId, WatcherId, Watchers, report_progress,
 };
 use crate::config::Limits;
 use crate::fair::{Accounts, Demand, Holder, Pieces};
 use crate::id::{Revision, Ticket};
 use crate::store::Store;
-use crate::store::budget::BYTES_PER_UNIT;
-use crate::store::mvcc::{Change, Position};
+use crate::store::mvcc::Position;
 use crate::store::range::Item;
 use std::sync::Arc;
-
-/// The most work for one lagging watch before it is the next one's turn.
-const TURN_WORK_MAX: usize = 1_024;
 
 /// The work of a turn or a response, apart from its changes.
 const FIXED_WORK: usize = 8;
@@ -41,11 +36,6 @@ pub(super) enum LargeRevision {
     Sending,
 }
 
-fn key_change(change: &Change, with_previous: bool) -> KeyChange {
-    let previous = with_previous.then(|| change.previous_item()).flatten();
-    KeyChange { item: change.new.item(false), previous }
-}
-
 fn size_of_all(changes: &[Arc<KeyChange>]) -> usize {
     changes.iter().map(|change| change.size()).sum()
 }
@@ -54,32 +44,6 @@ fn size_of_all(changes: &[Arc<KeyChange>]) -> usize {
 fn truncate(changes: &mut Vec<Arc<KeyChange>>, revision: Revision) -> usize {
     let kept = changes.partition_point(|change| change.item.mod_revision < revision);
     changes.drain(kept..).map(|change| change.size()).sum()
-}
-
-impl Watcher {
-    /// Passes the watch's changes in `positions` to `visit`, which returns where to stop at the
-    /// latest. Returns the position that it has reached, and the work.
-    fn scan(
-        &self,
-        store: &Store,
-        positions: std::ops::Range<Position>,
-        limits: &Limits,
-        mut visit: impl FnMut(Position, KeyChange) -> Position,
-    ) -> (Position, usize) {
-        let (mut work, mut stop) = (0, positions.end);
-        for (position, change) in store.mvcc.history().iter_from(&positions.start) {
-            if *position >= stop || work >= TURN_WORK_MAX.min(limits.watch_work_max) {
-                return (positions.end.min(*position), work);
-            }
-            let key = change.new.key.as_bytes();
-            work += 1 + key.len() / BYTES_PER_UNIT;
-            if self.wants(*position, change) && self.watch.keys.contains(key) {
-                let change = key_change(change, self.wants_previous(position.revision));
-                stop = stop.min(visit(*position, change));
-            }
-        }
-        (positions.end, work)
-    }
 }
 
 impl Stream {
@@ -93,19 +57,18 @@ impl Stream {
     /// Continues to measure a large revision.
     fn measure(&mut self, from: Position, mut pieces: Pieces, store: &Store, limits: &Limits) {
         let end = Position::after(from.revision);
-        let (next, work) =
-            self.watchers[&self.turn].scan(store, from..end, limits, |position, change| {
-                let items = [&change.item].into_iter().chain(&change.previous);
-                let lengths =
-                    items.flat_map(|it| it.value.iter().chain([&it.key]).map(|it| it.len()));
-                let shared = lengths.filter(|length| *length >= Pieces::SHARED_BYTES_MIN).sum();
-                pieces = Pieces {
-                    last: (position.revision, position.sub),
-                    bytes: pieces.bytes.saturating_add(change.size()),
-                    shared_bytes: pieces.shared_bytes.saturating_add(shared),
-                };
-                end
-            });
+        let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
+        let (next, work) = watcher.find_changes(store, from..end, limits, |position, change| {
+            let items = [&change.item].into_iter().chain(&change.previous);
+            let lengths = items.flat_map(|it| it.value.iter().chain([&it.key]).map(|it| it.len()));
+            let shared = lengths.filter(|length| *length >= Pieces::SHARED_BYTES_MIN).sum();
+            pieces = Pieces {
+                last: (position.revision, position.sub),
+                bytes: pieces.bytes.saturating_add(change.size()),
+                shared_bytes: pieces.shared_bytes.saturating_add(shared),
+            };
+            end
+        });
         self.turn_work = FIXED_WORK + work;
         self.large = Some(if next < end {
             LargeRevision::Measuring { next, pieces }
@@ -122,20 +85,21 @@ impl Stream {
         store: &Store,
         limits: &Limits,
     ) -> Option<(Vec<Arc<KeyChange>>, Position)> {
-        let watcher = &self.watchers[&self.turn];
+        let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
         let end = if self.large.is_some() { Position::after(watcher.next.revision) } else { end };
         let (mut changes, mut bytes) = (Vec::new(), 0);
-        let (next, work) = watcher.scan(store, watcher.next..end, limits, |position, change| {
-            bytes += change.size();
-            changes.push(Arc::new(change));
-            if self.unacknowledged_bytes + bytes >= limits.watch_window_bytes {
-                position
-            } else if self.response_bytes_max.is_some_and(|max| bytes >= max) {
-                Position::after(position.revision)
-            } else {
-                end
-            }
-        });
+        let (next, work) =
+            watcher.find_changes(store, watcher.next..end, limits, |position, change| {
+                bytes += change.size();
+                changes.push(Arc::new(change));
+                if self.unacknowledged_bytes + bytes >= limits.watch_window_bytes {
+                    position
+                } else if self.response_bytes_max.is_some_and(|max| bytes >= max) {
+                    Position::after(position.revision)
+                } else {
+                    end
+                }
+            });
         self.turn_work = FIXED_WORK + work;
         if self.large.is_some() || truncate(&mut changes, next.revision) == 0 {
             Some((changes, next))
@@ -226,7 +190,7 @@ impl Watchers {
                 self.late_dispatches += 1;
                 return;
             }
-            work += 1 + change.new.key.as_bytes().len() / BYTES_PER_UNIT;
+            work += change.new.work();
             self.index.for_each_containing(&change.new.key, |id| matches.push(id));
             let is_crowded =
                 self.late_dispatches > LATE_DISPATCHES_MAX && matches.len() > CROWD_MAX;
@@ -246,7 +210,7 @@ impl Watchers {
                 if is_wanted {
                     let with_previous = watcher.wants_previous(position.revision);
                     let shared = shared[usize::from(with_previous)]
-                        .get_or_insert_with(|| Arc::new(key_change(change, with_previous)));
+                        .get_or_insert_with(|| Arc::new(KeyChange::of(change, with_previous)));
                     stream.unacknowledged_bytes += shared.size();
                     self.dirty.extend(watcher.batch.is_empty().then_some((ticket, id)));
                     watcher.batch.push(shared.clone());

@@ -1,0 +1,291 @@
+//! Finds keys, old versions and changes, with work in proportion to what is found.
+//!
+//! - The index has a [`Subtree`] summary for each of its nodes. It counts a range in logarithmic
+//!   time, and lets a search skip the keys that are deleted or have not changed.
+//! - A count at an earlier revision undoes the creations and deletions since.
+//! - Every few versions of a key, one is a *landmark*. A read of the past looks up the nearest one,
+//!   and follows the links from there.
+
+use super::{Mvcc, Position, Version};
+use crate::collections::cow_map::Summary;
+use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
+use crate::store::key::Key;
+use crate::store::range::{KeyRange, Page, Range, RangeResult, SortBy};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// The most versions of a key from one landmark to the next.
+const LANDMARK_INTERVAL: u64 = 8;
+
+/// What the index knows about a run of adjacent keys.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Subtree {
+    /// The number of keys, including tombstones.
+    entries: usize,
+    live: usize,
+    /// No key has a later version.
+    newest: Position,
+}
+
+impl Summary<Arc<Version>> for Subtree {
+    fn of(version: &Arc<Version>) -> Self {
+        Self { entries: 1, live: usize::from(version.is_live()), newest: version.position }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        let newest = self.newest.max(other.newest);
+        Self { entries: self.entries + other.entries, live: self.live + other.live, newest }
+    }
+
+    fn minus(self, part: Self) -> Self {
+        Self { entries: self.entries - part.entries, live: self.live - part.live, ..self }
+    }
+}
+
+impl Version {
+    /// A delete restarts the numbering, so every tombstone is a landmark too.
+    pub(super) fn is_landmark(&self) -> bool {
+        self.version.is_multiple_of(LANDMARK_INTERVAL)
+    }
+
+    /// The work of visiting this version and comparing its key.
+    pub(crate) fn work(&self) -> usize {
+        1 + self.key.as_bytes().len() / BYTES_PER_UNIT
+    }
+}
+
+impl Mvcc {
+    /// The first change to a key at or after `from`, with the version that it replaced. `newest` is
+    /// the key's newest version, and must not precede `from`.
+    fn first_change(
+        &self,
+        newest: &Version,
+        from: Position,
+        budget: &mut Budget,
+    ) -> Result<(Position, Option<&Arc<Version>>), ReadError> {
+        let mut position = newest.position;
+        loop {
+            budget.spend(1)?;
+            let previous = self.history.get(&position).and_then(|it| it.previous.as_ref());
+            let Some(older) = previous.filter(|older| older.position >= from) else {
+                return Ok((position, previous));
+            };
+            // Most reads are of the recent past, so one link is tried before the landmarks.
+            let is_first_link = position == newest.position;
+            position = older.position;
+            if is_first_link
+                && let Some(((key, landmark), ())) =
+                    self.landmarks.iter_from(&(newest.key.clone(), from)).next()
+                && *key == newest.key
+            {
+                position = position.min(*landmark);
+            }
+        }
+    }
+
+    /// The version or tombstone of a key that is visible at `at`, given its `newest` one.
+    pub(crate) fn version_at<'a>(
+        &'a self,
+        newest: &'a Arc<Version>,
+        at: Position,
+        budget: &mut Budget,
+    ) -> Result<Option<&'a Arc<Version>>, ReadError> {
+        budget.spend(newest.work())?;
+        Ok(if newest.position < at {
+            Some(newest)
+        } else {
+            self.first_change(newest, at, budget)?.1
+        })
+    }
+
+    /// Passes the newest version of each key in `keys` to `visit`, until that returns `false`. May
+    /// leave out the subtrees that `enter` rejects.
+    fn walk<'a>(
+        &'a self,
+        keys: &KeyRange,
+        descending: bool,
+        enter: impl Fn(&Subtree) -> bool,
+        mut visit: impl FnMut(&'a Arc<Version>) -> Result<bool, ReadError>,
+    ) -> Result<(), ReadError> {
+        let start = Key::new(keys.start());
+        if let KeyRange::Key(_) = keys {
+            return self.index.get(&start).map_or(Ok(true), visit).map(drop);
+        }
+        let end = keys.end().map(|end| Key::new(&end));
+        let flow = self.index.walk(&start, end.as_ref(), descending, enter, |newest| {
+            match visit(newest) {
+                Ok(true) => ControlFlow::Continue(()),
+                result => ControlFlow::Break(result.map(drop)),
+            }
+        });
+        flow.break_value().unwrap_or(Ok(()))
+    }
+
+    /// Calls `visit` in key order for each key in `keys` that exists at `at`.
+    pub(crate) fn scan<'a>(
+        &'a self,
+        keys: &KeyRange,
+        at: Position,
+        budget: &mut Budget,
+        mut visit: impl FnMut(&'a Arc<Version>),
+    ) -> Result<(), ReadError> {
+        self.scan_while(keys, at, false, budget, |version, _| {
+            visit(version);
+            true
+        })
+    }
+
+    /// Like [`Mvcc::scan`], but in either direction, and stops once `visit` returns `false`.
+    fn scan_while<'a>(
+        &'a self,
+        keys: &KeyRange,
+        at: Position,
+        descending: bool,
+        budget: &mut Budget,
+        mut visit: impl FnMut(&'a Arc<Version>, &mut Budget) -> bool,
+    ) -> Result<(), ReadError> {
+        let may_have_keys = |subtree: &Subtree| subtree.live > 0 || subtree.newest >= at;
+        self.walk(keys, descending, may_have_keys, |newest| {
+            let version = self.version_at(newest, at, budget)?.filter(|it| it.is_live());
+            Ok(version.is_none_or(|it| visit(it, budget)))
+        })
+    }
+
+    /// The number of keys in `keys` that exist at `at`.
+    fn count(&self, keys: &KeyRange, at: Position, budget: &mut Budget) -> Result<u64, ReadError> {
+        if keys.is_empty() {
+            return Ok(0);
+        }
+        budget.spend(1 + keys.size() / BYTES_PER_UNIT)?;
+        let end = self.index.summary_before(keys.end().map(|end| Key::new(&end)).as_ref());
+        let current = end.minus(self.index.summary_before(Some(&Key::new(keys.start()))));
+        let (mut created, mut deleted) = (0, 0);
+        let mut changes = self.creations_and_deletions.iter_from(&at);
+        for (_, version) in changes.by_ref().take(current.entries) {
+            budget.spend(version.work())?;
+            if keys.contains(version.key.as_bytes()) {
+                *(if version.is_live() { &mut created } else { &mut deleted }) += 1;
+            }
+        }
+        if changes.next().is_none() {
+            return Ok((current.live + deleted - created) as u64);
+        }
+        // The range has fewer keys than there are changes to undo.
+        let mut count = 0;
+        self.scan(keys, at, budget, |_| count += 1)?;
+        Ok(count)
+    }
+
+    /// Evaluates `range` as of `now`, or as of its own revision. That revision must be intact.
+    pub(crate) fn range(
+        &self,
+        range: &Range,
+        now: Position,
+        budget: &mut Budget,
+    ) -> Result<RangeResult, ReadError> {
+        let at = range.revision.map_or(now, Position::after);
+        let revision = now.last_revision();
+        if range.count_only {
+            let count = if range.skip_count { 0 } else { self.count(&range.keys, at, budget)? };
+            return Ok(RangeResult { revision, items: Vec::new(), count, more: false });
+        }
+        let mut page =
+            Page::new(range.limit.unwrap_or(u64::MAX), range.bytes_max.unwrap_or(u64::MAX));
+        let is_key_order = range.sort_by == SortBy::Key;
+        let (mut count, mut selected) = (0, Vec::new());
+        self.scan_while(
+            &range.keys,
+            at,
+            is_key_order && range.descending,
+            budget,
+            |version, budget| {
+                count += 1;
+                if range.mod_revision.admits(version.position.revision)
+                    && range.create_revision.admits(version.create_revision)
+                {
+                    if is_key_order {
+                        page.push(version.item(range.keys_only), budget);
+                    } else {
+                        selected.push(version);
+                    }
+                }
+                !page.is_cut
+            },
+        )?;
+        if !is_key_order {
+            let compared = selected.iter().filter(|_| range.sort_by == SortBy::Value);
+            let bytes: usize = compared.flat_map(|it| &it.value).map(|value| value.len()).sum();
+            let passes = selected.len().checked_ilog2().unwrap_or(0) as usize;
+            budget.spend(passes * (selected.len() / 2 + bytes / BYTES_PER_UNIT))?;
+            selected.sort_by(|a, b| {
+                let order = match range.sort_by {
+                    SortBy::Key => a.key.cmp(&b.key),
+                    SortBy::Version => a.version.cmp(&b.version),
+                    SortBy::CreateRevision => a.create_revision.cmp(&b.create_revision),
+                    SortBy::ModRevision => a.position.revision.cmp(&b.position.revision),
+                    SortBy::Value => a.value.cmp(&b.value),
+                };
+                if range.descending { order.reverse() } else { order }
+            });
+            selected.iter().all(|version| page.push(version.item(range.keys_only), budget));
+        }
+        let (items, more) = (page.items, page.is_cut);
+        if range.skip_count {
+            count = items.len() as u64;
+        } else if more && is_key_order {
+            count = self.count(&range.keys, at, budget)?;
+        }
+        Ok(RangeResult { revision, items, count, more })
+    }
+
+    /// Finds the changes to `keys` from `from` on, without reading those to other keys. `from` must
+    /// be in a revision above the [floor](Mvcc::floor). The work grows with the changed keys.
+    pub(crate) fn changes_to(
+        &self,
+        keys: &KeyRange,
+        from: Position,
+        budget: &mut Budget,
+    ) -> Result<Changes<'_>, ReadError> {
+        let mut changes = Changes { mvcc: self, next: BTreeMap::new() };
+        let has_changed = |subtree: &Subtree| subtree.newest >= from;
+        self.walk(keys, false, has_changed, |newest| {
+            changes.add(newest, from, budget).map(|()| true)
+        })?;
+        Ok(changes)
+    }
+}
+
+/// Merges the changes of several keys in history order.
+pub(crate) struct Changes<'a> {
+    mvcc: &'a Mvcc,
+    /// The newest version of each key, by the position of its next change.
+    next: BTreeMap<Position, &'a Version>,
+}
+
+impl<'a> Changes<'a> {
+    fn add(
+        &mut self,
+        newest: &'a Version,
+        from: Position,
+        budget: &mut Budget,
+    ) -> Result<(), ReadError> {
+        budget.spend(newest.work())?;
+        if newest.position >= from {
+            self.next.insert(self.mvcc.first_change(newest, from, budget)?.0, newest);
+        }
+        Ok(())
+    }
+}
+
+impl Iterator for Changes<'_> {
+    /// The position of a change, and the work of finding it.
+    type Item = (Position, usize);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (position, newest) = self.next.pop_first()?;
+        let budget = &mut Budget::new(usize::MAX);
+        self.add(newest, position.next(), budget).expect("the budget is unlimited");
+        Some((position, budget.spent()))
+    }
+}

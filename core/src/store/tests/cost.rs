@@ -1,0 +1,199 @@
+//! The work of reads and watches follows the size of their results.
+
+use super::*;
+use crate::fair::{Accounts, Demand, Flow};
+use crate::id::Ticket;
+use crate::store::auth::Caller;
+use crate::store::range::RangeResult;
+use crate::store::state::SCRUB_ROUNDS;
+use crate::store::watch::{Watch, WatchEvent, WatchRequest, Watchers};
+use rand_core::{Rng as _, SeedableRng as _};
+use rand_pcg::Pcg32;
+
+fn name(number: u32) -> String {
+    format!("{number:05}")
+}
+
+fn between(start: u32, end: u32) -> KeyRange {
+    KeyRange::Between { start: name(start).into(), end: name(end).into() }
+}
+
+/// Accounts that add up the work.
+struct Work(usize);
+
+impl Accounts for Work {
+    fn reserve(&mut self, _: Demand) -> bool {
+        true
+    }
+
+    fn add_work(&mut self, _: Flow, units: usize) {
+        self.0 += units;
+    }
+}
+
+impl Fixture {
+    fn put_all(&mut self, numbers: impl IntoIterator<Item = u32>) -> Option<Revision> {
+        numbers.into_iter().for_each(|number| drop(self.txn(put(&name(number), "value")).unwrap()));
+        Some(self.store.revision())
+    }
+
+    #[track_caller]
+    fn read_within(&self, work_max: usize, range: &Range) -> RangeResult {
+        self.store.read_range(range, &mut Budget::new(work_max)).unwrap()
+    }
+
+    /// Catches up a watch, checks its changes against the history, and returns the work.
+    fn resume(&self, keys: &KeyRange, from: Revision, limits: &Limits) -> usize {
+        let (mut watchers, mut out, mut work) = (Watchers::default(), Vec::new(), Work(0));
+        let limits = &Limits { watch_window_bytes: usize::MAX, ..limits.clone() };
+        let watch = Watch { from_revision: Some(from), ..Watch::new(keys.clone()) };
+        let (client, create) = (
+            (Ticket(1), Flow::default(), Caller::Anonymous),
+            WatchRequest::Create { id: 1, watch },
+        );
+        watchers.on_request(client, create, &self.store, Ok(()), limits, &mut out);
+        while watchers.has_work(&self.store) {
+            watchers.dispatch(&self.store, limits, &mut work, &mut out);
+        }
+        let delivered = out.iter().flat_map(|(_, response)| match &response.event {
+            WatchEvent::Changes { changes, .. } => &changes[..],
+            _ => &[],
+        });
+        let history = self.store.mvcc.history().iter().map(|(_, change)| change.new.item(false));
+        let expected = history.filter(|item| item.mod_revision >= from && keys.contains(&item.key));
+        assert!(delivered.map(|change| change.item.clone()).eq(expected), "{keys:?} from {from}");
+        work.0
+    }
+}
+
+#[test]
+fn a_page_and_a_count_do_not_visit_the_rest_of_the_range() {
+    let mut it = Fixture::default();
+    let revision = it.put_all(0..20_000);
+    it.put_all(0..20_030);
+    it.txn(delete(between(9_000, 9_010))).unwrap();
+    for (revision, count) in [(None, 20_020), (revision, 20_000)] {
+        let range = Range { revision, limit: Some(10), ..Range::new(all()) };
+        for descending in [false, true] {
+            let page = it.read_within(150, &Range { descending, ..range.clone() });
+            assert_eq!((page.items.len(), page.more, page.count), (10, true, count));
+        }
+        assert_eq!(it.read_within(50, &Range { count_only: true, ..range }).count, count);
+    }
+}
+
+#[test]
+fn a_read_skips_deleted_keys() {
+    let mut it = Fixture::default();
+    it.put_all(0..20_000);
+    it.txn(delete(between(1, 19_999))).unwrap();
+    assert_eq!(it.read_within(100, &Range::new(all())).items.len(), 2);
+}
+
+#[test]
+fn a_read_of_the_past_skips_the_later_versions() {
+    for puts_per_delete in [1, 7, 5_000] {
+        let (mut it, mut versions) = (Fixture::default(), Vec::new());
+        for count in 1..5_000 {
+            versions.push((it.put_all([1]), it.store.get(b"00001")));
+            if count % puts_per_delete == 0 {
+                versions.push((Some(it.txn(delete(all())).unwrap().revision), None));
+            }
+        }
+        for (revision, item) in versions {
+            assert_eq!(
+                it.read_within(12, &Range { revision, ..Range::new(all()) }).items.pop(),
+                item
+            );
+        }
+    }
+}
+
+#[test]
+fn a_lagging_watch_skips_the_changes_of_other_keys() {
+    let mut it = Fixture::default();
+    let from = it.put_all(0..20_000).unwrap();
+    it.put_all((0..100_000).map(|count| 20_000 + count % 5_000).chain([7]));
+    let watches = [
+        (key("00007"), 1_100),
+        (between(0, 19_000), 1_200),
+        (key("22222"), 1_300),
+        (between(22_000, 22_020), 10_000),
+    ];
+    for (keys, work_max) in watches {
+        let work = it.resume(&keys, from, &Limits::default());
+        assert!(work <= work_max, "{keys:?}: {work}");
+    }
+}
+
+#[test]
+fn shortcuts_agree_with_the_history_across_compactions_and_restarts() {
+    let (mut it, mut rng, mut states) = (Fixture::default(), Pcg32::seed_from_u64(1), Vec::new());
+    let mut below = |bound: u32| rng.next_u32() % bound;
+    let limits = Limits { watch_work_max: 40, ..Limits::default() };
+    for step in 1..6_000 {
+        let (first, hot) = (below(200), name(200 + below(3)));
+        let op = if below(5) == 0 {
+            delete(between(first, 200.min(first + 3)))
+        } else {
+            put(&name(first), "")
+        };
+        it.txn(ops([op, put(&hot, "")])).unwrap();
+        states.push((it.store.revision(), Vec::from_iter(it.store.items())));
+        if step % 700 == 0 {
+            states.drain(..states.len() / 2);
+            it.write(Write::Compact { revision: states[0].0 }).unwrap();
+        }
+        if step % 1_900 == 0 {
+            it.store = reload(&it.store).0;
+        }
+        it.store.collect_garbage(Revision(u64::MAX), 5);
+        it.store.mvcc.defragment(0, 5);
+        let keys = between(first, first + [2, 150][step % 2]);
+        let recent = [9, states.len() as u32][below(2) as usize];
+        let (revision, items) = &states[states.len().saturating_sub(1 + below(recent) as usize)];
+        let items = Vec::from_iter(items.iter().rev().filter(|item| keys.contains(&item.key)));
+        it.resume(&keys, *revision, &limits);
+        let range = Range {
+            revision: Some(*revision),
+            limit: Some(4),
+            descending: true,
+            ..Range::new(keys)
+        };
+        let page = it.read_within(usize::MAX, &range);
+        assert_eq!(page.count, items.len() as u64);
+        assert!(page.items.iter().eq(items.into_iter().take(4)));
+    }
+}
+
+#[test]
+fn a_state_check_reads_a_value_in_one_of_its_rounds() {
+    let mut it = Fixture::default();
+    let (mut damaged, value) = (it.store.clone(), Value::from(Bytes::from("right")));
+    damaged.write_key(
+        Key::new(b"a"),
+        Some(Value { bytes: "wrong".into(), ..value }),
+        LeaseId::NONE,
+    );
+    it.store.write_key(Key::new(b"a"), Some(value), LeaseId::NONE);
+    let differs = |round: &u64| damaged.state_hash(*round) != it.store.state_hash(0);
+    assert_eq!((0..SCRUB_ROUNDS).filter(differs).count(), 1);
+}
+
+#[test]
+fn survivors_of_a_large_delete_move_once_no_clone_shares_them() {
+    let (mut it, limits) = (Fixture::default(), Limits::default());
+    it.write(Write::SetQuota { bytes: 64 << 10 }).unwrap();
+    it.put_all(0..100);
+    assert!(!it.store.defragment(&limits));
+    let revision = it.txn(delete(between(1, 100))).unwrap().revision;
+    it.write(Write::Compact { revision }).unwrap();
+    it.collect_all();
+    let (before, clone) = (it.store.get(b"00000").unwrap(), it.store.clone());
+    assert!(!it.store.defragment(&limits));
+    drop(clone);
+    while it.store.defragment(&limits) {}
+    let after = it.store.get(b"00000").unwrap();
+    assert_eq!(before, after);
+    assert_ne!(before.value.unwrap().as_ptr(), after.value.unwrap().as_ptr());
+}
