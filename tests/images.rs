@@ -105,8 +105,8 @@ fn runs_cover_every_kind_of_write_and_file_operation() {
             let conflict = !write.entries.is_empty() && write.first <= last;
             count[0] += usize::from(write.hard_state.is_some());
             count[1] += usize::from(conflict);
-            count[2] += usize::from(write.replaces_log);
-            count[3] += usize::from(write.snapshot.is_some() && !write.replaces_log);
+            count[2] += usize::from(write.installed.is_some());
+            count[3] += usize::from(write.snapshot.is_some());
             let is_change = |entry: &Entry| matches!(entry.payload, Payload::Configuration(_));
             count[7] += usize::from(write.entries.iter().any(is_change));
             let vote = write.hard_state.is_some_and(|state| state.vote.is_some());

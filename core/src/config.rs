@@ -184,8 +184,8 @@ pub struct Limits {
     /// not starve heartbeats.
     pub apply_entries_max: usize,
     /// A snapshot is taken after this many bytes of entries have been applied since the last one.
-    /// If the last snapshot is several times this size, both thresholds grow by that factor.
-    /// Half of the quota is the most in any case.
+    /// If the last saved snapshot is several times this size, only one in that many is saved, but
+    /// at least one for each half of the quota.
     pub snapshot_log_bytes: usize,
     /// A snapshot is also taken after this many entries have been applied since the last one.
     pub snapshot_log_entries: u64,
@@ -195,6 +195,9 @@ pub struct Limits {
     /// Maximum bytes of those retained entries. The default is about what a fast cluster writes in
     /// one election timeout.
     pub log_keep_bytes: usize,
+    /// Maximum memory of the entries that a leader retains for a follower, and of the committed
+    /// entries that a follower accepts ahead of applying them.
+    pub log_bytes_max: usize,
     /// Maximum bytes in one InstallSnapshot chunk.
     pub snapshot_chunk_bytes: usize,
     /// Maximum [work](crate::store::Budget) of one read or command on the main loop. A larger one
@@ -216,7 +219,7 @@ pub struct Limits {
     pub watch_work_max: usize,
     /// How much history the leader keeps before it proposes a compaction.
     pub history_retention: Retention,
-    /// The log and the compacted history in memory are each bounded by a fraction of the quota, but
+    /// The log on disk and the compacted history are each bounded by a fraction of the quota, but
     /// may always take this many bytes.
     pub backlog_bytes_min: u64,
 }
@@ -273,6 +276,7 @@ impl Default for Limits {
             snapshot_log_entries: 400_000,
             log_keep_entries: 20_000,
             log_keep_bytes: 64 << 20,
+            log_bytes_max: 1 << 30,
             snapshot_chunk_bytes: 512 << 10,
             inline_work_max: 2_048,
             query_jobs_max: 2,

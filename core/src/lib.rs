@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! Replica::restore(config, durable, now) -> Replica
-//! replica.load_snapshot(now, snapshot) // once, if the node has a snapshot
+//! replica.load_snapshot(now, snapshot) // if it has one, and for each `load` effect
 //! replica.step(now, input)        // a message, a request, a completed write, or a timer
 //! replica.effects() -> Effects    // what to write, send, reply and run, and what happened
 //! replica.deadline() -> Instant   // the latest time to step Input::Wake
@@ -28,8 +28,8 @@
 //!    background.
 //! 4. Deliver messages that have already arrived before `Input::Wake`. A process resuming from a
 //!    pause must not campaign while the leader's heartbeat is waiting in its socket.
-//! 5. Read the disk only at startup: the log before [`restore`](replica::Replica::restore), and the
-//!    snapshot, which can be slow, while the node already participates in Raft. Until
+//! 5. Read the log before [`restore`](replica::Replica::restore). Read the snapshot, at startup or
+//!    when the `load` effect names one, while the node participates in Raft. Until
 //!    [`load_snapshot`](replica::Replica::load_snapshot), it serves only status requests and the
 //!    node's own leadership transfer.
 //! 6. Verify who sends each client request, and pass that as its [`Caller`](store::auth::Caller).

@@ -105,6 +105,8 @@ pub struct Raft {
     is_loading: bool,
     /// Whether the node has stopped for good, because its state machine is wrong.
     is_diverged: bool,
+    /// While acknowledgements are held, the highest index that they may have.
+    held_at: Option<Index>,
     /// The request number for the next ReadIndex.
     next_read_index: u64,
     /// The progress of the snapshot being received, if any.
@@ -214,6 +216,7 @@ impl Raft {
             leader_heard_at: now,
             has_followed: false,
             is_diverged: false,
+            held_at: None,
             next_read_index: 0,
             incoming_snapshot: None,
             received_chunk: None,
@@ -407,6 +410,7 @@ impl Raft {
         self.send_entries();
         self.confirm_reads();
         self.send_acknowledgement();
+        self.send_deferred_chunk_reply();
         self.send_read_index();
         self.output.write = self.next_write();
         std::mem::take(&mut self.output)

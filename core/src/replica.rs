@@ -16,6 +16,7 @@ mod pending;
 mod queries;
 mod quota;
 mod requests;
+mod snapshots;
 mod state_check;
 mod ticks;
 mod version;
@@ -31,12 +32,10 @@ use crate::config::Config;
 use crate::error::Error;
 use crate::fair::{Accounts, Flow, Holder, Unlimited};
 use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
-use crate::injected::{Bug, injected};
 use crate::raft::disk::{Durable, WriteBatch};
 use crate::raft::event::Event;
 use crate::raft::message::{Entry, Message, SnapshotMeta};
 use crate::raft::progress::Progress;
-use crate::raft::snapshot::{Chunk, ChunkRequest};
 use crate::raft::{Output, Raft};
 use crate::replica::availability::Monitor;
 use crate::replica::calls::Calls;
@@ -45,6 +44,7 @@ use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
 use crate::replica::pending::{Origin, Pending};
 use crate::replica::queries::Queries;
 use crate::replica::quota::Quotas;
+use crate::replica::snapshots::Snapshots;
 use crate::replica::state_check::StateChecks;
 use crate::replica::ticks::Ticks;
 use crate::replica::version::Versions;
@@ -54,19 +54,11 @@ use crate::store::Store;
 use crate::store::auth::Caller;
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
 use crate::time::Instant;
-use crate::wal::snapshot::{Decoder, Encoder};
 use crate::wal::{Snapshot, Write};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// The memory of a log entry beyond [`Entry::size`], in bytes.
-const ENTRY_OVERHEAD_BYTES: usize = 32;
-
-/// A leader slows down puts so that a snapshot transfer has at least this long to finish.
-const TRANSFER_TIME: Duration = Duration::from_secs(20);
 
 /// An input to [`Replica::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,6 +181,9 @@ pub enum PeerBody {
 pub struct Effects {
     /// A write to make durable, in order, and then report with [`Input::Persisted`].
     pub write: Option<Write>,
+    /// A leader's snapshot that is now on disk. The driver reads it, after it has freed what was
+    /// [dropped](Effects::dropped), and passes it to [`Replica::load_snapshot`].
+    pub load: Option<Box<SnapshotMeta>>,
     /// Messages to send. They may be lost, reordered and, unless [`Config::no_duplicates`] is set,
     /// duplicated.
     pub send: Vec<Envelope>,
@@ -226,10 +221,6 @@ pub struct Replica {
     restored_commit: Index,
     /// The entry that a job is applying.
     applying: Option<EntryId>,
-    /// Bytes of entries applied since the latest snapshot.
-    applied_bytes: usize,
-    /// The size of the store in the latest snapshot, in bytes.
-    snapshot_bytes: usize,
     /// The work of the current phase of `effects`.
     work_done: usize,
     calls: Calls,
@@ -243,16 +234,7 @@ pub struct Replica {
     quotas: Quotas,
     garbage: Garbage,
     ticks: Ticks,
-    /// Since when followers have been receiving the latest snapshot.
-    sending_since: Option<Instant>,
-    /// Whether an [`Input::Snapshot`] is waiting to be handled.
-    snapshot_requested: bool,
-    /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
-    snapshot: Option<Encoder>,
-    /// The next snapshot chunk to send to each follower that is waiting for one.
-    wanted_chunks: BTreeMap<NodeId, ChunkRequest>,
-    /// The partially received snapshot from the leader.
-    incoming: Decoder,
+    snapshots: Snapshots,
     pending: Pending,
     effects: Effects,
 }
@@ -273,8 +255,6 @@ impl Replica {
             store: Store::default(),
             applied,
             applying: None,
-            applied_bytes: 0,
-            snapshot_bytes: 0,
             work_done: 0,
             queries: Queries::default(),
             writes: Writes::default(),
@@ -285,11 +265,7 @@ impl Replica {
             state_checks: StateChecks::default(),
             quotas: Quotas::default(),
             garbage: Garbage::default(),
-            sending_since: None,
-            snapshot_requested: false,
-            snapshot: None,
-            wanted_chunks: BTreeMap::new(),
-            incoming: Decoder::default(),
+            snapshots: Snapshots::default(),
             pending: Pending::new(Ticket(rng.next_u64() >> 1)),
             calls: Calls::new(rng.next_u64()),
             effects: Effects::default(),
@@ -299,22 +275,6 @@ impl Replica {
     /// See [`Raft::delay_bootstrap`]. Call it before the first step.
     pub fn delay_bootstrap(&mut self, redial_delay: Duration) {
         self.raft.delay_bootstrap(redial_delay);
-    }
-
-    /// Supplies the contents of the snapshot that the node was restored with.
-    ///
-    /// Until then the node can vote, store entries and lead, but applies nothing. The snapshot is
-    /// discarded if a leader has installed a newer one in the meantime.
-    pub fn load_snapshot(&mut self, now: Instant, snapshot: Snapshot) {
-        // Waiting calls are proposed next, and a renewal must not get an earlier timestamp.
-        self.now = self.now.max(now);
-        if self.raft.is_loading() {
-            self.raft.snapshot_loaded();
-            self.snapshot_bytes = snapshot.store.bytes();
-            self.store = snapshot.store;
-        } else {
-            self.effects.dropped.push(Dropped::Store(Box::new(snapshot.store)));
-        }
     }
 
     /// Processes one input. The results appear in the next [`Replica::effects`].
@@ -342,7 +302,7 @@ impl Replica {
             Input::Persisted(seq) => self.raft.persisted(now, seq),
             Input::Wake => self.raft.wake(now),
             Input::DiskFull(is_full) => self.raft.disk_full(now, is_full),
-            Input::Snapshot => self.snapshot_requested = true,
+            Input::Snapshot => self.snapshots.is_requested = true,
             Input::Watch { stream, flow, caller, request } => {
                 self.on_watch_request(stream, flow, caller, request);
             }
@@ -371,10 +331,15 @@ impl Replica {
     ///
     /// If a committed command cannot be decoded. Skipping it would make the replicas diverge.
     pub fn effects_within(&mut self, accounts: &mut dyn Accounts) -> Effects {
+        self.work_done = 0;
+        self.limit_unapplied();
         if self.raft.is_loading() {
             // Applying, reading and snapshotting all need the loaded state.
             self.raft.step_down_if_removed();
             self.update_availability();
+            self.request_load();
+            self.complete_forwards();
+            self.abandon_writes();
             self.expire_requests();
             self.poll_calls();
             return self.urgent_effects();
@@ -385,9 +350,9 @@ impl Replica {
             self.poll_calls();
             return self.urgent_effects();
         }
-        self.work_done = 0;
         self.hash_if_at_target();
         self.apply();
+        self.limit_unapplied();
         self.raft.step_down_if_removed();
         self.update_availability();
         self.complete_forwards();
@@ -409,13 +374,19 @@ impl Replica {
         std::mem::take(&mut self.effects)
     }
 
+    /// Does a bounded part of the work that keeps the store's memory dense. Returns whether the
+    /// driver should call it again soon. It has no effect that a client or a peer could observe.
+    pub fn defragment(&mut self) -> bool {
+        self.store.defragment(&self.config.limits)
+    }
+
     /// The latest time at which the driver must step [`Input::Wake`].
     pub fn deadline(&self) -> Instant {
         let has_work = self.can_apply()
             || self.watchers.has_work(&self.store)
             || self.has_garbage()
             || self.pending.has_confirmed_forward(self.applied.index)
-            || !self.wanted_chunks.is_empty()
+            || !self.snapshots.wanted_chunks.is_empty()
             || self.queries.has_work();
         if has_work && !self.raft.is_loading() && !self.is_diverged() {
             return self.now;
@@ -462,151 +433,36 @@ impl Replica {
     fn handle_output(&mut self, output: Output) {
         let Output { write, reads, chunks, compacted, events } = output;
         if let Some(write) = write {
-            let WriteBatch { seq, hard_state, snapshot, replaces_log, first, entries, commit } =
-                write;
-            let snapshot = self.snapshot.as_ref().filter(|_| snapshot);
+            let WriteBatch {
+                seq,
+                hard_state,
+                snapshot,
+                received,
+                replaces_log,
+                first,
+                entries,
+                commit,
+            } = write;
+            let installed = self.raft.snapshot().filter(|_| replaces_log).cloned().map(Box::new);
+            let snapshot = self.snapshots.latest.as_ref().filter(|_| snapshot);
             let snapshot = snapshot.map(|encoder| Box::new(encoder.snapshot().clone()));
-            self.effects.write =
-                Some(Write { seq, hard_state, snapshot, replaces_log, first, entries, commit });
+            self.effects.write = Some(Write {
+                seq,
+                hard_state,
+                snapshot,
+                received,
+                installed,
+                first,
+                entries,
+                commit,
+            });
         }
         self.send_messages();
         self.pending.confirm_reads(reads);
         self.effects.events.extend(events);
         let compacted = compacted.into_iter().filter(|entries| !entries.is_empty());
         self.effects.dropped.extend(compacted.map(Dropped::Entries));
-        self.wanted_chunks.extend(chunks.into_iter().map(|wanted| (wanted.to, wanted)));
-    }
-
-    /// Takes a snapshot if the log has grown enough (§7), the driver requested one, or a follower
-    /// needs one. Cloning the store is cheap: the clone shares its data.
-    fn maybe_snapshot(&mut self) {
-        let limits = &self.config.limits;
-        let entries = self.applied.index.0 - self.raft.snapshot_last().index.0;
-        let is_sending = self.raft.is_sending_snapshot();
-        self.sending_since = self.sending_since.or(Some(self.now)).filter(|_| is_sending);
-        let is_missing = is_sending && self.snapshot.is_none();
-        if is_missing
-            && entries == 0
-            && let Some(meta) = self.raft.snapshot()
-        {
-            // Nothing was applied since the latest snapshot, so the current state is that snapshot.
-            let snapshot = Snapshot { meta: meta.clone(), store: self.store.clone() };
-            self.snapshot = Some(Encoder::new(snapshot, limits.snapshot_chunk_bytes));
-            return;
-        }
-        let is_requested = std::mem::take(&mut self.snapshot_requested);
-        // The thresholds grow with the state, so that snapshots never write more than the log does.
-        let scale = (self.snapshot_bytes / limits.snapshot_log_bytes.max(1)).max(1);
-        let has_grown = entries / scale as u64 >= limits.snapshot_log_entries
-            || self.applied_bytes / scale >= limits.snapshot_log_bytes;
-        // After a compaction, the old snapshot and the log may hold mostly data that is gone.
-        let has_shrunk = std::mem::take(&mut self.garbage.has_collected)
-            && (self.snapshot_bytes + self.applied_bytes).saturating_sub(3 * self.store.bytes())
-                > limits.snapshot_log_bytes / 8;
-        let bytes_max = self.store.log_bytes_max(limits);
-        let is_too_long = self.log_memory() >= bytes_max;
-        let should_snapshot = if is_missing {
-            // A follower cannot catch up without a snapshot, so take one even if the disk is full.
-            true
-        } else if is_sending
-            && !is_too_long
-            && !self.raft.exceeds_retention_limit(entries, self.applied_bytes)
-        {
-            // A new snapshot would restart the running transfer. Postpone it, unless the log has
-            // grown far beyond its limit.
-            false
-        } else {
-            (is_requested || has_grown || has_shrunk || is_too_long) && !self.raft.disk_is_full()
-        };
-        if should_snapshot
-            && let Some(meta) = self.raft.compact(self.now, self.applied.index, bytes_max)
-        {
-            self.set_snapshot(Snapshot { meta, store: self.store.clone() });
-        }
-    }
-
-    /// The approximate memory of the entries that were applied since the latest snapshot, in bytes.
-    fn log_memory(&self) -> usize {
-        let entries = self.applied.index.0 - self.raft.snapshot_last().index.0;
-        self.applied_bytes + entries as usize * ENTRY_OVERHEAD_BYTES
-    }
-
-    /// Whether the log grows so fast that it would force a new snapshot, and so restart a transfer,
-    /// within [`TRANSFER_TIME`]. The first third of its limit is free to use.
-    fn is_outrunning_transfer(&self) -> bool {
-        let Some(since) = self.sending_since else { return false };
-        let third = self.store.log_bytes_max(&self.config.limits) as u128 / 3;
-        let paced = 2 * third * (self.now - since).as_millis() / TRANSFER_TIME.as_millis();
-        self.log_memory() as u128 > third + paced && self.raft.has_responsive_snapshot_receiver()
-    }
-
-    /// Sends one snapshot chunk to one waiting follower. Encoding only one chunk per call keeps
-    /// heartbeats on time, however many followers are waiting.
-    fn send_chunk(&mut self) {
-        let Some((to, wanted)) = self.wanted_chunks.pop_first() else { return };
-        let Some(encoder) = &mut self.snapshot else { return };
-        if encoder.snapshot().meta.last != wanted.last {
-            return;
-        }
-        let next = match encoder.chunk(wanted.offset) {
-            Some((data, done)) => self.raft.send_chunk(wanted, data.into(), done),
-            // The encoder has not reached this offset yet; the next call continues.
-            None => Some(wanted),
-        };
-        self.wanted_chunks.extend(next.map(|next| (to, next)));
-        self.send_messages();
-    }
-
-    /// Decodes the snapshot chunk just received from the leader, if any. After the last chunk, the
-    /// snapshot atomically replaces the log and the store.
-    fn receive_chunk(&mut self) {
-        let chunk = self.raft.take_received_chunk();
-        if chunk.is_none() && !self.raft.is_receiving_snapshot() {
-            self.incoming = Decoder::default();
-        }
-        let Some(Chunk { meta, offset, data, done }) = chunk else { return };
-        let partial = std::mem::take(&mut self.incoming);
-        let mut decoder = if offset == 0 { Decoder::default() } else { partial };
-        let result = decoder.push(&data);
-        if result.is_ok() && !done {
-            self.incoming = decoder;
-            return;
-        }
-        match result.and_then(|()| decoder.finish()) {
-            Ok(snapshot) if snapshot.meta == meta => {
-                self.raft.install_snapshot(self.now, meta);
-                (self.applied, self.applying) = (snapshot.meta.last, None);
-                if !injected(Bug::KeepsOldState) {
-                    let old = std::mem::replace(&mut self.store, snapshot.store.clone());
-                    self.effects.dropped.push(Dropped::Store(Box::new(old)));
-                    self.watchers.on_store_replaced(&self.store, &self.config.limits);
-                }
-                self.state_checks.on_store_replaced(self.config.id);
-                self.set_snapshot(snapshot);
-            }
-            Ok(_) | Err(_) => self.raft.reject_snapshot(&meta),
-        }
-    }
-
-    /// Makes `snapshot` the latest snapshot.
-    fn set_snapshot(&mut self, snapshot: Snapshot) {
-        self.snapshot_bytes = snapshot.store.bytes();
-        let newest = Encoder::new(snapshot, self.config.limits.snapshot_chunk_bytes);
-        if let Some(old) = self.snapshot.replace(newest) {
-            self.effects.dropped.push(Dropped::Store(Box::new(old.into_store())));
-        }
-        (self.applied_bytes, self.sending_since) = (0, None);
-    }
-
-    /// Drops the snapshot once neither the disk nor a follower needs it. While it is held, every
-    /// modified key takes memory twice.
-    fn release_snapshot(&mut self) {
-        if !self.raft.has_snapshot_to_write()
-            && !self.raft.is_sending_snapshot()
-            && let Some(encoder) = self.snapshot.take()
-        {
-            self.effects.dropped.push(Dropped::Store(Box::new(encoder.into_store())));
-        }
+        self.snapshots.wanted_chunks.extend(chunks.into_iter().map(|wanted| (wanted.to, wanted)));
     }
 
     /// Moves Raft's outgoing messages into the effects.
@@ -683,16 +539,18 @@ impl Replica {
             && self.raft.is_admitted_by(self.applied.index)
     }
 
-    /// The store, with all entries up to [`Replica::applied_index`] applied.
+    /// The store, with all entries up to [`Replica::applied_index`] applied. It has no keys while
+    /// the node [is loading](Raft::is_loading).
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// The applied state with the latest configuration, for a backup. Takes constant time.
-    pub fn clone_state(&self) -> Snapshot {
+    /// The applied state with the latest configuration, for a backup. Takes constant time. Returns
+    /// `None` while the state is being loaded.
+    pub fn clone_state(&self) -> Option<Snapshot> {
         let (time, configuration) = (self.store.last_command_time(), self.raft.configuration());
         let meta = SnapshotMeta { last: self.applied, time, configuration: configuration.clone() };
-        Snapshot { meta, store: self.store.clone() }
+        (!self.raft.is_loading()).then(|| Snapshot { meta, store: self.store.clone() })
     }
 
     /// The Raft state.

@@ -259,6 +259,19 @@ impl Store {
         }
     }
 
+    /// Returns the store, and leaves a placeholder without keys, leases and sessions. That keeps
+    /// the users, so that a node never seems to have authentication off.
+    pub(crate) fn take_data(&mut self) -> Self {
+        let placeholder = Self {
+            mvcc: Mvcc::restore(self.revision(), self.compact_revision()),
+            settings: self.settings,
+            auth: self.auth.clone(),
+            quota: self.quota,
+            ..Self::default()
+        };
+        std::mem::replace(self, placeholder)
+    }
+
     /// Whether [`Store::collect_garbage`] has work to do with this `pinned` revision.
     pub fn has_garbage(&self, pinned: Revision) -> bool {
         self.mvcc.has_garbage(pinned)

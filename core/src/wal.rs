@@ -25,16 +25,19 @@
 //!
 //! Data with a valid checksum that cannot be decoded is neither: it is [`Unsupported`].
 
+mod rebuild;
 mod record;
 mod replay;
 mod segment;
 pub mod snapshot;
 mod writer;
 
+pub use rebuild::Rebuild;
 pub use replay::{Replay, ReplayError, Replayed, Tail, replay};
 pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 pub use writer::Wal;
 
+use crate::bytes::Bytes;
 use crate::id::{EntryId, Index, WriteSeq};
 use crate::raft::HardState;
 use crate::raft::message::{Entry, SnapshotMeta};
@@ -70,11 +73,13 @@ pub struct Write {
     pub seq: WriteSeq,
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// A new snapshot, which makes the entries it covers obsolete. Boxed because it is large and
-    /// rare.
+    /// A new local snapshot, which makes the entries it covers obsolete. Boxed because it is large
+    /// and rare.
     pub snapshot: Option<Box<Snapshot>>,
-    /// Whether the snapshot came from the leader and replaces the entire log.
-    pub replaces_log: bool,
+    /// Chunks of a leader's snapshot, each with its byte offset.
+    pub received: Vec<(u64, Bytes)>,
+    /// Set if the received chunks are complete. That snapshot replaces the entire log.
+    pub installed: Option<Box<SnapshotMeta>>,
     /// The index of the first of `entries`.
     pub first: Index,
     /// Replaces the log from `first` on. If empty, the log is unchanged.
@@ -83,8 +88,21 @@ pub struct Write {
     pub commit: Index,
 }
 
+impl Write {
+    /// A write that installs `snapshot` from a single chunk.
+    pub fn installing(Snapshot { meta, store }: &Snapshot) -> Self {
+        let received = vec![(0, snapshot::encode(meta, store).into())];
+        Self { received, installed: Some(Box::new(meta.clone())), ..Self::default() }
+    }
+
+    /// The metadata of the local or installed snapshot, if there is one.
+    pub fn snapshot_meta(&self) -> Option<&SnapshotMeta> {
+        self.installed.as_deref().or(self.snapshot.as_ref().map(|snapshot| &snapshot.meta))
+    }
+}
+
 /// A snapshot of the state machine. Cheap to clone, because stores share their data.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Snapshot {
     /// The last included entry, and the configuration at that entry.
     pub meta: SnapshotMeta,
@@ -99,6 +117,15 @@ pub enum Op {
     /// Stores a snapshot atomically: write a temporary file, fsync, rename, fsync the directory.
     /// The snapshot is not encoded yet, so that the driver can stream it in chunks.
     StoreSnapshot(Box<Snapshot>),
+    /// Appends to the temporary file for a leader's snapshot. It need not survive a crash.
+    Receive {
+        /// The length of the file so far, or 0 to empty it first.
+        offset: u64,
+        /// The chunk.
+        bytes: Bytes,
+    },
+    /// Makes that file the snapshot up to this entry: fsync, rename, fsync the directory.
+    StoreReceived(EntryId),
     /// Creates a zero-filled segment, or recycles one that is long enough, and writes its header.
     OpenSegment {
         /// The segment number, which determines the file name.

@@ -58,7 +58,7 @@ pub(crate) use crate::checker::violation::ensure;
 use crate::checker::watches::Watches;
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
-use crate::sometimes::Sometimes;
+use crate::sometimes::{Point, Sometimes};
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::config::{Limits, Timing};
 use raft_core::id::{
@@ -138,6 +138,8 @@ struct TrackedNode {
     snapshot: EntryId,
     last: EntryId,
     disk_is_full: bool,
+    /// Whether it has yet to load a leader's snapshot.
+    is_installing: bool,
     log: TrackedLog,
     disk: DiskModel,
 }
@@ -271,6 +273,7 @@ impl Checker {
             snapshot: base,
             last: base,
             disk_is_full: false,
+            is_installing: false,
             log: TrackedLog::starting_at(base, &self.chains)?,
             disk: std::mem::take(&mut tracked.disk),
         };
@@ -355,9 +358,16 @@ impl Checker {
         effects: &Effects,
         sometimes: &mut Sometimes,
     ) -> Check {
-        if effects.events.iter().any(|event| matches!(event, Event::SnapshotInstalled { .. })) {
+        let is_installing = &mut self.nodes.entry(view.node).or_default().is_installing;
+        *is_installing |=
+            effects.events.iter().any(|it| matches!(it, Event::SnapshotInstalled { .. }));
+        if !view.is_loading && std::mem::take(is_installing) {
+            self.reference.check_keys(view.node, view.applied, view.store)?;
             self.reference.check_restored(view.node, view.applied, view.store)?;
-        } else if view.applied != applied {
+            sometimes.hit_if(view.store.lease_count() > 0, Point::SnapshotWithLeases);
+            sometimes.hit_if(view.store.len() >= 512, Point::LargeSnapshotInstalled);
+            sometimes.hit_if(view.store.auth().is_enabled(), Point::SnapshotWithAuth);
+        } else if !view.is_loading && view.applied != applied {
             self.reference.check_same_state(view.node, view.applied, view.store)?;
         }
         let model = &self.reference.model;
@@ -526,7 +536,7 @@ impl Checker {
         }
         tracked.log.compact(view.log);
         self.check_disk(tracked, view)?;
-        if view.applied != tracked.applied {
+        if view.applied != tracked.applied && !view.is_loading {
             self.reference.check_keys(view.node, view.applied, view.store)?;
         }
         (tracked.term, tracked.vote, tracked.leads) =

@@ -386,8 +386,6 @@ impl Sim {
             Event::Loaded(node) => {
                 let index = self.index_of(node);
                 self.nodes[index].loaded = None;
-                let is_needed = self.nodes[index].replica().is_some_and(|r| r.raft().is_loading());
-                self.coverage.sometimes.hit_if(!is_needed, Point::LoadedObsoleteSnapshot);
                 self.nodes[index].load(self.now);
                 self.run(index, false)
             }

@@ -192,11 +192,12 @@ impl Coverage {
         for event in &effects.events {
             self.on_event(nodes, node, raft, event, has_cuts);
         }
-        if let Some(Write { seq, snapshot, hard_state, .. }) = &effects.write {
+        if let Some(write @ Write { seq, hard_state, .. }) = &effects.write {
+            let snapshot = write.snapshot_meta();
             let tracked = &mut self.nodes[node_index(stepped)];
             let second = snapshot.is_some() && !tracked.snapshots.is_empty();
             self.sometimes.hit_if(second, Point::SecondSnapshotInFlight);
-            tracked.snapshots.extend(snapshot.as_ref().map(|_| *seq));
+            tracked.snapshots.extend(snapshot.map(|_| *seq));
             tracked.votes.extend(hard_state.map(|_| *seq));
         }
         self.inspect(replica);

@@ -14,8 +14,11 @@ use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_core::id::{EntryId, Incarnation, Index, WriteSeq};
 use raft_core::raft::disk::Durable;
+use raft_core::raft::message::SnapshotMeta;
 use raft_core::time::Instant;
-use raft_core::wal::{Op, Owner, Replayed, Snapshot, Tail, Wal, Write, snapshot};
+use raft_core::wal::{
+    Op, Owner, Rebuild, ReplayError, Replayed, Snapshot, Tail, Wal, Write, snapshot,
+};
 use std::time::Duration;
 
 /// The unit of atomic writes.
@@ -142,24 +145,34 @@ impl Disk {
             return Err("its identity file is corrupt".to_owned());
         }
         let mut replayed = self.synced.replay(self.salt()).map_err(|error| error.to_string())?;
-        let snapshot = match &replayed.snapshot {
-            None => None,
-            Some(meta) => {
-                let last = meta.last;
-                let file = self.synced.snapshots.get(&last);
-                let file = file.ok_or_else(|| format!("snapshot {last} is missing"))?;
-                let snapshot = snapshot::decode(&file.read());
-                let snapshot = snapshot.map_err(|error| format!("snapshot {last} is {error}"))?;
-                if snapshot.meta != *meta {
-                    return Err(format!("snapshot {last} does not match its log record"));
-                }
-                Some(snapshot)
-            }
-        };
+        let snapshot =
+            replayed.snapshot.as_ref().map(|meta| self.read_snapshot(meta)).transpose()?;
         let entries = std::mem::take(&mut replayed.entries);
         let (hard_state, commit) = (replayed.hard_state, replayed.commit);
         let durable = Durable { hard_state, snapshot: replayed.snapshot.clone(), entries, commit };
         Ok(Found { durable, snapshot, replayed })
+    }
+
+    /// Reads the snapshot that the log describes as `meta`.
+    pub(crate) fn read_snapshot(&self, meta: &SnapshotMeta) -> Result<Snapshot, String> {
+        let last = meta.last;
+        let file = self.synced.snapshots.get(&last);
+        let file = file.ok_or_else(|| format!("snapshot {last} is missing"))?;
+        let snapshot = snapshot::decode(&file.read());
+        let snapshot = snapshot.map_err(|error| format!("snapshot {last} is {error}"))?;
+        if snapshot.meta != *meta {
+            return Err(format!("snapshot {last} does not match its log record"));
+        }
+        Ok(snapshot)
+    }
+
+    /// Applies the log up to entry `last` to the `saved` snapshot.
+    pub(crate) fn rebuild(&self, saved: Snapshot, last: Index) -> Result<Snapshot, ReplayError> {
+        let mut rebuild = Rebuild::new(self.salt(), saved, last);
+        for (number, segment) in &self.synced.segments {
+            rebuild.push(*number, &segment.read())?;
+        }
+        rebuild.finish()
     }
 
     /// Opens the WAL for writing. Erases a torn tail and deletes unreferenced snapshots.
@@ -185,6 +198,7 @@ impl Disk {
         self.synced.snapshots.retain(|name, _| is_referenced(name));
         let is_haunted = self.has_stale_record(tail);
         self.interrupted.clear();
+        self.synced.received.clear();
         Recovered { durable, snapshot, torn: tail.torn, has_stale_record: is_haunted }
     }
 
@@ -304,7 +318,8 @@ impl Disk {
                 // Files are retired only after the sync, which never finished. A snapshot has its
                 // own sync.
                 (_, Op::Retire { .. }) => {}
-                (_, Op::StoreSnapshot(_)) | (CrashMode::Kept, _) => self.synced.execute(op),
+                (_, Op::StoreSnapshot(_) | Op::Receive { .. } | Op::StoreReceived(_))
+                | (CrashMode::Kept, _) => self.synced.execute(op),
                 (CrashMode::Lost, _) | (CrashMode::NewFilesLost, Op::OpenSegment { .. }) => {}
                 (CrashMode::NewFilesLost, _) => self.synced.execute(op),
                 (CrashMode::Torn, _) if number > torn => {}

@@ -105,6 +105,7 @@ points! {
     ElectedBeforeLoaded: "a leader was elected before it had loaded its snapshot",
     CommittedBeforeLoaded: "a node learned of new commits before it had loaded its snapshot",
     LoadedObsoleteSnapshot: "a node finished loading its snapshot after installing a newer one",
+    StateRebuilt: "a starting node applied a part of its log from the disk",
     SnapshotResumed: "a new leader resumed its predecessor's snapshot transfer",
     SnapshotChangedMembers: "an installed snapshot changed the configuration",
 

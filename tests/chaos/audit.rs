@@ -185,7 +185,7 @@ fn read_store_from_disk(cluster: &Cluster, id: usize, commit: Index) -> Result<S
             return Err(format!("the disk of node {id} is corrupt: {reason}"));
         }
     };
-    let (mut last, mut store) = match snapshot.map(|snapshot| snapshot.read(|| ())) {
+    let (mut last, mut store) = match snapshot.map(|snapshot| snapshot.read(|| true)) {
         Some(Ok(snapshot)) => (snapshot.meta.last.index, snapshot.store),
         Some(Err(error)) => return Err(format!("cannot read node {id}'s snapshot: {error:?}")),
         None => (Index(0), Store::default()),

@@ -15,7 +15,7 @@ use raft_core::request::{Consistency, Request};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{self, Condition, Read};
 use raft_core::time::Instant;
-use raft_core::wal::{Snapshot, Write};
+use raft_core::wal::{Snapshot, Write, snapshot};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -42,6 +42,8 @@ pub(crate) struct Cluster {
 pub(crate) struct Node {
     pub(crate) replica: Replica,
     config: Config,
+    /// The chunks of a leader's snapshot.
+    received: Vec<u8>,
     /// Writes that are not yet durable.
     unsynced: VecDeque<Write>,
     /// The state that survives a crash.
@@ -234,8 +236,11 @@ impl Cluster {
             node.replica.step(self.now, input);
         }
         for take in [Replica::urgent_effects, Replica::effects] {
-            let Effects { write, send, .. } = take(&mut node.replica);
-            node.unsynced.extend(write);
+            let Effects { write, load, send, .. } = take(&mut node.replica);
+            node.unsynced.extend(write.map(|write| join_chunks(&mut node.received, write)));
+            if let Some(snapshot) = load.and_then(|_| node.disk.snapshot.clone()) {
+                node.replica.load_snapshot(self.now, snapshot);
+            }
             self.recently_sent.extend(send.iter().cloned());
             self.in_flight.extend(send);
         }
@@ -250,11 +255,22 @@ impl Node {
         Self {
             replica: DurableState::default().restore(config.clone(), Instant(0)),
             config,
+            received: Vec::new(),
             unsynced: VecDeque::new(),
             disk: DurableState::default(),
             written: Vec::new(),
         }
     }
+}
+
+/// Moves all chunks of a snapshot into the write that installs it, so that each write stands alone.
+fn join_chunks(received: &mut Vec<u8>, mut write: Write) -> Write {
+    for (offset, bytes) in write.received.drain(..) {
+        received.truncate(offset as usize);
+        received.extend_from_slice(&bytes);
+    }
+    write.received.extend(write.installed.is_some().then(|| (0, std::mem::take(received).into())));
+    write
 }
 
 fn member(id: u64, incarnation: Incarnation) -> Member {
@@ -308,7 +324,8 @@ impl DurableState {
 pub(crate) fn apply(state: &mut DurableState, write: &Write) {
     state.hard_state = write.hard_state.unwrap_or(state.hard_state);
     let mut log: BTreeMap<u64, Entry> = (base(state) + 1..).zip(state.entries.drain(..)).collect();
-    if write.replaces_log {
+    if let [(0, file)] = &write.received[..] {
+        state.snapshot = Some(snapshot::decode(file).expect("a received snapshot is valid"));
         log.clear();
     }
     if !write.entries.is_empty() {

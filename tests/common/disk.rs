@@ -20,6 +20,8 @@ pub(crate) struct Disk {
     pub(crate) retired: Vec<Vec<u8>>,
     /// Snapshots by their last entry.
     pub(crate) snapshots: BTreeMap<EntryId, Vec<u8>>,
+    /// The chunks of a leader's snapshot.
+    pub(crate) received: Vec<u8>,
 }
 
 impl Disk {
@@ -61,6 +63,13 @@ impl Disk {
                 Op::StoreSnapshot(snapshot) => {
                     let bytes = snapshot::encode(&snapshot.meta, &snapshot.store);
                     self.snapshots.insert(snapshot.meta.last, bytes);
+                }
+                Op::Receive { offset, bytes } => {
+                    self.received.truncate(offset as usize);
+                    self.received.extend_from_slice(&bytes);
+                }
+                Op::StoreReceived(last) => {
+                    self.snapshots.insert(last, std::mem::take(&mut self.received));
                 }
                 Op::OpenSegment { number, bytes, header } => {
                     let length = usize::try_from(bytes).expect("test segments are small");

@@ -261,7 +261,10 @@ impl Node {
                 let _ = self.raft.read(now, u64::from(token));
             }
             Input::Snapshot => {
-                if let Some(meta) = self.raft.compact(now, self.raft.commit_index(), usize::MAX) {
+                if let Some(meta) =
+                    self.raft.compact(now, self.raft.commit_index(), usize::MAX, false)
+                {
+                    self.raft.save_snapshot();
                     let chain =
                         self.chain_at(meta.last.index).expect("committed entries are in the log");
                     self.snapshot_data = Some((meta, chain));
@@ -364,6 +367,7 @@ impl Node {
             )
         })?;
         self.raft.install_snapshot(self.now, meta.clone());
+        self.raft.snapshot_loaded();
         self.snapshot_data = Some((meta, chain));
         Ok(())
     }

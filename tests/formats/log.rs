@@ -54,11 +54,9 @@ fn log_continues_after_a_snapshot_that_covers_entries_in_the_same_write() {
     let mut disk = Disk::default();
     let mut wal = disk.wal(NODE, INCARNATION, 4_096).unwrap();
     let installed = Write {
-        snapshot: Some(Box::new(snapshot(1, 8))),
-        replaces_log: true,
         first: Index(5),
         entries: vec![entry(5, 1), entry(6, 1)],
-        ..Write::default()
+        ..Write::installing(&snapshot(1, 8))
     };
     let next = Write { first: Index(9), entries: vec![entry(9, 1)], ..Write::default() };
     for write in [installed, next] {
@@ -439,7 +437,11 @@ fn opens(ops: &[Op]) -> bool {
 pub(crate) fn record(ops: &[Op]) -> (u64, usize, &[u8]) {
     let record = ops.iter().find_map(|op| match op {
         Op::Write { number, offset, bytes } => Some((*number, *offset as usize, bytes.as_slice())),
-        Op::StoreSnapshot(_) | Op::OpenSegment { .. } | Op::Retire { .. } => None,
+        Op::StoreSnapshot(_)
+        | Op::Receive { .. }
+        | Op::StoreReceived(_)
+        | Op::OpenSegment { .. }
+        | Op::Retire { .. } => None,
     });
     record.expect("every write has a record")
 }
@@ -479,7 +481,9 @@ fn torn(disk: &Disk, ops: &[Op]) -> Vec<(bool, Disk)> {
                     state(complete, Op::Write { number, offset, bytes });
                 }
             }
-            Op::StoreSnapshot(_) => state(false, op.clone()),
+            Op::StoreSnapshot(_) | Op::Receive { .. } | Op::StoreReceived(_) => {
+                state(false, op.clone());
+            }
             // Runs only after the fsync.
             Op::Retire { .. } => state(true, op.clone()),
         }

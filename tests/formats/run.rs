@@ -59,9 +59,11 @@ pub(crate) fn run(segment_bytes: u64) -> Run {
 fn apply((durable, newest): &mut (Durable, Option<Snapshot>), write: &Write) {
     durable.hard_state = write.hard_state.unwrap_or(durable.hard_state);
     let base = |durable: &Durable| durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
-    if let Some(snapshot) = &write.snapshot {
+    let received =
+        write.received.first().map(|(_, file)| raft_core::wal::snapshot::decode(file).unwrap());
+    if let Some(snapshot) = write.snapshot.as_deref().or(received.as_ref()) {
         let covered = (snapshot.meta.last.index.0 - base(durable)) as usize;
-        if write.replaces_log {
+        if write.installed.is_some() {
             durable.entries.clear();
         } else {
             drop(durable.entries.drain(..covered));
@@ -86,12 +88,15 @@ fn writes() -> Vec<Write> {
         entries: (first..).zip(terms).map(|(index, term)| entry(index, *term)).collect(),
         ..Write::default()
     };
+    let installed = |term, index| Write {
+        first: Index(index + 1),
+        ..Write::installing(&snapshot(term, index))
+    };
     let snapshot = |term, index| Write {
         snapshot: Some(Box::new(snapshot(term, index))),
         first: Index(index + 1),
         ..Write::default()
     };
-    let installed = |term, index| Write { replaces_log: true, ..snapshot(term, index) };
     let mut writes = vec![
         term(1, Some(1)),
         entries(1, &[1, 1, 1]),

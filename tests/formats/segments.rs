@@ -41,7 +41,10 @@ fn segment_is_retired_once_a_snapshot_covers_it_and_its_predecessors() {
                         }
                         assert_eq!(Some(first), newest.keys().next());
                     }
-                    Op::StoreSnapshot(_) | Op::Write { .. } => {}
+                    Op::StoreSnapshot(_)
+                    | Op::Receive { .. }
+                    | Op::StoreReceived(_)
+                    | Op::Write { .. } => {}
                 }
             }
         }
@@ -127,7 +130,7 @@ fn lost_snapshot_record_is_detected_from_retired_segments() {
             break;
         }
     }
-    let installed = |write: &&Write| write.replaces_log;
+    let installed = |write: &&Write| write.installed.is_some();
     let installed =
         run(512).writes.iter().find(installed).expect("a write replaces the log").clone();
     let ops = durably(&mut disk, &installed);

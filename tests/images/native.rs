@@ -99,6 +99,6 @@ fn read(
     durable: Durable,
     snapshot: Option<StoredSnapshot>,
 ) -> Result<cluster::DurableState, RecoveryError> {
-    let snapshot = snapshot.map(|snapshot| snapshot.read(|| ())).transpose()?;
+    let snapshot = snapshot.map(|snapshot| snapshot.read(|| true)).transpose()?;
     Ok(cluster::DurableState::new(durable, snapshot))
 }

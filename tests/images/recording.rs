@@ -185,7 +185,7 @@ impl Driver {
         }
         for write in batch {
             let mut write = (*write).clone();
-            if write.replaces_log {
+            if write.installed.is_some() {
                 self.storing = None;
             } else if let Some(snapshot) = write.snapshot.take() {
                 self.store_in_background(*snapshot);
@@ -207,7 +207,12 @@ impl Driver {
     fn execute_ops(&mut self, ops: Vec<Op>, write: &Write) {
         for op in ops {
             match op {
-                Op::StoreSnapshot(snapshot) => self.store(&snapshot),
+                Op::StoreSnapshot(_) => {
+                    unreachable!("local snapshots are stored in the background")
+                }
+                // The write has the whole file as one chunk.
+                Op::Receive { .. } => {}
+                Op::StoreReceived(last) => self.store(last, write.received[0].1.to_vec()),
                 Op::OpenSegment { number, bytes, header } => {
                     self.open(number, bytes as usize, header);
                 }
@@ -279,14 +284,12 @@ impl Driver {
 
     fn store_in_background(&mut self, snapshot: Snapshot) {
         if self.storing.is_none() {
-            self.store(&snapshot);
+            self.store(snapshot.meta.last, snapshot::encode(&snapshot.meta, &snapshot.store));
             self.storing = Some(snapshot);
         }
     }
 
-    fn store(&mut self, snapshot: &Snapshot) {
-        let last = snapshot.meta.last;
-        let bytes = snapshot::encode(&snapshot.meta, &snapshot.store);
+    fn store(&mut self, last: EntryId, bytes: Vec<u8>) {
         let (from, to) = (Name::Temporary(last), Name::Snapshot(last));
         let file = self.create(from, 0);
         self.step(Step::Write { file, offset: 0, bytes });

@@ -197,8 +197,11 @@ fn writes(tape: &mut Tape) -> Vec<Write> {
         }
         if kind >= 6 {
             let index = base + 1 + tape.below(log.entries.len() + 4) as u64;
-            write.replaces_log = index > last;
-            write.snapshot = Some(Box::new(snapshot(&log, index)));
+            if index > last {
+                write = Write::installing(&snapshot(&log, index));
+            } else {
+                write.snapshot = Some(Box::new(snapshot(&log, index)));
+            }
         }
         apply(&mut log, &write);
         writes.push(write);

@@ -267,6 +267,7 @@ impl<'a> Args<'a> {
             ("inflight_bytes_max", &mut limits.inflight_bytes_max),
             ("writes_max", &mut limits.writes_max),
             ("write_bytes_max", &mut limits.write_bytes_max),
+            ("log_bytes_max", &mut limits.log_bytes_max),
             ("log_keep_bytes", &mut limits.log_keep_bytes),
             ("snapshot_log_bytes", &mut limits.snapshot_log_bytes),
             ("inline_work_max", &mut limits.inline_work_max),

@@ -222,7 +222,7 @@ impl Cluster {
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         while let Some(id) = self.stepped.pop_first() {
             let mut memory = std::mem::take(&mut self.memory);
-            let Effects { write, send, reply, watch, jobs, events, dropped } =
+            let Effects { write, load, send, reply, watch, jobs, events, dropped } =
                 self.replica(id)?.effects_within(&mut memory);
             self.memory = memory;
             for dropped in dropped {
@@ -251,6 +251,10 @@ impl Cluster {
             for job in jobs {
                 self.node(id)?.jobs.push_back(job);
                 self.record(format!("n{id} starts a job"));
+            }
+            if load.is_some() {
+                self.load(id)?;
+                self.stepped.insert(id);
             }
             let Some(write) = write else { continue };
             let (seq, shown) = (write.seq, show::write(&write));

@@ -86,8 +86,13 @@ pub(crate) fn write(write: &wal::Write) -> String {
         let vote = hard_state.vote.map(|vote| format!(", vote n{vote}")).unwrap_or_default();
         parts.push(format!("term {}{vote}", hard_state.term));
     }
-    if let Some(snapshot) = &write.snapshot {
-        parts.push(format!("snapshot {}", snapshot.meta.last));
+    if let Some(meta) = write.snapshot_meta() {
+        parts.push(format!("snapshot {}", meta.last));
+    } else {
+        let chunks = write.received.iter();
+        parts.extend(
+            chunks.map(|(offset, bytes)| format!("{} received bytes at {offset}", bytes.len())),
+        );
     }
     parts.extend(list(write.first, &write.entries));
     parts.join(", ")

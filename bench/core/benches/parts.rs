@@ -111,7 +111,10 @@ fn wal_replay(bencher: Bencher) {
                     segment.resize(offset as usize, 0);
                     segment.extend(bytes);
                 }
-                Op::StoreSnapshot(_) | Op::Retire { .. } => {}
+                Op::StoreSnapshot(_)
+                | Op::Receive { .. }
+                | Op::StoreReceived(_)
+                | Op::Retire { .. } => {}
             }
         }
     }

@@ -1,11 +1,12 @@
 //! The interface to the disk: batching changes into writes, tracking the writes in flight, and
 //! handling a full or stalled disk. The caller performs the actual I/O.
 
+use crate::bytes::Bytes;
 use crate::collections::queue::Queue;
 use crate::error::Error;
 use crate::id::{Index, WriteSeq};
 use crate::raft::event::Event;
-use crate::raft::log::Log;
+use crate::raft::log::{Log, LogSize};
 use crate::raft::message::{Entry, SnapshotMeta};
 use crate::raft::{HardState, Raft, Role};
 use crate::time::Instant;
@@ -26,6 +27,29 @@ pub struct Durable {
     pub commit: Index,
 }
 
+impl Durable {
+    /// Drops the committed entries, except for those within the last `keep_bytes` of the log, and
+    /// advances the snapshot's metadata past them. Returns their size. The driver must then compute
+    /// that snapshot's state from the disk.
+    pub fn skip_committed(&mut self, keep_bytes: usize) -> LogSize {
+        let (mut meta, mut skipped) =
+            (self.snapshot.clone().unwrap_or_default(), LogSize::default());
+        let excess = LogSize::of(&self.entries).memory().saturating_sub(keep_bytes);
+        while skipped.memory() < excess && meta.last.index < self.commit {
+            let entry = &self.entries[skipped.entries as usize];
+            meta.advance(entry);
+            skipped = skipped + LogSize::of([entry]);
+        }
+        // A snapshot must name the members.
+        if meta.configuration.members.is_empty() {
+            return LogSize::default();
+        }
+        self.entries.drain(..skipped.entries as usize);
+        self.snapshot = Some(meta);
+        skipped
+    }
+}
+
 /// One disk write: a batch of the changes since the previous write.
 #[derive(Clone, Debug)]
 pub struct WriteBatch {
@@ -35,7 +59,9 @@ pub struct WriteBatch {
     pub hard_state: Option<HardState>,
     /// Whether the latest snapshot must be written too.
     pub snapshot: bool,
-    /// Whether that snapshot came from a leader and replaces the whole log.
+    /// The chunks from [`Raft::write_chunk`], each with its offset.
+    pub received: Vec<(u64, Bytes)>,
+    /// Whether the snapshot came from a leader and replaces the whole log.
     pub replaces_log: bool,
     /// The index of the first of `entries`.
     pub first: Index,
@@ -55,7 +81,7 @@ pub enum DiskHealth {
     /// The disk has no free space for commands.
     Full,
     /// The disk has completed no write for the request timeout, so it is too slow to serve any
-    /// request. Writing a leader's snapshot is exempt, since it can take arbitrarily long.
+    /// request.
     Hung,
 }
 
@@ -86,6 +112,10 @@ pub(super) struct Disk {
     pub(super) snapshot_changed: bool,
     /// A leader's snapshot replaced the log since the latest write.
     pub(super) log_replaced: bool,
+    /// The chunks of a leader's snapshot that have not been submitted yet.
+    received: Vec<(u64, Bytes)>,
+    /// The bytes of chunks in each write in flight.
+    received_in_flight: Queue<WriteSeq, usize>,
     /// The write that installs a leader's snapshot, until it completes.
     installing: Option<WriteSeq>,
     /// The disk has no space for commands. A reserve remains for the hard state, no-ops and
@@ -104,6 +134,7 @@ impl Raft {
             // Time spent in the queue of a working disk is no sign of a stall.
             self.disk.in_flight.values_mut().for_each(|since| *since = self.now);
         }
+        while self.disk.received_in_flight.pop_up_to(seq).is_some() {}
         self.disk.installing.take_if(|write| *write <= seq);
         self.log.persisted(seq);
         let was_open = self.outbox.is_open();
@@ -175,7 +206,7 @@ impl Raft {
     /// The disk's condition as of the last step, which was at most an election timeout ago.
     pub fn disk_health(&self) -> DiskHealth {
         let is_hung = self.disk_wait() >= self.config.timing.request_timeout;
-        match (self.disk.is_full, is_hung && self.disk.installing.is_none()) {
+        match (self.disk.is_full, is_hung) {
             (true, _) => DiskHealth::Full,
             (false, true) => DiskHealth::Hung,
             (false, false) => DiskHealth::Healthy,
@@ -187,6 +218,26 @@ impl Raft {
         self.disk.snapshot_changed
     }
 
+    /// Adds a chunk of a leader's snapshot to the next write. Offset 0 starts a new file.
+    pub fn write_chunk(&mut self, offset: u64, data: Bytes) {
+        if offset == 0 {
+            self.disk.received.clear();
+        }
+        self.disk.received.push((offset, data));
+    }
+
+    /// Whether chunks arrive faster than the disk writes them.
+    pub(super) fn has_chunk_backlog(&self) -> bool {
+        let waiting = self.disk.received.iter().map(|(_, data)| data.len());
+        waiting.chain(self.disk.received_in_flight.values().copied()).sum::<usize>()
+            > self.config.limits.inflight_bytes_max
+    }
+
+    /// Whether a leader's snapshot has replaced the log, and is not durable yet.
+    pub fn is_installing(&self) -> bool {
+        self.disk.log_replaced || self.disk.installing.is_some()
+    }
+
     /// Batches pending changes into the next write (group commit). Returns `None` if there is
     /// nothing to write or too many writes are in flight.
     pub(super) fn next_write(&mut self) -> Option<WriteBatch> {
@@ -195,6 +246,7 @@ impl Raft {
         // A local snapshot is written together with or after the last entry it includes.
         let is_covered = |log: &Log| log.submitted() >= snapshot_index;
         let has_work = disk.hard_state_changed
+            || !disk.received.is_empty()
             || self.log.has_unstable(disk.is_full)
             || (disk.snapshot_changed && (disk.log_replaced || is_covered(&self.log)));
         if !has_work || disk.in_flight.len() >= limits.writes_max {
@@ -207,11 +259,16 @@ impl Raft {
         if disk.log_replaced {
             disk.installing = Some(disk.submitted);
         }
+        if !disk.received.is_empty() {
+            let bytes = disk.received.iter().map(|(_, data)| data.len()).sum();
+            disk.received_in_flight.push(disk.submitted, bytes);
+        }
         let snapshot_is_ready = disk.log_replaced || is_covered(&self.log);
         Some(WriteBatch {
             seq: disk.submitted,
             hard_state: std::mem::take(&mut disk.hard_state_changed).then_some(self.hard_state),
             snapshot: snapshot_is_ready && std::mem::take(&mut disk.snapshot_changed),
+            received: std::mem::take(&mut disk.received),
             replaces_log: std::mem::take(&mut disk.log_replaced),
             first,
             entries,

@@ -6,7 +6,8 @@ use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, StepDownReason};
 use crate::raft::invariants::ADVICE;
 use crate::raft::message::{AppendResult, Body, Entry};
-use crate::raft::{Raft, Role};
+use crate::raft::snapshot::IncomingSnapshot;
+use crate::raft::{Follower, Raft, Role};
 
 /// The state of a follower's next AppendEntries reply. One reply covers all messages received since
 /// the previous one, and another follows when more entries become durable.
@@ -20,6 +21,8 @@ pub(super) struct Acknowledgement {
     acknowledged: Index,
     /// Whether to reply even if the match index has not advanced.
     must_reply: bool,
+    /// Whether the reply to a snapshot chunk waits for the disk.
+    owes_chunk_reply: bool,
 }
 
 impl Raft {
@@ -160,6 +163,32 @@ impl Raft {
         }
     }
 
+    /// Delays the reply to a snapshot chunk, which makes the leader wait for this node's disk.
+    pub(super) fn defer_chunk_reply(&mut self) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.acknowledgement.owes_chunk_reply = true;
+        }
+    }
+
+    /// Sends that reply, once the disk has caught up.
+    pub(super) fn send_deferred_chunk_reply(&mut self) {
+        if let Some(IncomingSnapshot { last, offset: next_offset }) = self.incoming_snapshot
+            && !self.has_chunk_backlog()
+            && let Role::Follower(Follower {
+                leader: Some(leader), ref mut acknowledgement, ..
+            }) = self.role
+            && std::mem::take(&mut acknowledgement.owes_chunk_reply)
+        {
+            let Acknowledgement { stream, round, .. } = *acknowledgement;
+            self.send(leader, Body::InstallSnapshotReply { stream, round, last, next_offset });
+        }
+    }
+
+    /// Stops or resumes acknowledging new entries. To the leader, this looks like a slow disk.
+    pub fn hold_acknowledgements(&mut self, is_held: bool) {
+        self.held_at = is_held.then(|| self.held_at.unwrap_or(self.log.durable()));
+    }
+
     /// Sends one reply for all AppendEntries received since the previous reply, if one is needed.
     pub(super) fn send_acknowledgement(&mut self) {
         let Role::Follower(follower) = &mut self.role else { return };
@@ -167,6 +196,7 @@ impl Raft {
         let acknowledgement = &mut follower.acknowledgement;
         // Acknowledge only entries that match the leader's and are durable.
         let mut match_index = acknowledgement.verified.min(self.log.durable());
+        match_index = match_index.min(self.held_at.unwrap_or(match_index));
         if injected(Bug::AcknowledgesBeforeDurable) {
             match_index = acknowledgement.verified.min(self.log.last_index());
         }

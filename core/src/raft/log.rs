@@ -14,6 +14,48 @@ use crate::id::{EntryId, Index, Term, WriteSeq};
 use crate::injected::{Bug, injected};
 use crate::raft::membership::Configuration;
 use crate::raft::message::{Entry, Payload};
+use std::ops::{Add, Sub};
+
+/// The memory of an entry beyond [`Entry::size`], in bytes.
+const ENTRY_OVERHEAD_BYTES: usize = 32;
+
+/// The size of a part of the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogSize {
+    /// The number of entries.
+    pub entries: u64,
+    /// The sum of their [sizes](Entry::size).
+    pub bytes: usize,
+}
+
+impl LogSize {
+    /// The size of `entries`.
+    pub fn of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Self {
+        let sizes = entries.into_iter().map(|entry| Self { entries: 1, bytes: entry.size() });
+        sizes.fold(Self::default(), Add::add)
+    }
+
+    /// The approximate memory of the entries in bytes.
+    pub fn memory(self) -> usize {
+        self.bytes + self.entries as usize * ENTRY_OVERHEAD_BYTES
+    }
+}
+
+impl Add for LogSize {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { entries: self.entries + other.entries, bytes: self.bytes + other.bytes }
+    }
+}
+
+impl Sub for LogSize {
+    type Output = Self;
+
+    fn sub(self, part: Self) -> Self {
+        Self { entries: self.entries - part.entries, bytes: self.bytes - part.bytes }
+    }
+}
 
 /// The log. Invariants: `base.index <= last_index()` and `durable <= submitted <= last_index()`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -48,7 +48,7 @@ impl Entry {
 }
 
 /// A snapshot's metadata. The state machine's data is stored and sent separately.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotMeta {
     /// The last entry the snapshot includes.
     pub last: EntryId,
@@ -56,6 +56,17 @@ pub struct SnapshotMeta {
     pub time: ClusterTime,
     /// The configuration as of that entry.
     pub configuration: Configuration,
+}
+
+impl SnapshotMeta {
+    /// Includes the next entry of the log.
+    pub fn advance(&mut self, entry: &Entry) {
+        (self.last, self.time) =
+            (EntryId { term: entry.term, index: self.last.index.next() }, entry.time);
+        if let Payload::Configuration(configuration) = &entry.payload {
+            self.configuration.clone_from(configuration);
+        }
+    }
 }
 
 /// A message between nodes.

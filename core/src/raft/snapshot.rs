@@ -6,6 +6,7 @@
 use crate::bytes::Bytes;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
 use crate::injected::{Bug, injected};
+use crate::raft::disk::DiskHealth;
 use crate::raft::event::Event;
 use crate::raft::membership::Configurations;
 use crate::raft::message::{Body, Entry, SnapshotMeta};
@@ -48,7 +49,7 @@ pub struct Chunk {
 pub(super) struct IncomingSnapshot {
     pub(super) last: EntryId,
     /// The byte offset of the next expected chunk.
-    offset: u64,
+    pub(super) offset: u64,
 }
 
 impl Raft {
@@ -56,12 +57,14 @@ impl Raft {
     /// log up to there, except for entries that followers may still need. Returns `None` if no
     /// snapshot can be taken at that index, for example because the latest one already covers it.
     ///
-    /// At most `keep_bytes_max` bytes of the entries that it covers are retained.
+    /// At most `keep_bytes_max` bytes of the entries that it covers are retained. With
+    /// `keeps_for_all`, that includes what any follower lacks, even one that is down.
     pub fn compact(
         &mut self,
         now: Instant,
         applied: Index,
         keep_bytes_max: usize,
+        keeps_for_all: bool,
     ) -> Option<SnapshotMeta> {
         let before = self.begin_step(now);
         if applied <= self.snapshot_last().index || applied > self.commit {
@@ -77,13 +80,18 @@ impl Raft {
         let last = EntryId { term: *term, index: applied };
         let meta = SnapshotMeta { last, time: *time, configuration: configuration.clone() };
         self.snapshot = Some(meta.clone());
-        self.disk.snapshot_changed = true;
-        self.output.events.push(Event::SnapshotTaken { last });
-        let compacted = self.log.compact(self.compaction_index(applied, keep_bytes_max));
+        let compacted =
+            self.log.compact(self.compaction_index(applied, keep_bytes_max, keeps_for_all));
         self.output.compacted.push(compacted);
         self.configurations.0 = self.configurations.since(self.log.base().index).to_vec();
         before.check(self);
         Some(meta)
+    }
+
+    /// Adds the latest snapshot to a write, so that the log on disk can be compacted too.
+    pub fn save_snapshot(&mut self) {
+        self.disk.snapshot_changed = true;
+        self.output.events.push(Event::SnapshotTaken { last: self.snapshot_last() });
     }
 
     /// The index up to which the log can be compacted after a snapshot at `applied`.
@@ -91,12 +99,14 @@ impl Raft {
     /// A tail of recent entries is retained for followers that are slightly behind. More is
     /// retained for a follower that is catching up after a snapshot: under constant writes it would
     /// otherwise need one snapshot after another and never finish.
-    fn compaction_index(&self, applied: Index, bytes_max: usize) -> Index {
+    fn compaction_index(&self, applied: Index, bytes_max: usize, keeps_for_all: bool) -> Index {
         let limits = &self.config.limits;
         let is_catching_up = |&(node, p): &(&NodeId, &Progress)| {
             p.snapshot_bytes.is_some() && !p.is_in_snapshot() && !p.is_full && self.is_up(*node)
         };
-        let catching_up = self.followers().filter(is_catching_up);
+        let catching_up = self.followers().filter(|it| {
+            is_catching_up(it) || (keeps_for_all && it.1.match_index >= self.log.base().index)
+        });
         let slowest = catching_up.map(|(_, progress)| progress.match_index).min();
         let (mut index, mut entries, mut bytes) = (applied, 0, 0);
         while let Some(entry) = self.log.entry(index) {
@@ -138,9 +148,15 @@ impl Raft {
         leader.followers.values().any(needs_snapshot)
     }
 
-    /// Whether a follower that is receiving a snapshot has responded recently.
-    pub fn has_responsive_snapshot_receiver(&self) -> bool {
-        self.followers().any(|(node, progress)| progress.is_in_snapshot() && self.is_up(*node))
+    /// The least progress, in bytes, among the responsive followers that have received a part of
+    /// the snapshot.
+    pub fn least_received_bytes(&self) -> Option<u64> {
+        let receivers =
+            self.followers().filter(|(node, it)| it.is_in_snapshot() && self.is_up(**node));
+        receivers
+            .filter_map(|(_, progress)| progress.snapshot_bytes)
+            .filter(|bytes| *bytes > 0)
+            .min()
     }
 
     /// Sends `data` as the chunk for `request`; `done` marks the last chunk. Returns the next
@@ -186,7 +202,8 @@ impl Raft {
             self.incoming_snapshot = None;
             return self.mark_verified(last.index, true);
         }
-        if self.disk.is_full {
+        // A write has the chunks of only one snapshot.
+        if self.disk_health() != DiskHealth::Healthy || self.disk.log_replaced {
             // Drop the chunk. The leader resends it later.
             return;
         }
@@ -204,11 +221,14 @@ impl Raft {
             }
         }
         let next_offset = incoming.offset;
+        if self.has_chunk_backlog() {
+            return self.defer_chunk_reply();
+        }
         self.mark_round_replied(round);
         self.send(from, Body::InstallSnapshotReply { stream, round, last, next_offset });
     }
 
-    /// Takes the chunk received in the last step, for the caller to decode. The caller then calls
+    /// Takes the chunk received in the last step, for the caller to verify. The caller then calls
     /// [`Raft::install_snapshot`] after the last chunk, or [`Raft::reject_snapshot`] on an error.
     pub fn take_received_chunk(&mut self) -> Option<Chunk> {
         self.received_chunk.take()
@@ -219,7 +239,8 @@ impl Raft {
         self.incoming_snapshot.is_some()
     }
 
-    /// Replaces the log and the configuration with a fully received and decoded snapshot.
+    /// Replaces the log and the configuration with a fully received and verified snapshot. The
+    /// caller then loads it, and calls [`Raft::snapshot_loaded`].
     pub fn install_snapshot(&mut self, now: Instant, meta: SnapshotMeta) {
         let before = self.begin_step(now);
         let last = meta.last;
@@ -234,7 +255,7 @@ impl Raft {
             self.configuration_changed();
         }
         self.snapshot = Some(meta);
-        self.is_loading = false;
+        self.is_loading = true;
         self.disk.snapshot_changed = true;
         self.disk.log_replaced = true;
         self.output.events.push(Event::SnapshotInstalled { last });

@@ -2,10 +2,11 @@
 
 use crate::error::Error;
 use crate::id::{EntryId, Index};
-use crate::raft::message::{Entry, Payload};
+use crate::raft::log::LogSize;
+use crate::raft::message::Payload;
 use crate::replica::jobs::{Done, Job, JobResult, Query};
 use crate::replica::pending::{Origin, PendingCount};
-use crate::replica::{Dropped, PeerBody, Replica};
+use crate::replica::{PeerBody, Replica};
 use crate::request::{Applied, Reply};
 use crate::store::command::{Command, Outcome, Write};
 use crate::store::lease::LeaseInfo;
@@ -68,7 +69,7 @@ impl Replica {
     /// while a job applies the entry does not include it.
     fn advance_applied(&mut self, id: EntryId) {
         self.applied = id;
-        self.applied_bytes += self.raft.log().entry(id.index).map_or(0, Entry::size);
+        self.snapshots.on_applied(LogSize::of(self.raft.log().entry(id.index)));
         self.hash_if_at_target();
     }
 
@@ -99,7 +100,7 @@ impl Replica {
                     std::mem::swap(&mut self.store, &mut store);
                     self.on_applied(id, command, result);
                 }
-                self.effects.dropped.push(Dropped::Store(Box::new(store)));
+                self.drop_store(store);
             }
             Done::Hashed(hash) => self.on_hashed(hash),
             Done::Answered { ticket, result, work } => self.on_query_done(ticket, result, work),

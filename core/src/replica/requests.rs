@@ -163,9 +163,10 @@ impl Replica {
     /// If it cannot apply them, it does not keep the clients waiting: a write whose response needs
     /// none of the missing history is reported as successful, and any other as unknown.
     pub(super) fn complete_forwards(&mut self) {
-        let (is_blocked, now) = (self.is_apply_blocked(), self.now);
+        let has_state = !self.raft.is_loading();
+        let (is_blocked, now) = (has_state && self.is_apply_blocked(), self.now);
         while !self.is_out_of_work() {
-            let is_applied = self.pending.has_confirmed_forward(self.applied.index);
+            let is_applied = has_state && self.pending.has_confirmed_forward(self.applied.index);
             let is_due = |it: &PendingForward| is_applied || is_blocked || it.deadline <= now;
             let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
             let PendingForward { ticket, flow, txn, .. } = confirmed.forward;

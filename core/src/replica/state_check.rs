@@ -22,7 +22,6 @@ use crate::request::{StateCheckResult, StateCheckStatus};
 use crate::time::{ClusterTime, Instant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// The cluster version from which all members take part in checks, and compute the same hash.
 const CLUSTER_VERSION: u32 = 2;

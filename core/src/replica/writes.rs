@@ -162,7 +162,7 @@ impl Replica {
         self.writes.queue.serve(key)
     }
 
-    /// Refuses all waiting writes, because the node has stopped.
+    /// Refuses all waiting writes, because the node has stopped or has no state.
     pub(super) fn abandon_writes(&mut self) {
         while let Some((_, write)) = self.writes.queue.pop() {
             self.respond(write.origin, Err(Error::NotLeader { hint: None }));

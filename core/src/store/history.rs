@@ -20,7 +20,7 @@ const HISTORY_DIVISOR: u64 = 16;
 const EVICTION_DIVISOR: u64 = 16;
 
 /// The backlog may take this fraction of the quota.
-const BACKLOG_DIVISOR: u64 = 4;
+const BACKLOG_DIVISOR: u64 = 16;
 
 /// The compactions that the quota has forced since the store was created or read from a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +35,8 @@ pub struct Evictions {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Notes {
     evictions: Evictions,
+    /// A running total of the bytes that commands have added.
+    added_bytes: u64,
     /// The most bytes that one recent command has added, and the revision after it.
     largest_growth: (u64, Revision),
 }
@@ -55,6 +57,11 @@ impl Store {
         self.used_bytes() + self.mvcc.history_bytes_from(self.compact_revision())
     }
 
+    /// The bytes that commands have added since `clone` was made. This bounds what it costs.
+    pub(crate) fn bytes_added_since(&self, clone: &Self) -> u64 {
+        self.history_notes.added_bytes.saturating_sub(clone.history_notes.added_bytes)
+    }
+
     /// How many bytes of history the quota leaves room for.
     pub(crate) fn history_bytes_max(&self) -> u64 {
         let unused = |quota: u64| quota.saturating_sub(self.used_bytes());
@@ -65,6 +72,7 @@ impl Store {
     /// [`Store::total_bytes`] before that command.
     pub(super) fn fit_history(&mut self, bytes_before: u64) {
         let growth = self.total_bytes().saturating_sub(bytes_before);
+        self.history_notes.added_bytes += growth;
         if growth >= self.largest_growth() {
             self.history_notes.largest_growth = (growth, self.revision());
         }

@@ -109,8 +109,8 @@ impl Store {
         Ok(())
     }
 
-    /// After how many bytes of log a node must take a snapshot. The log is in memory, also at a
-    /// restart, and even a write that changes nothing adds to it.
+    /// After how many bytes of log a node must save a snapshot. The disk must hold that log, and
+    /// even a write that changes nothing adds to it.
     pub(crate) fn log_bytes_max(&self, limits: &Limits) -> usize {
         let bytes = self.quota.map(|quota| limits.backlog_bytes_min.max(quota / 2));
         bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)

@@ -203,6 +203,14 @@ impl Replay {
         Ok(())
     }
 
+    /// Removes the entries that are committed so far, and returns them with their indexes.
+    pub(super) fn take_committed(&mut self) -> impl Iterator<Item = (Index, Entry)> {
+        let Replayed { first, entries, commit, .. } = &mut self.replayed;
+        let count = commit.next().0.saturating_sub(first.0).min(entries.len() as u64);
+        first.0 += count;
+        (first.0 - count..first.0).map(Index).zip(entries.drain(..count as usize))
+    }
+
     /// Returns the recovered state after the last segment.
     ///
     /// # Errors

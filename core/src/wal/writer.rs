@@ -65,12 +65,16 @@ impl Wal {
     /// Returns the operations that make `write` durable, once they are executed and synced.
     pub fn append(&mut self, write: &Write) -> Vec<Op> {
         let mut ops = Vec::new();
+        ops.extend(
+            write.received.iter().cloned().map(|(offset, bytes)| Op::Receive { offset, bytes }),
+        );
+        ops.extend(write.installed.as_ref().map(|meta| Op::StoreReceived(meta.last)));
         ops.extend(write.snapshot.clone().map(Op::StoreSnapshot));
         self.append_record(
             Body {
                 hard_state: write.hard_state,
-                snapshot: write.snapshot.as_ref().map(|snapshot| snapshot.meta.clone()),
-                replaces_log: write.replaces_log,
+                snapshot: write.snapshot_meta().cloned(),
+                replaces_log: write.installed.is_some(),
                 first: write.first,
                 entries: write.entries[..].into(),
                 commit: write.commit,

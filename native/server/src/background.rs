@@ -24,7 +24,7 @@ pub(crate) fn spawn<T: Send + 'static>(
 }
 
 /// Lowers the priority of the calling thread. Best effort; does nothing outside Linux.
-pub(crate) fn lower_priority() {
+fn lower_priority() {
     // On Linux, setpriority(2) affects the calling thread and not the whole process.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::setpriority_process(None, NICE);

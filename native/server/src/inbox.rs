@@ -11,10 +11,11 @@ pub(crate) use watch::{WatchSink, WatchStream, Watched};
 
 use crate::budget::Charge;
 use crate::storage::recovery::RecoveryError;
+use crate::storage::spool::StateClone;
 use raft_core::config::{Limits, Timing};
 use raft_core::error::Error;
 use raft_core::fair::Holder;
-use raft_core::id::{Incarnation, NodeId, Ticket};
+use raft_core::id::{EntryId, Incarnation, NodeId, Ticket};
 use raft_core::replica::{Envelope, JobResult};
 use raft_core::request::{Request, Response};
 use raft_core::store::auth::Caller;
@@ -60,11 +61,11 @@ pub enum Inbound {
     /// A message on a watch stream, with its place among those that the stream may queue.
     Watch(Ticket, Caller, WatchRequest, Option<OwnedSemaphorePermit>),
     /// Asks for a clone of the applied state, for a backup.
-    CloneState(oneshot::Sender<Snapshot>),
+    CloneState(oneshot::Sender<StateClone>),
     /// A job of the replica has finished.
     JobDone(JobResult),
-    /// The result of loading the node's snapshot at startup.
-    SnapshotLoaded(Result<Box<Snapshot>, RecoveryError>),
+    /// The result of loading the state after this entry.
+    SnapshotLoaded(EntryId, Result<Box<Snapshot>, RecoveryError>),
 }
 
 /// The sending half of the driver's input queues.

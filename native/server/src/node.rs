@@ -39,7 +39,6 @@ use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use driver::Driver;
 use futures_util::future::OptionFuture;
-use loader::SnapshotLoader;
 use raft_core::config::{Config, Limits};
 use raft_core::id::Incarnation;
 use raft_core::raft::membership::{Configuration, Member};
@@ -175,7 +174,7 @@ async fn run_incarnation(
     api.hosts.set_names(options.allowed_hosts.clone());
     let api = Arc::new(api);
     let has_quarantined_files = opened.has_quarantined_files;
-    let snapshot = opened.snapshot.take();
+    let state = opened.take_state(node.inbox.limits().log_keep_bytes);
     let (mut replica, writer, disk_state, thread) =
         restore(options, &node, opened, clock, is_marked)?;
     replica.set_quota(options.id, node.identity.incarnation, quota_bytes);
@@ -193,19 +192,20 @@ async fn run_incarnation(
     }
     warn_if_moved(options, replica.raft().configuration());
 
-    let load = |snapshot| SnapshotLoader::start(snapshot, node.inbox.clone(), node.fatal.clone());
-    let loader = snapshot.map(load).transpose().map_err(StartupError::cannot_start)?;
     threads.server = Some(Server::start(&api, listener)?);
     tokio::spawn(quota::measure_disk(options.data_dir.clone(), node.clone()));
     if let Some(release) = control.hooks.release_memory {
         tokio::spawn(memory::release_periodically(release));
     }
     tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
-    let driver =
+    let mut driver =
         Driver::new(api.clone(), replica, clock, writer, console.clone(), has_quarantined_files);
+    if let Some(state) = state {
+        driver.load(state);
+    }
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
     // so sees their input as one batch.
-    let driver = tokio::spawn(driver.with_loader(loader).run(inbound, disk_state));
+    let driver = tokio::spawn(driver.run(inbound, disk_state));
     let fatal = control.fatal.clone();
     tokio::spawn(async move {
         if driver.await.is_err_and(|error| error.is_panic()) {

@@ -5,7 +5,7 @@
 //! has the durable file operations, `name` the file names, and [`identity`] the identity file.
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
 //! on memory and disk space. [`backup`] reads and writes backup files, and [`export`] and
-//! [`restore`] convert between them and data directories.
+//! [`restore`] convert between them and data directories. [`pacing`] bounds the cost of clones.
 
 pub(crate) mod backup;
 pub(crate) mod bootstrap_marker;
@@ -17,9 +17,11 @@ pub(crate) mod export;
 pub(crate) mod identity;
 mod live_files;
 mod name;
+pub(crate) mod pacing;
 mod preallocate;
 pub(crate) mod process;
 pub(crate) mod recovery;
 pub(crate) mod restore;
+pub(crate) mod spool;
 pub(crate) mod superseded;
 pub(crate) mod writer;

@@ -57,7 +57,7 @@ impl DiskModel {
     pub(super) fn submit(&mut self, write: &Write) {
         let pending = Pending {
             hard_state: write.hard_state,
-            snapshot: write.snapshot.as_ref().map(|snapshot| snapshot.meta.last),
+            snapshot: write.snapshot_meta().map(|meta| meta.last),
             first: write.first,
             terms: write.entries.iter().map(|entry| entry.term).collect(),
             commit: write.commit,

@@ -33,6 +33,8 @@ pub struct View<'a> {
     pub disk_is_full: bool,
     /// Whether it is receiving a leader's snapshot.
     pub is_receiving_snapshot: bool,
+    /// Whether it is loading its state, so that `store` is only a placeholder.
+    pub is_loading: bool,
     /// Whether it tells its clients that it is behind or isolated.
     pub is_unavailable: bool,
     /// The configuration it currently uses.
@@ -64,6 +66,7 @@ impl<'a> View<'a> {
             snapshot: raft.snapshot_last(),
             disk_is_full: raft.disk_is_full(),
             is_receiving_snapshot: raft.is_receiving_snapshot(),
+            is_loading: raft.is_loading(),
             is_unavailable: replica.availability() != Availability::Serving,
             configuration: raft.configuration(),
             log: raft.log(),

@@ -16,8 +16,8 @@ use raft_core::config::Config;
 use raft_core::fair::{Accounts, Holder, Share};
 use raft_core::id::{NodeId, Process};
 use raft_core::raft::event::Event as RaftEvent;
+use raft_core::raft::log::LogSize;
 use raft_core::replica::{Effects, Input, Replica};
-use raft_core::request::StoreStatus;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::time::Instant;
 use raft_core::wal::Snapshot;
@@ -48,7 +48,7 @@ impl Sim {
         };
         let node = &mut self.nodes[index];
         self.coverage.sometimes.hit_if(node.disk.is_corrupt(), Point::CorruptionHarmless);
-        let recovered = node.disk.open(self.now, found, &mut self.coverage.sometimes);
+        let mut recovered = node.disk.open(self.now, found, &mut self.coverage.sometimes);
         if recovered.has_stale_record {
             let facts = format!("node {} has a torn write that could reappear", node.id);
             return Err(CheckFailure { property: Property::Recovery, facts });
@@ -57,9 +57,6 @@ impl Sim {
         let is_checked = self.violation.is_none();
         let restart =
             is_checked.then(|| self.checker.on_start(node.id, &recovered.durable)).transpose()?;
-        if is_checked && let Some(Snapshot { meta, store }) = &recovered.snapshot {
-            self.checker.on_snapshot_read(node.id, meta.last.index, store)?;
-        }
         node.starts += 1;
         node.clock = node.clock.restarted(self.now, self.clocks.origin(self.now));
         if let Some(restart) = restart {
@@ -84,7 +81,21 @@ impl Sim {
         } else {
             now
         };
+        let mut skipped = LogSize::default();
+        if self.options.native_fast_paths {
+            skipped = recovered.durable.skip_committed(config.limits.log_keep_bytes);
+        }
+        if let Some(meta) = recovered.durable.snapshot.as_ref().filter(|_| skipped.entries > 0) {
+            self.coverage.sometimes.hit(Point::StateRebuilt);
+            let rebuilt =
+                node.disk.rebuild(recovered.snapshot.unwrap_or_default(), meta.last.index);
+            recovered.snapshot = Some(rebuilt.map_err(|error| cannot_load(node.id, error))?);
+        }
+        if is_checked && let Some(Snapshot { meta, store }) = &recovered.snapshot {
+            self.checker.on_snapshot_read(node.id, meta.last.index, store)?;
+        }
         let mut replica = Replica::restore(config, recovered.durable, silent_since);
+        replica.set_skipped(skipped);
         if self.options.timing.state_check_interval.is_some() {
             for id in 1..=self.options.nodes + self.options.spares {
                 replica.set_supported_version(NodeId(id), CLUSTER_VERSION_MAX);
@@ -104,18 +115,29 @@ impl Sim {
         let capacity = capacities[(mix(self.options.seed ^ node.starts << 32) % 3) as usize];
         let has_store_clients = self.options.store().is_some_and(|store| store.clients > 0);
         node.memory = Memory::new(capacity.filter(|_| has_store_clients));
-        node.loading = recovered.snapshot;
-        let load_max = self.options.load_max;
-        if node.loading.is_some() && !load_max.is_zero() && !node.load_hangs {
+        if node.disk_is_full {
+            node.receive(Input::DiskFull(true));
+        }
+        if let Some(snapshot) = recovered.snapshot {
+            self.begin_load(index, snapshot);
+        }
+        self.run(index, false)
+    }
+
+    /// Gives a node its snapshot, at once or after a random delay.
+    fn begin_load(&mut self, index: usize, snapshot: Snapshot) {
+        let (node, load_max) = (&mut self.nodes[index], self.options.load_max);
+        self.coverage.sometimes.hit_if(node.loading.is_some(), Point::LoadedObsoleteSnapshot);
+        self.queue.cancel(node.loaded.take());
+        // An earlier load may finish just before it is cancelled.
+        node.load(self.now);
+        node.loading = Some(snapshot);
+        if !load_max.is_zero() && !node.load_hangs {
             let latency = self.disk_random.duration(Duration::ZERO, load_max);
             node.loaded = Some(self.queue.at(self.now + latency, Event::Loaded(node.id)));
         } else if !node.load_hangs {
             node.load(self.now);
         }
-        if node.disk_is_full {
-            node.receive(Input::DiskFull(true));
-        }
-        self.run(index, false)
     }
 
     /// Tells a node the quota of every node, as their hellos would.
@@ -205,6 +227,7 @@ impl Sim {
         let node = &mut self.nodes[index];
         let Some(replica) = &mut node.replica else { return Ok(()) };
         let effects = take(replica, &mut node.memory);
+        replica.defragment();
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
             recorder.add(index, &effects);
@@ -221,13 +244,8 @@ impl Sim {
                 RaftEvent::SnapshotTaken { .. } => self.counters.snapshots_taken += 1,
                 RaftEvent::SnapshotInstalled { .. } => {
                     self.counters.snapshots_installed += 1;
-                    let StoreStatus { watches, leases, .. } = replica.status().store;
-                    self.coverage.sometimes.hit_if(watches > 0, Point::SnapshotUnderWatches);
-                    self.coverage.sometimes.hit_if(leases > 0, Point::SnapshotWithLeases);
-                    let is_large = replica.store().len() >= 512;
-                    self.coverage.sometimes.hit_if(is_large, Point::LargeSnapshotInstalled);
-                    let has_auth = replica.store().auth().is_enabled();
-                    self.coverage.sometimes.hit_if(has_auth, Point::SnapshotWithAuth);
+                    let has_watches = replica.status().store.watches > 0;
+                    self.coverage.sometimes.hit_if(has_watches, Point::SnapshotUnderWatches);
                 }
                 _ => {}
             }
@@ -272,6 +290,11 @@ impl Sim {
                 continue;
             }
             self.respond(id, ticket, response)?;
+        }
+        if let Some(meta) = effects.load {
+            let snapshot = self.nodes[index].disk.read_snapshot(&meta);
+            self.begin_load(index, snapshot.map_err(|error| cannot_load(id, error))?);
+            self.schedule_run(index);
         }
         self.trigger_faults(id, &effects.events);
         self.schedule_timer(index);
@@ -388,4 +411,9 @@ impl Sim {
         self.begin_sync(index);
         self.deliver(id, Input::Persisted(seq))
     }
+}
+
+fn cannot_load(node: NodeId, error: impl std::fmt::Display) -> CheckFailure {
+    let facts = format!("node {node} cannot load its state: {error}");
+    CheckFailure { property: Property::Recovery, facts }
 }

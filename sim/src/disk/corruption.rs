@@ -103,7 +103,7 @@ impl Disk {
         }
         match bytes {
             Some(bytes) => {
-                self.synced.snapshots.insert(name, SnapshotFile::Corrupted(Bytes::from(bytes)))
+                self.synced.snapshots.insert(name, SnapshotFile::Encoded(Bytes::from(bytes)))
             }
             None => self.synced.snapshots.remove(&name),
         };

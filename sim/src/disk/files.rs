@@ -19,6 +19,8 @@ pub(super) struct Files {
     pub(super) identity: Identity,
     pub(super) segments: BTreeMap<u64, Pages>,
     pub(super) snapshots: BTreeMap<EntryId, SnapshotFile>,
+    /// The chunks of a leader's snapshot.
+    pub(super) received: Vec<Bytes>,
     pub(super) spares: Vec<Pages>,
 }
 
@@ -27,14 +29,14 @@ pub(super) struct Files {
 #[derive(Clone, Debug)]
 pub(super) enum SnapshotFile {
     Intact(Arc<Snapshot>),
-    Corrupted(Bytes),
+    Encoded(Bytes),
 }
 
 impl SnapshotFile {
     pub(super) fn read(&self) -> Vec<u8> {
         match self {
             Self::Intact(intact) => snapshot::encode(&intact.meta, &intact.store),
-            Self::Corrupted(bytes) => bytes.to_vec(),
+            Self::Encoded(bytes) => bytes.to_vec(),
         }
     }
 }
@@ -54,7 +56,9 @@ pub(super) fn written(op: &Op) -> Range<usize> {
     match op {
         Op::OpenSegment { header, .. } => 0..header.len(),
         Op::Write { offset, bytes, .. } => *offset as usize..*offset as usize + bytes.len(),
-        Op::StoreSnapshot(_) | Op::Retire { .. } => 0..0,
+        Op::StoreSnapshot(_) | Op::Receive { .. } | Op::StoreReceived(_) | Op::Retire { .. } => {
+            0..0
+        }
     }
 }
 
@@ -72,7 +76,8 @@ impl Files {
                 let first = self.segments.first_key_value();
                 sometimes.hit_if(first.is_some_and(|(n, _)| n < segment), Point::SegmentRetired);
             }
-            Op::StoreSnapshot(_) | Op::Write { .. } => {}
+            Op::StoreSnapshot(_) | Op::Receive { .. } | Op::StoreReceived(_) | Op::Write { .. } => {
+            }
         }
     }
 
@@ -89,6 +94,13 @@ impl Files {
         match op {
             Op::StoreSnapshot(snapshot) => {
                 self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.into()));
+            }
+            Op::Receive { offset: 0, bytes } => self.received = vec![bytes],
+            Op::Receive { bytes, .. } => self.received.push(bytes),
+            Op::StoreReceived(last) => {
+                let chunks = std::mem::take(&mut self.received);
+                let bytes = chunks.iter().map(|chunk| &chunk[..]).collect::<Vec<_>>().concat();
+                self.snapshots.insert(last, SnapshotFile::Encoded(bytes.into()));
             }
             Op::OpenSegment { .. } | Op::Write { .. } => {
                 if let Some((segment, offset, bytes)) = self.write_target(op) {
@@ -147,7 +159,10 @@ impl Files {
                 (number, 0, header)
             }
             Op::Write { number, offset, bytes } => (number, offset as usize, bytes),
-            Op::StoreSnapshot(_) | Op::Retire { .. } => return None,
+            Op::StoreSnapshot(_)
+            | Op::Receive { .. }
+            | Op::StoreReceived(_)
+            | Op::Retire { .. } => return None,
         };
         Some((self.segments.get_mut(&number)?, offset, bytes))
     }

@@ -52,6 +52,7 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         reply_bytes_max: vary!(reply_bytes_max: 16 << 10),
         prefetch_keys_min: vary!(prefetch_keys_min: 0),
         backlog_bytes_min: vary!(backlog_bytes_min: 0, 1 << 10),
+        log_bytes_max: vary!(log_bytes_max: 2 << 10, 16 << 10),
     }
 }
 
@@ -70,6 +71,7 @@ pub(super) fn enlarge(limits: Limits, random: &mut Random) -> Limits {
         write_window_bytes: limits.write_window_bytes.max(1 << 20),
         inflight_bytes_max: limits.inflight_bytes_max.max(32 << 10),
         snapshot_log_bytes: limits.snapshot_log_bytes.max(64 << 10),
+        log_bytes_max: limits.log_bytes_max.max(256 << 10),
         snapshot_log_entries: limits.snapshot_log_entries.max(100),
         snapshot_chunk_bytes: random.pick(&[16 << 10, 128 << 10]),
         inline_work_max: random.pick(&[100, 2_048]),

@@ -296,6 +296,7 @@ fn view<'a>(
         snapshot: node.snapshot,
         disk_is_full: false,
         is_receiving_snapshot: false,
+        is_loading: false,
         is_unavailable: false,
         configuration,
         log,

@@ -7,6 +7,7 @@ use crate::request::{Consistency, Request, Response};
 use crate::store::auth::Caller;
 use crate::store::command::{CLUSTER_VERSION_MAX, Command, Condition, Read, Write};
 use StateCheckResult::{Diverged, NoMajority, Verified};
+use std::time::Duration;
 
 const STEP: Duration = Duration::from_millis(10);
 const INTERVAL: Duration = Duration::from_secs(10);

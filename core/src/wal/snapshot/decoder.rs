@@ -25,6 +25,8 @@ pub struct Decoder {
     decoded: Option<Decoded>,
     /// Whether the snapshot may be of [`LEGACY_VERSION`] or, after the header, whether it is.
     is_legacy: bool,
+    /// Whether only the first part is decoded.
+    skips_data: bool,
 }
 
 /// The state decoded so far.
@@ -48,6 +50,11 @@ impl Decoder {
     /// of that version may be applied to the result.
     pub fn for_backup() -> Self {
         Self { is_legacy: true, ..Self::default() }
+    }
+
+    /// A decoder that verifies the metadata and the checksum, and leaves the store empty.
+    pub fn verifying() -> Self {
+        Self { skips_data: true, ..Self::default() }
     }
 
     /// The store's cluster version, once the first part is decoded. No checksum has confirmed it.
@@ -81,9 +88,10 @@ impl Decoder {
                 return Err(SnapshotError::Corrupt);
             }
             let Some(part) = rest.get(..length) else { break };
+            let is_skipped = self.skips_data && self.decoded.is_some();
             if length == 0 {
                 self.next = Next::Checksum;
-            } else if !add_part(part, self.is_legacy, &mut self.decoded) {
+            } else if !is_skipped && !add_part(part, self.is_legacy, &mut self.decoded) {
                 return Err(SnapshotError::Corrupt);
             }
             consumed += LENGTH_BYTES + length;

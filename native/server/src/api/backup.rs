@@ -1,13 +1,12 @@
 //! Streams a backup of the running cluster, for the WebSocket protocol and the etcd API.
 //!
 //! The driver only clones the store, which takes constant time. A low-priority thread encodes the
-//! clone, and stays at most a few chunks ahead of the client.
+//! clone, and stays at most a few chunks ahead of the client, or else writes the rest to a file.
 
 use crate::api::Api;
 use crate::background;
-use crate::backup::format::Chunks;
-use crate::backup::{Backup, Source};
 use crate::inbox::{Inbound, Responder};
+use crate::storage::spool::Chunk;
 use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::Revision;
@@ -16,18 +15,24 @@ use raft_core::store::command::Read;
 use raft_core::store::range::{KeyRange, Range};
 use raft_core::wire::Frame;
 use raft_net::websocket::{self, ConnectionError, Encoding, Socket, with_send_timeout};
+use std::io;
 use std::sync::Arc;
+use std::thread::{Thread, park_timeout};
 use std::time::Duration;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::yield_now;
 use tracing::info;
 
-/// How many backups a node streams at once. Each keeps the versions alive that are replaced while
-/// it runs, so a store that takes more than half of its quota allows only one.
+/// How many backups a node streams at once. Each may need a temporary file as large as itself,
+/// so a store that takes more than half of its quota allows only one.
 const BACKUPS_MAX: usize = 2;
 
 /// How many encoded chunks may wait for the client.
 const CHUNKS_AHEAD: usize = 2;
+
+/// How long the encoder waits for the client before it checks what its clone costs.
+const WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// A backup is abandoned if its client accepts no chunk for this long.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,7 +55,8 @@ impl Default for Backups {
 pub(crate) struct BackupStream {
     /// The revision of the backup.
     pub revision: Revision,
-    chunks: mpsc::Receiver<(Vec<u8>, u64)>,
+    chunks: mpsc::Receiver<Result<Chunk, Error>>,
+    encoder: Thread,
 }
 
 impl BackupStream {
@@ -64,9 +70,10 @@ impl BackupStream {
         let retried = |sender| Responder::Call(sender, None);
         api.node.inbox.submit(caller.clone(), Read::Range(range).into(), retried).await?;
         api.auth.users().require_root(caller)?;
-        let (sender, snapshot) = oneshot::channel();
+        let (sender, clone) = oneshot::channel();
         api.node.inbox.send_for_client(Inbound::CloneState(sender));
-        let snapshot = snapshot.await.map_err(|_| Error::NoQuorum)?;
+        let clone = clone.await.map_err(|_| Error::Incomplete)?;
+        let snapshot = &clone.snapshot;
         snapshot.store.auth().require_root(caller)?;
         let is_large =
             snapshot.store.quota().is_some_and(|it| snapshot.store.total_bytes() > it / 2);
@@ -74,26 +81,34 @@ impl BackupStream {
         let permit = api.backups.0.clone().try_acquire_many_owned(permits).map_err(|_| BUSY)?;
         let revision = snapshot.store.revision();
         info!(%revision, "sending a backup to {caller}");
-        let backup = Backup::new(Source::Cluster, api.node.identity.cluster, snapshot);
+        let cluster = api.node.identity.cluster;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let encode = move || {
-            let mut chunks = Chunks::new(backup);
-            while let Some(chunk) = chunks.next() {
-                if sender.blocking_send((chunk, chunks.remaining_bytes())).is_err() {
-                    info!(%revision, "backup abandoned: its client has left or stopped reading");
-                    break;
+            let send = |chunk| match sender.try_send(Ok(chunk)) {
+                Ok(()) => Ok(None),
+                Err(TrySendError::Full(chunk)) => {
+                    park_timeout(WAIT_MAX);
+                    Ok(chunk.ok())
                 }
+                Err(TrySendError::Closed(_)) => {
+                    Err(io::Error::other("its client has left or stopped reading"))
+                }
+            };
+            if let Err(error) = clone.stream(cluster, send) {
+                info!(%revision, "backup abandoned: {error}");
+                let _ = sender.blocking_send(Err(Error::DiskFull));
             }
-            drop(chunks);
             drop(permit);
         };
-        background::spawn("backup", encode).map_err(|_| BUSY)?;
-        Ok(Self { revision, chunks })
+        let encoder = background::spawn("backup", encode).map_err(|_| BUSY)?.thread().clone();
+        Ok(Self { revision, chunks, encoder })
     }
 
-    /// The next chunk of the file and the number of bytes after it, or `None` at the end.
-    pub(crate) async fn next(&mut self) -> Option<(Vec<u8>, u64)> {
-        self.chunks.recv().await
+    /// The next chunk of the file, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Chunk>, Error> {
+        let chunk = self.chunks.recv().await;
+        self.encoder.unpark();
+        chunk.transpose()
     }
 }
 
@@ -110,7 +125,9 @@ pub(super) async fn send(
     let sending = async {
         let mut backup =
             BackupStream::start(api, caller).await.map_err(ConnectionError::Protocol)?;
-        while let Some((data, remaining_bytes)) = backup.next().await {
+        while let Some((data, remaining_bytes)) =
+            backup.next().await.map_err(ConnectionError::Protocol)?
+        {
             let (revision, data) = (backup.revision, data.into());
             let frame = Frame::BackupChunk { revision, remaining_bytes, data };
             let message = websocket::encode(&frame, encoding);

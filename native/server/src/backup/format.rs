@@ -87,12 +87,14 @@ pub(crate) struct Chunks {
 }
 
 impl Chunks {
-    /// Encodes the whole state once to measure it, which may take seconds.
-    pub(crate) fn new(backup: Backup) -> Self {
+    /// Encodes the whole state once to measure it, which may take seconds. Passes the length of
+    /// each chunk to `on_measured`.
+    pub(crate) fn new(backup: Backup, on_measured: impl Fn(usize)) -> Self {
         let mut encoder = Encoder::new(backup.snapshot, CHUNK_BYTES);
         let mut snapshot_bytes = 0;
         loop {
             let Some((chunk, is_last)) = encoder.chunk(snapshot_bytes) else { continue };
+            on_measured(chunk.len());
             snapshot_bytes += chunk.len() as u64;
             if is_last {
                 break;
@@ -281,7 +283,7 @@ mod tests {
     }
 
     fn encode(backup: Backup) -> Vec<u8> {
-        Chunks::new(backup).collect::<Vec<_>>().concat()
+        Chunks::new(backup, drop).collect::<Vec<_>>().concat()
     }
 
     fn read(bytes: &[u8]) -> Result<Backup, FormatError> {

@@ -9,16 +9,16 @@ mod clients;
 
 use crate::api::Api;
 use crate::api::observers::PendingReport;
-use crate::background;
 use crate::error::StartupError;
 use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs};
 use crate::node::control::Console;
-use crate::node::loader::SnapshotLoader;
+use crate::node::loader::Loader;
 use crate::node::monitor::{Monitor, RequestKind};
 use crate::node::quota::{QuotaLog, stop_if_too_small};
 use crate::node::transcript::Transcript;
 use crate::storage::identity::Identity;
-use crate::storage::recovery::{RecoveryError, unsupported_error};
+use crate::storage::recovery::{RecoveryError, StoredState, unsupported_error};
+use crate::storage::spool::StateClone;
 use crate::storage::writer::{DiskState, WriterHandle, disk_error};
 use crate::transport::links::Links;
 use crate::transport::{Leadership, LocalNode};
@@ -62,8 +62,7 @@ pub(crate) struct Driver {
     quota_log: QuotaLog,
     /// The disk state that the replica was last told about.
     reported: DiskState,
-    /// Set if the node started with a snapshot, which is loaded in the background.
-    loader: Option<SnapshotLoader>,
+    loader: Loader,
     /// Whether there are quarantined files to delete once this incarnation is a voter.
     has_quarantined_files: bool,
     last_ticket: Ticket,
@@ -99,7 +98,7 @@ impl Driver {
             console,
             quota_log: QuotaLog::default(),
             reported: DiskState::default(),
-            loader: None,
+            loader: Loader::default(),
             has_quarantined_files,
             last_ticket: Ticket(0),
             next_report: PendingReport::default(),
@@ -110,9 +109,12 @@ impl Driver {
         driver
     }
 
-    /// Attaches the loader, whose priority the driver lowers once another node is the leader.
-    pub(crate) fn with_loader(self, loader: Option<SnapshotLoader>) -> Self {
-        Self { loader, ..self }
+    /// Loads the state that the replica waits for, in the background.
+    pub(crate) fn load(&mut self, state: StoredState) {
+        self.replica.set_skipped(state.skipped);
+        if let Err(error) = self.loader.load(state, &self.node) {
+            self.node.fatal.set(StartupError::cannot_start(error));
+        }
     }
 
     /// Runs until a fatal error, or until all senders of the inbox are dropped.
@@ -155,7 +157,8 @@ impl Driver {
             let raft = self.replica.raft();
             self.writer.set_commit(raft.durable_commit());
             self.node.known_commit.store(raft.known_commit().0, Ordering::Relaxed);
-            let deadline = self.replica.deadline();
+            let deadline =
+                if self.replica.defragment() { self.clock.now() } else { self.replica.deadline() };
             // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
             // on this thread must still get their turn.
             if !inbound.clients.is_empty() || self.batcher.deadline() <= self.clock.now() {
@@ -239,10 +242,18 @@ impl Driver {
                     }
                     self.replica.step(now, Input::Watch { stream, flow, caller, request });
                 }
-                Inbound::CloneState(reply) => drop(reply.send(self.replica.clone_state())),
+                Inbound::CloneState(reply) => {
+                    if let Some(snapshot) = self.replica.clone_state() {
+                        let _ = reply.send(StateClone::new(snapshot, &self.writer));
+                    }
+                }
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
-                Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load_snapshot(now, *snapshot),
-                Inbound::SnapshotLoaded(Err(error)) if self.replica.raft().is_loading() => {
+                Inbound::SnapshotLoaded(_, Ok(snapshot)) => {
+                    self.replica.load_snapshot(now, *snapshot);
+                }
+                Inbound::SnapshotLoaded(last, Err(error))
+                    if last == self.replica.raft().snapshot_last() =>
+                {
                     match error {
                         RecoveryError::Corrupt(reason) => drop(self.node.data_loss.set(reason)),
                         RecoveryError::Unsupported(file, format) => {
@@ -254,7 +265,7 @@ impl Driver {
                     }
                 }
                 // A snapshot from the leader has already replaced the unreadable one.
-                Inbound::SnapshotLoaded(Err(_)) => {}
+                Inbound::SnapshotLoaded(_, Err(_)) => {}
             }
         }
         if self.node.inbox.take_abandoned() {
@@ -302,7 +313,7 @@ impl Driver {
         let now = self.clock.now();
         let build_report = |collector: &mut Collector| collector.take(now, &self.replica);
         self.api.observers.publish(&mut self.next_report, &effects, now, build_report);
-        let Effects { write, send, reply, watch, jobs, events, dropped } = effects;
+        let Effects { write, load, send, reply, watch, jobs, events, dropped } = effects;
         self.publish_state();
         if now >= self.monitor.deadline() {
             self.monitor.poll(now, &self.replica.status());
@@ -310,8 +321,10 @@ impl Driver {
         self.monitor.on_effects(now, &events, self.replica.raft());
         jobs.into_iter().for_each(|job| self.start_job(job));
         if !dropped.is_empty() {
-            // Freeing a large state is slow. It happens here only if no thread can be spawned.
-            let _ = background::spawn("drop", move || drop(dropped));
+            self.loader.free(dropped);
+        }
+        if let Some(meta) = load {
+            self.load(StoredState::of(&self.writer.dir, *meta));
         }
         if let Some(write) = write {
             self.writer.write(write);
@@ -331,17 +344,16 @@ impl Driver {
             self.clients.send_watched(stream, response);
         }
         for event in &events {
-            match (event, &self.loader) {
-                (Event::ConfigurationAdopted { configuration, .. }, _) => {
+            match event {
+                Event::ConfigurationAdopted { configuration, .. } => {
                     self.adopt_configuration(configuration);
                 }
-                (Event::Superseded { by }, _) => {
+                Event::Superseded { by } => {
                     let _ = self.node.superseded_by.set(*by);
                 }
-                (Event::Diverged { .. }, _) => {
+                Event::Diverged { .. } => {
                     let _ = self.node.diverged.set(());
                 }
-                (Event::LeaderKnown { .. }, Some(loader)) => loader.lower_priority(),
                 _ => {}
             }
         }

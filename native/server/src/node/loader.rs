@@ -1,53 +1,61 @@
-//! Loads the node's snapshot in the background at startup.
+//! Loads the node's state in the background: at startup, and after a leader has sent a snapshot.
 //!
-//! A large snapshot takes seconds. Meanwhile the node already votes, accepts entries and may even
+//! A large state takes seconds. Meanwhile the node already votes, accepts entries and may even
 //! become the leader. Only clients have to wait.
 
 use crate::background;
-use crate::fatal::Fatal;
-use crate::inbox::{Inbound, Inbox};
-use crate::storage::recovery::StoredSnapshot;
+use crate::inbox::Inbound;
+use crate::storage::recovery::StoredState;
+use crate::transport::LocalNode;
+use raft_core::replica::Dropped;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::Builder;
+use std::thread::{Builder, JoinHandle};
 use tracing::info;
 
-/// A handle to the thread that loads the snapshot and sends it to the driver.
-#[derive(Debug)]
-pub(crate) struct SnapshotLoader {
-    is_low_priority: Arc<AtomicBool>,
+/// The threads that load and free states. A load waits for the others, so that two states are never
+/// in memory together.
+#[derive(Debug, Default)]
+pub(crate) struct Loader {
+    threads: Vec<JoinHandle<()>>,
+    /// The latest load goes on for as long as this exists.
+    wanted: Arc<()>,
 }
 
-impl SnapshotLoader {
-    /// Starts the thread. Logs the start and the end if the snapshot has 1 MiB or more.
+impl Loader {
+    /// Frees large values, which is slow. That happens here only if no thread can be spawned.
+    pub(crate) fn free(&mut self, dropped: Vec<Dropped>) {
+        self.threads.retain(|thread| !thread.is_finished());
+        self.threads.extend(background::spawn("drop", move || drop(dropped)));
+    }
+
+    /// Cancels any earlier load, and starts one that sends its result to the driver. Logs the start
+    /// and the end if there is 1 MiB or more to read.
     ///
     /// # Errors
     /// The operating system cannot create another thread.
-    pub(crate) fn start(snapshot: StoredSnapshot, inbox: Inbox, fatal: Fatal) -> io::Result<Self> {
-        let is_low_priority = Arc::new(AtomicBool::new(false));
-        let flag = is_low_priority.clone();
-        let adjust_priority = move || {
-            if flag.load(Ordering::Relaxed) {
-                background::lower_priority();
+    pub(crate) fn load(&mut self, state: StoredState, node: &LocalNode) -> io::Result<()> {
+        let earlier = std::mem::take(self).threads;
+        let (wanted, inbox, fatal) =
+            (Arc::downgrade(&self.wanted), node.inbox.clone(), node.fatal.clone());
+        let load = move || {
+            earlier.into_iter().for_each(|thread| drop(thread.join()));
+            let size_mib = state.size_mib();
+            if size_mib > 0 {
+                info!(size_mib, "loading the snapshot; client requests wait until it is loaded");
             }
-        };
-        let size_mib = snapshot.size_mib();
-        if size_mib > 0 {
-            info!(size_mib, "loading the snapshot; client requests wait until it is loaded");
-        }
-        Builder::new().name("load".to_owned()).spawn(move || {
-            let Some(result) = fatal.catch_panic(|| snapshot.read(adjust_priority)) else { return };
+            let last = state.last();
+            let result = state.read(|| wanted.strong_count() > 0);
             if size_mib > 0 && result.is_ok() {
                 info!("snapshot loaded");
             }
-            inbox.blocking_send(Inbound::SnapshotLoaded(result.map(Box::new)));
-        })?;
-        Ok(Self { is_low_priority })
-    }
-
-    /// Lowers the thread's priority. For when another node is the leader and serves most clients.
-    pub(crate) fn lower_priority(&self) {
-        self.is_low_priority.store(true, Ordering::Relaxed);
+            if wanted.strong_count() > 0 {
+                inbox.blocking_send(Inbound::SnapshotLoaded(last, result.map(Box::new)));
+            }
+        };
+        let thread =
+            Builder::new().name("load".to_owned()).spawn(move || _ = fatal.catch_panic(load))?;
+        self.threads.push(thread);
+        Ok(())
     }
 }

@@ -12,6 +12,12 @@ const BASE_BYTES: u64 = 96 << 20;
 /// The least memory that is divided, in bytes. With less, the largest request would not fit.
 const DIVIDED_BYTES_MIN: u64 = 128 << 20;
 
+/// The clients of a small node get this many bytes, but at most half of what is divided.
+const CLIENT_BYTES_MIN: u64 = 128 << 20;
+
+/// The least memory for the log, in bytes. It must hold several windows of writes.
+const LOG_BYTES_MIN: usize = 12 << 20;
+
 /// The approximate memory of a connection apart from its calls, in bytes.
 const CONNECTION_BYTES: usize = 48 << 10;
 
@@ -20,36 +26,43 @@ const BUDGET_BYTES_MAX: usize = u32::MAX as usize;
 
 /// The memory that a node divides between the store, the log and its connections.
 ///
-/// The store gets only a quarter, because it is in memory twice while a snapshot is saved or
-/// received, and because the log may grow to half of the quota.
+/// From 1 GiB on, the quota is half of it and the clients get a fifth. Another fifth is for the log,
+/// the history beyond the quota, and the versions that only a snapshot or a backup still has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryPlan {
-    bytes: usize,
+    quota_bytes: usize,
+    client_bytes: usize,
 }
 
 impl MemoryPlan {
     /// Plans for a process that may use `memory_bytes`.
     pub(crate) fn new(memory_bytes: u64) -> Self {
         let bytes = memory_bytes.saturating_sub(BASE_BYTES).max(DIVIDED_BYTES_MIN);
-        Self { bytes: usize::try_from(bytes).unwrap_or(usize::MAX) }
+        let clients = (memory_bytes / 5).max(CLIENT_BYTES_MIN.min(bytes / 2));
+        let quota = ((bytes - clients) / 7 * 5).min((bytes + BASE_BYTES) / 2) >> 20 << 20;
+        let [quota_bytes, client_bytes] =
+            [quota, clients].map(|it| it.try_into().unwrap_or(usize::MAX));
+        Self { quota_bytes, client_bytes }
     }
 
     /// The default quota in bytes. It is a whole number of MiB.
     pub(crate) fn quota_bytes(self) -> u64 {
-        (self.bytes as u64 / 4) >> 20 << 20
+        self.quota_bytes as u64
     }
 
     /// The default limits of the replica, lowered where they would take too much of the memory.
     pub(crate) fn limits(self) -> Limits {
         let default = Limits::default();
-        let (log_bytes, queue_bytes) = (self.bytes / 16, self.bytes / 32);
+        let log_bytes_max = LOG_BYTES_MIN.max(self.quota_bytes / 8);
+        let (log_bytes, window_bytes) = (log_bytes_max / 2, self.client_bytes / 32);
         let entries = |bytes: usize| bytes as u64 / 128;
         Limits {
             snapshot_log_bytes: default.snapshot_log_bytes.min(log_bytes),
             snapshot_log_entries: default.snapshot_log_entries.min(entries(log_bytes)),
-            log_keep_bytes: default.log_keep_bytes.min(queue_bytes),
-            write_window_bytes: default.write_window_bytes.min(self.bytes / 64),
-            inflight_bytes_max: default.inflight_bytes_max.min(self.bytes / 64),
+            log_keep_bytes: default.log_keep_bytes.min(log_bytes_max / 4),
+            log_bytes_max,
+            write_window_bytes: default.write_window_bytes.min(window_bytes),
+            inflight_bytes_max: default.inflight_bytes_max.min(window_bytes),
             requests_max: 2 * self.capacity(None).budget_bytes / REQUEST_BYTES,
             reply_bytes_max: default
                 .reply_bytes_max
@@ -61,8 +74,8 @@ impl MemoryPlan {
     /// What the connections may use. `clients_max` overrides the default number of clients.
     pub(crate) fn capacity(self, clients_max: Option<usize>) -> Capacity {
         Capacity {
-            clients_max: clients_max.unwrap_or(self.bytes / 8 / CONNECTION_BYTES),
-            budget_bytes: BUDGET_BYTES_MAX.min(self.bytes / 8 * 3),
+            clients_max: clients_max.unwrap_or(self.client_bytes / 4 / CONNECTION_BYTES),
+            budget_bytes: BUDGET_BYTES_MAX.min(self.client_bytes / 4 * 3),
         }
     }
 }
@@ -72,16 +85,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn quota_is_half_of_the_memory_unless_that_is_small() {
+        let quota = |mib: u64| MemoryPlan::new(mib << 20).quota_bytes() >> 20;
+        assert_eq!([256, 512, 1_024, 16_384].map(quota), [57, 205, 512, 8_192]);
+    }
+
+    #[test]
     fn limits_are_lowered_only_on_a_small_machine() {
-        let (reply_bytes_max, requests_max) = (500 << 20, 1_024_000);
-        assert_eq!(
-            MemoryPlan::new(4 << 30).limits(),
-            Limits { reply_bytes_max, requests_max, ..Limits::default() }
-        );
-        let small = MemoryPlan::new(432 << 20);
-        let Limits { snapshot_log_bytes, log_keep_bytes, write_window_bytes, .. } = small.limits();
-        assert_eq!(small.quota_bytes(), 84 << 20);
-        assert!(snapshot_log_bytes + log_keep_bytes + write_window_bytes < 50 << 20);
+        let large @ Limits { reply_bytes_max, requests_max, .. } =
+            MemoryPlan::new(16 << 30).limits();
+        assert_eq!(large, Limits { reply_bytes_max, requests_max, ..Limits::default() });
+        let Limits { snapshot_log_bytes, log_keep_bytes, write_window_bytes, .. } =
+            MemoryPlan::new(512 << 20).limits();
+        assert!(snapshot_log_bytes + log_keep_bytes + write_window_bytes < 25 << 20);
         let tiny = MemoryPlan::new(0).limits();
         assert!(tiny.write_window_bytes > tiny.request_bytes_max);
     }

@@ -63,7 +63,7 @@ impl PartialBackup {
     /// # Errors
     /// As for `append` and `finish`.
     pub fn save(mut self, backup: Backup, progress: &Progress) -> Result<Verified, StartupError> {
-        let mut chunks = Chunks::new(backup);
+        let mut chunks = Chunks::new(backup, drop);
         let total = chunks.total_bytes();
         while let Some(chunk) = chunks.next() {
             self.append(&chunk)?;

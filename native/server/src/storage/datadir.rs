@@ -51,6 +51,11 @@ impl DataDir {
         self.path.join(format!("snapshot-{:016x}-{:016x}.snap", last.term.0, last.index.0))
     }
 
+    /// The path of the snapshot that is being received.
+    pub fn incoming_snapshot(&self) -> PathBuf {
+        self.snapshot(EntryId::default()).with_added_extension("tmp")
+    }
+
     /// The path of a preallocated segment.
     pub fn spare(&self, number: u64) -> PathBuf {
         self.path.join(format!("spare-{number:016x}.wal"))

@@ -6,17 +6,12 @@ use crate::progress::Progress;
 use crate::storage::backup::parent;
 use crate::storage::datadir::io_error;
 use crate::storage::diverged;
-use crate::storage::identity::VERSION;
 use crate::storage::recovery::{
     self, Content, READ_CHUNK_BYTES, RecoveryError, StoredSnapshot, unsupported_error,
 };
 use raft_core::id::{EntryId, NodeId};
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{Payload, SnapshotMeta};
-use raft_core::store::Store;
-use raft_core::store::command::{CLUSTER_VERSION_MAX, Command};
-use raft_core::time::ClusterTime;
-use raft_core::wal::{Snapshot, Unsupported};
+use raft_core::store::command::CLUSTER_VERSION_MAX;
+use raft_core::wal::Snapshot;
 use std::cell::Cell;
 use std::path::Path;
 
@@ -46,40 +41,23 @@ pub(crate) fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup),
         Content::Empty => return Err(no_state()),
         Content::Corrupt { reason, .. } => return Err(corrupt(path, &reason)),
     };
-    let Snapshot { mut meta, mut store } = match recovered.snapshot {
-        Some(snapshot) => load(path, snapshot, progress)?,
-        None => {
-            let (last, time) = (EntryId::default(), ClusterTime::default());
-            let meta = SnapshotMeta { last, time, configuration: Configuration::default() };
-            Snapshot { meta, store: Store::default() }
-        }
-    };
+    let saved = recovered.snapshot.map(|snapshot| load(path, snapshot, progress));
+    let mut state = saved.transpose()?.unwrap_or_default();
     let (commit, total) = (recovered.durable.commit, recovered.durable.entries.len() as u64);
-    let (mut committed_index, mut committed_revision) = (meta.last.index, store.revision());
+    let (mut committed_index, mut committed_revision) =
+        (state.meta.last.index, state.store.revision());
     for (done, entry) in (1..).zip(recovered.durable.entries) {
-        let index = meta.last.index.next();
-        (meta.last, meta.time) = (EntryId { term: entry.term, index }, entry.time);
-        match entry.payload {
-            Payload::Noop => {}
-            Payload::Configuration(configuration) => meta.configuration = *configuration,
-            Payload::Command(bytes) => {
-                let unknown = Unsupported { found: VERSION, supported: VERSION };
-                let command =
-                    Command::decode(&bytes).ok_or_else(|| unsupported_error(path, unknown))?;
-                // The result is for the client. A rejected write leaves the store consistent.
-                let _ = store.apply(index, entry.time, &command);
-            }
-        }
-        if index <= commit {
-            (committed_index, committed_revision) = (index, store.revision());
+        state.apply(&entry).map_err(|format| unsupported_error(path, format))?;
+        if state.meta.last.index <= commit {
+            (committed_index, committed_revision) = (state.meta.last.index, state.store.revision());
         }
         progress.items("Applying log entries", done, total);
     }
-    if meta.last == EntryId::default() {
+    if state.meta.last == EntryId::default() {
         return Err(no_state());
     }
     let identity = recovered.identity;
-    let backup = Backup::new(Source::DataDirectory, identity.cluster, Snapshot { meta, store });
+    let backup = Backup::new(Source::DataDirectory, identity.cluster, state);
     Ok((identity.node, Backup { committed_index, committed_revision, ..backup }))
 }
 
@@ -97,6 +75,7 @@ fn load(
     let loaded = snapshot.read(|| {
         progress.bytes("Loading the snapshot", done.get(), total);
         done.update(|done| done + READ_CHUNK_BYTES as u64);
+        true
     });
     loaded.map_err(|error| match error {
         RecoveryError::Corrupt(reason) => corrupt(path, &reason),
@@ -119,9 +98,10 @@ mod tests {
     use crate::storage::identity::{Identity, Origin};
     use crate::storage::restore::write_log;
     use raft_core::id::{ClusterId, Incarnation, Index, Term};
-    use raft_core::raft::message::Entry;
+    use raft_core::raft::message::{Entry, Payload};
     use raft_core::store::auth::Caller;
-    use raft_core::store::command::{Condition, Write};
+    use raft_core::store::command::{Command, Condition, Write};
+    use raft_core::time::ClusterTime;
     use raft_core::wal;
 
     #[test]
@@ -145,7 +125,7 @@ mod tests {
         };
         let (temporary, progress) = (tempfile::tempdir().unwrap(), Progress::new(false));
         let dir = DataDir::lock(temporary.path()).unwrap();
-        write_log(&dir, &identity, &write, &progress).unwrap();
+        write_log(&dir, &identity, &write).unwrap();
         dir.write_identity(&identity, &mut Vec::new()).unwrap();
         drop(dir);
 

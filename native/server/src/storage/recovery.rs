@@ -10,11 +10,13 @@
 mod format;
 mod listing;
 mod state;
+mod stored;
 
 pub(crate) use format::unsupported_error;
 pub(super) use state::READ_CHUNK_BYTES;
 pub(crate) use state::RecoveredState;
 pub use state::{RecoveryError, StoredSnapshot};
+pub(crate) use stored::StoredState;
 
 use crate::error::StartupError;
 use crate::storage::datadir::{DataDir, io_error, retry_if_full};

@@ -71,12 +71,11 @@ pub(crate) fn create(
 ) -> Result<(), StartupError> {
     let dir = if path.exists() { DataDir::lock(path)? } else { DataDir::create(path)? };
     check_target(path)?;
-    // This is what a node writes when it installs a leader's snapshot.
+    // This is what a node logs when it installs a leader's snapshot.
     let last = snapshot.meta.last;
     let install = Write {
         hard_state: Some(HardState { term: last.term, vote: None }),
-        snapshot: Some(Box::new(snapshot)),
-        replaces_log: true,
+        installed: Some(Box::new(snapshot.meta.clone())),
         commit: last.index,
         ..Write::default()
     };
@@ -84,7 +83,8 @@ pub(crate) fn create(
         create_private(&path.join(MARKER))?.sync_all()?;
         dir.sync()?;
         own_files(path)?.try_for_each(|(_, file)| fs::remove_file(file))?;
-        write_log(&dir, identity, &install, progress)?;
+        dir.store(&dir.snapshot(last), |file| write_snapshot(file, snapshot, progress))?;
+        write_log(&dir, identity, &install)?;
         dir.write_identity(identity, &mut Vec::new())?;
         fs::remove_file(path.join(MARKER))?;
         dir.sync()
@@ -98,13 +98,8 @@ pub(crate) fn create(
     })
 }
 
-/// Creates a log that holds only `write`.
-pub(super) fn write_log(
-    dir: &DataDir,
-    identity: &Identity,
-    write: &Write,
-    progress: &Progress,
-) -> io::Result<()> {
+/// Creates a log that holds only `write`. Its snapshot, if any, must be in place.
+pub(super) fn write_log(dir: &DataDir, identity: &Identity, write: &Write) -> io::Result<()> {
     let mut wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &Replayed::default());
     let mut ops = wal.append(write);
     // Without a sync marker, corruption of the only record would look like an empty log.
@@ -112,10 +107,6 @@ pub(super) fn write_log(
     ops.extend(wal.append_sync_marker(write.commit).into_iter().flatten());
     for op in ops {
         match op {
-            Op::StoreSnapshot(snapshot) => {
-                let path = dir.snapshot(snapshot.meta.last);
-                dir.store(&path, |file| write_snapshot(file, *snapshot, progress))?;
-            }
             Op::OpenSegment { number, bytes, header } => {
                 let mut file = create_private(&dir.segment(number))?;
                 fill_with_zeros(&mut file, 0, bytes)?;
@@ -127,7 +118,10 @@ pub(super) fn write_log(
                 file.write_all_at(&bytes, offset)?;
                 file.sync_all()?;
             }
-            Op::Retire { .. } => {}
+            Op::StoreSnapshot(_)
+            | Op::Receive { .. }
+            | Op::StoreReceived(_)
+            | Op::Retire { .. } => {}
         }
     }
     Ok(())

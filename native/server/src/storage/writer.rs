@@ -14,11 +14,12 @@ use crate::metrics::histogram::Histogram;
 use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::live_files::{Fingerprint, LiveFiles};
 use crate::storage::name::{IDENTITY, Name};
+use crate::storage::pacing::Pacer;
 use crate::storage::preallocate::Preallocator;
 use raft_core::id::{EntryId, Index, WriteSeq};
-use raft_core::raft::message::Entry;
+use raft_core::raft::log::LogSize;
 use raft_core::wal::{Op, Wal, Write};
-use saves::{Saves, store_snapshot};
+use saves::Saves;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io;
@@ -63,6 +64,8 @@ pub(crate) struct WriterHandle {
     queue: SyncSender<Job>,
     /// The commit index for the next sync marker.
     commit: Arc<AtomicU64>,
+    pub(crate) dir: Arc<DataDir>,
+    pub(crate) pacer: Arc<Pacer>,
 }
 
 #[derive(Debug)]
@@ -122,6 +125,8 @@ pub(crate) fn start(
     let (report, state) = watch::channel(DiskState::default());
     let (dir, commit) = (Arc::new(dir), Arc::new(AtomicU64::new(0)));
     let open = |number| File::options().write(true).open(dir.segment(number));
+    let handle =
+        WriterHandle { queue, commit: commit.clone(), dir: dir.clone(), pacer: Arc::default() };
     let writer = Writer {
         segments: current.zip(current.map(open).transpose()?).into_iter().collect(),
         live_files: LiveFiles::new(&dir)?,
@@ -130,12 +135,14 @@ pub(crate) fn start(
         preallocator: Preallocator::start(&dir, spares)?,
         dir,
         wal,
-        commit: commit.clone(),
+        commit,
         jobs,
         deferred: VecDeque::new(),
         report,
         fsyncs,
         saves: Saves::default(),
+        pacer: handle.pacer.clone(),
+        incoming: None,
         is_marked: false,
         has_unsynced: false,
         is_dir_dirty: false,
@@ -143,7 +150,7 @@ pub(crate) fn start(
     };
     let thread =
         thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&fatal))?;
-    Ok((WriterHandle { queue, commit }, state, thread))
+    Ok((handle, state, thread))
 }
 
 struct Writer {
@@ -163,6 +170,9 @@ struct Writer {
     last_synced: Option<Fingerprint>,
     preallocator: Preallocator,
     saves: Saves,
+    pacer: Arc<Pacer>,
+    /// The file for the chunks of a leader's snapshot.
+    incoming: Option<File>,
     /// Whether the log ends in a sync marker that covers all entries as committed. The marker lets
     /// recovery tell corruption of the last record from a torn tail.
     is_marked: bool,
@@ -280,14 +290,15 @@ impl Writer {
     }
 
     fn append(&mut self, mut write: Write) -> Result<(), Failure> {
-        if write.replaces_log {
+        if write.installed.is_some() {
             // A local snapshot in progress is older than the leader's, so it is never logged.
             self.saves.abandon()?;
             self.preallocator.end_loan();
         } else if let Some(snapshot) = write.snapshot.take() {
             self.save_in_background(snapshot);
         }
-        self.saves.pace(write.entries.iter().map(Entry::size).sum());
+        let received: usize = write.received.iter().map(|(_, bytes)| bytes.len()).sum();
+        self.pacer.spend(LogSize::of(&write.entries).memory() + received);
         let ops = self.wal.append(&write);
         self.execute(ops)
     }
@@ -295,10 +306,11 @@ impl Writer {
     fn execute(&mut self, ops: Vec<Op>) -> Result<(), Failure> {
         for op in ops {
             match op {
-                Op::StoreSnapshot(snapshot) => {
-                    let dir = self.dir.clone();
-                    self.retry_while_full(|_| store_snapshot(&dir, &snapshot, |_| true))?;
+                Op::StoreSnapshot(_) => unreachable!("local snapshots are saved in the background"),
+                Op::Receive { offset, bytes } => {
+                    self.retry_while_full(|writer| writer.receive(offset, &bytes))?;
                 }
+                Op::StoreReceived(last) => self.store_received(last)?,
                 Op::OpenSegment { number, header, .. } => {
                     let header = padded(0, header);
                     self.retry_while_full(|writer| writer.open(number, &header))?;
@@ -374,6 +386,7 @@ impl Writer {
         if !std::mem::take(&mut self.has_unsynced) {
             return Ok(());
         }
+        self.sync_received()?;
         for (number, file) in &self.segments {
             let started_at = Instant::now();
             file.sync_data().map_err(|error| Failure::new(&self.dir.segment(*number), error))?;

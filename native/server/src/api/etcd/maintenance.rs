@@ -111,7 +111,7 @@ impl Maintenance for Backend {
             BackupStream::start(&self.api, &self.context.caller).await.map_err(errors::status)?;
         self.respond_with_stream(request, |backend, _, outbox| async move {
             let header = backend.header(backup.revision);
-            while let Some((blob, remaining_bytes)) = backup.next().await {
+            while let Some((blob, remaining_bytes)) = backup.next().await.map_err(errors::status)? {
                 let response = pb::SnapshotResponse { header, remaining_bytes, blob: blob.into() };
                 let sent = timeout(STALL_TIMEOUT, outbox.send(response)).await;
                 sent.map_err(|_| {

@@ -2,6 +2,7 @@
 
 use super::format::unsupported_snapshot;
 use super::listing::Listing;
+use crate::descriptors;
 use crate::storage::datadir::{DataDir, fill_with_zeros};
 use crate::storage::identity::Identity;
 use raft_core::raft::disk::Durable;
@@ -59,10 +60,6 @@ impl RecoveredState {
         listing: &Listing,
         identity: Identity,
     ) -> Result<Self, RecoveryError> {
-        let failed = |file: &Path, error| match error {
-            ReplayError::Unsupported(format) => RecoveryError::Unsupported(file.to_owned(), format),
-            corruption => RecoveryError::Corrupt(corruption.to_string()),
-        };
         // A lost log must not be mistaken for an empty one.
         let last = listing.segments.last().map_or(0, |(number, _)| *number);
         if last < identity.segment {
@@ -79,11 +76,14 @@ impl RecoveredState {
             if (length as u64) < SEGMENT_BYTES {
                 return Err(RecoveryError::Corrupt(format!("{} is truncated", file.display())));
             }
-            replay.push(*number, &bytes).map_err(|error| failed(file, error))?;
+            replay.push(*number, &bytes).map_err(|error| replay_error(file, error))?;
         }
-        let mut replayed = replay.finish().map_err(|error| failed(dir.path(), error))?;
+        let mut replayed = replay.finish().map_err(|error| replay_error(dir.path(), error))?;
         let meta = replayed.snapshot.clone();
-        let snapshot = meta.as_ref().map(|meta| StoredSnapshot::open(dir, meta)).transpose()?;
+        let snapshot = meta
+            .as_ref()
+            .map(|meta| StoredSnapshot::open(dir.snapshot(meta.last), meta))
+            .transpose()?;
         let entries = std::mem::take(&mut replayed.entries);
         let Replayed { hard_state, commit, .. } = replayed;
         let durable = Durable { hard_state, snapshot: meta, entries, commit };
@@ -146,9 +146,8 @@ impl RecoveredState {
 }
 
 impl StoredSnapshot {
-    fn open(dir: &DataDir, meta: &SnapshotMeta) -> Result<Self, RecoveryError> {
-        let path = dir.snapshot(meta.last);
-        match File::open(&path) {
+    pub(super) fn open(path: PathBuf, meta: &SnapshotMeta) -> Result<Self, RecoveryError> {
+        match descriptors::retry(|| File::open(&path)) {
             Ok(file) => Ok(Self { path, file, meta: meta.clone() }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(RecoveryError::Corrupt(format!("{} is missing", path.display())))
@@ -163,7 +162,10 @@ impl StoredSnapshot {
         let mut decoder = Decoder::default();
         decoder.push(&super::read_prefix(&self.path, READ_CHUNK_BYTES as u64)).ok()?;
         let version = decoder.cluster_version().filter(|version| *version > supported)?;
-        Self::open(dir, &self.meta).and_then(|whole| whole.read(|| ())).is_ok().then_some(version)
+        Self::open(dir.snapshot(self.meta.last), &self.meta)
+            .and_then(|whole| whole.read(|| true))
+            .is_ok()
+            .then_some(version)
     }
 
     /// The file size in MiB, rounded down. 0 if the size is unavailable.
@@ -172,12 +174,12 @@ impl StoredSnapshot {
     }
 
     /// Reads and decodes the snapshot in chunks, since buffering the whole file would double the
-    /// memory use. Calls `before_chunk` before each read.
+    /// memory use. Calls `proceed` before each read, and fails if that returns `false`.
     ///
     /// # Errors
     /// The file is unreadable, corrupt or of another version, or is not the snapshot that the log
     /// refers to.
-    pub fn read(self, before_chunk: impl Fn()) -> Result<Snapshot, RecoveryError> {
+    pub fn read(self, proceed: impl Fn() -> bool) -> Result<Snapshot, RecoveryError> {
         let invalid =
             |reason: &str| RecoveryError::Corrupt(format!("{}: {reason}", self.path.display()));
         let corrupt = |error: SnapshotError| match unsupported_snapshot(&self.file) {
@@ -187,7 +189,9 @@ impl StoredSnapshot {
         };
         let (mut decoder, mut chunk) = (Decoder::default(), vec![0; READ_CHUNK_BYTES]);
         loop {
-            before_chunk();
+            if !proceed() {
+                return Err(read_error(&self.path, io::ErrorKind::Interrupted.into()));
+            }
             let length =
                 (&self.file).read(&mut chunk).map_err(|error| read_error(&self.path, error))?;
             if length == 0 {
@@ -220,7 +224,14 @@ fn rewrite_unconfirmed_tail(file: &File, tail: &Tail) -> io::Result<()> {
     file.write_all_at(&bytes, from)
 }
 
-fn read_error(file: &Path, error: io::Error) -> RecoveryError {
+pub(super) fn replay_error(file: &Path, error: ReplayError) -> RecoveryError {
+    match error {
+        ReplayError::Unsupported(format) => RecoveryError::Unsupported(file.to_owned(), format),
+        corruption => RecoveryError::Corrupt(corruption.to_string()),
+    }
+}
+
+pub(super) fn read_error(file: &Path, error: io::Error) -> RecoveryError {
     if is_data_loss(&error) {
         RecoveryError::Corrupt(format!("{} is no longer readable ({error})", file.display()))
     } else {

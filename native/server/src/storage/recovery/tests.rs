@@ -262,7 +262,7 @@ fn missing_snapshot_is_detected_at_once_and_corrupt_one_on_load() {
     let directory = used_directory(true);
     let file = directory.path().join(&names(directory.path(), "snapshot-")[0]);
     let read = || match inspect(directory.path()).unwrap().content {
-        Content::Intact(recovered) => recovered.snapshot.unwrap().read(|| ()),
+        Content::Intact(recovered) => recovered.snapshot.unwrap().read(|| true),
         content => panic!("{content:?}"),
     };
     assert_eq!(read().unwrap().meta.last, EntryId::new(3, 1));
@@ -469,12 +469,12 @@ fn unknown_snapshot_is_unsupported_only_with_a_valid_checksum() {
         let mut bytes = original.clone();
         bytes[offset] = 99;
         fs::write(&file, &bytes).unwrap();
-        assert!(matches!(stored().read(|| ()), Err(RecoveryError::Corrupt(_))));
+        assert!(matches!(stored().read(|| true), Err(RecoveryError::Corrupt(_))));
         // Opened before the change, so that only the background load can notice it.
         let opened_earlier = stored();
         seal(&mut bytes);
         fs::write(&file, &bytes).unwrap();
-        assert!(matches!(opened_earlier.read(|| ()), Err(RecoveryError::Unsupported(..))));
+        assert!(matches!(opened_earlier.read(|| true), Err(RecoveryError::Unsupported(..))));
         assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, text);
     }
 }

@@ -1,19 +1,18 @@
-//! Saves local snapshots in the background, and keeps the log from outrunning them.
-//!
-//! Until a snapshot is saved, it keeps replaced values in memory, and a restart must read the whole
-//! log since the previous one. Both grow with what is logged meanwhile, so that is bounded.
+//! Saves local snapshots in the background, and writes the chunks of a leader's snapshot.
 
 use super::{Failure, Writer};
 use crate::background;
 use crate::storage::capacity::DiskSpace;
-use crate::storage::datadir::DataDir;
+use crate::storage::datadir::{DataDir, create_private};
+use crate::storage::pacing::{Allowance, Pacer};
+use raft_core::id::EntryId;
 use raft_core::raft::message::SnapshotMeta;
 use raft_core::wal::Snapshot;
 use raft_core::wal::snapshot::Encoder;
+use std::fs;
 use std::io::Write as _;
+use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -24,13 +23,6 @@ const RETRY: Duration = Duration::from_secs(10);
 /// long a log fsync may be delayed.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// During a save, the log may grow by this fraction of the quota, and at least by these bytes.
-const ALLOWANCE_DIVISOR: u64 = 8;
-const ALLOWANCE_BYTES_MIN: u64 = 4 << 20;
-
-/// Beyond that, it may grow by one byte for this many bytes of the snapshot.
-const PACE: u64 = 4;
-
 /// The local snapshots that are not saved yet.
 #[derive(Default)]
 pub(super) struct Saves {
@@ -39,93 +31,87 @@ pub(super) struct Saves {
     waiting: Option<(Box<Snapshot>, Instant)>,
 }
 
-struct Running {
-    /// A failure returns the snapshot for a retry.
-    thread: JoinHandle<Result<SnapshotMeta, (Box<Snapshot>, Failure)>>,
-    pacer: Pacer,
-}
-
-/// Makes the log wait for a snapshot.
-struct Pacer {
-    /// How many more bytes the log may take.
-    allowance: u64,
-    /// The length of each chunk that has been written. Closes when the save ends.
-    chunks: Receiver<usize>,
-    /// Set while the log waits. The snapshot then has the disk to itself, and skips its fsyncs.
-    is_waiting: Arc<AtomicBool>,
-}
-
-impl Pacer {
-    fn spend(&mut self, bytes: u64) {
-        while self.allowance < bytes {
-            self.is_waiting.store(true, Ordering::Relaxed);
-            let chunk = self.chunks.recv();
-            self.allowance = chunk.map_or(u64::MAX, |length| self.allowance + length as u64 / PACE);
-        }
-        self.is_waiting.store(false, Ordering::Relaxed);
-        self.allowance -= bytes;
-    }
-}
+/// A failure returns the snapshot for a retry.
+type Running = JoinHandle<Result<SnapshotMeta, (Box<Snapshot>, Failure)>>;
 
 impl Saves {
     pub(super) fn is_idle(&self) -> bool {
         self.running.is_none() && self.waiting.is_none()
     }
 
-    /// Blocks until the log may grow by `bytes`.
-    pub(super) fn pace(&mut self, bytes: usize) {
-        if let Some(running) = &mut self.running {
-            running.pacer.spend(bytes as u64);
-        }
-    }
-
     /// Waits for the running save, and forgets all snapshots without logging them.
     pub(super) fn abandon(&mut self) -> Result<(), Failure> {
-        match std::mem::take(self).running.map(|running| running.thread.join()) {
+        match std::mem::take(self).running.map(JoinHandle::join) {
             Some(Ok(Err((_, failure)))) => failure.ignore_if_full(),
             _ => Ok(()),
         }
     }
 
     /// Starts to save the waiting snapshot, if its turn has come.
-    fn start(&mut self, dir: &Arc<DataDir>) {
+    fn start(&mut self, dir: &Arc<DataDir>, pacer: &Arc<Pacer>) {
         let is_due = |it: &mut (_, Instant)| self.running.is_none() && it.1 <= Instant::now();
         let Some((snapshot, _)) = self.waiting.take_if(is_due) else { return };
-        let quota = snapshot.store.quota().unwrap_or(u64::MAX);
-        let allowance = ALLOWANCE_BYTES_MIN.max(quota / ALLOWANCE_DIVISOR);
-        let (written, chunks) = channel();
-        let pacer = Pacer { allowance, chunks, is_waiting: Arc::default() };
-        let (dir, is_waiting) = (dir.clone(), pacer.is_waiting.clone());
+        let (dir, allowance) = (dir.clone(), pacer.register(&snapshot.store));
         let save = move || {
-            let on_chunk = |length| {
-                let should_sync = !is_waiting.load(Ordering::Relaxed);
-                let _ = written.send(length);
-                should_sync
-            };
-            match store_snapshot(&dir, &snapshot, on_chunk) {
+            match store_snapshot(&dir, &snapshot, &allowance) {
                 // The snapshot is large, so it is dropped here, off the critical path.
                 Ok(()) => Ok(snapshot.meta),
                 Err(failure) => Err((snapshot, failure)),
             }
         };
         // If no thread can be spawned, the snapshot is skipped, which postpones log compaction.
-        self.running =
-            background::spawn("snapshot", save).ok().map(|thread| Running { thread, pacer });
+        self.running = background::spawn("snapshot", save).ok();
     }
 }
 
 impl Writer {
+    /// Executes [`Op::Receive`](raft_core::wal::Op::Receive).
+    pub(super) fn receive(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
+        let path = self.dir.incoming_snapshot();
+        let mut write = || {
+            if offset == 0 {
+                self.dir.check_in_place()?;
+                self.incoming = Some(create_private(&path)?);
+            }
+            self.incoming.as_ref().expect("a transfer starts at 0").write_all_at(bytes, offset)?;
+            self.incoming
+                .take_if(|_| offset == 0 && bytes.is_empty())
+                .map_or(Ok(()), |_| fs::remove_file(&path))
+        };
+        write().map_err(|error| Failure::new(&path, error))
+    }
+
+    /// Fsyncs the chunks so far.
+    pub(super) fn sync_received(&self) -> Result<(), Failure> {
+        let synced = self.incoming.iter().try_for_each(fs::File::sync_all);
+        synced.map_err(|error| Failure::new(&self.dir.incoming_snapshot(), error))
+    }
+
+    /// Executes [`Op::StoreReceived`](raft_core::wal::Op::StoreReceived).
+    pub(super) fn store_received(&mut self, last: EntryId) -> Result<(), Failure> {
+        self.sync_received()?;
+        self.incoming = None;
+        let path = self.dir.snapshot(last);
+        let failed = |error| Failure::new(&path, error);
+        self.retry_while_full(|Self { dir, .. }| {
+            dir.check_in_place()
+                .and_then(|()| fs::rename(dir.incoming_snapshot(), &path))
+                .map_err(failed)
+        })?;
+        self.dir.sync().map_err(failed)
+    }
+
     /// Saves a local snapshot after the running one. It replaces any other that is waiting.
     pub(super) fn save_in_background(&mut self, snapshot: Box<Snapshot>) {
         self.saves.waiting = Some((snapshot, Instant::now()));
-        self.saves.start(&self.dir);
+        self.saves.start(&self.dir, &self.pacer);
     }
 
     /// Logs a snapshot whose save has finished, and starts the next. On shutdown, waits for the
     /// running save instead.
     pub(super) fn poll_snapshot_save(&mut self, is_shutdown: bool) -> Result<(), Failure> {
-        let ended = self.saves.running.take_if(|it| is_shutdown || it.thread.is_finished());
-        match ended.map(|it| it.thread.join().expect("the snapshot thread does not panic")) {
+        let ended = self.saves.running.take_if(|it| is_shutdown || it.is_finished());
+        match ended.map(|it| it.join().expect("the snapshot thread does not panic")) {
             None => {}
             Some(Ok(meta)) => {
                 let ops = self.wal.append_stored_snapshot(meta);
@@ -147,18 +133,17 @@ impl Writer {
             }
         }
         if !is_shutdown {
-            self.saves.start(&self.dir);
+            self.saves.start(&self.dir, &self.pacer);
         }
         Ok(())
     }
 }
 
-/// Writes a snapshot in chunks, so that it is never in memory as a whole. `on_chunk` gets the
-/// length of each, and returns whether to fsync it at once, so that it delays no later log fsync.
-pub(super) fn store_snapshot(
+/// Writes a snapshot in chunks, so that it is never in memory as a whole.
+fn store_snapshot(
     dir: &DataDir,
     snapshot: &Snapshot,
-    on_chunk: impl Fn(usize) -> bool,
+    allowance: &Allowance,
 ) -> Result<(), Failure> {
     let path = dir.snapshot(snapshot.meta.last);
     let stored = dir.store(&path, |file| {
@@ -166,7 +151,8 @@ pub(super) fn store_snapshot(
         loop {
             let Some((chunk, is_last)) = encoder.chunk(offset) else { continue };
             file.write_all(&chunk)?;
-            if on_chunk(chunk.len()) || is_last {
+            // An early fsync delays no later one of the log, but is of no use while the log waits.
+            if !allowance.advance(chunk.len()) || is_last {
                 file.sync_data()?;
             }
             offset += chunk.len() as u64;
@@ -176,28 +162,4 @@ pub(super) fn store_snapshot(
         }
     });
     stored.map_err(|error| Failure::new(&path, error))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::thread;
-
-    #[test]
-    fn log_waits_for_its_share_of_the_snapshot_or_for_the_end() {
-        let (written, chunks) = channel();
-        let mut pacer = Pacer { allowance: 10, chunks, is_waiting: Arc::default() };
-        let is_waiting = pacer.is_waiting.clone();
-        pacer.spend(10);
-        let snapshot = thread::spawn(move || {
-            while !is_waiting.load(Ordering::Relaxed) {
-                thread::yield_now();
-            }
-            (0..3).for_each(|_| written.send(40).unwrap());
-        });
-        pacer.spend(25);
-        assert_eq!(pacer.allowance, 5);
-        pacer.spend(1 << 40);
-        snapshot.join().unwrap();
-    }
 }

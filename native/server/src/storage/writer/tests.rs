@@ -20,7 +20,7 @@ fn open(path: &Path) -> recovery::Opened {
 
 /// The snapshot that recovery finds in the directory.
 fn snapshot_in(path: &Path) -> Option<Box<Snapshot>> {
-    open(path).snapshot.map(|snapshot| Box::new(snapshot.read(|| ()).unwrap()))
+    open(path).snapshot.map(|snapshot| Box::new(snapshot.read(|| true).unwrap()))
 }
 
 /// A running writer thread, on a directory that outlives it.
@@ -139,9 +139,7 @@ fn older_local_snapshot_does_not_override_the_leaders() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
     running.disk.write(Write { snapshot: snapshot(1), ..append(1) });
-    let (seq, snapshot_of_leader) = (WriteSeq(2), snapshot(50));
-    let write =
-        Write { seq, snapshot: snapshot_of_leader, replaces_log: true, ..Default::default() };
+    let write = Write { seq: WriteSeq(2), ..Write::installing(&snapshot(50).unwrap()) };
     running.disk.write(write);
     running.wait_for(2);
     let stored = names(directory.path(), "snapshot-").pop();

@@ -1,0 +1,283 @@
+//! Takes, sends and installs snapshots (§7), without ever holding the state in memory twice.
+//!
+//! A snapshot is a clone of the store, which costs only what is replaced while it is held. Most
+//! snapshots merely cut the log in memory. One is *saved* when the log on disk has grown as large as
+//! the state, and a restart [rebuilds](crate::wal::Rebuild) the others from that log.
+//!
+//! A leader encodes its snapshot one chunk at a time. The follower writes the chunks to a file,
+//! drops its old state, and loads the file as it would after a restart.
+
+use crate::id::{Index, NodeId};
+use crate::injected::{Bug, injected};
+use crate::raft::log::LogSize;
+use crate::raft::snapshot::{Chunk, ChunkRequest};
+use crate::replica::{Dropped, Replica};
+use crate::store::Store;
+use crate::time::Instant;
+use crate::wal::Snapshot;
+use crate::wal::snapshot::{Decoder, Encoder};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A leader slows down puts so that a transfer has at least this long to finish, and another second
+/// for each [`TRANSFER_BYTES_PER_SECOND`].
+const TRANSFER_TIME: Duration = Duration::from_secs(5);
+const TRANSFER_BYTES_PER_SECOND: u64 = 64 << 20;
+
+/// A node's snapshots, and the size of the log since.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Snapshots {
+    /// The entries that were applied since the latest snapshot.
+    since_latest: LogSize,
+    /// The entries between the latest saved snapshot and the latest one.
+    unsaved: LogSize,
+    /// The size of the store in the latest saved snapshot, in bytes.
+    saved_bytes: usize,
+    /// The committed entries up to `counted` that have not been applied.
+    unapplied: LogSize,
+    counted: Index,
+    /// Whether an [`Input::Snapshot`](super::Input::Snapshot) is waiting to be handled.
+    pub(super) is_requested: bool,
+    /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
+    pub(super) latest: Option<Encoder>,
+    /// Since when followers have been receiving it.
+    sending_since: Option<Instant>,
+    /// The next chunk to send to each follower that is waiting for one.
+    pub(super) wanted_chunks: BTreeMap<NodeId, ChunkRequest>,
+    /// Verifies the snapshot that is being received.
+    incoming: Option<Decoder>,
+    installation: Option<Installation>,
+}
+
+/// The steps after the last chunk of a leader's snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Installation {
+    Writing,
+    Loading,
+}
+
+impl Snapshots {
+    pub(super) fn on_applied(&mut self, entry: LogSize) {
+        (self.since_latest, self.unapplied) = (self.since_latest + entry, self.unapplied - entry);
+    }
+}
+
+impl Replica {
+    /// Reports the entries that the driver has [skipped](crate::raft::disk::Durable::skip_committed)
+    /// at startup. They count towards the next saved snapshot.
+    pub fn set_skipped(&mut self, entries: LogSize) {
+        self.snapshots.unsaved = entries;
+    }
+
+    /// Supplies the contents of the snapshot that the node was restored with, or of the one that
+    /// [`Effects::load`](super::Effects::load) has named.
+    ///
+    /// Until then the node can vote, store entries and lead, but applies nothing. The snapshot is
+    /// discarded if a leader has installed a newer one in the meantime.
+    pub fn load_snapshot(&mut self, now: Instant, Snapshot { meta, store }: Snapshot) {
+        // Waiting calls are proposed next, and a renewal must not get an earlier timestamp.
+        self.now = self.now.max(now);
+        if !self.raft.is_loading() || meta.last != self.raft.snapshot_last() {
+            return self.drop_store(store);
+        }
+        self.raft.snapshot_loaded();
+        self.snapshots.saved_bytes = store.bytes();
+        if self.snapshots.installation.take().is_none() || !injected(Bug::KeepsOldState) {
+            self.store = store;
+            self.watchers.on_store_replaced(&self.store, &self.config.limits);
+        }
+    }
+
+    pub(super) fn drop_store(&mut self, store: Store) {
+        self.effects.dropped.push(Dropped::Store(Box::new(store)));
+    }
+
+    /// Makes a follower that is far behind in applying stop its acknowledgements, so that the
+    /// leader's flow control bounds its log. The same goes for one that installs a snapshot.
+    pub(super) fn limit_unapplied(&mut self) {
+        let Snapshots { unapplied, counted, installation, .. } = &mut self.snapshots;
+        let new = self.applied.index.max(*counted).next().0..=self.raft.commit_index().0;
+        *unapplied =
+            *unapplied + LogSize::of(new.filter_map(|it| self.raft.log().entry(Index(it))));
+        *counted = self.raft.commit_index();
+        let is_behind = unapplied.memory() > self.config.limits.log_bytes_max;
+        self.raft.hold_acknowledgements(is_behind || installation.is_some());
+    }
+
+    /// Takes a snapshot if the log has grown enough, the driver requested one, or a follower needs
+    /// one.
+    pub(super) fn maybe_snapshot(&mut self) {
+        let is_sending = self.raft.is_sending_snapshot();
+        let Snapshots { since_latest: since, unsaved, sending_since, .. } = self.snapshots;
+        self.snapshots.sending_since = sending_since.or(Some(self.now)).filter(|_| is_sending);
+        let is_missing = is_sending && self.snapshots.latest.is_none();
+        // A store that is larger than its log is not worth saving just because it is sent.
+        let should_save = self.should_save() || (is_missing && unsaved.entries == 0);
+        let should_save = should_save && (since + unsaved).entries > 0;
+        let is_too_long = self.retained_bytes() >= self.retained_bytes_max();
+        let should_take = if is_missing {
+            // A follower cannot catch up without a snapshot, so take one even if the disk is full.
+            true
+        } else if is_sending
+            && !is_too_long
+            && !self.raft.exceeds_retention_limit(since.entries, since.bytes)
+        {
+            // A new snapshot would restart the running transfer. Postpone it, unless the log has
+            // grown far beyond its limit.
+            false
+        } else {
+            (should_save || is_too_long || self.has_grown(since, 1)) && !self.raft.disk_is_full()
+        };
+        if should_take {
+            self.take_snapshot(should_save);
+        }
+    }
+
+    fn has_grown(&self, log: LogSize, scale: usize) -> bool {
+        let limits = &self.config.limits;
+        log.entries / scale as u64 >= limits.snapshot_log_entries
+            || log.bytes / scale >= limits.snapshot_log_bytes
+    }
+
+    /// Whether the log on disk should be replaced by a snapshot.
+    fn should_save(&mut self) -> bool {
+        let Snapshots { since_latest, unsaved, saved_bytes, .. } = self.snapshots;
+        let (log, limits) = (since_latest + unsaved, &self.config.limits);
+        // After a compaction, the old snapshot and the log may hold mostly data that is gone.
+        let has_shrunk = std::mem::take(&mut self.garbage.has_collected)
+            && (saved_bytes + log.bytes).saturating_sub(3 * self.store.bytes())
+                > limits.snapshot_log_bytes / 8;
+        // The thresholds grow with the state, so that snapshots never write more than the log does.
+        let scale = (saved_bytes / limits.snapshot_log_bytes.max(1)).max(1);
+        std::mem::take(&mut self.snapshots.is_requested)
+            || has_shrunk
+            || self.has_grown(log, scale)
+            || log.memory() >= self.store.log_bytes_max(limits)
+    }
+
+    fn take_snapshot(&mut self, should_save: bool) {
+        let meta = if self.snapshots.since_latest.entries == 0 {
+            // Nothing was applied since the latest snapshot, so the current state is that snapshot.
+            self.raft.snapshot().cloned()
+        } else {
+            let keep_bytes_max = self.retained_bytes_max() / 4 * 3;
+            self.snapshots.sending_since = None;
+            self.raft.compact(self.now, self.applied.index, keep_bytes_max, !should_save)
+        };
+        let Some(meta) = meta else { return };
+        self.drop_snapshot();
+        let (snapshot, snapshots) =
+            (Snapshot { meta, store: self.store.clone() }, &mut self.snapshots);
+        snapshots.latest = Some(Encoder::new(snapshot, self.config.limits.snapshot_chunk_bytes));
+        snapshots.unsaved = snapshots.unsaved + std::mem::take(&mut snapshots.since_latest);
+        if should_save {
+            (snapshots.unsaved, snapshots.saved_bytes) = (LogSize::default(), self.store.bytes());
+            self.raft.save_snapshot();
+        }
+    }
+
+    /// The memory that a new snapshot would free: the log since the latest one, or the versions
+    /// that only its clone of the store may still have.
+    fn retained_bytes(&self) -> usize {
+        let Snapshots { latest, since_latest, .. } = &self.snapshots;
+        let pinned =
+            latest.as_ref().map_or(0, |it| self.store.bytes_added_since(&it.snapshot().store));
+        since_latest.memory().max(pinned.try_into().unwrap_or(usize::MAX))
+    }
+
+    fn retained_bytes_max(&self) -> usize {
+        self.config.limits.log_bytes_max.min(self.store.log_bytes_max(&self.config.limits))
+    }
+
+    /// Whether the log grows so fast that it would force a new snapshot, and so restart a transfer.
+    /// A quarter of its limit is free to use. The transfer's progress adds another quarter, and so
+    /// does each [`TRANSFER_TIME`].
+    pub(super) fn is_outrunning_transfer(&self) -> bool {
+        let Some(since) = self.snapshots.sending_since else { return false };
+        let Some(received) = self.raft.least_received_bytes() else { return false };
+        let (quarter, total) =
+            (self.retained_bytes_max() as u128 / 4, self.store.bytes() as u64 + 1);
+        let time = TRANSFER_TIME + Duration::from_secs(total / TRANSFER_BYTES_PER_SECOND);
+        let for_progress = quarter * u128::from(received.min(total)) / u128::from(total);
+        let for_time = quarter * (self.now - since).as_millis() / time.as_millis();
+        self.retained_bytes() as u128 > quarter + for_progress + for_time
+    }
+
+    /// Sends one snapshot chunk to one waiting follower. Encoding only one chunk per call keeps
+    /// heartbeats on time, however many followers are waiting.
+    pub(super) fn send_chunk(&mut self) {
+        let Some((to, wanted)) = self.snapshots.wanted_chunks.pop_first() else { return };
+        let Some(encoder) = &mut self.snapshots.latest else { return };
+        if encoder.snapshot().meta.last != wanted.last {
+            return;
+        }
+        let next = match encoder.chunk(wanted.offset) {
+            Some((data, done)) => self.raft.send_chunk(wanted, data.into(), done),
+            // The encoder has not reached this offset yet; the next call continues.
+            None => Some(wanted),
+        };
+        self.snapshots.wanted_chunks.extend(next.map(|next| (to, next)));
+        self.send_messages();
+    }
+
+    /// Verifies the chunk just received from the leader, if any, and passes it to the disk. After
+    /// the last chunk, the snapshot atomically replaces the log.
+    pub(super) fn receive_chunk(&mut self) {
+        if let Some(Chunk { meta, offset, data, done }) = self.raft.take_received_chunk() {
+            let partial = self.snapshots.incoming.take().filter(|_| offset > 0);
+            let decoder =
+                self.snapshots.incoming.insert(partial.unwrap_or_else(Decoder::verifying));
+            let is_complete = |decoder: Decoder| decoder.finish().is_ok_and(|it| it.meta == meta);
+            if decoder.push(&data).is_err() || (done && !is_complete(std::mem::take(decoder))) {
+                self.raft.reject_snapshot(&meta);
+            } else {
+                self.raft.write_chunk(offset, data);
+                if done {
+                    self.raft.install_snapshot(self.now, meta);
+                    self.unload();
+                }
+            }
+        }
+        if !self.raft.is_receiving_snapshot() && self.snapshots.incoming.take().is_some() {
+            // This frees the space of the abandoned transfer.
+            self.raft.write_chunk(0, Default::default());
+        }
+    }
+
+    /// Drops the state that a leader's snapshot has replaced.
+    fn unload(&mut self) {
+        self.drop_snapshot();
+        self.snapshots =
+            Snapshots { installation: Some(Installation::Writing), ..Snapshots::default() };
+        (self.applied, self.applying) = (self.raft.snapshot_last(), None);
+        self.raft.hold_acknowledgements(true);
+        self.state_checks.on_store_replaced(self.config.id);
+        if !injected(Bug::KeepsOldState) {
+            let old = self.store.take_data();
+            self.drop_store(old);
+        }
+    }
+
+    /// Asks the driver to load a leader's snapshot, once its file is durable.
+    pub(super) fn request_load(&mut self) {
+        if self.snapshots.installation == Some(Installation::Writing) && !self.raft.is_installing()
+        {
+            self.snapshots.installation = Some(Installation::Loading);
+            self.effects.load = self.raft.snapshot().cloned().map(Box::new);
+        }
+    }
+
+    /// Drops the snapshot once neither the disk nor a follower needs it. While it is held, every
+    /// modified key takes memory twice.
+    pub(super) fn release_snapshot(&mut self) {
+        if !self.raft.has_snapshot_to_write() && !self.raft.is_sending_snapshot() {
+            self.drop_snapshot();
+        }
+    }
+
+    fn drop_snapshot(&mut self) {
+        if let Some(encoder) = self.snapshots.latest.take() {
+            self.drop_store(encoder.into_store());
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Reads a state from the disk: a snapshot, and the part of the log that is not kept in memory.
+
+use super::Opened;
+use super::state::{RecoveryError, StoredSnapshot, read_error, replay_error};
+use crate::descriptors;
+use crate::storage::datadir::DataDir;
+use raft_core::id::EntryId;
+use raft_core::raft::log::LogSize;
+use raft_core::raft::message::SnapshotMeta;
+use raft_core::wal::{Rebuild, Snapshot};
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::PathBuf;
+
+/// The files from which the state at a committed entry follows.
+#[derive(Debug, Default)]
+pub(crate) struct StoredState {
+    last: EntryId,
+    snapshot: Option<(PathBuf, SnapshotMeta)>,
+    /// The entries between the snapshot and `last`.
+    pub(crate) skipped: LogSize,
+    /// The segments to read for them, each with its number and the length that no longer changes.
+    segments: Vec<(u64, PathBuf, u64)>,
+    salt: u32,
+}
+
+impl Opened {
+    /// Drops the committed entries, except for the last `keep_bytes`. Returns what the node has to
+    /// load, if anything.
+    pub(crate) fn take_state(&mut self, keep_bytes: usize) -> Option<StoredState> {
+        self.snapshot = None;
+        let saved = self.durable.snapshot.clone().map(|meta| StoredState::of(&self.dir, meta));
+        let skipped = self.durable.skip_committed(keep_bytes);
+        if skipped.entries == 0 {
+            return saved;
+        }
+        let tail = &self.replayed.tail;
+        let current = tail.segments.last()?.0;
+        let segments = tail.segments.iter().map(|&(number, _)| {
+            (
+                number,
+                self.dir.segment(number),
+                if number == current { tail.offset } else { u64::MAX },
+            )
+        });
+        let (last, salt) = (self.durable.snapshot.as_ref()?.last, self.identity.salt);
+        Some(StoredState {
+            last,
+            skipped,
+            segments: segments.collect(),
+            salt,
+            ..saved.unwrap_or_default()
+        })
+    }
+}
+
+impl StoredState {
+    /// The state in a snapshot file.
+    pub(crate) fn of(dir: &DataDir, meta: SnapshotMeta) -> Self {
+        Self { last: meta.last, snapshot: Some((dir.snapshot(meta.last), meta)), ..Self::default() }
+    }
+
+    /// The last entry that the state includes.
+    pub(crate) fn last(&self) -> EntryId {
+        self.last
+    }
+
+    /// About how many MiB there are to read, rounded down.
+    pub(crate) fn size_mib(&self) -> u64 {
+        let file = self.snapshot.as_ref().and_then(|(path, _)| fs::metadata(path).ok());
+        (file.map_or(0, |file| file.len()) + self.skipped.bytes as u64) >> 20
+    }
+
+    /// Reads the state.
+    ///
+    /// # Errors
+    /// A file is unreadable, corrupt or of another version, or `proceed` has returned `false`.
+    pub(crate) fn read(self, proceed: impl Fn() -> bool) -> Result<Snapshot, RecoveryError> {
+        let saved =
+            self.snapshot.map(|(path, meta)| StoredSnapshot::open(path, &meta)?.read(&proceed));
+        let mut rebuild =
+            Rebuild::new(self.salt, saved.transpose()?.unwrap_or_default(), self.last.index);
+        let mut bytes = Vec::new();
+        for (number, path, length) in self.segments.iter().take_while(|_| proceed()) {
+            let read = descriptors::retry(|| File::open(path)).and_then(|mut file| {
+                bytes.resize(file.metadata()?.len().min(*length) as usize, 0);
+                file.read_exact(&mut bytes)
+            });
+            read.map_err(|error| read_error(path, error))?;
+            rebuild.push(*number, &bytes).map_err(|error| replay_error(path, error))?;
+        }
+        rebuild.finish().map_err(|error| RecoveryError::Corrupt(error.to_string()))
+    }
+}

@@ -1,0 +1,74 @@
+//! Encodes a backup of a running node, for a client that may read slowly.
+
+use crate::backup::format::Chunks;
+use crate::backup::{Backup, Source};
+use crate::descriptors;
+use crate::storage::pacing::Allowance;
+use crate::storage::writer::WriterHandle;
+use raft_core::id::ClusterId;
+use raft_core::wal::Snapshot;
+use std::io::{self, Read as _, Seek as _, Write as _};
+use std::path::PathBuf;
+
+/// The size of the chunks that are read from the temporary file.
+const CHUNK_BYTES: u64 = 64 << 10;
+
+/// A part of a backup file, and the number of bytes after it.
+pub(crate) type Chunk = (Vec<u8>, u64);
+
+/// A clone of the applied state. The log may wait until it is streamed or dropped.
+#[derive(Debug)]
+pub struct StateClone {
+    pub(crate) snapshot: Snapshot,
+    allowance: Allowance,
+    data_dir: PathBuf,
+}
+
+impl StateClone {
+    pub(crate) fn new(snapshot: Snapshot, writer: &WriterHandle) -> Self {
+        let allowance = writer.pacer.register(&snapshot.store);
+        Self { snapshot, allowance, data_dir: writer.dir.path().to_owned() }
+    }
+
+    /// Passes the backup to `send`, which returns a chunk that the client has not taken within a
+    /// short time. Once the clone is costly, the rest goes through an unnamed file in the data
+    /// directory, so that the client holds neither memory nor the log.
+    ///
+    /// # Errors
+    /// That of `send`, or of the file.
+    pub(crate) fn stream(
+        self,
+        cluster: ClusterId,
+        send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
+    ) -> io::Result<()> {
+        let Self { snapshot, allowance, data_dir } = self;
+        // The state is encoded twice.
+        let advance = |bytes| _ = allowance.advance(bytes / 2);
+        let (mut chunks, mut unsent) =
+            (Chunks::new(Backup::new(Source::Cluster, cluster, snapshot), advance), None);
+        while unsent.is_none() || !allowance.is_costly() {
+            let next =
+                || Some((chunks.next().inspect(|it| advance(it.len()))?, chunks.remaining_bytes()));
+            let Some(chunk) = unsent.or_else(next) else { return Ok(()) };
+            unsent = send(chunk)?;
+        }
+        let mut file = descriptors::retry(|| tempfile::tempfile_in(&data_dir))?;
+        let mut remaining = chunks.remaining_bytes();
+        for bytes in chunks {
+            file.write_all(&bytes)?;
+            advance(bytes.len());
+        }
+        drop(allowance);
+        file.rewind()?;
+        while let Some(chunk) = unsent {
+            unsent = send(chunk)?;
+            if unsent.is_none() && remaining > 0 {
+                let mut bytes = vec![0; remaining.min(CHUNK_BYTES) as usize];
+                file.read_exact(&mut bytes)?;
+                remaining -= bytes.len() as u64;
+                unsent = Some((bytes, remaining));
+            }
+        }
+        Ok(())
+    }
+}
