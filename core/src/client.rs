@@ -8,14 +8,17 @@
 //! |---|---|
 //! | [`Call`], [`SessionPool`] | Whether to retry, and whether a request may have been executed |
 //! | [`WatchCursor`], [`Probe`] | Which changes to deliver, where to resume, and when to move on |
+//! | [`Pages`] | Which reads make up a large range |
 //! | [`LeaseTimer`] | When to renew a lease, and when it counts as lost |
 //! | [`lock`] | Who holds a lock or leads an election |
 
 mod call;
 mod lease;
 pub mod lock;
+mod pages;
 mod watch;
 
 pub use call::{Backoff, Call, Next, SessionPool};
 pub use lease::LeaseTimer;
+pub use pages::Pages;
 pub use watch::{Probe, ProbeAction, WatchCursor};

@@ -316,3 +316,33 @@ fn the_gateway_speaks_the_json_of_etcd_and_shares_keys_with_the_other_apis() {
     });
     assert_eq!(results.collect::<Value>(), json!([["5", null], ["6", null]]));
 }
+
+#[test]
+fn range_stream_adds_up_to_the_range_at_its_first_revision() {
+    let cluster = Cluster::start();
+    let id = follower(&cluster);
+    block_on(async {
+        let channel = connect(&cluster, id).await;
+        for key in 10..40 {
+            put(&channel, &key.to_string(), vec![key; 400 << 10]).await.unwrap();
+        }
+        let mut kv =
+            KvClient::new(connect(&cluster, id).await).max_decoding_message_size(usize::MAX);
+        let all = pb::RangeRequest { key: "0".into(), range_end: "z".into(), ..Default::default() };
+        for (limit, count_only) in [(0, false), (5, false), (0, true)] {
+            let request = pb::RangeRequest { limit, count_only, ..all.clone() };
+            let expected = kv.range(request.clone()).await.unwrap().into_inner();
+            let mut stream = kv.range_stream(request).await.unwrap().into_inner();
+            let mut merged = pb::RangeResponse::default();
+            while let Some(message) = stream.message().await.unwrap() {
+                let page = message.range_response.unwrap();
+                assert!(merged.header.is_none() && page.kvs.len() <= 3);
+                merged = pb::RangeResponse { kvs: [merged.kvs, page.kvs].concat(), ..page };
+                put(&channel, "39", Vec::new()).await.unwrap();
+            }
+            assert!(merged == expected, "limit {limit}, count_only {count_only}");
+        }
+        let sorted = kv.range_stream(pb::RangeRequest { sort_order: 2, ..all }).await;
+        assert_eq!(sorted.unwrap_err().code(), Code::Unimplemented);
+    });
+}

@@ -4,7 +4,7 @@
 use crate::client::Client;
 use crate::error::ClientError;
 use raft_core::bytes::Bytes;
-use raft_core::client::Probe;
+use raft_core::client::{Pages, Probe};
 use raft_core::config::Limits;
 #[cfg(doc)]
 use raft_core::error::Error;
@@ -28,11 +28,12 @@ pub struct Deleted {
 /// Reads a range of any size page by page, in key order and at one revision.
 #[derive(Clone, Debug)]
 pub struct Scan {
-    /// The keys that have not been read yet.
-    remaining: Option<KeyRange>,
+    keys: KeyRange,
+    /// Set by the first read.
+    pages: Option<Pages>,
     /// The revision to read. If it is `None`, the first page sets it to the current one.
     pub revision: Option<Revision>,
-    /// The maximum number of items still to read.
+    /// The maximum number of items to read.
     pub limit: u64,
     /// Whether to omit the values.
     pub keys_only: bool,
@@ -43,8 +44,8 @@ pub struct Scan {
 impl Scan {
     /// Prepares a linearizable read of all current items in `keys`.
     pub fn new(keys: KeyRange) -> Self {
-        let (remaining, consistency) = (Some(keys), Consistency::Linearizable);
-        Self { remaining, revision: None, limit: u64::MAX, keys_only: false, consistency }
+        let (pages, consistency) = (None, Consistency::Linearizable);
+        Self { keys, pages, revision: None, limit: u64::MAX, keys_only: false, consistency }
     }
 
     /// Reads the next page, or returns `None` after the last one.
@@ -52,16 +53,17 @@ impl Scan {
     /// # Errors
     /// [`Error::Compacted`] if the revision is compacted before the scan ends.
     pub async fn next_page(&mut self, client: &Client) -> Result<Option<Vec<Item>>, ClientError> {
-        let Some(keys) = self.remaining.clone().filter(|_| self.limit > 0) else { return Ok(None) };
-        let range = Range::page(keys.clone(), self.limit, &Limits::default());
-        let read =
-            Read::Range(Range { revision: self.revision, keys_only: self.keys_only, ..range });
+        let pages = self.pages.get_or_insert_with(|| {
+            let (revision, limit, keys_only) = (self.revision, Some(self.limit), self.keys_only);
+            let range = Range { revision, limit, keys_only, ..Range::new(self.keys.clone()) };
+            Pages::new(Range { skip_count: true, ..range }, &Limits::default())
+                .expect("it is in key order")
+        });
+        let Some(read) = pages.next_read().map(Read::Range) else { return Ok(None) };
         let page: RangeResult =
             client.call(Request::Read { read, consistency: self.consistency }).await?;
         self.revision.get_or_insert(page.revision);
-        self.limit = self.limit.saturating_sub(page.items.len() as u64);
-        self.remaining = page.items.last().filter(|_| page.more).map(|last| keys.after(&last.key));
-        Ok(Some(page.items))
+        Ok(Some(pages.on_page(page).items))
     }
 }
 

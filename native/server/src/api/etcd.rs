@@ -9,7 +9,7 @@
 //! | `lock`, `election` | Two services that share a `queue` of keys |
 //! | `gateway`, `json` | JSON over HTTP, under `/v3` |
 //! | `backend` | The services' access to the node |
-//! | `framing`, `events` | Measuring requests, and encoding large responses |
+//! | `framing`, `items` | Measuring requests, and encoding large responses |
 //! | `convert`, `errors` | Translation of messages and of errors |
 
 mod auth;
@@ -18,10 +18,10 @@ mod cluster;
 mod convert;
 mod election;
 mod errors;
-mod events;
 mod framing;
 mod gateway;
 mod health;
+mod items;
 mod json;
 mod kv;
 mod lease;

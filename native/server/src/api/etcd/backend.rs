@@ -33,7 +33,7 @@ const STREAM_CAPACITY: usize = 8;
 const COVERED_BYTES: usize = 512;
 
 /// tonic encodes a reply up to this size, in bytes. Its buffer has room for that.
-const TONIC_BYTES_MAX: usize = 8 << 10;
+pub(super) const TONIC_BYTES_MAX: usize = 8 << 10;
 
 /// How long a stream outlives its credential, so that its watches can say why they have ended.
 const ENDED_STREAM_TIMEOUT: Duration = Duration::from_millis(500);
@@ -99,9 +99,7 @@ impl Backend {
         if self.context.format == Format::Protobuf {
             self.context.shrink_reply(encoded.len());
         }
-        let mut response = Response::new(T::default());
-        response.extensions_mut().insert(EncodedBody::new(stream::iter([Ok((encoded, None))])));
-        Ok(response)
+        Ok(EncodedBody::response(T::default(), stream::iter([Ok((encoded, None))])))
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
@@ -242,9 +240,7 @@ impl Backend {
                 let _ = sender.send(Err(status)).await;
             }
         });
-        let mut response = Response::<BoxStream<T>>::new(Box::pin(stream::empty()));
         let responses = stream::poll_fn(move |context| receiver.poll_recv(context));
-        response.extensions_mut().insert(EncodedBody::new(responses));
-        Ok(response)
+        Ok(EncodedBody::response(Box::pin(stream::empty()), responses))
     }
 }

@@ -14,7 +14,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use raft_core::fair::Pieces;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
-use tonic::Status;
+use tonic::{Response, Status};
 
 /// The largest gRPC message that a client may send, as in etcd.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
@@ -127,7 +127,11 @@ pub(super) struct EncodedBody(Arc<Mutex<Option<Body>>>);
 
 impl EncodedBody {
     /// Sends `responses`, followed by their status. Each stays charged until the next is wanted.
-    pub(super) fn new(responses: impl Stream<Item = Outgoing> + Send + 'static) -> Self {
+    /// tonic gets the `placeholder`.
+    pub(super) fn response<T>(
+        placeholder: T,
+        responses: impl Stream<Item = Outgoing> + Send + 'static,
+    ) -> Response<T> {
         let frames =
             responses.chain(stream::iter([Err(Status::ok(""))])).flat_map(
                 |response| match response {
@@ -148,7 +152,9 @@ impl EncodedBody {
                 },
             );
         let body = Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>)));
-        Self(Arc::new(Mutex::new(Some(body))))
+        let mut response = Response::new(placeholder);
+        response.extensions_mut().insert(Self(Arc::new(Mutex::new(Some(body)))));
+        response
     }
 
     pub(super) fn take(&self) -> Option<Body> {

@@ -1,28 +1,64 @@
 //! The KV service.
 
-use super::backend::{Answer, Backend};
+use super::backend::{Answer, Backend, TONIC_BYTES_MAX};
+use super::framing::EncodedBody;
+use super::items::encode_range;
 use super::{convert, errors};
+use futures_util::stream;
+use raft_core::client::Pages;
 use raft_core::error::Error;
 use raft_core::request::{self, Consistency};
 use raft_core::store::command::{Read, Write};
 use raft_core::store::lease::LeaseInfo;
-use raft_core::store::range::RangeResult;
+use raft_core::store::range::{Range, RangeResult};
 use raft_core::store::txn::{Op, OpResult, Txn, TxnResult};
 use raft_etcd_api::etcdserverpb::kv_server::Kv;
 use raft_etcd_api::etcdserverpb::{self as pb, request_op};
 use std::sync::atomic::Ordering;
-use tonic::{Request, Response};
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
 impl Kv for Backend {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Answer<pb::RangeResponse> {
         let request = request.into_inner();
-        let range = convert::range(&request)?;
-        let answer =
-            self.try_call::<RangeResult>(read(Read::Range(range), request.serializable)).await;
-        let result = answer.map_err(|error| self.read_status(error))?;
+        let mut result = self.read_range(convert::range(&request)?, request.serializable).await?;
         let header = self.header(result.revision);
-        self.respond(move || convert::range_response(header, result)).await
+        if self.context.reply_bytes() <= TONIC_BYTES_MAX {
+            return Ok(Response::new(convert::range_response(header, result)));
+        }
+        let (kvs, response) =
+            (std::mem::take(&mut result.items), convert::range_response(header, result));
+        let encoding = self.context.encode_reply(move || encode_range(&response, kvs, false));
+        let encoded = Box::pin(encoding).await.map_err(errors::status)?;
+        Ok(EncodedBody::response(Default::default(), stream::iter([Ok((encoded, None))])))
+    }
+
+    type RangeStreamStream = BoxStream<pb::RangeStreamResponse>;
+
+    /// KEP-5966. A page is read only once the client has taken the previous one.
+    async fn range_stream(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Answer<Self::RangeStreamStream> {
+        let request = request.into_inner();
+        let pages = Pages::new(convert::range(&request)?, self.api.node.inbox.limits());
+        let pages = pages.ok_or_else(|| {
+            Status::unimplemented("RangeStream supports only ascending key order; use Range")
+        })?;
+        let next = |(backend, mut pages, is_local): (Self, Pages, bool)| async move {
+            let Some(range) = pages.next_read() else { return Ok(None) };
+            let mut page = pages.on_page(backend.read_range(range, is_local).await?);
+            let kvs = std::mem::take(&mut page.items);
+            let response = match pages.next_read() {
+                Some(_) => pb::RangeResponse::default(),
+                None => convert::range_response(backend.header(page.revision), page),
+            };
+            // This node has the revision of the first page, so the others need no quorum.
+            Ok(Some(((encode_range(&response, kvs, true), None), (backend, pages, true))))
+        };
+        let responses = stream::try_unfold((self.clone(), pages, request.serializable), next);
+        Ok(EncodedBody::response(Box::pin(stream::empty()), responses))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
@@ -78,6 +114,13 @@ impl Kv for Backend {
         let revision = convert::revision(request.get_ref().revision).unwrap_or_default();
         let revision = self.call(Write::Compact { revision }).await?;
         Ok(Response::new(pb::CompactionResponse { header: self.header(revision) }))
+    }
+}
+
+impl Backend {
+    async fn read_range(&self, range: Range, is_serializable: bool) -> Result<RangeResult, Status> {
+        let answer = self.try_call(read(Read::Range(range), is_serializable)).await;
+        answer.map_err(|error| self.read_status(error))
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::backend::{Answer, Backend, Outbox};
 use super::framing::Encoded;
-use super::{convert, errors, events};
+use super::{convert, errors, items};
 use crate::budget::Charge;
 use crate::budget::turns::pause_if_due;
 use crate::inbox::{WatchStream, Watched};
@@ -288,7 +288,7 @@ impl Session {
         state.is_active = true;
         let (mut fragments, mut charge) = state.joined.take().unwrap_or((Vec::new(), charge));
         for change in changes {
-            events::append(&mut fragments, &change, state.allows_fragments);
+            items::append_event(&mut fragments, &change, state.allows_fragments);
         }
         pause_if_due().await;
         let Some(revision) = revision else {

@@ -51,9 +51,8 @@ fn etcd_route(name: &str, format: Format) -> Route {
         _ => Access::Closed,
     };
     let purpose = match name {
-        "KV.Range" | "Lease.LeaseTimeToLive" | "Lease.LeaseLeases" | "Election.Leader" => {
-            Purpose::Read
-        }
+        "KV.Range" | "KV.RangeStream" => Purpose::Read,
+        "Lease.LeaseTimeToLive" | "Lease.LeaseLeases" | "Election.Leader" => Purpose::Read,
         "KV.Put" | "KV.Txn" | "Lease.LeaseGrant" | "Election.Proclaim" => Purpose::Write,
         "Watch.Watch" | "Health.Watch" | "Election.Observe" => Purpose::Watch,
         "Lock.Lock" | "Election.Campaign" => Purpose::Watch,

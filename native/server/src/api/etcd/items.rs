@@ -1,4 +1,4 @@
-//! Encodes the events of a watch response, piece by piece and without copying large values.
+//! Encodes watch events and the items of a range, piece by piece and without copying large values.
 //!
 //! A protobuf message is the concatenation of its fields in any order, so events can be appended as
 //! they arrive, and a value can stay in the store's buffer, which all watchers share.
@@ -10,6 +10,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use raft_core::bytes::Bytes;
 use raft_core::store::range::Item;
 use raft_core::store::watch::KeyChange;
+use raft_etcd_api::etcdserverpb::RangeResponse;
 use raft_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
 
 /// The most bytes of events in one fragment. The rest of the message limit is for the header.
@@ -21,6 +22,10 @@ const KV: u32 = 2;
 const PREV_KV: u32 = 3;
 const KEY: u32 = 1;
 const VALUE: u32 = 5;
+
+// The numbers of `RangeResponse.kvs` and `RangeStreamResponse.range_response`.
+const KVS: u32 = 2;
+const RANGE_RESPONSE: u32 = 1;
 
 /// The encoded length of one of those fields, with content of this length.
 fn field_length(content: usize) -> usize {
@@ -43,7 +48,11 @@ fn split(item: &Item) -> (KeyValue, impl Iterator<Item = (u32, &Bytes)>, usize) 
 }
 
 /// Appends an event to the last of `fragments`, or to a new one. A fragment has at least one event.
-pub(super) fn append(fragments: &mut Vec<Encoded>, change: &KeyChange, allows_fragments: bool) {
+pub(super) fn append_event(
+    fragments: &mut Vec<Encoded>,
+    change: &KeyChange,
+    allows_fragments: bool,
+) {
     let kind = if change.item.value.is_some() { EventType::Put } else { EventType::Delete };
     let event = Event { r#type: kind.into(), ..Event::default() };
     let items =
@@ -56,15 +65,37 @@ pub(super) fn append(fragments: &mut Vec<Encoded>, change: &KeyChange, allows_fr
     let mut out = fragments.pop_if(has_room).unwrap_or_default();
     begin_field(&mut out, EVENTS, length);
     out.push_fields(&event);
-    for (number, (numbers, fields, length)) in items.into_iter().flatten() {
-        begin_field(&mut out, number, length);
-        out.push_fields(&numbers);
-        for (number, bytes) in fields {
-            begin_field(&mut out, number, bytes.len());
-            out.push_shared(bytes);
-        }
+    for (number, item) in items.into_iter().flatten() {
+        append_item(&mut out, number, item);
     }
     fragments.push(out);
+}
+
+fn append_item<'a>(
+    out: &mut Encoded,
+    number: u32,
+    (numbers, fields, length): (KeyValue, impl Iterator<Item = (u32, &'a Bytes)>, usize),
+) {
+    begin_field(out, number, length);
+    out.push_fields(&numbers);
+    for (number, bytes) in fields {
+        begin_field(out, number, bytes.len());
+        out.push_shared(bytes);
+    }
+}
+
+/// Encodes `response` with `items` as its `kvs`. For a stream, wraps it in a `RangeStreamResponse`.
+pub(super) fn encode_range(response: &RangeResponse, items: Vec<Item>, is_stream: bool) -> Encoded {
+    let mut out = Encoded::default();
+    if is_stream {
+        let length: usize = items.iter().map(|item| field_length(split(item).2)).sum();
+        begin_field(&mut out, RANGE_RESPONSE, response.encoded_len() + length);
+    }
+    out.push_fields(response);
+    for item in items {
+        append_item(&mut out, KVS, split(&item));
+    }
+    out
 }
 
 #[cfg(test)]
@@ -92,7 +123,7 @@ mod tests {
         {
             let (item, previous, mut fragments) = (item(bytes), item(Some(70_000)), Vec::new());
             let change = KeyChange { item: item.clone(), previous: Some(previous.clone()) };
-            append(&mut fragments, &change, false);
+            append_event(&mut fragments, &change, false);
             let value = previous.value.as_ref().unwrap().as_ptr();
             assert!(fragments[0].clone().into_segments().iter().any(|it| it.as_ptr() == value));
             let [kv, prev_kv] = [item, previous].map(convert::key_value).map(Some);
@@ -105,7 +136,7 @@ mod tests {
         let mut fragments = Vec::new();
         for kibibytes in [1_000, 1_000, 100, 3_000, 1] {
             let change = KeyChange { item: item(Some(kibibytes << 10)), previous: None };
-            append(&mut fragments, &change, true);
+            append_event(&mut fragments, &change, true);
         }
         assert_eq!(
             fragments.into_iter().map(|it| events(it).len()).collect::<Vec<_>>(),
