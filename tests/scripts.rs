@@ -43,6 +43,7 @@
 //!   hold, release                delays messages; puts delayed messages back in flight
 //!   stabilize                    delivers messages until none is in flight
 //!   partition 1 2 | 3            cuts the links across the bar, for in-flight messages too
+//!   gone 2 1                     tells node 2 that the process of node 1 has ended
 //!   heal                         restores all links
 //!
 //! Disks and processes

@@ -11,7 +11,7 @@
 //!
 //! | Topic | Modules |
 //! |---|---|
-//! | Elections, pre-vote, leadership transfer | [`election`], [`transfer`] |
+//! | Elections, pre-vote, leadership transfer | [`election`], [`failover`], [`transfer`] |
 //! | Log replication and commit, leader side | [`replication`], [`progress`], [`quorum`] |
 //! | Log replication, follower side | [`following`] |
 //! | Linearizable reads | [`reads`] |
@@ -30,6 +30,7 @@ pub mod change;
 pub mod disk;
 pub mod election;
 pub mod event;
+pub mod failover;
 pub mod following;
 pub mod incarnation;
 mod invariants;
@@ -156,6 +157,8 @@ pub struct Candidate {
     pub pre_vote: bool,
     /// Whether the campaign was started by a leadership transfer (thesis §3.10).
     pub transfer: bool,
+    /// Whether this pre-vote began before the election timeout; see [`failover`].
+    is_early: bool,
     /// The responses so far; `true` means granted.
     pub votes: BTreeMap<NodeId, bool>,
     /// In a pre-vote that follows this node's own undecided election, the responses in that

@@ -65,6 +65,9 @@ use std::time::Duration;
 pub enum Input {
     /// A message from another node.
     Peer(Envelope),
+    /// The connections of this peer have closed, and its host refuses new ones. A false report can
+    /// cause an election, but nothing worse.
+    PeerGone(NodeId),
     /// One attempt of a client that retries by itself. The response appears in [`Effects::reply`]
     /// with the same ticket.
     Client {
@@ -286,6 +289,7 @@ impl Replica {
         self.now = self.now.max(now);
         match input {
             Input::Peer(envelope) => self.on_envelope(envelope),
+            Input::PeerGone(node) => self.raft.peer_gone(now, node),
             Input::Client { ticket, flow, caller, request } => {
                 self.on_client(ticket, flow, caller, request);
             }

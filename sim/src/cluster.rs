@@ -392,7 +392,10 @@ impl Sim {
             Event::Release(id, ticket) if self.nodes[self.index_of(id)].is_up() => {
                 self.deliver(id, Input::Release(ticket))
             }
-            Event::Release(..) => Ok(()),
+            Event::PeerGone(id, peer) if self.nodes[self.index_of(id)].is_up() => {
+                self.deliver(id, Input::PeerGone(peer))
+            }
+            Event::Release(..) | Event::PeerGone(..) => Ok(()),
             Event::Read(id, start, shares) => self.free_memory(id, start, shares),
             Event::JobDone(id, start, job) => {
                 let node = &self.nodes[self.index_of(id)];

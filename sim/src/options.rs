@@ -2,7 +2,7 @@
 
 mod limits;
 
-use crate::random::{Purpose, Random};
+use crate::random::{Purpose, Random, mix};
 use crate::workload::requests::TTL_MAX;
 use raft_core::config::{Limits, Timing};
 use raft_core::id::NodeId;
@@ -41,6 +41,8 @@ pub struct Options {
     /// Enables two optimizations of the native driver: issuing writes and messages before applying
     /// committed entries, and a shorter first election timeout after a restart.
     pub native_fast_paths: bool,
+    /// Whether nodes are told that a peer has crashed, and sometimes falsely.
+    pub reports_crashes: bool,
     /// Maximum time that a starting node takes to load its snapshot. It takes part in Raft
     /// meanwhile.
     pub load_max: Duration,
@@ -328,6 +330,7 @@ impl Options {
             input_delay_max: Duration::ZERO,
             partial_batch_ppm: 0,
             native_fast_paths: false,
+            reports_crashes: false,
             load_max: Duration::ZERO,
             clock_skew_ppm: 0,
             requires_read_confirmation: false,
@@ -377,6 +380,7 @@ impl Options {
             faults: Some(faults(random, &timing)),
             workload: Some(workload(random, &timing)),
             network,
+            reports_crashes: mix(seed).is_multiple_of(2),
             native_fast_paths: random.chance(500_000),
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,

@@ -24,6 +24,8 @@ pub(crate) enum Event {
     JobDone(NodeId, u64, Job),
     /// The clients of a node have read what takes this memory, in the given start of the node.
     Read(NodeId, u64, Vec<Share>),
+    /// The first node is told that the process of the second has ended.
+    PeerGone(NodeId, NodeId),
     /// A node learns that a client has gone.
     Release(NodeId, Ticket),
     /// A client's think time, backoff or request timeout ends.

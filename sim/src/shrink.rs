@@ -164,6 +164,7 @@ const OPTION_SIMPLIFICATIONS: &[fn(&mut Options)] = &[
     |options| options.limits.snapshot_log_entries = Limits::default().snapshot_log_entries,
     |options| options.clock_skew_ppm = 0,
     |options| options.partial_batch_ppm = 0,
+    |options| options.reports_crashes = false,
     |options| options.native_fast_paths = false,
     |options| options.load_max = Duration::ZERO,
     |options| options.input_delay_max = Duration::ZERO,

@@ -106,6 +106,7 @@ points! {
     CommittedBeforeLoaded: "a node learned of new commits before it had loaded its snapshot",
     LoadedObsoleteSnapshot: "a node finished loading its snapshot after installing a newer one",
     StateRebuilt: "a starting node applied a part of its log from the disk",
+    FalseCrashReport: "nodes were told that a running leader had crashed",
     SnapshotResumed: "a new leader resumed its predecessor's snapshot transfer",
     SnapshotChangedMembers: "an installed snapshot changed the configuration",
 

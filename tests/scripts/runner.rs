@@ -73,6 +73,10 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                     cluster.step(id, Input::Room { holder, is_granted: name == "memory" })?;
                 }
             }
+            "gone" => {
+                let (id, peer) = (args.node()?, args.node()?);
+                cluster.step(id, Input::PeerGone(peer))?;
+            }
             "done" => {
                 let (id, ticket) = (args.node()?, Ticket(parse(args.word("a request's number")?)?));
                 cluster.step(id, Input::Release(ticket))?;

@@ -81,7 +81,7 @@ pub enum DiskHealth {
     /// The disk has no free space for commands.
     Full,
     /// The disk has completed no write for the request timeout, so it is too slow to serve any
-    /// request.
+    /// request. Installing a leader's snapshot is exempt, since it waits for a local one to be saved.
     Hung,
 }
 
@@ -206,7 +206,7 @@ impl Raft {
     /// The disk's condition as of the last step, which was at most an election timeout ago.
     pub fn disk_health(&self) -> DiskHealth {
         let is_hung = self.disk_wait() >= self.config.timing.request_timeout;
-        match (self.disk.is_full, is_hung) {
+        match (self.disk.is_full, is_hung && self.disk.installing.is_none()) {
             (true, _) => DiskHealth::Full,
             (false, true) => DiskHealth::Hung,
             (false, false) => DiskHealth::Healthy,

@@ -108,7 +108,7 @@ impl Raft {
     }
 
     /// Waits another election timeout without campaigning. A follower also drops its leader.
-    fn restart_election_timer(&mut self) {
+    pub(super) fn restart_election_timer(&mut self) {
         let deadline = self.random_election_deadline();
         match &mut self.role {
             Role::Follower(follower) => {
@@ -153,6 +153,7 @@ impl Raft {
             election_term,
             pre_vote,
             transfer,
+            is_early: false,
             votes: BTreeMap::from([(id, true)]),
             undecided_votes: BTreeMap::new(),
             election_deadline: self.random_election_deadline(),
@@ -215,7 +216,8 @@ impl Raft {
 
     fn has_vote_quorum(&self) -> bool {
         let Role::Candidate(Candidate { votes, .. }) = &self.role else { return false };
-        self.configuration().has_quorum(|voter| votes.get(&voter) == Some(&true))
+        let has_granted = |voter| votes.get(&voter) == Some(&true);
+        has_granted(self.id()) && self.configuration().has_quorum(has_granted)
     }
 
     /// Becomes leader after winning an election, and sends the first heartbeat (§5.2).
@@ -262,7 +264,9 @@ impl Raft {
         }
 
         let rejection = self.check_vote(request).err();
+        let goes_first = self.outranks(request);
         match rejection {
+            None if goes_first => return,
             // The grant would be sent together with this node's vote, and depose the winner.
             None if pre_vote && !self.outbox.is_open() => return,
             None => self.grant_vote(request),
@@ -399,7 +403,7 @@ impl Raft {
 
     /// Whether a leader may still hold a read lease that relies on this node (thesis §6.4.1). After
     /// a restart, the node assumes that it acknowledged a leader just before it started.
-    fn is_bound_by_read_lease(&self) -> bool {
+    pub(super) fn is_bound_by_read_lease(&self) -> bool {
         let timing = &self.config.timing;
         timing.read_lease_drift_percent.is_some()
             && self.now - self.leader_heard_at < timing.election_timeout_min

@@ -48,6 +48,8 @@ pub enum Inbound {
         /// The peer's quota in bytes, if it has reported one.
         quota_bytes: Option<u64>,
     },
+    /// A peer's connections have closed, and its host refuses new ones.
+    PeerGone(NodeId),
     /// The disk has space for a quota of this many bytes.
     DiskQuota(u64),
     /// Messages from a peer. Their sender and recipient have been validated.

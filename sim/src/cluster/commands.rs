@@ -7,6 +7,7 @@ use crate::faults::{Command, DELAY_MAX, MessageAction, RATE_PPM_MAX, RATE_PPM_MI
 use crate::linearizability::Call;
 use crate::network::{Endpoint, Flight, Packet};
 use crate::queue::Event;
+use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use raft_core::bytes::Bytes;
@@ -21,6 +22,14 @@ impl Sim {
     pub(super) fn execute(&mut self, command: Command) -> Check {
         self.trace.record(self.now, None, TraceEvent::Command(command.clone()));
         self.counters.faults += u64::from(command.is_fault());
+        if self.options.reports_crashes
+            && !self.is_recovering
+            && self.random.chance(200_000)
+            && let Some(leader) = self.leader().map(|leader| leader.raft().id())
+        {
+            self.coverage.sometimes.hit(Point::FalseCrashReport);
+            self.report_crash(leader);
+        }
         match command {
             Command::Crash(node) => self.with_node(node, Self::crash),
             Command::CrashLeader => self.for_each_node(Self::is_leader, Self::crash),
@@ -224,7 +233,21 @@ impl Sim {
         for client in self.clients.connections.clients_of(id) {
             self.wake_client(client);
         }
+        if self.options.reports_crashes {
+            self.report_crash(id);
+        }
         Ok(())
+    }
+
+    /// Tells most nodes that `peer` is gone. A report may overtake that peer's last messages.
+    fn report_crash(&mut self, peer: NodeId) {
+        for node in &self.nodes {
+            if self.random.chance(800_000) {
+                let delay =
+                    self.random.duration(Duration::ZERO, self.options.network.delay_max * 2);
+                self.queue.at(self.now + delay, Event::PeerGone(node.id, peer));
+            }
+        }
     }
 
     fn restart(&mut self, index: usize) -> Check {

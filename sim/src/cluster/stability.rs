@@ -50,6 +50,12 @@ impl Sim {
         self.queue.at(until, Event::LivenessCheck);
         let Some((leader, deaf)) = self.pick_link_to_cut() else { return Ok(()) };
         self.coverage.sometimes.hit(Point::DeafNode);
+        if self.options.reports_crashes {
+            self.queue.at(
+                self.now + self.options.timing.heartbeat_interval,
+                Event::PeerGone(deaf, leader),
+            );
+        }
         let heal = Command::Heal { from: leader, to: deaf };
         self.queue.at(heal_at, Event::Command(Box::new(heal)));
         self.execute(Command::Cut { from: leader, to: deaf })

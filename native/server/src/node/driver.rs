@@ -223,6 +223,7 @@ impl Driver {
                     self.replica.set_supported_version(node, cluster_version_max);
                     self.links.peer_connected(node, &address);
                 }
+                Inbound::PeerGone(node) => self.replica.step(now, Input::PeerGone(node)),
                 Inbound::DiskQuota(bytes) => self.replica.set_disk_quota(bytes),
                 Inbound::Peer(envelopes) => {
                     for envelope in envelopes {

@@ -1,5 +1,6 @@
 //! Outbound connections to one peer: dialing, reconnecting with backoff, and sending batches.
 
+use crate::inbox::Inbound;
 use crate::metrics::peers::Connected;
 use crate::transport::{LocalNode, PEER_PATH, PING_INTERVAL, SILENCE_TIMEOUT};
 use futures_util::{SinkExt, StreamExt};
@@ -13,6 +14,7 @@ use raft_core::wire::{Frame, Hello, PEER_FRAME_BYTES_MAX, VERSION, Welcome, nego
 use raft_net::websocket::{
     self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, with_send_timeout,
 };
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -32,6 +34,9 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// so that nodes do not redial in lockstep.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
+
+/// The first delay after an established connection has ended. A prompt refusal speeds up a failover.
+const BACKOFF_AFTER_LOSS: Duration = Duration::from_micros(500);
 
 /// The longest delay between connection attempts, jitter included. An empty node waits for it
 /// before it bootstraps a cluster, so a longer one would slow down every first start.
@@ -106,12 +111,13 @@ pub(crate) async fn run_main(
     mut queue: mpsc::Receiver<Batch>,
 ) {
     let peer_is_up = node.peers.connect_signal(to);
-    let (mut logged, mut backoff) = (None, BACKOFF_MIN);
+    let (mut logged, mut last_target, mut backoff) = (None, None, BACKOFF_MIN);
     loop {
         let failure = match connect(&node, to, &peer, false).await {
             Ok(((mut socket, version), address)) => {
                 info!(node = %to, %address, "connected to peer");
-                (logged, backoff) = (None, BACKOFF_MIN);
+                logged = None;
+                let since = Instant::now();
                 // Discard the batches that went stale during the outage.
                 while queue.try_recv().is_ok() {}
                 *peer.connected() =
@@ -119,11 +125,19 @@ pub(crate) async fn run_main(
                 let connected = node.metrics.peers.connected(to);
                 let failure =
                     send_batches(&mut socket, version, &mut queue, None, Some(connected)).await;
-                *peer.connected() = None;
+                last_target = peer.connected().take().map(|(target, _)| target);
+                backoff =
+                    if since.elapsed() > BACKOFF_MIN { BACKOFF_AFTER_LOSS } else { BACKOFF_MIN };
                 failure
             }
             Err(failure) => failure,
         };
+        // Once the peer's own connections have closed, all its messages precede this report.
+        if last_target.is_some_and(|it| failure.refused_at.contains(&it))
+            && !node.peers.is_connected(to)
+        {
+            node.inbox.send(Inbound::PeerGone(to)).await;
+        }
         if failure.rejection == Some(Error::OlderCopy { node: node.identity.node }) {
             let _ = node.data_loss.set(Process::OLDER_COPY.to_owned());
         }
@@ -167,20 +181,32 @@ struct LinkError {
     rejection: Option<Error>,
     /// A human-readable description.
     reason: String,
+    /// The addresses at which nothing was listening.
+    refused_at: Vec<SocketAddr>,
 }
 
 impl LinkError {
     fn network(reason: impl ToString) -> Self {
-        Self { rejection: None, reason: reason.to_string() }
+        Self { rejection: None, reason: reason.to_string(), refused_at: Vec::new() }
     }
 
     fn rejected(error: Error) -> Self {
-        Self { reason: error.to_string(), rejection: Some(error) }
+        Self { rejection: Some(error.clone()), ..Self::network(error) }
     }
 
     fn unexpected(reason: &str) -> Self {
-        let reason = reason.to_owned();
-        Self { rejection: Some(Error::Denied { reason: reason.clone() }), reason }
+        Self {
+            rejection: Some(Error::Denied { reason: reason.to_owned() }),
+            ..Self::network(reason)
+        }
+    }
+
+    /// Combines the failures at two addresses. A rejection says more than a network error.
+    fn or(self, other: Self) -> Self {
+        let refused_at = [&self.refused_at[..], &other.refused_at].concat();
+        let reported =
+            if self.rejection.is_none() && other.rejection.is_some() { other } else { self };
+        Self { refused_at, ..reported }
     }
 
     /// Whether logging this failure would add nothing. All network errors count as the same outage,
@@ -221,7 +247,10 @@ async fn connect(
     if advertised == peer.address {
         return Err(failure);
     }
-    dial(node, to, &advertised, bulk).await.map(|socket| (socket, advertised)).map_err(|_| failure)
+    dial(node, to, &advertised, bulk)
+        .await
+        .map(|socket| (socket, advertised))
+        .map_err(|next| failure.or(next))
 }
 
 /// Tries each resolved address until the expected peer responds, since another program may be
@@ -237,9 +266,7 @@ async fn dial(
     for target in lookup_host(address).await.map_err(LinkError::network)? {
         match dial_at(target, node, to, address, bulk).await {
             Ok(socket) => return Ok(socket),
-            // Prefer reporting a rejection over a network error at another address.
-            Err(next) if next.rejection.is_some() || failure.rejection.is_none() => failure = next,
-            Err(_) => {}
+            Err(next) => failure = next.or(failure),
         }
     }
     Err(failure)
@@ -253,6 +280,9 @@ async fn dial_at(
     bulk: bool,
 ) -> Result<Connection, LinkError> {
     let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+            return Err(LinkError { refused_at: vec![target], ..LinkError::network(error) });
+        }
         Ok(connected) => connected.map_err(LinkError::network)?,
         Err(_) => return Err(LinkError::network("connect timed out")),
     };
