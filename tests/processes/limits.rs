@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 
 /// The limit on the data segment in KiB, and the default quota that follows from it in bytes.
 const MEMORY_KIB: u64 = 432 << 10;
-const QUOTA_BYTES: u64 = 84 << 20;
+const QUOTA_BYTES: u64 = 148 << 20;
 
 /// Sends a request to node 1, and returns the status code and the body of the response.
 fn ask(cluster: &Cluster, request: &str, body: &[u8]) -> (u16, String) {
@@ -40,11 +40,16 @@ fn start_with_flags<const N: usize>(flags: [&str; N]) -> Cluster {
     cluster
 }
 
-fn start_with_little_memory(cluster: &mut Cluster) {
-    let (node, mut shell) = (cluster.command(1), Command::new("sh"));
-    shell.args(["-c", &format!("ulimit -d {MEMORY_KIB} && exec \"$0\" \"$@\"")]);
+/// Starts a node with a limit on its data segment.
+pub(crate) fn start_with_memory(cluster: &mut Cluster, id: u64, kibibytes: u64) {
+    let (node, mut shell) = (cluster.command(id), Command::new("sh"));
+    shell.args(["-c", &format!("ulimit -d {kibibytes} && exec \"$0\" \"$@\"")]);
     shell.arg(node.get_program()).args(node.get_args());
-    cluster.start_as(1, shell);
+    cluster.start_as(id, shell);
+}
+
+fn start_with_little_memory(cluster: &mut Cluster) {
+    start_with_memory(cluster, 1, MEMORY_KIB);
     cluster.leader();
     wait_until("the quota is set", || status(cluster)["store"]["quota_bytes"] == QUOTA_BYTES);
 }
@@ -91,7 +96,7 @@ fn default_quota_keeps_a_node_within_its_memory_limit() {
     start_with_little_memory(&mut cluster);
     let value = vec![b'x'; 1 << 20];
     let put = |number| ask(&cluster, &format!("PUT /v1/kv/{number}"), &value).0;
-    assert_eq!((0..100).position(|number| put(number) == 507), Some(84));
+    assert_eq!((0..200).position(|number| put(number) == 507), Some(148));
     cluster.kill(1);
     start_with_little_memory(&mut cluster);
     assert!(is_committed(&cluster.cli(["delete", "0"])));

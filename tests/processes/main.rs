@@ -17,6 +17,8 @@ mod faults;
 mod files;
 mod fsync;
 mod full_disk;
+#[cfg(target_os = "linux")]
+mod full_store;
 mod http;
 mod http2;
 mod incarnations;

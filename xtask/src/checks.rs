@@ -44,6 +44,7 @@ change to the core, and before a release.
   store-bugs      the simulator catches every bug in tests/store-bugs
   chaos           1 minute of real nodes under real faults
   overload        1 minute of hostile clients against nodes with 256 MiB
+  full-store      a full store on nodes with 1 GiB: backup, refill, restart
   browser         the released page: at most 2 MB gzipped; all end-to-end tests
   mutants         mutation tests of the quorum arithmetic
   compat          etcd's clients, Kubernetes and Patroni on real nodes
@@ -74,6 +75,7 @@ const VERIFY: &[Step] = &[
     Step { name: "store-bugs", run: || store_bugs::run(&[]) },
     Step { name: "chaos", run: || chaos::run(&["--minutes", "1", "--seed", "1"]) },
     Step { name: "overload", run: || chaos::run(&["--overload", "--minutes", "1", "--seed", "1"]) },
+    Step { name: "full-store", run: full_store },
     Step { name: "browser", run: released_page },
     Step { name: "mutants", run: || mutants::run(&["--slice"]) },
     Step { name: "compat", run: || compat::run(&[]) },
@@ -138,4 +140,8 @@ fn check_fuzz_targets() -> Result {
 
 fn crash_images() -> Result {
     run::run(cargo_test().args(["--test", "images"]).env("IMAGES_RUNS", "16"))
+}
+
+fn full_store() -> Result {
+    run::run(cargo_test().args(["--test", "processes", "--", "--ignored", "full_store::"]))
 }

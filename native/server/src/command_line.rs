@@ -131,7 +131,7 @@ struct Args {
 
     /// The size of the keys and leases, such as 2GiB, at which writes that add to them are
     /// rejected. History is compacted to fit too. The smallest value among the voters applies, or
-    /// less if disk space is short [default: about a quarter of the memory or of the disk]
+    /// less if disk space is short [default: half of the memory, at most a quarter of the disk]
     #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
     quota: Option<u64>,
 

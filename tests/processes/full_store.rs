@@ -1,0 +1,122 @@
+//! A store at its default quota fits into its node's memory, whatever happens to the cluster.
+
+use crate::harness::{Cluster, WAIT_TIMEOUT, binary, wait_until};
+use crate::limits::start_with_memory;
+use crate::load::block_on;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use raft_client::{Client, ClientError};
+use raft_core::error::Error;
+use raft_core::store::range::KeyRange;
+use raft_core::store::txn::{Op, Put, Txn};
+use std::fs;
+use std::io::Write as _;
+use std::process::Command;
+use std::sync::Arc;
+
+const MEMORY_KIB: u64 = 1 << 20;
+
+/// The keys of one transaction. Unlike a single put, it does not share its values with the log.
+const GROUP_KEYS: u32 = 12;
+
+/// The size of the values, and how many groups of them nearly fill the quota.
+const VALUE_BYTES: usize = 30_000;
+const GROUPS: u32 = 1_300;
+
+fn connect(cluster: &Cluster) -> Client {
+    Client::new(cluster.running_addresses(), WAIT_TIMEOUT)
+}
+
+async fn put_groups(
+    client: &Client,
+    groups: impl Iterator<Item = u32>,
+    value_bytes: usize,
+) -> Result<(), ClientError> {
+    let put_group = async |group| {
+        let put = |key| Put::new(format!("{group}/{key}").into(), vec![7; value_bytes].into());
+        let success = (0..GROUP_KEYS).map(put).map(Op::Put).collect();
+        client.txn(Txn { success, ..Txn::default() }).await.map(drop)
+    };
+    stream::iter(groups).map(put_group).buffered(4).try_collect().await
+}
+
+async fn fill(client: &Client, first_group: u32, value_bytes: usize) {
+    let result = put_groups(client, first_group.., value_bytes).await;
+    assert!(
+        matches!(result, Err(ClientError::Api(Error::QuotaExceeded { quota })) if quota == 512 << 20),
+        "{result:?}"
+    );
+}
+
+fn start_all(cluster: &mut Cluster) {
+    (1..=cluster.addresses().len() as u64)
+        .for_each(|id| start_with_memory(cluster, id, MEMORY_KIB));
+    cluster.leader();
+    cluster.wait_until_ready();
+}
+
+#[test]
+#[ignore = "takes minutes; `cargo xtask verify full-store` runs it"]
+fn survives_overwrites_a_slow_backup_refills_and_a_restart() {
+    let mut cluster = Cluster::prepare();
+    start_all(&mut cluster);
+    let (client, backup) = (connect(&cluster), cluster.dir().join("backup"));
+    block_on(async {
+        fill(&client, 0, VALUE_BYTES).await;
+        let mut download = client.backup().await.unwrap();
+        let mut file = fs::File::create(&backup).unwrap();
+        // All values are replaced before much of the backup has been read.
+        for step in 0.. {
+            let chunk = download.next().await.unwrap();
+            file.write_all(&chunk.data).unwrap();
+            if chunk.remaining_bytes == 0 {
+                break;
+            }
+            put_groups(&client, step * 5..GROUPS.min(step * 5 + 5), VALUE_BYTES).await.unwrap();
+        }
+    });
+    assert!(
+        Command::new(binary("raft-kv")).arg("inspect").arg(&backup).status().unwrap().success()
+    );
+
+    for is_wiped in [false, true] {
+        let follower = cluster.leader() % 3 + 1;
+        cluster.kill(follower);
+        if is_wiped {
+            fs::remove_dir_all(cluster.data_dir(follower)).unwrap();
+        }
+        block_on(put_groups(&connect(&cluster), 0..GROUPS / 3, VALUE_BYTES)).unwrap();
+        let (client, refilling) = (connect(&cluster), Arc::new(()));
+        let wanted = Arc::downgrade(&refilling);
+        let groups = (0..GROUPS).cycle().take_while(move |_| wanted.strong_count() > 0);
+        let writer = std::thread::spawn(move || block_on(put_groups(&client, groups, VALUE_BYTES)));
+        start_with_memory(&mut cluster, follower, MEMORY_KIB);
+        cluster.wait_until_ready();
+        drop(refilling);
+        writer.join().unwrap().unwrap();
+    }
+
+    (1..=3).for_each(|id| cluster.kill(id));
+    start_all(&mut cluster);
+    wait_until("all nodes have the same state", || {
+        let report = cluster.report();
+        (0..3).all(|node| report["nodes"][node]["status"]["state_check"]["result"] == "verified")
+    });
+}
+
+#[test]
+#[ignore = "takes minutes; `cargo xtask verify full-store` runs it"]
+fn reuses_the_memory_of_deleted_values_for_values_of_another_size() {
+    let mut cluster = Cluster::with_size(1, 0);
+    start_all(&mut cluster);
+    let client = connect(&cluster);
+    block_on(async {
+        for (first, value_bytes) in [(0, 30_000), (10_000, 20_000), (20_000, 14_000)] {
+            fill(&client, first, value_bytes).await;
+            // One key of each group survives.
+            for group in first..first + 3_000 {
+                let (start, end) = (format!("{group}/1").into(), format!("{group}/z").into());
+                client.delete(KeyRange::Between { start, end }).await.unwrap();
+            }
+        }
+    });
+}
