@@ -1,107 +1,146 @@
-//! An SVG line chart of write throughput by number of clients.
+//! An SVG chart of the main comparisons. Each bar points to the system that is ahead.
 
+use crate::measure::Measurement;
+use crate::results::{Metric, Outcome, Row, median, number};
+use crate::scenarios::Scenario;
+use crate::{coordination, mix, recovery};
+use Better::{Higher, Lower};
 use std::fmt::Write as _;
 
-const WIDTH: f64 = 720.0;
-const HEIGHT: f64 = 400.0;
-/// Margins for the labels: left, right, top, bottom.
-const MARGINS: [f64; 4] = [80.0, 110.0, 50.0, 60.0];
+const WIDTH: f64 = 880.0;
+const LINE_HEIGHT: f64 = 22.0;
+/// The positions of the columns with the two values, and of the axis where they are equal.
+const OURS_X: f64 = 400.0;
+const ETCD_X: f64 = 470.0;
+const AXIS_X: f64 = 675.0;
+/// The length of the longest bar.
+const BAR_MAX: f64 = 135.0;
+const OURS_COLOUR: &str = "#b35c00";
+const ETCD_COLOUR: &str = "#1f6fb2";
 
-/// One system's line in the chart.
-pub(crate) struct Series {
-    /// The line's label.
-    pub(crate) name: &'static str,
-    /// A CSS colour.
-    pub(crate) colour: &'static str,
-    /// Pairs of client count and writes per second, sorted by client count.
-    pub(crate) points: Vec<(usize, f64)>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Better {
+    Higher,
+    Lower,
 }
 
-/// Draws the chart. The x axis is logarithmic; the y axis is linear and starts at zero.
-pub(crate) fn draw(series: &[Series]) -> String {
-    let points = || series.iter().flat_map(|curve| &curve.points);
-    let max_clients = points().map(|(clients, _)| *clients).max().unwrap_or(1).max(2) as f64;
-    let step = grid_step(points().map(|(_, rate)| *rate).fold(1.0, f64::max));
-    let steps = (points().map(|(_, rate)| *rate).fold(0.0, f64::max) / step).ceil().max(1.0);
-    let [left, right, top, bottom] = MARGINS;
-    let (width, height) = (WIDTH - left - right, HEIGHT - top - bottom);
-    let x = |clients: usize| left + (clients as f64).ln() / max_clients.ln() * width;
-    let y = |rate: f64| top + height - rate / (step * steps) * height;
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" \
-         font-family=\"sans-serif\" font-size=\"13\">\n\
-         <title>Writes per second by number of clients</title>\n\
-         <rect width=\"100%\" height=\"100%\" fill=\"#fffefa\"/>\n\
-         <text x=\"{left}\" y=\"28\" font-size=\"16\" font-weight=\"bold\">\
-         Writes per second (raft-kv: WebSocket, etcd: gRPC)</text>\n"
-    );
-    for line in 0..=steps as u32 {
-        let rate = step * f64::from(line);
-        let at = y(rate);
-        let end = WIDTH - right;
-        let _ = writeln!(
-            svg,
-            "<path d=\"M{left} {at:.1}H{end}\" stroke=\"#ddd8cc\"/><text x=\"{:.1}\" y=\"{:.1}\" \
-             text-anchor=\"end\" fill=\"#555\">{rate:.0}</text>",
-            left - 8.0,
-            at + 4.0
-        );
-    }
-    let mut counts: Vec<usize> = points().map(|(clients, _)| *clients).collect();
-    counts.sort_unstable();
-    counts.dedup();
-    for clients in counts {
-        let _ = writeln!(
-            svg,
-            "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"middle\" fill=\"#555\">{clients}</text>",
-            x(clients),
-            HEIGHT - bottom + 22.0
-        );
-    }
-    let middle = left + width / 2.0;
-    let _ = writeln!(
-        svg,
-        "<text x=\"{middle:.1}\" y=\"{:.1}\" text-anchor=\"middle\" fill=\"#555\">clients</text>",
-        HEIGHT - 16.0
-    );
-    for Series { name, colour, points } in series {
-        let line: Vec<String> = points
-            .iter()
-            .map(|(clients, rate)| format!("{:.1},{:.1}", x(*clients), y(*rate)))
-            .collect();
-        let _ = writeln!(
-            svg,
-            "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2.5\"/>",
-            line.join(" ")
-        );
-        for (clients, rate) in points {
-            let _ = writeln!(
-                svg,
-                "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"4\" fill=\"{colour}\">\
-                 <title>{name}, {clients} clients: {rate:.0}</title></circle>",
-                x(*clients),
-                y(*rate)
-            );
-        }
-        if let Some((clients, rate)) = points.last() {
-            let _ = writeln!(
-                svg,
-                "<text x=\"{:.1}\" y=\"{:.1}\" fill=\"{colour}\" \
-                 font-weight=\"bold\">{name}</text>",
-                x(*clients) + 12.0,
-                y(*rate) + 4.0
-            );
-        }
-    }
-    svg.push_str("</svg>\n");
-    svg
+/// The scenarios' metrics that the chart shows, whichever system is ahead.
+const METRICS: [(&str, Better); 14] = [
+    (mix::UPDATES, Higher),
+    (mix::P99, Lower),
+    (mix::MAX, Lower),
+    (mix::WATCH_DELAY, Lower),
+    (mix::IDLE_LIST, Lower),
+    (mix::BUSY_LIST, Lower),
+    (mix::CPU, Lower),
+    (mix::MEMORY, Lower),
+    (mix::MEMORY_PER_DATA, Lower),
+    (mix::ANONYMOUS, Lower),
+    (mix::DISK, Lower),
+    (recovery::FAILOVER, Lower),
+    (coordination::EVENTS, Higher),
+    (coordination::RENEWALS, Higher),
+];
+
+/// One line of the chart.
+struct Bar {
+    group: String,
+    label: String,
+    better: Better,
+    ours: Outcome,
+    etcd: Outcome,
 }
 
-/// The spacing of grid lines up to `max`: 1, 2 or 5 times a power of ten.
-fn grid_step(max: f64) -> f64 {
-    let power = 10_f64.powf((max / 4.0).log10().floor());
-    let round = [1.0, 2.0, 5.0].map(|digit| digit * power);
-    round.into_iter().find(|step| max / step <= 6.0).unwrap_or(10.0 * power)
+/// Draws what was measured on both systems, or returns `None` if there is nothing.
+pub(crate) fn draw(rows: &[Row], metrics: &[Metric], caption: &str) -> Option<String> {
+    let workloads = rows.iter().filter(|row| row.workload.is_aim()).filter_map(Bar::of_row);
+    let bars: Vec<Bar> = metrics.iter().filter_map(Bar::of_metric).chain(workloads).collect();
+    bars.first()?;
+    let longest = bars.iter().filter_map(Bar::lead).map(|lead| lead.ln().abs()).fold(1.0, f64::max);
+    let (mut body, mut y) = (String::new(), 28.0);
+    let bold = |colour: &str| format!("font-weight='bold' fill='{colour}'");
+    body += &text(OURS_X, y, "end", &bold(OURS_COLOUR), "raft-kv");
+    body += &text(ETCD_X, y, "end", &bold(ETCD_COLOUR), "etcd");
+    body += &text(AXIS_X - 10.0, y, "end", &bold(ETCD_COLOUR), "etcd is ahead");
+    body += &text(AXIS_X + 10.0, y, "start", &bold(OURS_COLOUR), "raft-kv is ahead");
+    for group in bars.chunk_by(|one, next| one.group == next.group) {
+        let _ = writeln!(body, "<path d='M16 {}H{}' stroke='#ddd8cc'/>", y + 10.0, WIDTH - 16.0);
+        y += LINE_HEIGHT + 6.0;
+        body += &text(16.0, y, "start", &bold("#222"), &group[0].group);
+        for bar in group {
+            y += LINE_HEIGHT;
+            body += &bar.draw(y, BAR_MAX / longest);
+        }
+    }
+    let _ = writeln!(body, "<path d='M{AXIS_X} 14V{}' stroke='#555'/>", y + 10.0);
+    let note = "Bars are logarithmic. The mix runs for a fixed time, so the faster system also \
+                stores more history.";
+    for (offset, line) in [(36.0, note), (52.0, caption)] {
+        body += &text(16.0, y + offset, "start", "font-size='11' fill='#555'", line);
+    }
+    Some(format!(
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDTH} {}' role='img' \
+         font-family='sans-serif' font-size='13'>\n<title>raft-kv compared with etcd</title>\n\
+         <rect width='100%' height='100%' fill='#fffefa'/>\n{body}</svg>\n",
+        y + 66.0
+    ))
+}
+
+impl Bar {
+    fn of_metric(metric: &Metric) -> Option<Self> {
+        // With TLS, the rate stands for the whole mix.
+        if metric.scenario == (Scenario::Mix { tls: true }) && metric.name != mix::UPDATES {
+            return None;
+        }
+        Some(Self {
+            group: metric.scenario.name(),
+            label: metric.name.to_owned(),
+            better: METRICS.iter().find(|(name, _)| *name == metric.name)?.1,
+            ours: Outcome::summary(&metric.ours)?,
+            etcd: Outcome::summary(&metric.etcd)?,
+        })
+    }
+
+    fn of_row(row: &Row) -> Option<Self> {
+        let rate = |runs: &[Measurement]| {
+            median(&runs.iter().map(|run| run.ops_per_second).collect::<Vec<_>>())
+        };
+        Some(Self {
+            group: "requests per second (etcd always gets gRPC)".to_owned(),
+            label: row.workload.name(),
+            better: Higher,
+            ours: rate(&row.ours)?.into(),
+            etcd: rate(&row.etcd)?.into(),
+        })
+    }
+
+    /// How many times better raft-kv is. Below 1, etcd is ahead.
+    fn lead(&self) -> Option<f64> {
+        let (_, ratio) = self.ours.ratio(&self.etcd)?;
+        Some(if self.better == Higher { ratio } else { ratio.recip() })
+    }
+
+    /// `scale` is the length of a bar for a factor of e.
+    fn draw(&self, y: f64, scale: f64) -> String {
+        let mut svg = text(28.0, y, "start", "", &self.label);
+        for (x, outcome) in [(OURS_X, &self.ours), (ETCD_X, &self.etcd)] {
+            svg += &text(x, y, "end", "", &outcome.brief());
+        }
+        let Some(lead) = self.lead() else { return svg };
+        let (colour, anchor, gap) =
+            if lead >= 1.0 { (OURS_COLOUR, "start", 6.0) } else { (ETCD_COLOUR, "end", -6.0) };
+        let (length, top) = (lead.ln() * scale, y - 12.0);
+        let _ =
+            writeln!(svg, "<path d='M{AXIS_X} {top}h{length:.1}v15H{AXIS_X}' fill='{colour}'/>");
+        let bound = if self.ours.value().and(self.etcd.value()).is_some() { "" } else { "> " };
+        let factor = format!("{bound}{}x", number(lead.max(lead.recip())));
+        svg + &text(AXIS_X + length + gap, y, anchor, "", &factor)
+    }
+}
+
+fn text(x: f64, y: f64, anchor: &str, attributes: &str, content: &str) -> String {
+    let content = content.replace('&', "&amp;").replace('<', "&lt;");
+    format!("<text x='{x:.1}' y='{y}' text-anchor='{anchor}' {attributes}>{content}</text>\n")
 }
 
 #[cfg(test)]
@@ -109,16 +148,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grid_steps_are_round_numbers() {
-        for (max, step) in [(1.0, 0.2), (7.0, 2.0), (14_800.0, 5_000.0), (131_000.0, 50_000.0)] {
-            assert_eq!(grid_step(max), step, "{max}");
+    fn bar_points_to_the_system_that_is_ahead() {
+        for (name, bar) in [(mix::UPDATES, "h135.0v"), (mix::MEMORY, "h-135.0v")] {
+            let (ours, etcd) = (vec![8.0.into()], vec![2.0.into()]);
+            let metric = Metric { scenario: Scenario::MIX, name, ours, etcd };
+            let svg = draw(&[], &[metric], "").unwrap();
+            assert!(svg.contains(bar) && svg.contains(">4.00x<"), "{svg}");
         }
-    }
-
-    #[test]
-    fn y_axis_is_linear() {
-        let points = vec![(1, 0.0), (10, 5_000.0), (100, 10_000.0)];
-        let svg = draw(&[Series { name: "one", colour: "#000", points }]);
-        assert!(svg.contains("<polyline points=\"80.0,340.0 345.0,195.0 610.0,50.0\""), "{svg}");
     }
 }

@@ -1,22 +1,37 @@
 //! A local three-node cluster of raft-kv or etcd, with fresh data directories on a real disk.
 
-use raft_launcher::{Port, Process, http, member_flags};
+use crate::calls::TIMEOUT;
+use crate::grpc::WINDOW_BYTES;
+use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use raft_etcd_api::etcdserverpb::{StatusRequest, StatusResponse};
+use raft_launcher::{Port, Process, member_flags};
+use raft_net::certificates::{self, CA, CertificatePaths, NODE, certificate_path, key_path};
+use raft_net::tls::issue::Authority;
+use raft_net::tls::{Connector, TlsError};
 use rustix::fs::{statfs, sync};
-use serde_json::Value;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+use tonic::transport::{Channel, Endpoint};
 
 /// Cluster size.
-const NODES: usize = 3;
+pub(crate) const NODES: usize = 3;
+
+/// Bytes per MiB.
+pub(crate) const MIB: f64 = 1_048_576.0;
 
 /// Timeout for electing a leader.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Timeout for an HTTP response. A node may hold a request until a leader is elected.
+/// The nodes are idle if they use at most a fifth of a CPU during one interval.
+const SETTLE_INTERVAL: Duration = Duration::from_millis(200);
+const SETTLE_INTERVALS_MAX: usize = 25;
+
+/// Timeout for a status. A node may hold a request until a leader is elected.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `statfs` type of tmpfs, where fsync costs nothing.
@@ -45,8 +60,10 @@ pub(crate) struct Cluster {
     system: System,
     programs: Programs,
     dir: PathBuf,
-    /// Each node's client port and peer port. raft-kv uses only the first.
-    ports: [(Port, Port); NODES],
+    /// Each node's ports for gRPC, peers and HTTP. raft-kv uses only the first.
+    ports: [(Port, Port, Port); NODES],
+    /// Set if clients and peers use TLS, with certificates on both sides.
+    tls: Option<Connector>,
     nodes: [Option<Process>; NODES],
 }
 
@@ -61,8 +78,13 @@ impl System {
 }
 
 impl Cluster {
-    /// Bootstraps a cluster in an emptied subdirectory of `root` and waits for a leader.
-    pub(crate) fn start(system: System, programs: &Programs, root: &Path) -> Result<Self, String> {
+    /// Bootstraps a cluster in an emptied subdirectory of `root` and waits for all nodes.
+    pub(crate) async fn start(
+        system: System,
+        programs: &Programs,
+        root: &Path,
+        tls: bool,
+    ) -> Result<Self, String> {
         let dir = root.join(system.name());
         let failed = |error: io::Error| format!("cannot prepare {} ({error})", dir.display());
         if dir.exists() {
@@ -78,13 +100,21 @@ impl Cluster {
         }
         // Flush dirty pages, so that this cluster does not pay for the previous one's writes.
         sync();
-        let ports = [(); NODES].map(|()| (Port::claim(), Port::claim()));
-        let mut cluster =
-            Self { system, programs: programs.clone(), dir, ports, nodes: [const { None }; NODES] };
+        let ports = [(); NODES].map(|()| (Port::claim(), Port::claim(), Port::claim()));
+        let tls = tls.then(|| issue_certificates(&dir.join("certs")));
+        let tls = tls.transpose().map_err(|error| error.0)?;
+        let mut cluster = Self {
+            system,
+            programs: programs.clone(),
+            dir,
+            ports,
+            tls,
+            nodes: [const { None }; NODES],
+        };
         for node in 0..NODES {
             cluster.start_node(node)?;
         }
-        cluster.leader()?;
+        cluster.wait_until_caught_up().await?;
         Ok(cluster)
     }
 
@@ -110,11 +140,15 @@ impl Cluster {
             &self.addresses().join(","),
             &self.data_dir(node),
         ));
+        if self.tls.is_some() {
+            command.arg("--certs-dir").arg(self.dir.join("certs"));
+        }
         command
     }
 
     fn etcd_command(&self, node: usize) -> Command {
-        let url = |port: &Port| format!("http://127.0.0.1:{}", port.number());
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        let url = |port: &Port| format!("{scheme}://127.0.0.1:{}", port.number());
         let members: Vec<String> =
             (0..NODES).map(|other| format!("node-{other}={}", url(&self.ports[other].1))).collect();
         let (client, peer) = (url(&self.ports[node].0), url(&self.ports[node].1));
@@ -126,22 +160,49 @@ impl Cluster {
             // The benchmarks would exceed the default quota of 2 GiB.
             .args(["--log-level", "error", "--quota-backend-bytes", "8589934592", "--data-dir"])
             .arg(self.data_dir(node));
+        if self.tls.is_some() {
+            // If gRPC shares a TLS port with HTTP, etcd serves it through a slower HTTP/2 server.
+            command.args(["--listen-client-http-urls", &url(&self.ports[node].2)]);
+            let certs = self.dir.join("certs");
+            for side in ["--", "--peer-"] {
+                command.arg(format!("{side}client-cert-auth"));
+                command.arg(format!("{side}trusted-ca-file")).arg(certificate_path(&certs, CA));
+                command.arg(format!("{side}cert-file")).arg(certificate_path(&certs, NODE));
+                command.arg(format!("{side}key-file")).arg(key_path(&certs, NODE));
+            }
+        }
         command
     }
 
     /// Each node's client address.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let host = if self.system == System::RaftKv { "localhost" } else { "127.0.0.1" };
-        self.ports.iter().map(|(port, _)| format!("{host}:{}", port.number())).collect()
+        self.ports.iter().map(|(port, ..)| format!("{host}:{}", port.number())).collect()
+    }
+
+    /// A new gRPC connection to a node. It is opened on first use, and again after it breaks.
+    pub(crate) fn channel(&self, node: usize) -> Channel {
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.addresses()[node]))
+            .expect("a node's address is valid")
+            .initial_stream_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES);
+        match &self.tls {
+            Some(tls) => endpoint.connect_with_connector_lazy(tls.clone()),
+            None => endpoint.connect_lazy(),
+        }
     }
 
     /// Waits for a leader and returns its index.
-    pub(crate) fn leader(&self) -> Result<usize, String> {
+    pub(crate) async fn leader(&self) -> Result<usize, String> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            let is_leader = |node: &usize| self.nodes[*node].is_some() && self.is_leader(*node);
-            if let Some(leader) = (0..NODES).find(is_leader) {
-                return Ok(leader);
+            for node in 0..NODES {
+                if let Some(StatusResponse { header: Some(header), leader, .. }) =
+                    self.status(node).await
+                    && header.member_id == leader
+                {
+                    return Ok(node);
+                }
             }
             if Instant::now() > deadline {
                 return Err(format!(
@@ -150,32 +211,48 @@ impl Cluster {
                     self.dir.display()
                 ));
             }
-            std::thread::sleep(Duration::from_millis(50));
+            sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// A node's status in its system's own format, or `None` if it does not respond.
-    fn status(&self, node: usize) -> Option<Value> {
-        let (line, body) = match self.system {
-            System::RaftKv => ("GET /v1/status", ""),
-            System::Etcd => ("POST /v3/maintenance/status", "{}"),
-        };
-        http::json(&self.addresses()[node], line, body, RESPONSE_TIMEOUT).ok()
+    /// A node's status, or `None` if it does not respond.
+    async fn status(&self, node: usize) -> Option<StatusResponse> {
+        let mut client = MaintenanceClient::new(self.channel(node));
+        Some(
+            timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {}))
+                .await
+                .ok()?
+                .ok()?
+                .into_inner(),
+        )
     }
 
-    fn is_leader(&self, node: usize) -> bool {
-        let Some(status) = self.status(node) else { return false };
-        match self.system {
-            System::RaftKv => status["role"] == "leader",
-            System::Etcd => {
-                !status["leader"].is_null() && status["leader"] == status["header"]["member_id"]
+    /// Waits until every node has applied what the leader has applied by now.
+    pub(crate) async fn wait_until_caught_up(&self) -> Result<(), String> {
+        let deadline = Instant::now() + TIMEOUT;
+        let target =
+            self.applied(self.leader().await?).await.ok_or("the leader does not respond")?;
+        for node in 0..NODES {
+            while self.applied(node).await < Some(target) {
+                if Instant::now() > deadline {
+                    return Err("timed out waiting for a node to catch up".to_owned());
+                }
+                sleep(Duration::from_millis(5)).await;
             }
         }
+        Ok(())
     }
 
-    /// The indexes of all nodes.
-    pub(crate) fn all(&self) -> Vec<usize> {
-        (0..NODES).collect()
+    /// Gives the nodes a few seconds to finish their work, so that it does not slow the next step.
+    pub(crate) async fn settle(&self) -> Result<(), String> {
+        for _ in 0..SETTLE_INTERVALS_MAX {
+            let before = self.cpu()?;
+            sleep(SETTLE_INTERVAL).await;
+            if self.cpu()? - before <= SETTLE_INTERVAL / 5 {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// The indexes of all nodes except `node`.
@@ -183,47 +260,19 @@ impl Cluster {
         (0..NODES).filter(|other| *other != node).collect()
     }
 
-    /// Returns a closure, which any thread can run, that writes to `node` over HTTP and returns
-    /// whether the write was acknowledged.
-    pub(crate) fn write_to(&self, node: usize) -> impl FnOnce() -> bool + Send + use<> {
-        let address = self.addresses().swap_remove(node);
-        let (line, body) = match self.system {
-            System::RaftKv => ("PUT /v1/kv/trial", "1"),
-            // "trial" and "1" in base64.
-            System::Etcd => ("POST /v3/kv/put", r#"{"key":"dHJpYWw=","value":"MQ=="}"#),
-        };
-        move || http::json(&address, line, body, RESPONSE_TIMEOUT).is_ok()
-    }
-
     /// A node's applied index, or `None` if it does not respond.
-    pub(crate) fn applied(&self, node: usize) -> Option<u64> {
-        let status = self.status(node)?;
-        match self.system {
-            System::RaftKv => status["applied_index"].as_u64(),
-            System::Etcd => status["raftAppliedIndex"].as_str()?.parse().ok(),
-        }
+    pub(crate) async fn applied(&self, node: usize) -> Option<u64> {
+        Some(self.status(node).await?.raft_applied_index)
     }
 
-    /// A raft-kv node's snapshot index, or `None` if it does not respond.
-    pub(crate) fn snapshot(&self, node: usize) -> Option<u64> {
-        self.status(node)?["snapshot_index"].as_u64()
-    }
-
-    /// Whether a raft-kv node's only snapshot file is the complete snapshot at `index`.
-    pub(crate) fn has_only_snapshot(&self, node: usize, index: u64) -> bool {
-        let files = fs::read_dir(self.data_dir(node)).into_iter().flatten();
-        let names = files.flatten().filter_map(|file| file.file_name().into_string().ok());
-        let snapshots: Vec<String> = names.filter(|name| name.starts_with("snapshot-")).collect();
-        matches!(&snapshots[..], [only] if only.ends_with(&format!("{index:016x}.snap")))
-    }
-
-    /// Each node's disk usage in bytes.
-    pub(crate) fn stored_bytes(&self) -> Result<Vec<u64>, String> {
-        let stored = |node| {
+    /// The largest disk usage of any node, in MiB.
+    pub(crate) fn disk_mib(&self) -> Result<f64, String> {
+        (0..NODES).try_fold(0.0, |max, node| {
             let dir = self.data_dir(node);
-            disk_usage(&dir).map_err(|error| format!("cannot read {} ({error})", dir.display()))
-        };
-        (0..NODES).map(stored).collect()
+            let bytes = disk_usage(&dir)
+                .map_err(|error| format!("cannot read {} ({error})", dir.display()))?;
+            Ok(f64::max(max, bytes as f64 / MIB))
+        })
     }
 
     /// The process IDs of the running nodes.
@@ -248,19 +297,18 @@ impl Cluster {
         Ok(Duration::from_secs_f64(ticks / per_second))
     }
 
-    /// Resident memory of each node, in bytes.
-    pub(crate) fn resident_bytes(&self) -> Result<Vec<u64>, String> {
-        let resident = |pid| {
+    /// The largest value of any node for a `field` of /proc/PID/status, such as `VmRSS`, in MiB.
+    pub(crate) fn memory_mib(&self, field: &str) -> Result<f64, String> {
+        self.pids().into_iter().try_fold(0.0, |max, pid| {
             let status = proc(pid, "status")?;
-            let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-            let kib =
-                line.and_then(|line| line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok());
-            kib.map(|kib| kib << 10).ok_or_else(|| format!("cannot parse /proc/{pid}/status"))
-        };
-        self.pids().into_iter().map(resident).collect()
+            let line = status.lines().find_map(|line| line.strip_prefix(field));
+            let kib = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<f64>().ok());
+            let kib = kib.ok_or_else(|| format!("process {pid} has no {field}; has it exited?"))?;
+            Ok(f64::max(max, kib / 1_024.0))
+        })
     }
 
-    /// Kills a node with SIGKILL.
+    /// Kills a node with SIGKILL, and waits for its exit.
     pub(crate) fn kill(&mut self, node: usize) {
         self.nodes[node] = None;
     }
@@ -273,6 +321,19 @@ impl Drop for Cluster {
     }
 }
 
+/// Writes the certificates of a CA, the nodes and a client to `dir`. Returns its connector.
+fn issue_certificates(dir: &Path) -> Result<Connector, TlsError> {
+    let (authority, ca) = Authority::generate()?;
+    certificates::create_ca(dir, &ca)?;
+    certificates::write_pair(dir, NODE, &authority.node(&[], 365)?)?;
+    certificates::write_pair(
+        dir,
+        &certificates::client_stem("root"),
+        &authority.client("root", 365)?,
+    )?;
+    Connector::new(&CertificatePaths::in_directory(dir).read_for_client()?)
+}
+
 fn proc(pid: u32, file: &str) -> Result<String, String> {
     let path = format!("/proc/{pid}/{file}");
     fs::read_to_string(&path).map_err(|error| format!("cannot read {path} ({error})"))
@@ -283,7 +344,11 @@ fn disk_usage(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let metadata = entry.metadata()?;
+        let metadata = match entry.metadata() {
+            // The node has deleted the file meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            other => other?,
+        };
         // `blocks` counts 512-byte units, whatever the file system's block size.
         bytes +=
             if metadata.is_dir() { disk_usage(&entry.path())? } else { metadata.blocks() * 512 };

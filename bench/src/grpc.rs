@@ -15,7 +15,7 @@ use std::pin::Pin;
 use tokio::net::TcpStream;
 
 /// HTTP/2 flow-control window, large enough that no call ever waits for it.
-const WINDOW_BYTES: u32 = 16 << 20;
+pub(crate) const WINDOW_BYTES: u32 = 16 << 20;
 
 /// A connection to a node of either system.
 pub(crate) struct GrpcConnection {

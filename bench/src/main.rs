@@ -1,13 +1,16 @@
 //! Benchmarks raft-kv against etcd: `cargo xtask bench`. Both run on this machine as three-node
 //! clusters with fresh directories on a real disk, and take turns under the same load generator.
 
+mod calls;
 mod chart;
 mod cluster;
 mod coordination;
 mod fsync_probe;
+mod growth;
 mod grpc;
 mod measure;
-mod pauses;
+mod mix;
+mod recovery;
 mod report;
 mod results;
 mod scenarios;
@@ -37,25 +40,41 @@ struct Arguments {
     /// Directory for data and results, on a real disk; earlier contents are overwritten
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     dir: PathBuf,
-    /// Number of times to repeat each measurement [default: 3, or 1 with `--only aims`]
+    /// Number of times to repeat each measurement [default: 3, or 1 with `--only`]
     #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=20))]
     repetitions: Option<u8>,
-    /// Duration of each measurement
+    /// Duration of each measurement. The mix runs four times as long, and a cell of the growth
+    /// table at most twice as long
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// Number of distinct keys
+    /// Number of distinct keys. The growth table also has a tenth and ten times as many
     #[arg(long, value_name = "N", default_value_t = 100_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     keys: u64,
-    /// Value size in bytes
+    /// Value size in bytes, except in the mix and the growth table
     #[arg(long, value_name = "N", default_value_t = 256)]
     value_bytes: usize,
-    /// Run only benchmarks whose name contains this text, such as `gRPC`, `put`, `256 clients`,
-    /// `watchers`, `range`, `leases`, `failover`, `catching up`, `many keys` or `many writes`.
-    /// `aims` selects the main comparisons, which take about two minutes
-    #[arg(long, value_name = "TEXT", default_value = "")]
-    only: String,
+    /// Run only benchmarks whose name contains this text, such as `mix`, `mix without TLS`,
+    /// `failover`, `growth`, `watchers`, `leases`, `catching up`, `many keys`, `many writes`,
+    /// `gRPC`, `put` or `256 clients`. `aims` selects the main comparisons. May be repeated
+    #[arg(long, value_name = "TEXT")]
+    only: Vec<String>,
+    /// Measure only raft-kv, for example to profile it
+    #[arg(long)]
+    no_etcd: bool,
+}
+
+impl Arguments {
+    fn systems(&self) -> &'static [System] {
+        if self.no_etcd { &[System::RaftKv] } else { &[System::RaftKv, System::Etcd] }
+    }
+
+    fn selects(&self, name: &str, is_aim: bool) -> bool {
+        let matches = |text: &String| if text == "aims" { is_aim } else { name.contains(text) };
+        self.only.is_empty() || self.only.iter().any(matches)
+    }
 }
 
 fn main() -> ExitCode {
@@ -76,19 +95,23 @@ fn main() -> ExitCode {
 
 async fn run(arguments: &Arguments) -> Result<(), String> {
     let programs = Programs { ours: arguments.ours.clone(), etcd: arguments.etcd.clone() };
-    let mut machine = Machine::detect(&programs)?;
+    let mut machine = Machine::detect(&programs, !arguments.no_etcd)?;
     println!("{machine}\n");
-    let only_aims = arguments.only == "aims";
-    let is_selected =
-        |name: &str, is_aim: bool| if only_aims { is_aim } else { name.contains(&arguments.only) };
-    let repetitions = arguments.repetitions.unwrap_or(if only_aims { 1 } else { 3 });
+    let repetitions =
+        arguments.repetitions.unwrap_or(if arguments.only.is_empty() { 3 } else { 1 });
+    let mut metrics = Vec::new();
+    for scenario in Scenario::all(arguments.keys as usize) {
+        if arguments.selects(&scenario.name(), scenario.is_aim()) {
+            metrics.extend(scenario.run(&programs, arguments, repetitions).await?);
+        }
+    }
     let mut rows: Vec<Row> = Workload::all().into_iter().map(Row::new).collect();
-    rows.retain(|row| is_selected(&row.workload.name(), row.workload.is_aim()));
+    rows.retain(|row| arguments.selects(&row.workload.name(), row.workload.is_aim()));
     let rounds = if rows.is_empty() { 0 } else { repetitions };
     for repetition in 1..=rounds {
         let mut clusters = Vec::new();
-        for system in [System::RaftKv, System::Etcd] {
-            let cluster = Cluster::start(system, &programs, &arguments.dir)?;
+        for &system in arguments.systems() {
+            let cluster = Cluster::start(system, &programs, &arguments.dir, false).await?;
             fill(&cluster, system, arguments.keys, arguments.value_bytes).await?;
             clusters.push((system, cluster));
         }
@@ -124,13 +147,6 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
                 row.add(system, measurement);
             }
         }
-    }
-    let mut metrics = Vec::new();
-    for scenario in
-        Scenario::ALL.into_iter().filter(|scenario| is_selected(scenario.name(), scenario.is_aim()))
-    {
-        let Arguments { dir, value_bytes, .. } = arguments;
-        metrics.extend(scenario.run(&programs, dir, *value_bytes, repetitions).await?);
     }
     report::write(&machine, &rows, &metrics, &arguments.dir)
 }

@@ -8,16 +8,10 @@ use raft_net::websocket::Encoding;
 use serde::Serialize;
 use std::io::Read as _;
 use std::process::{Child, Command, Stdio};
-use std::thread;
 use std::time::Duration;
-use tokio::runtime;
-use tokio::sync::oneshot;
 
 /// Duration of the load before the measurement starts.
 const WARM_UP: Duration = Duration::from_secs(1);
-
-/// Duration of a background load, which is cancelled long before this elapses.
-const ENDLESS: Duration = Duration::from_secs(86_400);
 
 /// How the load generator talks to a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -108,7 +102,13 @@ impl Workload {
 
     /// The name in tables, such as "gRPC put, 256 clients".
     pub(crate) fn name(&self) -> String {
-        format!("{} {}, {} clients", self.protocol.name(), self.operation.name(), self.clients)
+        let plural = if self.clients == 1 { "" } else { "s" };
+        format!(
+            "{} {}, {} client{plural}",
+            self.protocol.name(),
+            self.operation.name(),
+            self.clients
+        )
     }
 
     fn load(&self, keys: u64, value_bytes: usize, duration: Duration) -> Load {
@@ -148,7 +148,7 @@ pub(crate) async fn fill_through(
     value_bytes: usize,
 ) -> Result<(), String> {
     let load = Workload { protocol, ..Workload::puts(256) }.load(keys, value_bytes, Duration::ZERO);
-    let leader = [leader_address(cluster)?];
+    let leader = [leader_address(cluster).await?];
     let filled = if protocol == Protocol::Grpc {
         load.fill::<GrpcConnection>(&leader, |_| {}).await
     } else {
@@ -171,7 +171,7 @@ pub(crate) async fn measure(
     value_bytes: usize,
     duration: Duration,
 ) -> Result<Measurement, String> {
-    let (leader, protocol) = (leader_address(cluster)?, workload.protocol.spoken_by(system));
+    let (leader, protocol) = (leader_address(cluster).await?, workload.protocol.spoken_by(system));
     // Counting fsyncs slows down every system call, so count them during the warm-up.
     let fsyncs = FsyncCounter::start(&cluster.pids());
     let warm_up = run(protocol, &workload.load(keys, value_bytes, WARM_UP), &leader).await?;
@@ -183,7 +183,6 @@ pub(crate) async fn measure(
     let cpu = (cluster.cpu()? - before).as_secs_f64();
     let operations = report.latency_us.len() as f64;
     let ms = |quantile| report.latency_us.value_at_quantile(quantile) as f64 / 1_000.0;
-    let resident = cluster.resident_bytes()?.into_iter().max().unwrap_or_default();
     Ok(Measurement {
         ops_per_second: report.throughput(),
         p50_ms: ms(0.5),
@@ -191,33 +190,9 @@ pub(crate) async fn measure(
         max_ms: ms(1.0),
         cpu_seconds_per_1000: cpu / operations * 1_000.0,
         fsyncs_per_op,
-        resident_mib: resident as f64 / f64::from(1 << 20),
+        resident_mib: cluster.memory_mib("VmRSS")?,
         failed: report.failed.values().sum(),
     })
-}
-
-/// Calls `action` while a workload runs against a raft-kv cluster in the background.
-pub(crate) fn under_load<T>(
-    cluster: &Cluster,
-    workload: Workload,
-    keys: u64,
-    value_bytes: usize,
-    action: impl FnOnce() -> Result<T, String>,
-) -> Result<T, String> {
-    let (leader, load) = (leader_address(cluster)?, workload.load(keys, value_bytes, ENDLESS));
-    let (stop, stopped) = oneshot::channel::<()>();
-    let busy = thread::spawn(move || {
-        let runtime = runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|error| error.to_string())?.block_on(async {
-            tokio::select! {
-                ended = run(workload.protocol, &load, &leader) => ended.map(drop),
-                _ = stopped => Ok(()),
-            }
-        })
-    });
-    let result = action();
-    drop(stop);
-    busy.join().expect("load thread panicked").and(result)
 }
 
 async fn run(protocol: Protocol, load: &Load, leader: &str) -> Result<Report, String> {
@@ -231,8 +206,8 @@ async fn run(protocol: Protocol, load: &Load, leader: &str) -> Result<Report, St
 }
 
 /// Waits for a leader and returns its client address.
-pub(crate) fn leader_address(cluster: &Cluster) -> Result<String, String> {
-    Ok(cluster.addresses().swap_remove(cluster.leader()?))
+async fn leader_address(cluster: &Cluster) -> Result<String, String> {
+    Ok(cluster.addresses().swap_remove(cluster.leader().await?))
 }
 
 /// Counts fsync and fdatasync calls with `perf`, if it is installed and permitted.

@@ -1,14 +1,15 @@
 //! Formats the results: medians, ranges, and ratios between raft-kv and etcd.
 
-use crate::chart::{self, Series};
+use crate::chart;
 use crate::cluster::Programs;
 use crate::fsync_probe::median_fsync_latency;
-use crate::measure::{Measurement, Workload};
-use crate::results::{Metric, Row, Spread, median};
+use crate::measure::Measurement;
+use crate::results::{Metric, Outcome, Row, Spread, median, number};
 use crate::targets;
 use serde::Serialize;
 use std::fmt::{self, Write as _};
 use std::fs;
+use std::mem::discriminant;
 use std::path::Path;
 use std::process::Command;
 
@@ -18,14 +19,14 @@ pub(crate) struct Machine {
     processors: usize,
     model: String,
     kernel: String,
-    etcd: String,
+    etcd: Option<String>,
     /// Latency of an append plus fsync, sampled before and after each single-client put workload.
     fsync_ms: Vec<f64>,
 }
 
 impl Machine {
-    /// Collects machine details and checks that both executables run.
-    pub(crate) fn detect(programs: &Programs) -> Result<Self, String> {
+    /// Collects machine details and checks that the executables run.
+    pub(crate) fn detect(programs: &Programs, with_etcd: bool) -> Result<Self, String> {
         let version = |program: &Path| {
             let output = Command::new(program).arg("--version").output();
             let output = output.map_err(|error| {
@@ -44,7 +45,7 @@ impl Machine {
                 .map_or("unknown", |name| name.trim_start_matches(['\t', ' ', ':']))
                 .to_owned(),
             kernel: kernel.trim().to_owned(),
-            etcd: version(&programs.etcd)?,
+            etcd: with_etcd.then(|| version(&programs.etcd)).transpose()?,
             fsync_ms: Vec::new(),
         })
     }
@@ -62,51 +63,50 @@ impl Machine {
 impl fmt::Display for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { processors, model, kernel, etcd, fsync_ms: _ } = self;
-        write!(f, "{processors} CPUs ({model}), Linux {kernel}; compared with {etcd}")
+        write!(f, "{processors} CPUs ({model}), Linux {kernel}")?;
+        etcd.iter().try_for_each(|etcd| write!(f, "; compared with {etcd}"))
     }
 }
 
 fn row_line(row: &Row) -> String {
     let mut line = format!("| {} |", row.workload.name());
-    let values: [(Column, usize); 6] = [
-        (|measurement| Some(measurement.ops_per_second), 0),
-        (|measurement| Some(measurement.p50_ms), 2),
-        (|measurement| Some(measurement.p99_ms), 2),
-        (|measurement| Some(measurement.cpu_seconds_per_1000), 4),
-        (|measurement| measurement.fsyncs_per_op, 3),
-        (|measurement| Some(measurement.resident_mib), 0),
+    let values: [Column; 6] = [
+        |measurement| Some(measurement.ops_per_second),
+        |measurement| Some(measurement.p50_ms),
+        |measurement| Some(measurement.p99_ms),
+        |measurement| Some(measurement.cpu_seconds_per_1000),
+        |measurement| measurement.fsyncs_per_op,
+        |measurement| Some(measurement.resident_mib),
     ];
-    for (value, digits) in values {
-        let of = |measurements: &[Measurement]| measurements.iter().map(value).collect();
-        line.push_str(&comparison_cells(of(&row.ours), of(&row.etcd), digits));
+    for value in values {
+        let of = |runs: &[Measurement]| -> Vec<Outcome> {
+            runs.iter().filter_map(value).map(Outcome::Measured).collect()
+        };
+        line.push_str(&comparison_cells(&of(&row.ours), &of(&row.etcd)));
     }
     line
 }
 
-fn metric_line(Metric { name, ours, etcd }: &Metric) -> String {
-    format!("| {name} |") + &comparison_cells(Some(ours.clone()), Some(etcd.clone()), 2)
-}
-
-/// Formats three table cells: raft-kv, etcd and their ratio. `None` or empty means not measured.
-fn comparison_cells(ours: Option<Vec<f64>>, etcd: Option<Vec<f64>>, digits: usize) -> String {
-    let (ours, etcd) = (ours.and_then(Spread::of), etcd.and_then(Spread::of));
-    let shown = |spread: &Option<Spread>| match spread {
-        Some(spread) => format!("{:.digits$}", spread.median),
+/// Formats three table cells: raft-kv, etcd and their ratio. Empty means not measured.
+fn comparison_cells(ours: &[Outcome], etcd: &[Outcome]) -> String {
+    let spread =
+        |all: &[Outcome]| Spread::of(all.iter().map(Outcome::value).collect::<Option<_>>()?);
+    let range = match (spread(ours), spread(etcd)) {
+        // The lowest and highest ratio between any two repetitions.
+        (Some(ours), Some(etcd)) if etcd.min > 0.0 => ours.min / etcd.max..ours.max / etcd.min,
+        (Some(ours), None) if etcd.is_empty() => ours.min..ours.max,
+        _ => 0.0..0.0,
+    };
+    let (ours, etcd) = (Outcome::summary(ours), Outcome::summary(etcd));
+    let mut ratio = match ours.as_ref().and_then(|ours| ours.ratio(etcd.as_ref()?)) {
+        Some((bound, ratio)) => format!("**{bound}{}x**", number(ratio)),
         None => "-".to_owned(),
     };
-    let ratio = match (&ours, &etcd) {
-        // Avoid dividing by zero: reads cause no fsyncs in either system.
-        (Some(ours), Some(etcd)) if etcd.min > 0.0 => {
-            // The lowest and highest ratio between any two repetitions.
-            let (low, high) = (ours.min / etcd.max, ours.max / etcd.min);
-            format!("**{:.2}x** ({low:.2}-{high:.2})", ours.median / etcd.median)
-        }
-        (Some(Spread { min, max, .. }), None) if min < max => {
-            format!("- ({min:.digits$}-{max:.digits$})")
-        }
-        _ => "-".to_owned(),
-    };
-    format!(" {} | {} | {ratio} |", shown(&ours), shown(&etcd))
+    if !range.is_empty() {
+        let _ = write!(ratio, " ({}-{})", number(range.start), number(range.end));
+    }
+    let shown = |outcome: Option<Outcome>| outcome.map_or("-".to_owned(), |it| it.to_string());
+    format!(" {} | {} | {ratio} |", shown(ours), shown(etcd))
 }
 
 /// Extracts a column's value from a measurement, or `None` if it was not measured.
@@ -128,14 +128,12 @@ pub(crate) fn write(
              ({min:.2}-{max:.2}).\n"
         );
     }
+    for scenario in metrics.chunk_by(|a, b| discriminant(&a.scenario) == discriminant(&b.scenario))
+    {
+        add_scenario(scenario, &mut table);
+    }
     if !rows.is_empty() {
         add_rows(rows, &mut table);
-    }
-    if !metrics.is_empty() {
-        table.push_str("\n| metric | raft-kv | etcd | ratio |\n|---|---|---|---|\n");
-        for metric in metrics {
-            let _ = writeln!(table, "{}", metric_line(metric));
-        }
     }
     let targets = targets::evaluate(rows, metrics, median(&machine.fsync_ms));
     table.push_str(&targets::table(&targets));
@@ -150,12 +148,8 @@ pub(crate) fn write(
         Ok::<(), String>(())
     };
     save("bench.md", &table)?;
-    let series = [
-        Series { name: "raft-kv", colour: "#b35c00", points: puts(rows, |row| &row.ours) },
-        Series { name: "etcd", colour: "#1f6fb2", points: puts(rows, |row| &row.etcd) },
-    ];
-    if series[0].points.len() > 1 {
-        save("puts.svg", &chart::draw(&series))?;
+    if let Some(chart) = chart::draw(rows, metrics, &machine.to_string()) {
+        save("bench.svg", &chart)?;
     }
     let raw = serde_json::json!({
         "machine": machine,
@@ -166,16 +160,21 @@ pub(crate) fn write(
     save("bench.json", &format!("{raw:#}\n"))
 }
 
-/// Median put throughput with binary frames, by number of clients.
-fn puts(rows: &[Row], measurements: impl Fn(&Row) -> &[Measurement]) -> Vec<(usize, f64)> {
-    rows.iter()
-        .filter(|row| row.workload == Workload::puts(row.workload.clients))
-        .filter_map(|row| {
-            let rates =
-                measurements(row).iter().map(|measurement| measurement.ops_per_second).collect();
-            Some((row.workload.clients, Spread::of(rates)?.median))
-        })
-        .collect()
+/// Adds the table of one scenario, with its variants side by side.
+fn add_scenario(metrics: &[Metric], table: &mut String) {
+    let variants: Vec<&[Metric]> = metrics.chunk_by(|a, b| a.scenario == b.scenario).collect();
+    table.push_str("| metric |");
+    for variant in &variants {
+        let _ = write!(table, " {}: raft-kv | etcd | ratio |", variant[0].scenario.name());
+    }
+    let _ = writeln!(table, "\n|---|{}", "--:|".repeat(3 * variants.len()));
+    for Metric { name, .. } in variants[0] {
+        let same = metrics.iter().filter(|metric| metric.name == *name);
+        let cells: String =
+            same.map(|metric| comparison_cells(&metric.ours, &metric.etcd)).collect();
+        let _ = writeln!(table, "| {name} |{cells}");
+    }
+    table.push('\n');
 }
 
 fn add_rows(rows: &[Row], table: &mut String) {
@@ -188,5 +187,19 @@ fn add_rows(rows: &[Row], table: &mut String) {
     let _ = writeln!(table, "\n|---|{}", "---|".repeat(3 * values.len()));
     for row in rows {
         let _ = writeln!(table, "{}", row_line(row));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unfinished_operation_bounds_the_ratio_and_no_median_hides_a_failure() {
+        let etcd = [Outcome::Unfinished { after: 20_000.0, percent: 40 }];
+        let cells = comparison_cells(&[500.0.into()], &etcd);
+        assert_eq!(cells, " 500 | > 20,000 (40 % done) | **< 0.0250x** |");
+        let ours = [1.0.into(), Outcome::Failed("compacted".to_owned()), 2.0.into()];
+        assert_eq!(comparison_cells(&ours, &[3.0.into()]), " failed (compacted) | 3.00 | - |");
     }
 }

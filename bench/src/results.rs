@@ -2,10 +2,25 @@
 
 use crate::cluster::System;
 use crate::measure::{Measurement, Workload};
+use crate::scenarios::Scenario;
 use serde::Serialize;
+use std::fmt;
+use std::time::Duration;
 
 /// A scenario's results on one cluster, as pairs of metric name and value.
-pub(crate) type Samples = Vec<(&'static str, f64)>;
+pub(crate) type Samples = Vec<(&'static str, Outcome)>;
+
+/// One sample of a metric. Outcomes are ordered by their variant first.
+#[derive(Clone, Debug, PartialEq, PartialOrd, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Outcome {
+    /// A value in the metric's unit.
+    Measured(f64),
+    /// The operation was given up `after` this time, with `percent` of it done.
+    Unfinished { after: f64, percent: usize },
+    /// The system returned an error or a wrong answer.
+    Failed(String),
+}
 
 /// A workload and its measurements, one per repetition.
 #[derive(Clone, Debug, Serialize)]
@@ -19,10 +34,11 @@ pub(crate) struct Row {
 /// The samples of one scenario metric.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Metric {
+    pub(crate) scenario: Scenario,
     /// The metric's name, including its unit.
     pub(crate) name: &'static str,
-    pub(crate) ours: Vec<f64>,
-    pub(crate) etcd: Vec<f64>,
+    pub(crate) ours: Vec<Outcome>,
+    pub(crate) etcd: Vec<Outcome>,
 }
 
 impl Row {
@@ -41,20 +57,80 @@ impl Row {
 }
 
 impl Metric {
-    /// Creates a metric with its first sample.
-    pub(crate) fn new(name: &'static str, system: System, value: f64) -> Self {
-        let mut metric = Self { name, ours: Vec::new(), etcd: Vec::new() };
-        metric.add(system, value);
-        metric
-    }
-
     /// Adds a sample.
-    pub(crate) fn add(&mut self, system: System, value: f64) {
+    pub(crate) fn add(&mut self, system: System, value: Outcome) {
         match system {
             System::RaftKv => self.ours.push(value),
             System::Etcd => self.etcd.push(value),
         }
     }
+}
+
+impl Outcome {
+    /// The median if all outcomes were measured. Otherwise the worst, so that it is not hidden.
+    pub(crate) fn summary(outcomes: &[Self]) -> Option<Self> {
+        match outcomes.iter().map(Self::value).collect::<Option<Vec<f64>>>() {
+            Some(values) => median(&values).map(Self::Measured),
+            None => outcomes.iter().reduce(|a, b| if a < b { b } else { a }).cloned(),
+        }
+    }
+
+    /// The value, if it was measured.
+    pub(crate) fn value(&self) -> Option<f64> {
+        if let Self::Measured(value) = self { Some(*value) } else { None }
+    }
+
+    /// The ratio to `other`, after "< " or "> " if it is only a bound. `None` if it is unknown.
+    pub(crate) fn ratio(&self, other: &Self) -> Option<(&'static str, f64)> {
+        let (bound, ratio) = match (self, other) {
+            (Self::Measured(value), Self::Measured(other)) => ("", value / other),
+            (Self::Measured(value), Self::Unfinished { after, .. }) => ("< ", value / after),
+            (Self::Unfinished { after, .. }, Self::Measured(other)) => ("> ", after / other),
+            _ => return None,
+        };
+        ratio.is_normal().then_some((bound, ratio))
+    }
+
+    /// The outcome without its details.
+    pub(crate) fn brief(&self) -> String {
+        match self {
+            Self::Measured(value) => number(*value),
+            Self::Unfinished { after, .. } => format!("> {}", number(*after)),
+            Self::Failed(_) => "failed".to_owned(),
+        }
+    }
+}
+
+impl From<f64> for Outcome {
+    fn from(value: f64) -> Self {
+        Self::Measured(value)
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.brief())?;
+        match self {
+            Self::Measured(_) => Ok(()),
+            Self::Unfinished { percent, .. } => write!(f, " ({percent} % done)"),
+            Self::Failed(reason) => write!(f, " ({reason})"),
+        }
+    }
+}
+
+/// Formats a number with at least three significant digits, and commas between thousands.
+pub(crate) fn number(value: f64) -> String {
+    let decimals = if value > 0.0 { (2.0 - value.log10().floor()) as usize } else { 0 };
+    let mut text = format!("{value:.decimals$}");
+    if decimals == 0 {
+        (1..text.len()).rev().skip(2).step_by(3).for_each(|at| text.insert(at, ','));
+    }
+    text
+}
+
+/// A duration in milliseconds.
+pub(crate) fn ms(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1_000.0
 }
 
 /// Minimum, median and maximum over all repetitions.

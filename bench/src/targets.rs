@@ -1,8 +1,9 @@
-//! Performance targets for 256-byte values and 100,000 keys, checked against a run's medians.
+//! Performance targets for the default sizes, checked against a run's medians.
 
 use crate::measure::Measurement;
-use crate::results::{Metric, Row, median};
-use crate::{coordination, scenarios};
+use crate::results::{Metric, Outcome, Row, median, number};
+use crate::scenarios::{self, Scenario};
+use crate::{coordination, mix, recovery};
 use Bound::{AtLeast, AtMost};
 use raft_core::config::Timing;
 use serde::Serialize;
@@ -34,17 +35,17 @@ const CPU: Column = ("CPU time", |measurement| measurement.cpu_seconds_per_1000)
 
 /// Workload targets, as ratios to etcd.
 const WORKLOADS: [(&str, Column, Bound); 15] = [
-    ("gRPC put, 1 clients", RATE, AtLeast(1.7)),
-    ("gRPC put, 256 clients", RATE, AtLeast(2.5)),
-    ("gRPC get, 256 clients", RATE, AtLeast(1.5)),
+    ("gRPC put, 1 client", RATE, AtLeast(1.8)),
+    ("gRPC put, 256 clients", RATE, AtLeast(2.7)),
+    ("gRPC get, 256 clients", RATE, AtLeast(1.8)),
     ("gRPC put, 256 clients", CPU, AtMost(0.333)),
-    ("WebSocket put, 1 clients", RATE, AtLeast(1.8)),
+    ("WebSocket put, 1 client", RATE, AtLeast(1.8)),
     ("WebSocket put, 64 clients", RATE, AtLeast(8.0)),
     ("WebSocket put, 256 clients", RATE, AtLeast(9.0)),
     ("WebSocket put, 1000 clients", RATE, AtLeast(12.0)),
-    ("WebSocket put, 1 clients", P50, AtMost(0.55)),
+    ("WebSocket put, 1 client", P50, AtMost(0.55)),
     ("WebSocket put, 256 clients", P99, AtMost(0.15)),
-    ("WebSocket get, 1 clients", RATE, AtLeast(2.0)),
+    ("WebSocket get, 1 client", RATE, AtLeast(2.0)),
     ("WebSocket get, 64 clients", RATE, AtLeast(8.0)),
     ("WebSocket get, 256 clients", RATE, AtLeast(10.0)),
     ("WebSocket put, 256 clients", CPU, AtMost(0.1)),
@@ -53,20 +54,20 @@ const WORKLOADS: [(&str, Column, Bound); 15] = [
 
 /// Scenario targets, as ratios to etcd.
 const SCENARIOS: [(&str, Bound); 9] = [
+    (mix::UPDATES, AtLeast(4.0)),
+    (mix::IDLE_LIST, AtMost(0.125)),
     (coordination::EVENTS, AtLeast(1.0)),
-    (coordination::RANGE, AtMost(1.0)),
     (coordination::RENEWALS, AtLeast(1.0)),
-    (scenarios::FAILOVER, AtMost(0.5)),
-    (scenarios::LONGEST_FAILOVER, AtMost(0.5)),
+    (recovery::FAILOVER, AtMost(0.05)),
+    (recovery::LONGEST_FAILOVER, AtMost(0.5)),
     (scenarios::MEMORY, AtMost(1.0)),
     (scenarios::COLD_START, AtMost(0.25)),
-    (scenarios::DISK, AtMost(0.6)),
-    (scenarios::CATCHING_UP, AtMost(1.0)),
+    (recovery::CATCHING_UP, AtMost(1.0)),
 ];
 
 /// Evaluates every target that was measured. `fsync_ms` is the disk's fsync latency.
 pub(crate) fn evaluate(rows: &[Row], metrics: &[Metric], fsync_ms: Option<f64>) -> Vec<Target> {
-    // Both closures return the medians of raft-kv and etcd.
+    // Returns the medians of raft-kv and etcd.
     let of_workload = |name: &str, (_, value): Column| {
         let median_of = |measurements: &[Measurement]| {
             median(&measurements.iter().map(value).collect::<Vec<_>>())
@@ -74,35 +75,39 @@ pub(crate) fn evaluate(rows: &[Row], metrics: &[Metric], fsync_ms: Option<f64>) 
         let row = rows.iter().find(|row| row.workload.name() == name);
         row.map(|row| (median_of(&row.ours), median_of(&row.etcd))).unwrap_or_default()
     };
-    let of_scenario = |name: &str| {
-        let found = metrics.iter().find(|metric| metric.name == name);
-        found.map(|found| (median(&found.ours), median(&found.etcd))).unwrap_or_default()
-    };
     let mut targets = Vec::new();
     let mut add = |name: String, bound: Bound, measured: Option<f64>| {
         targets.extend(measured.map(|measured| Target::new(name, bound, measured)));
     };
+    let election_ms = Timing::default().election_timeout_max.as_millis() as f64;
+    let absolute = [
+        (mix::MEMORY_PER_DATA, AtMost(1.3)),
+        (recovery::LONGEST_FAILOVER, AtMost(2.0 * election_ms)),
+        (scenarios::THROUGHPUT_RETAINED, AtLeast(90.0)),
+    ];
+    for metric in metrics.iter().filter(|metric| metric.scenario != Scenario::Mix { tls: true }) {
+        let Some(ours) = Outcome::summary(&metric.ours) else { continue };
+        let name = format!("{}: {}", metric.scenario.name(), metric.name);
+        let is_own = |(name, _): &(&str, Bound)| *name == metric.name;
+        if let Some((_, bound)) = SCENARIOS.into_iter().find(is_own) {
+            // A failure has no ratio, and misses the target.
+            let ratio = |etcd| ours.ratio(&etcd).map_or(f64::NAN, |(_, ratio)| ratio);
+            add(format!("{name}, ratio to etcd"), bound, Outcome::summary(&metric.etcd).map(ratio));
+        }
+        if let Some((_, bound)) = absolute.into_iter().find(is_own) {
+            add(name, bound, ours.value());
+        }
+    }
     for (name, value, bound) in WORKLOADS {
         add(format!("{name}: {}, ratio to etcd", value.0), bound, ratio(of_workload(name, value)));
     }
-    let fsyncs = ratio((of_workload("WebSocket put, 1 clients", P50).0, fsync_ms));
-    add("WebSocket put, 1 clients: p50, ratio to fsync latency".to_owned(), AtMost(3.0), fsyncs);
+    let fsyncs = ratio((of_workload("WebSocket put, 1 client", P50).0, fsync_ms));
+    add("WebSocket put, 1 client: p50, ratio to fsync latency".to_owned(), AtMost(3.0), fsyncs);
     for operation in ["put", "get"] {
         let rate = |form| of_workload(&format!("WebSocket{form} {operation}, 256 clients"), RATE).0;
         let name =
             format!("WebSocket JSON {operation}, 256 clients: ops/s, ratio to binary frames");
         add(name, AtLeast(0.5), ratio((rate(" JSON"), rate(""))));
-    }
-    for (name, bound) in SCENARIOS {
-        add(format!("{name}, ratio to etcd"), bound, ratio(of_scenario(name)));
-    }
-    let election_ms = Timing::default().election_timeout_max.as_millis() as f64;
-    for (name, bound) in [
-        (scenarios::LONGEST_FAILOVER, AtMost(2.0 * election_ms)),
-        (scenarios::SNAPSHOT_PAUSE, AtMost(50.0)),
-        (scenarios::THROUGHPUT_RETAINED, AtLeast(90.0)),
-    ] {
-        add(name.to_owned(), bound, of_scenario(name).0);
     }
     targets
 }
@@ -119,7 +124,7 @@ pub(crate) fn table(targets: &[Target]) -> String {
             AtMost(max) => format!("at most {max}"),
         };
         let result = if *met { "met" } else { "**missed**" };
-        let _ = writeln!(table, "| {name} | {bound} | {measured:.2} | {result} |");
+        let _ = writeln!(table, "| {name} | {bound} | {} | {result} |", number(*measured));
     }
     let met_count = targets.iter().filter(|target| target.met).count();
     format!("{table}\n{met_count} of {} targets met.\n", targets.len())
@@ -146,14 +151,21 @@ mod tests {
 
     #[test]
     fn targets_use_the_median_and_skip_unmeasured_metrics() {
+        let outcomes = |values: &[f64]| values.iter().copied().map(Outcome::Measured).collect();
+        let metric = |name, ours: &[f64], etcd: &[f64]| Metric {
+            scenario: Scenario::ManyKeys,
+            name,
+            ours: outcomes(ours),
+            etcd: outcomes(etcd),
+        };
         let metrics = [
-            Metric { name: scenarios::COLD_START, ours: vec![0.5, 3.0, 0.9], etcd: vec![9.0] },
-            Metric { name: scenarios::CATCHING_UP, ours: vec![0.1, 0.6, 0.7], etcd: vec![0.5] },
-            Metric { name: scenarios::THROUGHPUT_RETAINED, ours: vec![89.0], etcd: Vec::new() },
-            Metric { name: scenarios::MEMORY, ours: vec![400.0], etcd: Vec::new() },
+            metric(scenarios::COLD_START, &[0.5, 3.0, 0.9], &[9.0]),
+            metric(recovery::CATCHING_UP, &[0.1, 0.6, 0.7], &[0.5]),
+            metric(scenarios::THROUGHPUT_RETAINED, &[89.0], &[]),
+            metric(scenarios::MEMORY, &[400.0], &[]),
         ];
         let table = table(&evaluate(&[], &metrics, None));
-        assert!(table.contains("| at most 0.25 | 0.10 | met |"), "{table}");
+        assert!(table.contains("| at most 0.25 | 0.100 | met |"), "{table}");
         assert!(table.contains("| at most 1 | 1.20 | **missed** |"), "{table}");
         assert!(table.ends_with("1 of 3 targets met.\n"), "{table}");
     }

@@ -6,25 +6,34 @@ use std::process::Command;
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask bench [--repetitions N] [--seconds N] [--keys N]
-                         [--value-bytes N] [--only TEXT] [--dir DIR]
+                         [--value-bytes N] [--only TEXT]... [--no-etcd]
+                         [--ours FILE] [--dir DIR]
 
 Measures raft-kv and etcd in alternation: three nodes each on localhost, fresh
-data directories on a real disk, and the same load generator. Reports
-throughput, latency, CPU time and fsyncs with their ratios, then watches, a
-large range, leases, failover time, catch-up time, and memory and disk use.
-Writes DIR/bench.md, DIR/bench.json and DIR/puts.svg. Keep the machine otherwise
-idle. A row names raft-kv's protocol; etcd always gets gRPC.
+data directories on a real disk, and the same load generator. Writes
+DIR/bench.md, DIR/bench.json and the chart DIR/bench.svg. Keep the machine
+otherwise idle. `--only` selects by name, and measures once by default:
 
-`--only aims` runs the main comparisons once: gRPC puts and gets, WebSocket
-puts, watchers, the range and leases. Any other TEXT selects by name.
+  mix        The main benchmark, `mix without TLS` and `mix with TLS`: 100
+             writers update 100,000 objects of 4 KiB with conditional
+             transactions, while each node is watched and a client lists them.
+  failover   The pause of writes after kill -9 of the leader.
+  growth     Pages, counts, lists, old revisions and lagging watches with
+             10,000, 100,000 and 1,000,000 keys.
+  put, get   Small requests. A row names raft-kv's protocol; etcd gets gRPC.
+  aims       The mix without TLS, failover, watchers, leases, gRPC puts and
+             gets, and WebSocket puts.
+
+The others are `watchers`, `leases`, `catching up`, `many keys` and
+`many writes`. `--no-etcd` measures only raft-kv, and `--ours` another build.
 
 Needs etcd 3.5.13 or later: the one in ETCD or on PATH, or else apt's, which it
 unpacks into target/tools. Counts fsyncs with perf if it is available.
 
-  cargo xtask bench                          about 20 minutes
-  cargo xtask bench --only aims              about 2 minutes
-  cargo xtask bench --only put --repetitions 1
-  cargo xtask bench --only failover
+  cargo xtask bench                          about 30 minutes
+  cargo xtask bench --only aims              about 4 minutes
+  cargo xtask bench --only 'mix without TLS' --no-etcd
+  cargo xtask bench --only failover --only growth
   ETCD=/opt/etcd/etcd cargo xtask bench --dir /mnt/ssd
 ";
 

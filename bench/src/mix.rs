@@ -1,0 +1,277 @@
+//! The main benchmark, which resembles Kubernetes: writers at all nodes update objects with
+//! conditional transactions, each node serves a watch of all objects, and one client lists them.
+//!
+//! The client lists once. Repeated lists would give more work to the system that lists faster.
+
+use crate::calls::{self, BATCH, OBJECTS, below, in_time, object_key};
+use crate::cluster::{Cluster, MIB, NODES};
+use crate::results::{Outcome, Samples, ms};
+use raft_etcd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use raft_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_etcd_api::etcdserverpb::request_op::Request;
+use raft_etcd_api::etcdserverpb::response_op::Response;
+use raft_etcd_api::etcdserverpb::{
+    Compare, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
+};
+use raft_etcd_api::mvccpb::Event;
+use raft_net::clock::cpu_time;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+/// The names of the metrics that have a target or are in the chart.
+pub(crate) const UPDATES: &str = "updates per second";
+pub(crate) const P99: &str = "update latency, p99 (ms)";
+pub(crate) const MAX: &str = "update latency, maximum (ms)";
+pub(crate) const WATCH_DELAY: &str = "watch delay, p99 (ms)";
+pub(crate) const IDLE_LIST: &str = "list when idle (ms)";
+pub(crate) const BUSY_LIST: &str = "list under load (ms)";
+pub(crate) const CPU: &str = "server CPU per update (µs)";
+pub(crate) const MEMORY: &str = "peak memory per node (MiB)";
+pub(crate) const MEMORY_PER_DATA: &str = "peak memory / data and history";
+pub(crate) const ANONYMOUS: &str = "final memory without mapped files (MiB)";
+pub(crate) const DISK: &str = "disk per node (MiB)";
+
+const WRITERS: usize = 100;
+const VALUE_BYTES: usize = 4 << 10;
+
+/// A prime, by which a writer steps through its objects so that it does not follow the key order.
+const STRIDE: usize = 1_000_003;
+
+/// Delay after a failed call.
+const BACK_OFF: Duration = Duration::from_millis(10);
+
+/// Time limit for the idle list, and for the watches to catch up after the last update.
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// What a writer or a watcher has seen.
+#[derive(Debug, Default)]
+struct Tally {
+    /// The latency of each update, or the time from sending it to its event.
+    times: Vec<Duration>,
+    /// Number of calls that had to be repeated.
+    retries: usize,
+}
+
+/// Stores `objects` objects, lists them, and then runs the mix for `duration`.
+pub(crate) async fn run(
+    cluster: &Cluster,
+    objects: usize,
+    duration: Duration,
+) -> Result<Samples, String> {
+    let leader = cluster.leader().await?;
+    let channels: Vec<Channel> = (0..NODES).map(|node| cluster.channel(node)).collect();
+    let puts = (0..objects).map(|object| put(object, Duration::ZERO));
+    let batches = calls::write_all(&channels[leader], puts).await?;
+    let mut loaded = 0;
+    // This also connects the writers, and waits until each node has all objects.
+    for channel in &channels {
+        loaded = calls::current_revision(channel).await?;
+    }
+    cluster.settle().await?;
+    // Most nodes are followers, so most lists go to one.
+    let lister = cluster.channel(cluster.others(leader)[0]);
+    let idle_list = calls::list(&lister, objects, LIMIT).await;
+
+    let (epoch, mut watchers) = (Instant::now(), JoinSet::new());
+    let (last_sender, last) = watch::channel(i64::MAX);
+    for node in 0..NODES {
+        watchers.spawn(watcher(cluster.channel(node), epoch, loaded, last.clone()));
+    }
+    cluster.settle().await?;
+    let (start, cpu, own_cpu) = (Instant::now(), cluster.cpu()?, cpu_time());
+    let revisions: Vec<_> = (0..objects).map(|object| (object, batches[object / BATCH])).collect();
+    let mut writers = JoinSet::new();
+    for (own, channel) in revisions.chunks(objects.div_ceil(WRITERS)).zip(channels.iter().cycle()) {
+        writers.spawn(writer(channel.clone(), own.to_vec(), epoch, start + duration));
+    }
+    let busy_list = calls::list(&lister, objects, duration).await;
+    let written = timeout(duration + LIMIT, writers.join_all()).await;
+    let seconds = start.elapsed().as_secs_f64();
+    let written = Tally::merge(written.map_err(|_| "timed out waiting for an update")?);
+    let channel = &channels[cluster.leader().await?];
+    let last = calls::current_revision(channel).await?;
+    last_sender.send_replace(last);
+    let watched = match timeout(LIMIT, watchers.join_all()).await {
+        Ok(results) => results.into_iter().collect::<Result<_, _>>().map(Tally::merge),
+        Err(_) => Err(format!("a watch lacks events {LIMIT:?} after the last update")),
+    };
+    let (cpu, own_cpu) = (cluster.cpu()? - cpu, cpu_time() - own_cpu);
+
+    let of_watches = |value: fn(&Tally) -> Outcome| {
+        watched.as_ref().map_or_else(|reason| Outcome::Failed(reason.clone()), value)
+    };
+    let updates = written.times.len() as f64;
+    // Each revision after `loaded` has moved one version into the history.
+    let history = last - in_time(oldest_revision(channel, loaded, last)).await?;
+    let data = ((objects + history as usize) * (object_key(0).len() + VALUE_BYTES)) as f64 / MIB;
+    let (peak, disk) = (cluster.memory_mib("VmHWM")?, cluster.disk_mib()?);
+    Ok(vec![
+        (UPDATES, (updates / seconds).into()),
+        ("update latency, p50 (ms)", written.percentile(50)),
+        (P99, written.percentile(99)),
+        (MAX, written.percentile(100)),
+        ("retried updates", (written.retries as f64).into()),
+        ("watch delay, p50 (ms)", of_watches(|tally| tally.percentile(50))),
+        (WATCH_DELAY, of_watches(|tally| tally.percentile(99))),
+        ("resumed watches", of_watches(|tally| (tally.retries as f64).into())),
+        (IDLE_LIST, idle_list),
+        (BUSY_LIST, busy_list),
+        (CPU, (cpu.as_secs_f64() * 1e6 / updates).into()),
+        ("load generator's CPU per update (µs)", (own_cpu.as_secs_f64() * 1e6 / updates).into()),
+        ("data and history (MiB)", data.into()),
+        (MEMORY, peak.into()),
+        (MEMORY_PER_DATA, (peak / data).into()),
+        (ANONYMOUS, cluster.memory_mib("RssAnon")?.into()),
+        (DISK, disk.into()),
+        ("disk / data and history", (disk / data).into()),
+    ])
+}
+
+/// A put whose value starts with the time of sending, from which the watchers derive their delay.
+fn put(object: usize, sent: Duration) -> RequestOp {
+    let mut value = vec![b'v'; VALUE_BYTES];
+    value[..8].copy_from_slice(&(sent.as_micros() as u64).to_le_bytes());
+    calls::put(object_key(object), value.into())
+}
+
+/// Updates its own objects, given with their revisions, until `end`. Latencies include retries.
+async fn writer(
+    channel: Channel,
+    mut own: Vec<(usize, i64)>,
+    epoch: Instant,
+    end: Instant,
+) -> Tally {
+    let (mut client, mut tally) = (KvClient::new(channel), Tally::default());
+    while Instant::now() < end {
+        let (position, sent) = (tally.times.len() * STRIDE % own.len(), epoch.elapsed());
+        let (object, revision) = &mut own[position];
+        while !update(&mut client, *object, revision, sent).await {
+            tally.retries += 1;
+            sleep(BACK_OFF).await;
+        }
+        tally.times.push(epoch.elapsed() - sent);
+    }
+    tally
+}
+
+/// Sends "if the object is at `revision` then put, else get", and learns the new revision from
+/// either branch. Returns whether the put was acknowledged.
+async fn update(
+    client: &mut KvClient<Channel>,
+    object: usize,
+    revision: &mut i64,
+    sent: Duration,
+) -> bool {
+    let get = RangeRequest { key: object_key(object), ..Default::default() };
+    let request = TxnRequest {
+        compare: vec![Compare {
+            key: get.key.clone(),
+            target: CompareTarget::Mod.into(),
+            target_union: Some(TargetUnion::ModRevision(*revision)),
+            ..Default::default()
+        }],
+        success: vec![put(object, sent)],
+        failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
+    };
+    let Ok(response) = client.txn(request).await else { return false };
+    let mut response = response.into_inner();
+    *revision = match response.responses.pop().and_then(|result| result.response) {
+        Some(Response::ResponseRange(got)) => got.kvs.first().map_or(0, |kv| kv.mod_revision),
+        _ => calls::revision(response.header),
+    };
+    response.succeeded
+}
+
+/// Watches the revisions after `seen` up to `last`, and resumes if the node ends the stream.
+async fn watcher(
+    channel: Channel,
+    epoch: Instant,
+    mut seen: i64,
+    mut last: watch::Receiver<i64>,
+) -> Result<Tally, String> {
+    let mut tally = Tally::default();
+    loop {
+        let RangeRequest { key, range_end, .. } = below(OBJECTS);
+        let (start_revision, prev_kv) = (seen + 1, true);
+        let create =
+            WatchCreateRequest { key, range_end, start_revision, prev_kv, ..Default::default() };
+        let follow = async {
+            let mut stream = calls::watch(&channel, vec![create]).await?;
+            loop {
+                let response = tokio::select! {
+                    response = calls::next(&mut stream) => response?,
+                    _ = last.wait_for(|last| seen >= *last) => return Ok::<(), Status>(()),
+                };
+                for event in &response.events {
+                    seen += 1;
+                    tally.times.push(epoch.elapsed().saturating_sub(sent_at(event, seen)?));
+                }
+            }
+        };
+        match follow.await {
+            Ok(()) => return Ok(tally),
+            Err(status) if status.code() == Code::DataLoss => return Err(status.message().into()),
+            Err(_) => tally.retries += 1,
+        }
+        sleep(BACK_OFF).await;
+    }
+}
+
+/// When the update of `revision` was sent. Fails unless `event` is that update with both values.
+fn sent_at(event: &Event, revision: i64) -> Result<Duration, Status> {
+    let has_previous = event.prev_kv.as_ref().is_some_and(|kv| kv.value.len() == VALUE_BYTES);
+    let kv = event.kv.as_ref().filter(|kv| kv.mod_revision == revision && has_previous);
+    let micros = kv.and_then(|kv| kv.value.first_chunk()).ok_or_else(|| {
+        Status::data_loss(format!("a watch missed revision {revision} or its previous value"))
+    })?;
+    Ok(Duration::from_micros(u64::from_le_bytes(*micros)))
+}
+
+/// Bisects for the oldest revision from `low` to `high` that has not been compacted.
+async fn oldest_revision(channel: &Channel, mut low: i64, mut high: i64) -> Result<i64, Status> {
+    while low < high {
+        let revision = low.midpoint(high);
+        let request = RangeRequest { key: object_key(0), revision, ..Default::default() };
+        match calls::read(channel, request).await {
+            Ok(_) => high = revision,
+            Err(status) if status.code() == Code::OutOfRange => low = revision + 1,
+            Err(status) => return Err(status),
+        }
+    }
+    Ok(low)
+}
+
+impl Tally {
+    /// Joins tallies, and sorts their times.
+    fn merge(tallies: Vec<Self>) -> Self {
+        let retries = tallies.iter().map(|tally| tally.retries).sum();
+        let mut times: Vec<_> = tallies.into_iter().flat_map(|tally| tally.times).collect();
+        times.sort_unstable();
+        Self { times, retries }
+    }
+
+    /// A percentile of a merged tally, in milliseconds.
+    fn percentile(&self, percent: usize) -> Outcome {
+        let time = self.times.get(self.times.len().saturating_sub(1) * percent / 100);
+        time.map_or_else(|| Outcome::Failed("no updates".to_owned()), |time| ms(*time).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft_etcd_api::mvccpb::KeyValue;
+
+    #[test]
+    fn watcher_notices_gaps_duplicates_and_missing_previous_values() {
+        let value = vec![0; VALUE_BYTES].into();
+        let kv = Some(KeyValue { mod_revision: 7, value, ..Default::default() });
+        let event = Event { kv: kv.clone(), prev_kv: kv, ..Default::default() };
+        assert_eq!([6, 7, 8].map(|next| sent_at(&event, next).is_ok()), [false, true, false]);
+        assert!(sent_at(&Event { prev_kv: None, ..event }, 7).is_err());
+    }
+}
