@@ -35,7 +35,7 @@ const MISSED_ENTRIES: u64 = 100_000;
 /// Measures the time from killing the leader until a follower acknowledges a later write, on a
 /// connection that was already open.
 pub(crate) async fn failover(cluster: &mut Cluster) -> Result<Samples, String> {
-    let mut pauses = Vec::with_capacity(KILLS);
+    let (mut pauses, mut exits) = (Vec::new(), Vec::new());
     while pauses.len() < KILLS {
         let leader = cluster.leader().await?;
         let survivors: Vec<Channel> =
@@ -50,13 +50,19 @@ pub(crate) async fn failover(cluster: &mut Cluster) -> Result<Samples, String> {
         let killed = Instant::now();
         // This waits for the exit, so the old leader cannot commit any of the probing writes.
         cluster.kill(leader);
+        exits.push(killed.elapsed());
         pauses.push(first_write(&survivors, killed).await?);
         cluster.start_node(leader)?;
         cluster.wait_until_caught_up().await?;
     }
     pauses.sort_unstable();
+    exits.sort_unstable();
     let (median, longest) = (ms(pauses[KILLS / 2]), ms(pauses[KILLS - 1]));
-    Ok(vec![(FAILOVER, median.into()), (LONGEST_FAILOVER, longest.into())])
+    Ok(vec![
+        (FAILOVER, median.into()),
+        ("of which the killed process takes to exit (ms)", ms(exits[KILLS / 2]).into()),
+        (LONGEST_FAILOVER, longest.into()),
+    ])
 }
 
 /// Measures the time from restarting a follower until it has applied the entries that it missed.
