@@ -44,7 +44,7 @@ const FIRST_RUN: u64 = 282;
 const RUNS: u64 = 2;
 
 /// The length of a run's tape. One cluster action consumes about three bytes.
-const RUN_BYTES: usize = 1000;
+const RUN_BYTES: usize = 1200;
 
 /// Segment sizes. They are small, so that a run opens many segments and recycles some.
 const SEGMENT_BYTES: [u64; 3] = [384, 512, 1024];

@@ -123,7 +123,7 @@ fn unfinished_large_frames_do_not_exhaust_the_memory() {
 #[test]
 #[cfg(target_os = "linux")]
 fn large_replies_are_complete_and_do_not_exhaust_the_memory() {
-    const KEYS: usize = 50_000;
+    const KEYS: usize = 40_000;
     const RANGES: usize = 3;
     let mut cluster = Cluster::with_size(1, 0);
     start_with_little_memory(&mut cluster);

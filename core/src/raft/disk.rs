@@ -81,7 +81,8 @@ pub enum DiskHealth {
     /// The disk has no free space for commands.
     Full,
     /// The disk has completed no write for the request timeout, so it is too slow to serve any
-    /// request. Installing a leader's snapshot is exempt, since it waits for a local one to be saved.
+    /// request. Installing a leader's snapshot is exempt, since it waits for a local one to be
+    /// saved.
     Hung,
 }
 

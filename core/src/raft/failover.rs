@@ -1,8 +1,9 @@
 //! Elects a leader at once when the old one's process is known to be gone.
 //!
 //! The driver reports a peer whose connections have closed, and whose host refuses new ones. Its
-//! followers then skip their election timeout. The report may be false, so it only starts a pre-vote:
-//! a voter that has had no such report still rejects that, and a read lease is waited out as usual.
+//! followers then skip their election timeout. The report may be false, so it only starts a
+//! pre-vote: a voter that has had no such report still rejects that, and a read lease is waited out
+//! as usual.
 //!
 //! All followers get the report at about the same time, so no random timeout separates them. They
 //! agree on a candidate instead: the one with the most up-to-date log, and then the lowest ID. If

@@ -1,8 +1,8 @@
 //! Takes, sends and installs snapshots (§7), without ever holding the state in memory twice.
 //!
 //! A snapshot is a clone of the store, which costs only what is replaced while it is held. Most
-//! snapshots merely cut the log in memory. One is *saved* when the log on disk has grown as large as
-//! the state, and a restart [rebuilds](crate::wal::Rebuild) the others from that log.
+//! snapshots merely cut the log in memory. One is *saved* when the log on disk has grown as large
+//! as the state, and a restart [rebuilds](crate::wal::Rebuild) the others from that log.
 //!
 //! A leader encodes its snapshot one chunk at a time. The follower writes the chunks to a file,
 //! drops its old state, and loads the file as it would after a restart.
@@ -63,8 +63,9 @@ impl Snapshots {
 }
 
 impl Replica {
-    /// Reports the entries that the driver has [skipped](crate::raft::disk::Durable::skip_committed)
-    /// at startup. They count towards the next saved snapshot.
+    /// Reports the entries that the driver has
+    /// [skipped](crate::raft::disk::Durable::skip_committed) at startup. They count towards the
+    /// next saved snapshot.
     pub fn set_skipped(&mut self, entries: LogSize) {
         self.snapshots.unsaved = entries;
     }

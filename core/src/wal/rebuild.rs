@@ -1,8 +1,8 @@
 //! Applies the log on disk to a snapshot, one segment at a time.
 //!
 //! That log can be half as large as the quota, so it does not fit into memory beside a full store.
-//! A starting node [skips](crate::raft::disk::Durable::skip_committed) its committed part, and reads
-//! it again while it loads its state.
+//! A starting node [skips](crate::raft::disk::Durable::skip_committed) its committed part, and
+//! reads it again while it loads its state.
 
 use crate::id::{Index, Revision};
 use crate::raft::message::{Entry, Payload};

@@ -107,7 +107,8 @@ impl Sim {
     fn crash_around_snapshot(&mut self, node: NodeId) {
         let Targeted { random, conflicting } = &mut self.targeted;
         if conflicting.remove(&node).is_some() && random.chance(750_000) {
-            let crash = self.now + random.duration(Duration::ZERO, self.options.disk.sync_max);
+            // The last chunk may wait for the sync of the others.
+            let crash = self.now + random.duration(Duration::ZERO, self.options.disk.sync_max * 2);
             let downtime = random.duration(Duration::ZERO, self.options.timing.heartbeat_interval);
             let restart = (crash + downtime, Command::Restart(node));
             self.schedule_faults([(crash, Command::Crash(node)), restart]);

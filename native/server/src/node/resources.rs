@@ -26,8 +26,8 @@ const BUDGET_BYTES_MAX: usize = u32::MAX as usize;
 
 /// The memory that a node divides between the store, the log and its connections.
 ///
-/// From 1 GiB on, the quota is half of it and the clients get a fifth. Another fifth is for the log,
-/// the history beyond the quota, and the versions that only a snapshot or a backup still has.
+/// From 1 GiB on, the quota is half of it and the clients get a fifth. Another fifth is for the
+/// log, the history beyond the quota, and the versions that only a snapshot or a backup still has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryPlan {
     quota_bytes: usize,

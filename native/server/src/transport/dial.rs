@@ -35,7 +35,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
-/// The first delay after an established connection has ended. A prompt refusal speeds up a failover.
+/// The first delay after an established connection has ended. A prompt refusal speeds up a
+/// failover.
 const BACKOFF_AFTER_LOSS: Duration = Duration::from_micros(500);
 
 /// The longest delay between connection attempts, jitter included. An empty node waits for it

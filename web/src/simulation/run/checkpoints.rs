@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The number of checkpoints kept. They share logs, disks and histories, but each still takes about
-/// 400 KiB with 9 nodes and 64 clients. The page has 64 MiB for such a run.
-const CHECKPOINTS_MAX: usize = 72;
+/// 500 KiB with 9 nodes and 64 clients. The page has 64 MiB for such a run.
+const CHECKPOINTS_MAX: usize = 52;
 
 /// The steps between checkpoints in a short run. The interval doubles whenever there are too many.
-const INTERVAL_MIN: u64 = 175;
+const INTERVAL_MIN: u64 = 245;
 
 /// The interval in a run of 100,000 steps, which a browser replays within a frame. A longer run
 /// keeps it near its end, where most seeks go, and thins out its older checkpoints.

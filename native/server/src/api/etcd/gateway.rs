@@ -325,7 +325,8 @@ mod tests {
         let paths = ROUTES.iter().flat_map(|(_, methods)| methods.iter());
         let routed: Vec<_> = paths.map(|(path, _)| find_method(path).expect(path)).collect();
         for service in DESCRIPTORS.services().filter(|service| service.name() != "Health") {
-            for method in service.methods() {
+            // etcd serves RangeStream only over gRPC.
+            for method in service.methods().filter(|method| method.name() != "RangeStream") {
                 assert!(routed.contains(&method), "{}", method.full_name());
             }
         }
