@@ -9,7 +9,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
     let files = ["etcd.proto", "lock.proto", "election.proto", "health.proto"];
     let mut descriptors = protox::compile(files, ["proto"])?;
-    tonic_prost_build::configure().bytes(".").compile_fds(descriptors.clone())?;
+    tonic_prost_build::configure()
+        .bytes(".")
+        .codec_path("crate::codec::SmallBufferCodec")
+        .compile_fds(descriptors.clone())?;
 
     // The comments are of no use at run time.
     for file in &mut descriptors.file {

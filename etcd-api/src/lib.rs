@@ -6,6 +6,8 @@
 
 #![allow(clippy::all, clippy::use_self, unused_qualifications, reason = "generated code")]
 
+mod codec;
+
 /// The encoded `FileDescriptorSet` of all packages, for conversion to and from JSON.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 

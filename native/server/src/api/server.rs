@@ -9,6 +9,7 @@ mod body;
 mod frame;
 mod gate;
 mod http2;
+mod output;
 mod pacer;
 mod refusals;
 mod resets;
@@ -48,11 +49,10 @@ use raft_net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
 use refusals::{Refusal, RefusalLog, Throttles};
 use routes::Routes;
 use std::convert::Infallible;
-use std::future::{pending, poll_fn, ready};
+use std::future::{pending, ready};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::available_parallelism;
 use std::time::Duration;
 use stream::SharedStream;
@@ -278,7 +278,7 @@ async fn serve_connection(
     if is_grpc_client {
         permit.admit_as_client();
     }
-    let (client_closed, is_new_turn) = (stream.closed(), stream.pacer.is_new_turn.clone());
+    let (client_closed, turns) = (stream.closed(), stream.turn_keeper());
     let connection = Arc::new(Connection {
         shared: shared.clone(),
         permit,
@@ -315,7 +315,7 @@ async fn serve_connection(
         client_closed.await;
     };
     tokio::select! {
-        result = paced(serving.as_mut(), &is_new_turn) => return connection.log.closed(result),
+        result = turns.run(serving.as_mut()) => return connection.log.closed(result),
         () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
         () = too_old => {}
@@ -330,7 +330,7 @@ async fn serve_connection(
         sleep(SHUTDOWN_GRACE).await;
     };
     tokio::select! {
-        _ = timeout(CLOSE_TIMEOUT, paced(serving, &is_new_turn)) => {}
+        _ = timeout(CLOSE_TIMEOUT, turns.run(serving)) => {}
         () = only_streams_remain => {}
     }
 }
@@ -339,17 +339,6 @@ async fn pending_unless(condition: bool) {
     if !condition {
         pending::<()>().await;
     }
-}
-
-/// Tells the connection's [pacer] whenever `serving` is polled.
-fn paced<F: Future + Unpin>(
-    mut serving: F,
-    is_new_turn: &AtomicBool,
-) -> impl Future<Output = F::Output> {
-    poll_fn(move |context| {
-        is_new_turn.store(true, Ordering::Relaxed);
-        serving.poll_unpin(context)
-    })
 }
 
 impl Connection {

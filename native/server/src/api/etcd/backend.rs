@@ -32,7 +32,7 @@ const STREAM_CAPACITY: usize = 8;
 /// The charge of a stream covers responses up to this size, in bytes.
 const COVERED_BYTES: usize = 512;
 
-/// tonic encodes a reply up to this size, in bytes. Its buffer has room for that.
+/// tonic encodes a reply up to this size, in bytes.
 pub(super) const TONIC_BYTES_MAX: usize = 8 << 10;
 
 /// How long a stream outlives its credential, so that its watches can say why they have ended.

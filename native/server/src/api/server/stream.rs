@@ -1,13 +1,17 @@
 //! A connection that can be checked for a disconnect while hyper owns it.
 
 use super::http2::Http2Filter;
+use super::output::Output;
 use super::pacer::Pacer;
 use crate::net::limits::Usage;
 use crate::net::presence::Presence;
+use futures_util::FutureExt as _;
 use raft_net::tls::Stream;
 use socket2::{SockRef, TcpKeepalive};
+use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -25,7 +29,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct SharedStream {
     stream: Arc<Mutex<Stream>>,
     http2: Option<Http2Filter>,
-    pub(super) pacer: Pacer,
+    /// Used only for HTTP/2.
+    output: Arc<Mutex<Output>>,
+    pacer: Pacer,
     usage: Usage,
 }
 
@@ -42,7 +48,23 @@ impl SharedStream {
         SockRef::from(stream.tcp()).set_tcp_keepalive(&keepalive)?;
         #[cfg(target_os = "linux")]
         SockRef::from(stream.tcp()).set_tcp_notsent_lowat(super::UNSENT_BYTES_MAX)?;
-        Ok(Self { stream: Arc::new(Mutex::new(stream)), http2, pacer: Pacer::default(), usage })
+        Ok(Self {
+            stream: Arc::new(Mutex::new(stream)),
+            http2,
+            output: Arc::default(),
+            pacer: Pacer::default(),
+            usage,
+        })
+    }
+
+    /// hyper's connection must run within the result.
+    pub(super) fn turn_keeper(&self) -> TurnKeeper {
+        let stream = self.http2.is_some().then(|| self.stream.clone());
+        TurnKeeper {
+            is_new_turn: self.pacer.is_new_turn.clone(),
+            stream,
+            output: self.output.clone(),
+        }
     }
 
     pub(super) fn presence(&self) -> Presence {
@@ -69,8 +91,39 @@ impl SharedStream {
     }
 }
 
-fn lock(stream: &Mutex<Stream>) -> MutexGuard<'_, Stream> {
-    stream.lock().unwrap_or_else(PoisonError::into_inner)
+/// Begins and ends the turns of a connection's task.
+pub(super) struct TurnKeeper {
+    is_new_turn: Arc<AtomicBool>,
+    /// Set for HTTP/2. Any other connection may be upgraded, and must then have only one owner.
+    stream: Option<Arc<Mutex<Stream>>>,
+    output: Arc<Mutex<Output>>,
+}
+
+impl TurnKeeper {
+    /// Runs the connection. Tells its pacer before each poll, and writes its output afterwards.
+    pub(super) fn run<F: Future + Unpin>(&self, mut serving: F) -> impl Future<Output = F::Output> {
+        let mut is_yielding = false;
+        poll_fn(move |context| {
+            // The runtime runs a task right after the one that has woken it. Yielding once lets the
+            // other calls add their responses first.
+            is_yielding = !is_yielding && self.stream.is_some();
+            if is_yielding {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            self.is_new_turn.store(true, Ordering::Relaxed);
+            let polled = serving.poll_unpin(context);
+            if let Some(stream) = &self.stream {
+                // An error recurs at the connection's next read or write.
+                let _ = lock(&self.output).poll_flush(Pin::new(&mut *lock(stream)), context);
+            }
+            polled
+        })
+    }
+}
+
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl AsyncRead for SharedStream {
@@ -102,8 +155,11 @@ impl AsyncWrite for SharedStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { stream, http2, pacer, usage } = self.get_mut();
-        let written = Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices);
+        let Self { stream, http2, output, pacer, usage } = self.get_mut();
+        let written = match http2 {
+            Some(_) => lock(output).poll_write(Pin::new(&mut *lock(stream)), context, slices),
+            None => Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices),
+        };
         pacer.on_write(written.is_ready(), context);
         let count = ready!(written)?;
         // In HTTP/2 a write may be a mere reply to a ping, so there the bodies record progress.
@@ -121,12 +177,17 @@ impl AsyncWrite for SharedStream {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.http2.is_some() {
+            // The end of the turn does it.
+            return Poll::Ready(Ok(()));
+        }
         let flushed = Pin::new(&mut *lock(&self.stream)).poll_flush(context);
         self.get_mut().pacer.on_write(flushed.is_ready(), context);
         flushed
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(lock(&self.output).poll_flush(Pin::new(&mut *lock(&self.stream)), context))?;
         Pin::new(&mut *lock(&self.stream)).poll_shutdown(context)
     }
 }
