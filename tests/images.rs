@@ -41,10 +41,10 @@ use tape::Tape;
 
 /// The first seed, chosen because the runs from here on take many snapshots and recycle segments.
 const FIRST_RUN: u64 = 282;
-const RUNS: u64 = 2;
+const RUNS: u64 = 3;
 
 /// The length of a run's tape. One cluster action consumes about three bytes.
-const RUN_BYTES: usize = 1200;
+const RUN_BYTES: usize = 1000;
 
 /// Segment sizes. They are small, so that a run opens many segments and recycles some.
 const SEGMENT_BYTES: [u64; 3] = [384, 512, 1024];

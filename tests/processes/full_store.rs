@@ -41,10 +41,8 @@ async fn put_groups(
 
 async fn fill(client: &Client, first_group: u32, value_bytes: usize) {
     let result = put_groups(client, first_group.., value_bytes).await;
-    assert!(
-        matches!(result, Err(ClientError::Api(Error::QuotaExceeded { quota })) if quota == 512 << 20),
-        "{result:?}"
-    );
+    let Err(ClientError::Api(error)) = result else { panic!("{result:?}") };
+    assert_eq!(error, Error::QuotaExceeded { quota: 512 << 20 });
 }
 
 fn start_all(cluster: &mut Cluster) {

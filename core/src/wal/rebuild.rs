@@ -4,6 +4,7 @@
 //! A starting node [skips](crate::raft::disk::Durable::skip_committed) its committed part, and
 //! reads it again while it loads its state.
 
+use crate::config::Limits;
 use crate::id::{Index, Revision};
 use crate::raft::message::{Entry, Payload};
 use crate::store::command::Command;
@@ -58,6 +59,7 @@ impl Rebuild {
                 self.state.apply(&entry)?;
             }
         }
+        while self.state.store.defragment(&Limits::default()) {}
         Ok(())
     }
 

@@ -7,11 +7,16 @@ use crate::storage::pacing::Allowance;
 use crate::storage::writer::WriterHandle;
 use raft_core::id::ClusterId;
 use raft_core::wal::Snapshot;
-use std::io::{self, Read as _, Seek as _, Write as _};
+use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 /// The size of the chunks that are read from the temporary file.
 const CHUNK_BYTES: u64 = 64 << 10;
+
+/// While the file is written, the client gets a chunk after this much, so that it does not time
+/// out.
+const SEND_INTERVAL_BYTES: usize = 64 << 20;
 
 /// A part of a backup file, and the number of bytes after it.
 pub(crate) type Chunk = (Vec<u8>, u64);
@@ -52,23 +57,31 @@ impl StateClone {
             let Some(chunk) = unsent.or_else(next) else { return Ok(()) };
             unsent = send(chunk)?;
         }
-        let mut file = descriptors::retry(|| tempfile::tempfile_in(&data_dir))?;
-        let mut remaining = chunks.remaining_bytes();
+        let file = descriptors::retry(|| tempfile::tempfile_in(&data_dir))?;
+        let (total, mut read) = (chunks.remaining_bytes(), 0);
+        // Returns whether there is more to send.
+        let mut send_next = || {
+            unsent = unsent.take().map_or(Ok(None), &send)?;
+            if unsent.is_none() && read < total {
+                let mut bytes = vec![0; (total - read).min(CHUNK_BYTES) as usize];
+                file.read_exact_at(&mut bytes, read)?;
+                read += bytes.len() as u64;
+                unsent = Some((bytes, total - read));
+            }
+            io::Result::Ok(unsent.is_some())
+        };
+        let mut written = 0;
         for bytes in chunks {
-            file.write_all(&bytes)?;
+            (&file).write_all(&bytes)?;
             advance(bytes.len());
-        }
-        drop(allowance);
-        file.rewind()?;
-        while let Some(chunk) = unsent {
-            unsent = send(chunk)?;
-            if unsent.is_none() && remaining > 0 {
-                let mut bytes = vec![0; remaining.min(CHUNK_BYTES) as usize];
-                file.read_exact(&mut bytes)?;
-                remaining -= bytes.len() as u64;
-                unsent = Some((bytes, remaining));
+            written += bytes.len();
+            if written >= SEND_INTERVAL_BYTES {
+                written = 0;
+                send_next()?;
             }
         }
+        drop(allowance);
+        while send_next()? {}
         Ok(())
     }
 }

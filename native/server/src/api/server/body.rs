@@ -105,10 +105,11 @@ impl hyper::body::Body for ChargedBody {
             let polled = Pin::new(&mut self.body).poll_frame(context);
             return polled.map_ok(|frame| frame.map_data(|bytes| self.chunk(bytes)));
         }
-        let mut bytes = Vec::new();
+        let (mut pieces, mut length) = (Vec::new(), 0);
         loop {
-            let count = self.rest.len().min(CHUNK_BYTES_MAX - bytes.len());
-            bytes.extend_from_slice(&self.rest.split_to(count));
+            let count = self.rest.len().min(CHUNK_BYTES_MAX - length);
+            pieces.push(self.rest.split_to(count));
+            length += count;
             if !self.rest.is_empty() || self.last.is_some() {
                 break;
             }
@@ -122,10 +123,10 @@ impl hyper::body::Body for ChargedBody {
                 Poll::Ready(last) => self.last = Some(last),
             }
         }
-        if bytes.is_empty() {
+        if length == 0 {
             return self.last.as_mut().map_or(Poll::Pending, |last| Poll::Ready(last.take()));
         }
-        Poll::Ready(Some(Ok(Frame::data(self.chunk(bytes.into_boxed_slice().into())))))
+        Poll::Ready(Some(Ok(Frame::data(self.chunk(pieces.concat().into())))))
     }
 
     fn is_end_stream(&self) -> bool {
