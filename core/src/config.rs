@@ -195,8 +195,8 @@ pub struct Limits {
     /// Maximum bytes of those retained entries. The default is about what a fast cluster writes in
     /// one election timeout.
     pub log_keep_bytes: usize,
-    /// Maximum memory of the entries that a leader retains for a follower, and of the committed
-    /// entries that a follower accepts ahead of applying them.
+    /// Maximum memory of the entries that a leader retains for a follower in a full store, and of
+    /// the committed entries that a follower accepts ahead of applying them.
     pub log_bytes_max: usize,
     /// Maximum bytes in one InstallSnapshot chunk.
     pub snapshot_chunk_bytes: usize,

@@ -378,12 +378,6 @@ impl Replica {
         std::mem::take(&mut self.effects)
     }
 
-    /// Does a bounded part of the work that keeps the store's memory dense. Returns whether the
-    /// driver should call it again soon. It has no effect that a client or a peer could observe.
-    pub fn defragment(&mut self) -> bool {
-        self.store.defragment(&self.config.limits)
-    }
-
     /// The latest time at which the driver must step [`Input::Wake`].
     pub fn deadline(&self) -> Instant {
         let has_work = self.can_apply()

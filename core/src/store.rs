@@ -283,10 +283,19 @@ impl Store {
     }
 
     /// Does a bounded part of the work that lets the allocator free sparsely used pages. Returns
-    /// `false` if there is none, or if it has to wait until no clone of the store is left.
+    /// `false` if there is none. The store must have no clone that lives on.
     pub(crate) fn defragment(&mut self, limits: &Limits) -> bool {
-        let hole_bytes_max = self.quota.unwrap_or(u64::MAX) / HOLES_DIVISOR;
-        self.mvcc.defragment(hole_bytes_max, limits.inline_work_max.saturating_mul(2))
+        let is_due = self.mvcc.hole_bytes() > self.quota.unwrap_or(u64::MAX) / HOLES_DIVISOR;
+        if is_due {
+            self.mvcc.defragment(limits.inline_work_max.saturating_mul(2));
+        }
+        is_due
+    }
+
+    /// Whether the store with its holes may take much more than its quota.
+    pub(crate) fn must_defragment(&self) -> bool {
+        let excess = self.mvcc.hole_bytes().saturating_sub(self.unused_bytes());
+        self.quota.is_some_and(|quota| excess > quota / HOLES_DIVISOR * 3 / 2)
     }
 
     /// When a [`Write::Tick`] can end the next lease, or `None` if there are no leases.

@@ -43,7 +43,7 @@ pub(crate) const EXPIRIES_MAX: usize = 1_000;
 const TTL_MIN: u64 = 2;
 
 /// What the quota counts for a key apart from its bytes, for a lease and for a claim.
-const KEY_BYTES: usize = 256;
+const KEY_BYTES: usize = 416;
 const LEASE_BYTES: usize = 128;
 const CLAIM_BYTES: usize = 64;
 

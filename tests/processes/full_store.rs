@@ -104,8 +104,10 @@ fn survives_overwrites_a_slow_backup_refills_and_a_restart() {
 #[test]
 #[ignore = "takes minutes; `cargo xtask verify full-store` runs it"]
 fn reuses_the_memory_of_deleted_values_for_values_of_another_size() {
-    let mut cluster = Cluster::with_size(1, 0);
+    let mut cluster = Cluster::prepare();
     start_all(&mut cluster);
+    // The leader keeps a snapshot for this follower.
+    cluster.kill(cluster.leader() % 3 + 1);
     let client = connect(&cluster);
     block_on(async {
         for (first, value_bytes) in [(0, 30_000), (10_000, 20_000), (20_000, 14_000)] {
@@ -117,4 +119,18 @@ fn reuses_the_memory_of_deleted_values_for_values_of_another_size() {
             }
         }
     });
+}
+
+#[test]
+#[ignore = "takes minutes; `cargo xtask verify full-store` runs it"]
+fn one_command_can_delete_all_of_the_smallest_keys() {
+    let mut cluster = Cluster::with_size(1, 0);
+    start_all(&mut cluster);
+    let client = connect(&cluster);
+    block_on(async {
+        fill(&client, 0, 1).await;
+        assert!(client.delete(KeyRange::Prefix("".into())).await.unwrap().count > 1_000_000);
+    });
+    cluster.kill(1);
+    start_all(&mut cluster);
 }

@@ -45,6 +45,12 @@ impl Replica {
             {
                 let result = self.store.apply(index, time, &command);
                 self.on_applied(id, command, result);
+            } else if self.garbage.bars_clones
+                && !self.queries.has_jobs()
+                && !self.state_checks.is_hashing()
+            {
+                // The defragmentation can run now, and goes first.
+                return;
             } else {
                 self.applying = Some(id);
                 self.effects.jobs.push(Job::apply(self.store.clone(), id, time, command));

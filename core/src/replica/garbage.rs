@@ -44,6 +44,8 @@ pub(super) struct Garbage {
     early_eviction: Option<(Instant, Duration)>,
     /// Set when a collection finishes, until the node has considered taking a snapshot.
     pub(super) has_collected: bool,
+    /// Set while jobs and snapshot transfers wait for the store to be defragmented.
+    pub(super) bars_clones: bool,
 }
 
 impl Garbage {
@@ -97,6 +99,24 @@ impl Replica {
             self.garbage.has_collected |= !self.store.has_garbage(Revision(u64::MAX));
         }
         self.update_delay();
+    }
+
+    /// Does a bounded part of the work that keeps the store's memory dense. Returns whether the
+    /// driver should take the effects and call it again soon. `driver_has_clone` says whether the
+    /// driver is saving a snapshot or making a backup.
+    ///
+    /// The work waits until the store has no clones. If it is overdue, no new ones are made.
+    pub fn defragment(&mut self, driver_has_clone: bool) -> bool {
+        let has_clone = driver_has_clone
+            || self.applying.is_some()
+            || self.queries.has_jobs()
+            || self.state_checks.is_hashing()
+            || self.snapshots.latest.is_some();
+        let has_worked = !has_clone && self.store.defragment(&self.config.limits);
+        // A hung or full disk can keep a clone for any length of time.
+        let awaits_disk = driver_has_clone || self.raft.has_snapshot_to_write();
+        self.garbage.bars_clones = !awaits_disk && self.store.must_defragment();
+        has_worked
     }
 
     fn update_pins(&mut self) {

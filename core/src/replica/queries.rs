@@ -54,6 +54,10 @@ impl Queries {
         self.by_ticket.contains_key(&ticket)
     }
 
+    pub(super) fn has_jobs(&self) -> bool {
+        !self.jobs.is_empty()
+    }
+
     pub(super) fn has_work(&self) -> bool {
         !self.awaiting_loop.is_empty() || !self.built.is_empty()
     }
@@ -207,7 +211,9 @@ impl Replica {
             self.offer(ticket, built, accounts);
         }
         let limits = &self.config.limits;
-        while let Some(ticket) = self.queries.next_job(limits.query_jobs_max) {
+        while !self.garbage.bars_clones
+            && let Some(ticket) = self.queries.next_job(limits.query_jobs_max)
+        {
             let Deferred { query, reserved_items, .. } = self.queries.by_ticket[&ticket].clone();
             let items_max = reserved_items + limits.inline_work_max * UNRESERVED_ITEMS_FACTOR;
             let job = Job::query(self.store.clone(), ticket, query, limits.clone(), items_max);

@@ -24,6 +24,9 @@ use std::time::Duration;
 const TRANSFER_TIME: Duration = Duration::from_secs(5);
 const TRANSFER_BYTES_PER_SECOND: u64 = 64 << 20;
 
+/// That time doubles whenever the transfer has had to start again, but at most this often.
+const DOUBLINGS_MAX: u32 = 5;
+
 /// A node's snapshots, and the size of the log since.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Snapshots {
@@ -42,6 +45,8 @@ pub(super) struct Snapshots {
     pub(super) latest: Option<Encoder>,
     /// Since when followers have been receiving it.
     sending_since: Option<Instant>,
+    /// See [`Replica::transfer_restarts`].
+    restarts: u32,
     /// The next chunk to send to each follower that is waiting for one.
     pub(super) wanted_chunks: BTreeMap<NodeId, ChunkRequest>,
     /// Verifies the snapshot that is being received.
@@ -108,7 +113,7 @@ impl Replica {
     /// Takes a snapshot if the log has grown enough, the driver requested one, or a follower needs
     /// one.
     pub(super) fn maybe_snapshot(&mut self) {
-        let is_sending = self.raft.is_sending_snapshot();
+        let is_sending = self.is_sending_snapshot();
         let Snapshots { since_latest: since, unsaved, sending_since, .. } = self.snapshots;
         self.snapshots.sending_since = sending_since.or(Some(self.now)).filter(|_| is_sending);
         let is_missing = is_sending && self.snapshots.latest.is_none();
@@ -129,9 +134,22 @@ impl Replica {
         } else {
             (should_save || is_too_long || self.has_grown(since, 1)) && !self.raft.disk_is_full()
         };
+        if !self.raft.followers().any(|(_, progress)| progress.snapshot_bytes.is_some()) {
+            self.snapshots.restarts = 0;
+        }
         if should_take {
+            self.snapshots.restarts += u32::from(self.raft.least_received_bytes().is_some());
             self.take_snapshot(should_save);
         }
+    }
+
+    fn is_sending_snapshot(&self) -> bool {
+        self.raft.is_sending_snapshot() && !self.garbage.bars_clones
+    }
+
+    /// How often writes have overtaken the running transfer of a snapshot, and made it start again.
+    pub fn transfer_restarts(&self) -> u32 {
+        self.snapshots.restarts
     }
 
     fn has_grown(&self, log: LogSize, scale: usize) -> bool {
@@ -161,7 +179,7 @@ impl Replica {
             // Nothing was applied since the latest snapshot, so the current state is that snapshot.
             self.raft.snapshot().cloned()
         } else {
-            let keep_bytes_max = self.retained_bytes_max() / 4 * 3;
+            let keep_bytes_max = self.retained_bytes_max();
             self.snapshots.sending_since = None;
             self.raft.compact(self.now, self.applied.index, keep_bytes_max, !should_save)
         };
@@ -182,12 +200,14 @@ impl Replica {
     fn retained_bytes(&self) -> usize {
         let Snapshots { latest, since_latest, .. } = &self.snapshots;
         let pinned =
-            latest.as_ref().map_or(0, |it| self.store.bytes_added_since(&it.snapshot().store));
+            latest.as_ref().map_or(0, |it| self.store.bytes_freed_since(&it.snapshot().store));
         since_latest.memory().max(pinned.try_into().unwrap_or(usize::MAX))
     }
 
     fn retained_bytes_max(&self) -> usize {
-        self.config.limits.log_bytes_max.min(self.store.log_bytes_max(&self.config.limits))
+        let limits = &self.config.limits;
+        let unused = usize::try_from(self.store.unused_bytes() / 2).unwrap_or(usize::MAX);
+        limits.log_bytes_max.saturating_add(unused).min(self.store.log_bytes_max(limits))
     }
 
     /// Whether the log grows so fast that it would force a new snapshot, and so restart a transfer.
@@ -199,6 +219,7 @@ impl Replica {
         let (quarter, total) =
             (self.retained_bytes_max() as u128 / 4, self.store.bytes() as u64 + 1);
         let time = TRANSFER_TIME + Duration::from_secs(total / TRANSFER_BYTES_PER_SECOND);
+        let time = time * (1 << self.snapshots.restarts.min(DOUBLINGS_MAX));
         let for_progress = quarter * u128::from(received.min(total)) / u128::from(total);
         let for_time = quarter * (self.now - since).as_millis() / time.as_millis();
         self.retained_bytes() as u128 > quarter + for_progress + for_time
@@ -271,7 +292,7 @@ impl Replica {
     /// Drops the snapshot once neither the disk nor a follower needs it. While it is held, every
     /// modified key takes memory twice.
     pub(super) fn release_snapshot(&mut self) {
-        if !self.raft.has_snapshot_to_write() && !self.raft.is_sending_snapshot() {
+        if !self.raft.has_snapshot_to_write() && !self.is_sending_snapshot() {
             self.drop_snapshot();
         }
     }

@@ -57,9 +57,15 @@ impl Store {
         self.used_bytes() + self.mvcc.history_bytes_from(self.compact_revision())
     }
 
-    /// The bytes that commands have added since `clone` was made. This bounds what it costs.
-    pub(crate) fn bytes_added_since(&self, clone: &Self) -> u64 {
-        self.history_notes.added_bytes.saturating_sub(clone.history_notes.added_bytes)
+    /// The part of the quota that neither keys nor history take.
+    pub fn unused_bytes(&self) -> u64 {
+        self.quota.unwrap_or(0).saturating_sub(self.total_bytes())
+    }
+
+    /// The bytes that were replaced and freed since `clone` was made, and that it may keep alive.
+    pub(crate) fn bytes_freed_since(&self, clone: &Self) -> u64 {
+        let added = self.history_notes.added_bytes.saturating_sub(clone.history_notes.added_bytes);
+        added.min((clone.total_bytes() + added).saturating_sub(self.total_bytes()))
     }
 
     /// How many bytes of history the quota leaves room for.

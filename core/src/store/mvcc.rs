@@ -320,7 +320,7 @@ impl Mvcc {
             self.live_bytes += change.new.size();
         }
         self.history_bytes += change.garbage_bytes();
-        if change.new.is_landmark() {
+        if change.is_landmark() {
             self.landmarks.insert((change.new.key.clone(), change.new.position), ());
         }
         if change.creates_or_deletes() {
@@ -379,7 +379,7 @@ impl Mvcc {
             let Some(change) = self.history.remove(&position) else { continue };
             self.history_bytes -= change.garbage_bytes();
             self.defragmenter.on_collected(&change);
-            if change.new.is_landmark() {
+            if change.is_landmark() {
                 self.landmarks.remove(&(change.new.key.clone(), position));
             }
             if change.creates_or_deletes() {

@@ -227,7 +227,7 @@ impl Sim {
         let node = &mut self.nodes[index];
         let Some(replica) = &mut node.replica else { return Ok(()) };
         let effects = take(replica, &mut node.memory);
-        replica.defragment();
+        while replica.defragment(false) {}
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
             recorder.add(index, &effects);

@@ -18,8 +18,8 @@ pub(super) struct Defragmenter {
     hole_bytes: u64,
     /// The key after which the running pass continues.
     cursor: Option<Key>,
-    /// Counts the clones of the store. They would keep the originals of the copies alive.
-    clones: Arc<()>,
+    /// The holes from before the running pass.
+    older_hole_bytes: u64,
 }
 
 impl Defragmenter {
@@ -33,15 +33,17 @@ impl Defragmenter {
 }
 
 impl Mvcc {
-    /// Continues a pass over the keys for about `work_max` units, or starts one if the holes exceed
-    /// `hole_bytes_max`. Returns whether it has done anything.
-    pub(crate) fn defragment(&mut self, hole_bytes_max: u64, work_max: usize) -> bool {
-        let Defragmenter { hole_bytes, cursor, clones } = &mut self.defragmenter;
-        if Arc::strong_count(clones) > 1 || (cursor.is_none() && *hole_bytes <= hole_bytes_max) {
-            return false;
-        }
+    /// An upper bound on the freed memory that only values of the same sizes can reuse.
+    pub(crate) fn hole_bytes(&self) -> u64 {
+        self.defragmenter.hole_bytes + self.defragmenter.older_hole_bytes
+    }
+
+    /// Starts or continues a pass over the keys, for about `work_max` units. A clone of the store
+    /// would keep the originals of the copies alive.
+    pub(crate) fn defragment(&mut self, work_max: usize) {
+        let Defragmenter { hole_bytes, cursor, older_hole_bytes } = &mut self.defragmenter;
         if cursor.is_none() {
-            *hole_bytes = 0;
+            *older_hole_bytes = std::mem::take(hole_bytes);
         }
         let mut work = 0;
         let batch = self.index.iter_after(cursor.as_ref()).map_while(|(key, version)| {
@@ -51,10 +53,13 @@ impl Mvcc {
         });
         let copies: Vec<Key> = batch.collect();
         *cursor = copies.last().cloned();
+        if cursor.is_none() {
+            *older_hole_bytes = 0;
+        }
         for copy in copies {
             let (key, version) = self.index.entry_mut(&copy).expect("the key was just seen");
             // The history shares the recent versions, which were allocated together.
-            if Arc::strong_count(version) > 1 {
+            if version.position.revision >= self.floor || !version.is_live() {
                 continue;
             }
             // Other indexes may share the key as well.
@@ -67,6 +72,5 @@ impl Mvcc {
             }
             *version = Arc::new(Version { key: key.clone(), value, ..**version });
         }
-        true
     }
 }

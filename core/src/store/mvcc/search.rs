@@ -6,7 +6,7 @@
 //! - Every few versions of a key, one is a *landmark*. A read of the past looks up the nearest one,
 //!   and follows the links from there.
 
-use super::{Mvcc, Position, Version};
+use super::{Change, Mvcc, Position, Version};
 use crate::collections::cow_map::Summary;
 use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
 use crate::store::key::Key;
@@ -43,12 +43,15 @@ impl Summary<Arc<Version>> for Subtree {
     }
 }
 
-impl Version {
-    /// A delete restarts the numbering, so every tombstone is a landmark too.
+impl Change {
+    /// A delete restarts the numbering, so the version after a tombstone is a landmark too.
     pub(super) fn is_landmark(&self) -> bool {
-        self.version.is_multiple_of(LANDMARK_INTERVAL)
+        let is_recreated = self.previous.as_ref().is_some_and(|old| !old.is_live());
+        is_recreated || (self.new.is_live() && self.new.version.is_multiple_of(LANDMARK_INTERVAL))
     }
+}
 
+impl Version {
     /// The work of visiting this version and comparing its key.
     pub(crate) fn work(&self) -> usize {
         1 + self.key.as_bytes().len() / BYTES_PER_UNIT

@@ -148,7 +148,7 @@ fn shortcuts_agree_with_the_history_across_compactions_and_restarts() {
             it.store = reload(&it.store).0;
         }
         it.store.collect_garbage(Revision(u64::MAX), 5);
-        it.store.mvcc.defragment(0, 5);
+        it.store.mvcc.defragment(5);
         let keys = between(first, first + [2, 150][step % 2]);
         let recent = [9, states.len() as u32][below(2) as usize];
         let (revision, items) = &states[states.len().saturating_sub(1 + below(recent) as usize)];
@@ -181,7 +181,7 @@ fn a_state_check_reads_a_value_in_one_of_its_rounds() {
 }
 
 #[test]
-fn survivors_of_a_large_delete_move_once_no_clone_shares_them() {
+fn survivors_of_a_large_delete_are_moved() {
     let (mut it, limits) = (Fixture::default(), Limits::default());
     it.write(Write::SetQuota { bytes: 64 << 10 }).unwrap();
     it.put_all(0..100);
@@ -189,9 +189,7 @@ fn survivors_of_a_large_delete_move_once_no_clone_shares_them() {
     let revision = it.txn(delete(between(1, 100))).unwrap().revision;
     it.write(Write::Compact { revision }).unwrap();
     it.collect_all();
-    let (before, clone) = (it.store.get(b"00000").unwrap(), it.store.clone());
-    assert!(!it.store.defragment(&limits));
-    drop(clone);
+    let before = it.store.get(b"00000").unwrap();
     while it.store.defragment(&limits) {}
     let after = it.store.get(b"00000").unwrap();
     assert_eq!(before, after);

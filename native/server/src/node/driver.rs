@@ -66,6 +66,7 @@ pub(crate) struct Driver {
     /// Whether there are quarantined files to delete once this incarnation is a voter.
     has_quarantined_files: bool,
     last_ticket: Ticket,
+    transfer_restarts: u32,
     next_report: PendingReport,
     batcher: Batcher,
     audit: Audit,
@@ -101,6 +102,7 @@ impl Driver {
             loader: Loader::default(),
             has_quarantined_files,
             last_ticket: Ticket(0),
+            transfer_restarts: 0,
             next_report: PendingReport::default(),
             batcher: Batcher::default(),
             audit: Audit::default(),
@@ -157,8 +159,9 @@ impl Driver {
             let raft = self.replica.raft();
             self.writer.set_commit(raft.durable_commit());
             self.node.known_commit.store(raft.known_commit().0, Ordering::Relaxed);
-            let deadline =
-                if self.replica.defragment() { self.clock.now() } else { self.replica.deadline() };
+            self.warn_of_restarted_transfer();
+            let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
+            let deadline = if is_busy { self.clock.now() } else { self.replica.deadline() };
             // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
             // on this thread must still get their turn.
             if !inbound.clients.is_empty() || self.batcher.deadline() <= self.clock.now() {
@@ -359,6 +362,17 @@ impl Driver {
             }
         }
         self.transcript.record(&events, |line| self.console.print(line));
+    }
+
+    fn warn_of_restarted_transfer(&mut self) {
+        let restarts = self.replica.transfer_restarts();
+        if replace(&mut self.transfer_restarts, restarts) < restarts {
+            warn!(
+                restarts,
+                "writes have overtaken a snapshot transfer, which starts again and slows down puts \
+                 further; give the lagging node a faster link or disk, or stop it"
+            );
+        }
     }
 
     /// Stops the node if the cluster may use commands that this build does not know.

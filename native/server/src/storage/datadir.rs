@@ -21,6 +21,7 @@ use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use tracing::warn;
 
 /// Files and directories are for their owner alone, because they hold all keys and values.
@@ -54,6 +55,13 @@ impl DataDir {
     /// The path of the snapshot that is being received.
     pub fn incoming_snapshot(&self) -> PathBuf {
         self.snapshot(EntryId::default()).with_added_extension("tmp")
+    }
+
+    /// An unused path for a temporary copy of a backup. No snapshot is of term 0.
+    pub fn new_spool(&self) -> PathBuf {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        self.snapshot(EntryId::new(0, NEXT.fetch_add(1, Ordering::Relaxed)))
+            .with_added_extension("tmp")
     }
 
     /// The path of a preallocated segment.
@@ -189,7 +197,7 @@ impl DataDir {
 /// Creates or truncates a file that only its owner can access. Does not follow a symbolic link.
 pub(super) fn create_private(path: &Path) -> io::Result<File> {
     let mut options = File::options();
-    options.write(true).create(true).truncate(true).mode(FILE_MODE);
+    options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE);
     options.custom_flags(OFlags::NOFOLLOW.bits() as i32);
     descriptors::retry(|| options.open(path))
 }

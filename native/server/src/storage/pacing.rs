@@ -50,10 +50,20 @@ impl Pacer {
     /// Registers `clone`. The log will wait for its holder, which must wait for nothing but the
     /// disk once the clone [is costly](Allowance::is_costly).
     pub(crate) fn register(self: &Arc<Self>, clone: &Store) -> Allowance {
-        let room = |quota: u64| {
-            quota.saturating_sub(clone.total_bytes()).saturating_add(quota / ALLOWANCE_DIVISOR)
-        };
-        self.allow(clone.quota().map_or(u64::MAX, room).max(ALLOWANCE_BYTES_MIN))
+        let room = clone
+            .quota()
+            .map(|quota| clone.unused_bytes().saturating_add(quota / ALLOWANCE_DIVISOR));
+        self.allow(room.unwrap_or(u64::MAX).max(ALLOWANCE_BYTES_MIN))
+    }
+
+    /// Registers a clone that is not being encoded yet, so that the log must not wait for it.
+    pub(super) fn register_waiting(self: &Arc<Self>) -> Allowance {
+        self.allow(u64::MAX)
+    }
+
+    /// Whether any clone is registered.
+    pub(crate) fn has_clones(&self) -> bool {
+        !self.state().limits.is_empty()
     }
 
     fn allow(self: &Arc<Self>, bytes: u64) -> Allowance {

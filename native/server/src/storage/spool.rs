@@ -2,7 +2,7 @@
 
 use crate::backup::format::Chunks;
 use crate::backup::{Backup, Source};
-use crate::descriptors;
+use crate::storage::datadir::create_private;
 use crate::storage::pacing::Allowance;
 use crate::storage::writer::WriterHandle;
 use raft_core::id::ClusterId;
@@ -26,17 +26,27 @@ pub(crate) type Chunk = (Vec<u8>, u64);
 pub struct StateClone {
     pub(crate) snapshot: Snapshot,
     allowance: Allowance,
-    data_dir: PathBuf,
+    spool: PathBuf,
+}
+
+/// Removes the temporary file when it is dropped. It has a name so that it counts as the node's
+/// own, and does not lower the quota.
+struct Spool(PathBuf);
+
+impl Drop for Spool {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.0);
+    }
 }
 
 impl StateClone {
     pub(crate) fn new(snapshot: Snapshot, writer: &WriterHandle) -> Self {
         let allowance = writer.pacer.register(&snapshot.store);
-        Self { snapshot, allowance, data_dir: writer.dir.path().to_owned() }
+        Self { snapshot, allowance, spool: writer.dir.new_spool() }
     }
 
     /// Passes the backup to `send`, which returns a chunk that the client has not taken within a
-    /// short time. Once the clone is costly, the rest goes through an unnamed file in the data
+    /// short time. Once the clone is costly, the rest goes through a temporary file in the data
     /// directory, so that the client holds neither memory nor the log.
     ///
     /// # Errors
@@ -46,7 +56,7 @@ impl StateClone {
         cluster: ClusterId,
         send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
     ) -> io::Result<()> {
-        let Self { snapshot, allowance, data_dir } = self;
+        let Self { snapshot, allowance, spool } = self;
         // The state is encoded twice.
         let advance = |bytes| _ = allowance.advance(bytes / 2);
         let (mut chunks, mut unsent) =
@@ -57,7 +67,8 @@ impl StateClone {
             let Some(chunk) = unsent.or_else(next) else { return Ok(()) };
             unsent = send(chunk)?;
         }
-        let file = descriptors::retry(|| tempfile::tempfile_in(&data_dir))?;
+        let spool = Spool(spool);
+        let file = create_private(&spool.0)?;
         let (total, mut read) = (chunks.remaining_bytes(), 0);
         // Returns whether there is more to send.
         let mut send_next = || {

@@ -14,7 +14,7 @@ use crate::metrics::histogram::Histogram;
 use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::live_files::{Fingerprint, LiveFiles};
 use crate::storage::name::{IDENTITY, Name};
-use crate::storage::pacing::Pacer;
+use crate::storage::pacing::{Allowance, Pacer};
 use crate::storage::preallocate::Preallocator;
 use raft_core::id::{EntryId, Index, WriteSeq};
 use raft_core::raft::log::LogSize;
@@ -70,7 +70,8 @@ pub(crate) struct WriterHandle {
 
 #[derive(Debug)]
 enum Job {
-    Write(Box<Write>),
+    /// A write, and the registration of its snapshot.
+    Write(Box<Write>, Option<Allowance>),
     RemoveQuarantined,
 }
 
@@ -84,7 +85,8 @@ impl WriterHandle {
     /// # Panics
     /// If the core exceeds its limit on writes in flight.
     pub(crate) fn write(&self, write: Write) {
-        self.enqueue(Job::Write(Box::new(write)));
+        let registration = write.snapshot.is_some().then(|| self.pacer.register_waiting());
+        self.enqueue(Job::Write(Box::new(write), registration));
     }
 
     /// Sets the index up to which entries are committed and durable, for the next sync marker.
@@ -240,7 +242,7 @@ impl Writer {
         let mut durable = None;
         for job in jobs {
             match job {
-                Job::Write(write) => {
+                Job::Write(write, _registration) => {
                     durable = Some(write.seq);
                     self.append(*write)?;
                 }

@@ -29,6 +29,8 @@ pub(super) struct Saves {
     running: Option<Running>,
     /// The snapshot to save next, and the earliest time for that.
     waiting: Option<(Box<Snapshot>, Instant)>,
+    /// Held while there is either.
+    registration: Option<Allowance>,
 }
 
 /// A failure returns the snapshot for a retry.
@@ -104,6 +106,7 @@ impl Writer {
     /// Saves a local snapshot after the running one. It replaces any other that is waiting.
     pub(super) fn save_in_background(&mut self, snapshot: Box<Snapshot>) {
         self.saves.waiting = Some((snapshot, Instant::now()));
+        self.saves.registration = Some(self.pacer.register_waiting());
         self.saves.start(&self.dir, &self.pacer);
     }
 
@@ -131,6 +134,9 @@ impl Writer {
                 }
                 self.saves.waiting = Some((snapshot, retry_at));
             }
+        }
+        if self.saves.is_idle() {
+            self.saves.registration = None;
         }
         if !is_shutdown {
             self.saves.start(&self.dir, &self.pacer);
