@@ -52,7 +52,11 @@ fn start_bench(cluster: &Cluster, node: u64, seconds: &str) -> JoinHandle<Comman
 
 #[test]
 fn bench_follows_a_new_leader_and_reports_the_gap() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::prepare();
+    cluster.add_flags(["--lease-reads", "10"]);
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.leader();
+    cluster.wait_until_ready();
     let leader = cluster.leader();
     let bench = start_bench(&cluster, leader, "5");
     cluster.kill(leader);
@@ -65,7 +69,7 @@ fn bench_follows_a_new_leader_and_reports_the_gap() {
     assert_eq!(ran.code, 0, "{ran:?}");
     assert!(revision() > before + 2, "more than the final probe was written: {ran:?}");
     assert!(ran.json()["failed"]["connection_lost"].as_u64() > Some(0), "{ran:?}");
-    // No election can end before the followers' timeouts have expired.
+    // With read leases, no election can end before the followers' timeouts have expired.
     assert!(ran.json()["longest_gap_us"].as_u64() > Some(200_000), "{ran:?}");
 }
 

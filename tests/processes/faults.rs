@@ -23,6 +23,22 @@ fn kill_9_of_the_leader_under_load_loses_nothing_and_stays_linearizable() {
 }
 
 #[test]
+fn followers_of_a_killed_leader_do_not_wait_for_their_timeouts() {
+    let mut cluster = Cluster::prepare();
+    cluster.start_node(1);
+    // This is longer than the test waits for a leader.
+    cluster.add_flags(["--election-timeout", "60000"]);
+    (2..=3).for_each(|id| cluster.start_node(id));
+    assert_eq!(cluster.leader(), 1);
+    cluster.wait_until_ready();
+    for (from, to) in [(2, "connected to peer node=3"), (3, "connected to peer node=2")] {
+        cluster.diagnostics(from).wait_for(to, |line| line.contains(to));
+    }
+    cluster.kill(1);
+    assert_ne!(cluster.leader(), 1);
+}
+
+#[test]
 fn paused_leader_serves_no_stale_reads_when_it_resumes() {
     let cluster = Cluster::start();
     let load = Load::start(cluster.addresses());

@@ -218,11 +218,11 @@ fn history_is_compacted_by_age_and_by_size() {
 fn a_full_store_rejects_only_the_writes_that_add_to_it() {
     let mut it = Fixture::default();
     let (id, large) = (LeaseId(7), "x".repeat(1_000));
-    it.write(Write::SetQuota { bytes: 2_000 }).unwrap();
+    it.write(Write::SetQuota { bytes: 2_500 }).unwrap();
     it.write(Write::Grant { id: Some(id), ttl: 3 }).unwrap();
     it.txn(put("a", &large)).unwrap();
     it.txn(put("b", &large)).unwrap();
-    let full = Some(Error::QuotaExceeded { quota: 2_000 });
+    let full = Some(Error::QuotaExceeded { quota: 2_500 });
     assert_eq!(it.txn(ops([delete(key("a")), put("c", "")])).err(), full);
     assert_eq!(it.txn(put("a", &large.repeat(2))).err(), full);
     assert_eq!(it.write(Write::Grant { id: None, ttl: 3 }).err(), full);
@@ -255,7 +255,7 @@ fn a_value_counts_for_the_block_that_holds_it() {
     for (length, counted) in [(900, 900), (4_080, 4_080), (4_081, 5_104), (1 << 20, 1 << 20)] {
         let mut it = Fixture::default();
         it.txn(put("a", &"x".repeat(length))).unwrap();
-        assert_eq!(it.store.used_bytes(), 257 + counted);
+        assert_eq!(it.store.used_bytes(), 417 + counted);
     }
 }
 

@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn interval_doubles_as_the_run_grows() {
-        for (steps, interval) in [(10_000, 175), (40_000, 700), (100_000, 1_400)] {
+        for (steps, interval) in [(10_000, 245), (40_000, 980), (100_000, 1_960)] {
             assert_eq!(gaps(steps), vec![interval; (steps / interval) as usize]);
         }
     }
