@@ -8,12 +8,12 @@ use std::rc::Rc;
 
 /// The number of checkpoints kept. They share logs, disks and histories, but each still takes about
 /// 500 KiB with 9 nodes and 64 clients. The page has 64 MiB for such a run.
-const CHECKPOINTS_MAX: usize = 52;
+const CHECKPOINTS_MAX: usize = 42;
 
 /// The steps between checkpoints in a short run. The interval doubles whenever there are too many.
-const INTERVAL_MIN: u64 = 245;
+const INTERVAL_MIN: u64 = 300;
 
-/// The interval in a run of 100,000 steps, which a browser replays within a frame. A longer run
+/// The interval in a run of 100,000 steps, which is the most that a seek replays. A longer run
 /// keeps it near its end, where most seeks go, and thins out its older checkpoints.
 const INTERVAL_MAX: u64 = 8 * INTERVAL_MIN;
 
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn interval_doubles_as_the_run_grows() {
-        for (steps, interval) in [(10_000, 245), (40_000, 980), (100_000, 1_960)] {
+        for (steps, interval) in [(10_000, 300), (40_000, 1_200), (100_000, 2_400)] {
             assert_eq!(gaps(steps), vec![interval; (steps / interval) as usize]);
         }
     }
