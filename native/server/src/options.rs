@@ -34,6 +34,9 @@ pub struct NodeOptions {
     pub bind: String,
     /// Whether the node uses TLS.
     pub security: Security,
+    /// If set, new passwords are hashed with bcrypt at this cost (4 to 14), so that etcd can verify
+    /// them. Otherwise only a cluster that came from etcd uses bcrypt, and others use Argon2id.
+    pub bcrypt_cost: Option<u32>,
     /// How the node finds its cluster.
     pub mode: BootstrapMode,
     /// Whether the node must not create a new cluster.
@@ -117,6 +120,7 @@ impl NodeOptions {
             bind: address.clone(),
             address,
             security: Security::LoopbackOnly,
+            bcrypt_cost: None,
             mode,
             no_bootstrap: false,
             data_dir,
