@@ -132,12 +132,29 @@ impl Timing {
 /// The default for [`Limits::members_max`].
 pub const MEMBERS_MAX: usize = 16;
 
+/// The default for [`Limits::request_bytes_max`], as in etcd.
+pub const REQUEST_BYTES_DEFAULT: usize = 1_536 << 10;
+
+/// The highest [`Limits::request_bytes_max`]. The log, snapshots and peers are bounded by this
+/// instead of the setting, so that every node accepts what any node has admitted.
+pub const REQUEST_BYTES_CEILING: usize = 64 << 20;
+
+/// The default for [`Limits::txn_ops_max`], as in etcd.
+pub const TXN_OPS_DEFAULT: usize = 128;
+
+/// The highest [`Limits::txn_ops_max`]. Every node accepts three lists of this length from a peer.
+pub const TXN_OPS_CEILING: usize = 16_384;
+
 /// Bounds on sizes and counts. Reaching one causes a rejection or backpressure, so that memory use
 /// stays bounded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Maximum total length of the keys and values in one request, in bytes.
+    /// Maximum total length of the keys and values in one request of this node's own clients, in
+    /// bytes. At most [`REQUEST_BYTES_CEILING`].
     pub request_bytes_max: usize,
+    /// Maximum [length](crate::store::txn::Txn::length) of a transaction of this node's own
+    /// clients. At most [`TXN_OPS_CEILING`].
+    pub txn_ops_max: usize,
     /// Maximum number of keys in one page of a list.
     pub list_keys_max: usize,
     /// Maximum bytes of keys and values in one page of a list. The first item is always included.
@@ -254,7 +271,8 @@ impl Default for Retention {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            request_bytes_max: 1_536 << 10,
+            request_bytes_max: REQUEST_BYTES_DEFAULT,
+            txn_ops_max: TXN_OPS_DEFAULT,
             list_keys_max: 1_000,
             list_bytes_max: 1 << 20,
             sessions_max: 100_000,

@@ -315,8 +315,9 @@ impl fmt::Display for Error {
             ),
             Self::TooManyOperations => write!(
                 f,
-                "too many operations: a transaction may have 128, including those of enclosing \
-                 transactions, and 16 range comparisons or deletes over the same key; split it"
+                "too many operations: a transaction may have --max-txn-ops (128 by default), \
+                 including those of enclosing transactions, and 16 range comparisons or deletes \
+                 over the same key; split it"
             ),
             Self::ResultOmitted { revision, succeeded } => write!(
                 f,

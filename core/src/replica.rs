@@ -28,7 +28,7 @@ pub use quota::QuotaMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 
 use crate::collections::chunked_vec::ChunkedVec;
-use crate::config::Config;
+use crate::config::{Config, Limits};
 use crate::error::Error;
 use crate::fair::{Accounts, Flow, Holder, Unlimited};
 use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
@@ -535,6 +535,11 @@ impl Replica {
             && !self.is_diverged()
             && self.applied.index >= self.restored_commit
             && self.raft.is_admitted_by(self.applied.index)
+    }
+
+    /// This node's limits.
+    pub fn limits(&self) -> &Limits {
+        &self.config.limits
     }
 
     /// The store, with all entries up to [`Replica::applied_index`] applied. It has no keys while

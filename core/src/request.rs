@@ -282,15 +282,22 @@ impl Request {
         }
     }
 
-    /// Validates the request before it is proposed or forwarded.
+    /// Validates the request of a client against the `limits` of the node that it has reached.
     ///
     /// # Errors
     ///
     /// [`Error::TooLarge`] if its keys and values, or an address, exceed their limit.
+    /// [`Error::TooManyOperations`] if its transaction is too long.
     /// [`Error::Invalid`] if an address is not printable ASCII. Any error of [`Write::validate`]
     /// and [`Read::validate`].
     pub fn validate(&self, limits: &Limits) -> Result<(), Error> {
         match self {
+            Self::Write { write: Write::Txn(txn), .. }
+            | Self::Read { read: Read::Txn(txn), .. }
+                if txn.length() > limits.txn_ops_max =>
+            {
+                Err(Error::TooManyOperations)
+            }
             Self::Write { write, .. } => {
                 write.validate()?;
                 Error::check_size(limits.request_bytes_max, write.size())

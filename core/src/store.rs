@@ -39,6 +39,7 @@ pub mod watch;
 
 pub use budget::{Budget, ReadError};
 pub use history::Evictions;
+pub use quota::write_bytes_max;
 
 use crate::collections::cow_map::CowMap;
 use crate::config::Limits;

@@ -9,6 +9,7 @@
 //! order. After [`Frame::Observe`], it also receives periodic [`Frame::StatusReport`]s.
 
 use crate::bytes::Bytes;
+use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Revision, StartId, Term};
 use crate::replica::{Envelope, PeerBody};
@@ -52,12 +53,19 @@ pub fn negotiate(theirs: u8) -> Option<u8> {
     (theirs >= VERSION_MIN).then_some(theirs.min(VERSION))
 }
 
-/// The maximum size of a client frame in bytes: a key, a value and overhead, doubled to allow for
-/// JSON escaping.
-pub const CLIENT_FRAME_BYTES_MAX: usize = 4 << 20;
+/// The maximum size of a client's frame in bytes, at a node that admits requests of
+/// `request_bytes_max`. That is doubled to allow for JSON escaping, and the rest is overhead.
+pub fn client_frame_bytes_max(request_bytes_max: usize) -> usize {
+    2 * request_bytes_max.clamp(REQUEST_BYTES_DEFAULT, REQUEST_BYTES_CEILING) + (1 << 20)
+}
 
-/// The maximum size of a peer frame in bytes.
-pub const PEER_FRAME_BYTES_MAX: usize = 16 << 20;
+/// The size of the largest binary frame between a client and any node, in bytes. It fits a window
+/// of changes that ends with the largest item and its previous version.
+pub const CLIENT_FRAME_BYTES_CEILING: usize = 2 * REQUEST_BYTES_CEILING + (1 << 20);
+
+/// The maximum size of a peer frame in bytes: the largest request, and the other fields of all its
+/// operations.
+pub const PEER_FRAME_BYTES_MAX: usize = REQUEST_BYTES_CEILING + (8 << 20);
 
 /// One message on a connection. Variant order is part of the wire format: only append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -54,7 +54,7 @@ const VERSION_BYTES: usize = 160;
 /// Every state that the committed log has passed through.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
-    /// The model uses only the limits on requests and results, which are equal on all nodes.
+    /// The model uses only the limits on results, which are equal on all nodes.
     pub(crate) limits: Limits,
     /// The keys at each revision, and the changes that led to them. Revision 0 is a placeholder.
     revisions: ChunkedVec<Arc<(Keys, Box<[KeyChange]>)>>,

@@ -273,7 +273,7 @@ pub struct StoreOptions {
     pub acknowledge_ppm: u32,
     /// Maximum duration of a job.
     pub job_max: Duration,
-    /// Gives some nodes lower limits for the store than [`Options::limits`].
+    /// Gives some nodes other limits for the store and for requests than [`Options::limits`].
     pub limits_differ: bool,
     /// The nodes' quota in bytes. It is lifted when the faults end, so that all writes complete.
     pub quota_bytes: Option<u64>,
@@ -520,6 +520,9 @@ impl Options {
             }
             let bytes = &mut limits.history_retention.bytes;
             *bytes = random.pick(&[*bytes, Some(500)]);
+            // These only rise, because the ordinary clients expect every node to admit them.
+            limits.request_bytes_max += random.pick(&[0, 500]);
+            limits.txn_ops_max += random.pick(&[0, 20]);
         }
         limits
     }

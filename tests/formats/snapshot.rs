@@ -78,8 +78,8 @@ fn oversized_part_is_rejected_without_waiting_for_its_data() {
     let announce = |length: u32| {
         Decoder::default().push(&[&whole[..HEADER_BYTES], &length.to_le_bytes()].concat())
     };
-    assert_eq!(announce(16 << 20), Ok(()));
-    assert_eq!(announce((16 << 20) + 1), Err(SnapshotError::Corrupt));
+    assert_eq!(announce(129 << 20), Ok(()));
+    assert_eq!(announce((129 << 20) + 1), Err(SnapshotError::Corrupt));
     assert_eq!(announce(u32::MAX), Err(SnapshotError::Corrupt));
 }
 
@@ -155,6 +155,21 @@ fn new_encoder_seeks_to_a_distant_offset_in_bounded_steps() {
     // One step is longer, because it includes the long value.
     assert!(steps > (far - LONG_VALUE_BYTES) / STEP_BYTES_MAX, "{steps} steps for {far} bytes");
     assert_eq!(seek(&mut encoder, far as u64).1, 1, "the checkpoints are cached");
+}
+
+#[test]
+fn chunk_within_a_large_value_copies_only_itself() {
+    const LIMIT: usize = 4 << 10;
+    let mut store = Store::default();
+    let value: Vec<u8> = (0..25_000_u32).flat_map(u32::to_le_bytes).collect();
+    apply(&mut store, 1, &Command::new(None, Write::set("k".into(), value.into(), Condition::Any)));
+    let (whole, mut encoder) = (encode(&meta(), &store), encoder(&store, LIMIT));
+    encoder.chunk(0);
+    for offset in [0, 3, LIMIT, 90_000] {
+        let (chunk, peak) = peak_of(|| encoder.chunk(offset as u64));
+        assert_eq!(chunk, Some((whole[offset..][..LIMIT].to_vec(), false)));
+        assert!(peak < 4 * LIMIT, "{peak} bytes");
+    }
 }
 
 #[test]

@@ -6,12 +6,13 @@ use crate::load::block_on;
 use futures_util::{SinkExt, StreamExt};
 use raft_client::CLIENT_PATH;
 use raft_core::bytes::Bytes;
+use raft_core::config::REQUEST_BYTES_DEFAULT;
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, PeerId, VERSION, VERSION_MIN};
+use raft_core::wire::{Frame, Hello, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max};
 use raft_server::testing::PEER_PATH;
 use std::future::ready;
 use std::time::Duration;
@@ -71,7 +72,11 @@ fn malformed_or_unexpected_frames_close_the_connection_with_a_reason() {
             ("an older version's frame", vec![VERSION_MIN - 1, 6], "invalid"),
             ("a second hello", hello(VERSION, None, None), "invalid"),
             ("a peer's message", Frame::Peer(vec![envelope]).encode(), "invalid"),
-            ("an oversized frame", vec![0; CLIENT_FRAME_BYTES_MAX + 1], "too_large"),
+            (
+                "an oversized frame",
+                vec![0; client_frame_bytes_max(REQUEST_BYTES_DEFAULT) + 1],
+                "too_large",
+            ),
         ];
         for (what, bytes, code) in second {
             let mut socket = connect_client(address).await;
@@ -306,7 +311,7 @@ fn empty_fragment_flood_is_disconnected_before_and_after_the_handshake() {
 fn maximum_size_requests_in_small_fragments_are_served_repeatedly() {
     let cluster = Cluster::start();
     let mut json = br#"{"request": {"id": 2, "request": "status"}}"#.to_vec();
-    json.resize(CLIENT_FRAME_BYTES_MAX, b' ');
+    json.resize(client_frame_bytes_max(REQUEST_BYTES_DEFAULT), b' ');
     let middle = json.chunks(125).flat_map(|part| fragment(CONTINUATION, part)).collect();
     let message = [fragment(TEXT, &[]), middle, fragment(FINAL, &[])].concat();
     block_on(async {

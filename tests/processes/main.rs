@@ -27,6 +27,7 @@ mod load;
 mod membership;
 mod monitoring;
 mod operator;
+mod raised_limits;
 mod readme;
 mod retries;
 mod runbook;

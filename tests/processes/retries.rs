@@ -139,7 +139,7 @@ fn unanswered_attempt_makes_the_outcome_unknown_despite_later_errors() {
 
 #[test]
 fn deterministic_error_is_reported_even_after_an_unanswered_attempt() {
-    for response in [Error::LeaseNotFound, Error::TooLarge { limit: 1, actual: 2 }] {
+    for response in [Error::LeaseNotFound, Error::DuplicateKey] {
         let node = FakeNode::start(1, vec![Action::Close, reject(response.clone())]);
         let client = client_of(&[&node], LONG_TIMEOUT);
         let result = block_on(client.request(set_request("name", "Alice", Condition::Absent)));

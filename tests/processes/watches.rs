@@ -5,6 +5,7 @@ use crate::harness::{Cluster, WAIT_TIMEOUT, http, wait_until};
 use crate::http::{call, call_json};
 use crate::load::block_on;
 use futures_util::SinkExt;
+use raft_core::config::REQUEST_BYTES_DEFAULT;
 use raft_core::error::Error;
 use raft_core::id::Revision;
 use raft_core::request::{Consistency, Request, Response};
@@ -12,7 +13,7 @@ use raft_core::store::command::{Read, Write};
 use raft_core::store::range::{KeyRange, Range};
 use raft_core::store::txn::{Delete, Op};
 use raft_core::store::watch::{Watch, WatchEvent, WatchRequest};
-use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame};
+use raft_core::wire::{Frame, client_frame_bytes_max};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Lines};
 use tokio_tungstenite::tungstenite::Message;
@@ -131,7 +132,7 @@ fn websocket_watcher_that_reads_late_gets_every_change_in_bounded_frames() {
         send(&mut socket, Frame::Watch(WatchRequest::Create { id: 7, watch })).await;
         let mut next_event = async || {
             let frame = next_frame(&mut socket).await.unwrap();
-            assert!(frame.encode().len() <= CLIENT_FRAME_BYTES_MAX);
+            assert!(frame.encode().len() <= client_frame_bytes_max(REQUEST_BYTES_DEFAULT));
             let Frame::Watched(response) = frame else { panic!() };
             response.event
         };

@@ -227,11 +227,9 @@ impl Call {
 /// Whether the error of one attempt also settles those that got no response.
 fn holds_for_all_attempts(error: &Error) -> bool {
     match error {
-        // Every node rejects a malformed request.
-        Error::Invalid { .. }
-        | Error::TooLarge { .. }
-        | Error::DuplicateKey
-        | Error::TooManyOperations => true,
+        // Every node rejects a malformed request. That is not true of a large one, because the
+        // node of an earlier attempt may have higher limits.
+        Error::Invalid { .. } | Error::DuplicateKey => true,
         // These come from applying the write, so its session repeats them for every attempt.
         Error::NotFound
         | Error::Compacted { .. }
@@ -284,7 +282,10 @@ mod tests {
         let after_timeout = |error| run(write(), &[None, Some(error)]).1;
         assert_eq!(after_timeout(Error::LeaseNotFound), Some(Error::LeaseNotFound));
         assert_eq!(after_timeout(Error::NoQuorum), None);
-        for error in [Error::DiskFull, AuthError::InvalidToken.into()] {
+        let too_large = Error::TooLarge { limit: 1, actual: 2 };
+        for error in
+            [too_large, Error::TooManyOperations, Error::DiskFull, AuthError::InvalidToken.into()]
+        {
             assert_eq!(after_timeout(error.clone()), Some(Error::OutcomeUnknown));
             assert_eq!(run(write(), &[Some(Error::NoQuorum), Some(error.clone())]).1, Some(error));
         }

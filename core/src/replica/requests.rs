@@ -1,6 +1,7 @@
 //! Routes client requests: serves them locally, proposes them as leader, or forwards them to the
 //! leader. Also completes or fails the requests that are pending.
 
+use crate::config::REQUEST_BYTES_CEILING;
 use crate::error::{ConfChangeError, Error};
 use crate::fair::Flow;
 use crate::id::{NodeId, Ticket};
@@ -9,11 +10,11 @@ use crate::replica::jobs::Query;
 use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward, PendingTransfer};
 use crate::replica::{Availability, PeerBody, Replica};
 use crate::request::{Consistency, Reply, Request, Response};
-use crate::store::Store;
 use crate::store::auth::Caller;
 use crate::store::command::Command;
 use crate::store::txn::ReplicaCount;
 use crate::store::watch::WatchRequest;
+use crate::store::{Store, write_bytes_max};
 
 /// The backpressure response when too many requests are pending.
 pub(super) const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 50 };
@@ -24,7 +25,7 @@ impl Replica {
         if self.cannot_identify(&caller) {
             return self.respond(origin, Err(Error::Incomplete));
         }
-        let valid = request.validate(&self.config.limits);
+        let valid = self.validate(origin, &request);
         let valid = valid.and_then(|()| self.authorize(&caller, &request));
         if let Err(error) = valid.and_then(|()| self.check_version(&request)) {
             return self.respond(origin, Err(error));
@@ -108,6 +109,18 @@ impl Replica {
                 }
             }
         }
+    }
+
+    /// Only the node that a client has reached applies its limits. Otherwise the result of a write
+    /// would depend on which node is the leader.
+    fn validate(&self, origin: Origin, request: &Request) -> Result<(), Error> {
+        let limits = &self.config.limits;
+        let Request::Write { write, .. } = request else { return request.validate(limits) };
+        let (valid, bytes_max) = match origin {
+            Origin::Client(..) => (request.validate(limits), write_bytes_max(self.store.quota())),
+            Origin::Peer { .. } => (write.validate(), REQUEST_BYTES_CEILING),
+        };
+        valid.and_then(|()| Error::check_size(bytes_max, write.size()))
     }
 
     /// Starts a linearizable read. It stays pending until the applied state is known to include

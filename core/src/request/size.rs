@@ -16,6 +16,8 @@ pub struct ReplySize {
     pub encoded_bytes: usize,
     /// The memory of the reply itself, which shares its values with the store.
     pub own_bytes: usize,
+    /// The encoded size of its largest item.
+    pub largest_item_bytes: usize,
 }
 
 impl ReplySize {
@@ -30,7 +32,10 @@ impl ReplySize {
     }
 
     fn add_items(&mut self, items: &[Item]) {
-        items.iter().for_each(|item| self.add(item.size()));
+        for bytes in items.iter().map(Item::size) {
+            self.add(bytes);
+            self.largest_item_bytes = self.largest_item_bytes.max(bytes);
+        }
     }
 
     fn add_txn(&mut self, txn: &TxnResult) {

@@ -7,7 +7,7 @@
 //! The [history](super::history) gets the part of the quota that is unused, so a delete frees space
 //! at once. The log and the sessions are bounded in proportion to the quota.
 
-use crate::config::Limits;
+use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::store::Store;
 use crate::store::failure::Failure;
 use crate::store::key::Key;
@@ -25,8 +25,8 @@ const LEASE_BYTES: u64 = 128;
 /// What a claim counts for, in bytes.
 const CLAIM_BYTES: u64 = 64;
 
-/// How far a write may take the store beyond its quota, in bytes. Any single put can cross it, so
-/// the store is full, and says so, before it rejects one.
+/// How far a write may take the store beyond its quota, in bytes. Any put within the default
+/// limit can cross it, so the store is full, and says so, before it rejects one.
 const OVERSHOOT_BYTES_MAX: u64 = 2 << 20;
 
 /// The quota allows one session for this many bytes, which is about 16 times a session's size.
@@ -34,6 +34,17 @@ const QUOTA_BYTES_PER_SESSION: u64 = 4 << 10;
 
 /// The number of sessions that every quota allows.
 const SESSIONS_MIN: u64 = 8_192;
+
+/// One write may take this fraction of the quota.
+const WRITE_DIVISOR: u64 = 8;
+
+/// The most bytes of keys and values that a node admits in one write under the cluster's `quota`,
+/// whatever its own limit. Every member must buffer and log the write, even if the store then
+/// rejects it, and the quota reflects the memory and the disk of the smallest one.
+pub fn write_bytes_max(quota: Option<u64>) -> usize {
+    let bytes = quota.unwrap_or(u64::MAX) / WRITE_DIVISOR;
+    bytes.clamp(REQUEST_BYTES_DEFAULT as u64, REQUEST_BYTES_CEILING as u64) as usize
+}
 
 impl Store {
     /// The replicated quota in bytes, or `None` if no leader has set one.

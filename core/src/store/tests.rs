@@ -308,15 +308,14 @@ fn no_transaction_leaves_the_store_far_beyond_its_quota() {
 }
 
 #[test]
-fn a_transaction_with_too_many_elements_does_not_decode() {
-    let decodes = |lists: usize| {
-        let nested = Op::Txn(ops(vec![put("", ""); txn::OPERATIONS_MAX - 1]));
-        let write = Write::Txn(ops(vec![nested; lists]));
-        Command::decode(&Command { session: None, write, caller: Default::default() }.encode())
-            .is_some()
-    };
-    let lists = txn::ELEMENTS_MAX / txn::OPERATIONS_MAX;
-    assert_eq!([lists + 1, lists].map(decodes), [false, true]);
+fn a_transaction_with_too_many_elements_neither_validates_nor_decodes() {
+    let nested = Op::Txn(ops(vec![Op::Range(Range::new(all())); txn::ELEMENTS_MAX / 8 - 1]));
+    for extra in [None, Some(put("a", ""))] {
+        let operations = [&vec![nested.clone(); 8], extra.as_slice()].concat();
+        let command = Command::new(None, Write::Txn(ops(operations)));
+        assert_eq!(command.write.validate().is_ok(), extra.is_none());
+        assert_eq!(Command::decode(&command.encode()).is_some(), extra.is_none());
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! The other nodes never evaluate the reads, and sessions and peer messages carry no values.
 
 use crate::bytes::Bytes;
+use crate::config::{TXN_OPS_CEILING, TXN_OPS_DEFAULT};
 use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
@@ -26,10 +27,6 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// The maximum length of a list of comparisons or operations. A nested transaction gets what the
-/// longest list of its parent leaves, as in etcd.
-pub const OPERATIONS_MAX: usize = 128;
-
 /// The maximum number of transactions in one request: the outer one and all nested ones.
 pub const TXNS_MAX: usize = u128::BITS as usize;
 
@@ -41,8 +38,9 @@ pub const DEPTH_MAX: usize = 30;
 /// up all others.
 pub const OVERLAP_MAX: usize = 16;
 
-/// More comparisons and operations than any valid request has, including the nested ones.
-pub const ELEMENTS_MAX: usize = 3 * OPERATIONS_MAX * TXNS_MAX;
+/// The maximum number of comparisons and operations in one request, including the nested ones. A
+/// command with more might not decode.
+pub const ELEMENTS_MAX: usize = 3 * TXN_OPS_CEILING;
 
 /// The ranges of one transaction may take the [work](Budget) of [`OVERLAP_MAX`] scans of the store,
 /// and this much more. That bounds how long a job keeps its thread and its clone of the store.
@@ -304,7 +302,7 @@ fn deserialize_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Vec<T>, A::Error> {
             let mut list =
-                Vec::with_capacity(elements.size_hint().unwrap_or(0).min(OPERATIONS_MAX));
+                Vec::with_capacity(elements.size_hint().unwrap_or(0).min(TXN_OPS_DEFAULT));
             while let Some(element) = elements.next_element()? {
                 if ELEMENTS.replace(ELEMENTS.get() + 1) >= ELEMENTS_MAX {
                     return Err(serde::de::Error::custom(
@@ -432,14 +430,22 @@ impl Txn {
         compares.chain(operations).sum()
     }
 
-    /// Checks the form of both branches, independently of any state.
+    /// What etcd's limit on operations counts: the longest list of comparisons or operations, plus
+    /// the length of the longest nested transaction.
+    pub fn length(&self) -> usize {
+        let nested = self.operations().map(|op| if let Op::Txn(it) = op { it.length() } else { 0 });
+        let longest = self.compare.len().max(self.success.len()).max(self.failure.len());
+        longest + nested.max().unwrap_or(0)
+    }
+
+    /// Checks the form of both branches, independently of any state and of any node's limits.
     ///
     /// # Errors
     ///
     /// [`Error::TooManyOperations`], [`Error::Invalid`] for an empty key, and
     /// [`Error::DuplicateKey`] if an execution could put a key twice, or put and delete it.
     pub fn validate(&self) -> Result<(), Error> {
-        self.check_shape(OPERATIONS_MAX, 0, &mut 0)?;
+        self.check_shape(0, &mut 0, &mut 0)?;
         let mut scans = Vec::new();
         self.collect_scans(&mut scans);
         if scans.len() > OVERLAP_MAX && overlap(&scans) > OVERLAP_MAX {
@@ -469,17 +475,22 @@ impl Txn {
         self.operations().any(|op| matches!(op, Op::Txn(_)))
     }
 
-    fn check_shape(&self, limit: usize, depth: usize, txns: &mut usize) -> Result<(), Error> {
-        let longest = self.compare.len().max(self.success.len()).max(self.failure.len());
+    fn check_shape(
+        &self,
+        depth: usize,
+        txns: &mut usize,
+        elements: &mut usize,
+    ) -> Result<(), Error> {
+        *elements += self.compare.len() + self.success.len() + self.failure.len();
         *txns += 1;
-        if longest > limit || depth > DEPTH_MAX || *txns > TXNS_MAX {
+        if *elements > ELEMENTS_MAX || depth > DEPTH_MAX || *txns > TXNS_MAX {
             return Err(Error::TooManyOperations);
         }
         self.compare.iter().try_for_each(|compare| check_keys(&compare.keys))?;
         self.operations().try_for_each(|op| match op {
             Op::Range(Range { keys, .. }) | Op::Delete(Delete { keys, .. }) => check_keys(keys),
             Op::Put(Put { key, .. }) | Op::Claim { key, .. } => check_key(key),
-            Op::Txn(nested) => nested.check_shape(limit - longest, depth + 1, txns),
+            Op::Txn(nested) => nested.check_shape(depth + 1, txns, elements),
         })
     }
 }

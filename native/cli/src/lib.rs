@@ -31,7 +31,7 @@ use clap::CommandFactory as _;
 use error::CliError;
 use output::Output;
 use raft_client::{Client, ConnectOptions, Scan};
-use raft_core::config::Limits;
+use raft_core::config::REQUEST_BYTES_CEILING;
 use raft_core::id::Revision;
 use raft_core::request::Consistency;
 use raft_core::store::command::{Condition, Write};
@@ -115,7 +115,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         Command::Set { key, value, stdin, ttl, lease, condition } => {
             let (key, condition) = (bytes(key), condition.into_condition());
             let value = match value {
-                _ if stdin => read_stdin(Limits::default().request_bytes_max)?.into(),
+                _ if stdin => read_stdin(REQUEST_BYTES_CEILING)?.into(),
                 value => bytes(value.unwrap_or_default()),
             };
             if ttl.is_none() && lease.is_none() {

@@ -6,7 +6,7 @@ use super::values::read_stdin;
 use raft_client::Client;
 use raft_core::store::range::Item;
 use raft_core::store::txn::{OpResult, Txn, TxnResult};
-use raft_core::wire::CLIENT_FRAME_BYTES_MAX;
+use raft_core::wire::CLIENT_FRAME_BYTES_CEILING;
 use raft_server::EXIT_USAGE;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -29,9 +29,10 @@ Executes "success" if all comparisons hold. Otherwise executes "failure" and exi
   txn         a nested transaction"#;
 
 pub(super) async fn run(client: &Client, output: &Output) -> Result<(), CliError> {
-    let input = read_stdin(CLIENT_FRAME_BYTES_MAX)?;
-    if input.len() > CLIENT_FRAME_BYTES_MAX {
-        let message = format!("the input exceeds {CLIENT_FRAME_BYTES_MAX} bytes; send less data");
+    let input = read_stdin(CLIENT_FRAME_BYTES_CEILING)?;
+    if input.len() > CLIENT_FRAME_BYTES_CEILING {
+        let message =
+            format!("the input exceeds {CLIENT_FRAME_BYTES_CEILING} bytes; send less data");
         return Err(CliError::Other { code: "too_large", message, exit_code: 8 });
     }
     let txn: Txn = serde_json::from_slice(&input).map_err(|error| {

@@ -7,7 +7,7 @@ use futures_util::SinkExt as _;
 use raft_core::error::{AuthError, Error};
 use raft_core::id::ClusterId;
 use raft_core::store::auth::Secret;
-use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Credentials, Frame, Hello, VERSION, Welcome};
+use raft_core::wire::{CLIENT_FRAME_BYTES_CEILING, Credentials, Frame, Hello, VERSION, Welcome};
 use raft_net::tls::{self, Stream};
 use raft_net::websocket::{self, Encoding, Socket, next_frame};
 use std::io;
@@ -92,7 +92,7 @@ impl Connection {
     ) -> Result<(Socket, Frame), ClientError> {
         let tcp = TcpStream::connect(socket_addr).await;
         let tcp = tcp.map_err(|error| io_failure(address, &error))?;
-        let config = websocket::config(CLIENT_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
+        let config = websocket::config(CLIENT_FRAME_BYTES_CEILING, READ_BUFFER_BYTES);
         let mut socket = open_websocket(tcp, address, CLIENT_PATH, options, config).await?;
         let hello = Frame::Hello(Hello { version: VERSION, cluster, peer: None });
         let sent = socket.send(websocket::encode(&hello, form)).await;

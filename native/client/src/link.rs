@@ -11,7 +11,7 @@ use raft_core::client::{Probe, ProbeAction};
 use raft_core::error::Error;
 use raft_core::request::{Request, Response};
 use raft_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
-use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Welcome};
+use raft_core::wire::{CLIENT_FRAME_BYTES_CEILING, Frame, Welcome};
 use raft_net::clock::Clock;
 use raft_net::websocket::{self, Encoding, PingLimiter, Socket};
 use std::collections::BTreeMap;
@@ -51,10 +51,17 @@ struct Shared {
 struct Routes {
     /// Calls, watches and probes share one sequence of IDs.
     last_id: u64,
-    calls: BTreeMap<u64, (oneshot::Sender<Response>, OwnedSemaphorePermit)>,
+    calls: BTreeMap<u64, PendingCall>,
     watches: BTreeMap<WatchId, mpsc::UnboundedSender<WatchResponse>>,
     /// Why the connection has ended.
     failure: Option<String>,
+}
+
+#[derive(Debug)]
+struct PendingCall {
+    sender: oneshot::Sender<Response>,
+    frame_bytes: u64,
+    _slot: OwnedSemaphorePermit,
 }
 
 /// One watch on a link. Its owner must keep receiving, or drop it, which cancels the watch.
@@ -89,12 +96,13 @@ impl Link {
         let slot = self.slots.clone().acquire_owned().await.expect("the semaphore stays open");
         let id = self.shared.next_id();
         let message = websocket::encode(&Frame::Request { id, request }, Encoding::Binary);
-        if message.len() > CLIENT_FRAME_BYTES_MAX {
-            let (limit, actual) = (CLIENT_FRAME_BYTES_MAX as u64, message.len() as u64);
+        if message.len() > CLIENT_FRAME_BYTES_CEILING {
+            let (limit, actual) = (CLIENT_FRAME_BYTES_CEILING as u64, message.len() as u64);
             return Ok(Err(Error::TooLarge { limit, actual }));
         }
         let (sender, response) = oneshot::channel();
-        self.shared.route(|routes| drop(routes.calls.insert(id, (sender, slot))));
+        let call = PendingCall { sender, frame_bytes: message.len() as u64, _slot: slot };
+        self.shared.route(|routes| drop(routes.calls.insert(id, call)));
         let _ = self.shared.outgoing.send(message);
         response.await.map_err(|_| lock(&self.shared.routes).failure.clone().unwrap_or_default())
     }
@@ -186,7 +194,7 @@ impl Shared {
                     probe.iter_mut().for_each(|probe| probe.on_response(now, response.is_ok()));
                 }
                 Some(Frame::Response { id, response }) => {
-                    let _ = routes.calls.remove(&id).map(|(sender, _)| sender.send(response));
+                    let _ = routes.calls.remove(&id).map(|call| call.sender.send(response));
                 }
                 Some(Frame::Watched(response)) => {
                     if let (WatchEvent::Changes { .. }, Some(probe)) = (&response.event, &mut probe)
@@ -195,6 +203,14 @@ impl Shared {
                     }
                     let route = response.event.id().and_then(|id| routes.watches.get(&id));
                     let _ = route.map(|sender| sender.send(response));
+                }
+                // The node reads no frame above its limit, so those calls were not executed.
+                Some(Frame::Goodbye(error @ Error::TooLarge { limit, .. })) => {
+                    for (_, call) in routes.calls.extract_if(.., |_, it| it.frame_bytes > limit) {
+                        let actual = call.frame_bytes;
+                        let _ = call.sender.send(Err(Error::TooLarge { limit, actual }));
+                    }
+                    return Err(error.to_string());
                 }
                 Some(Frame::Goodbye(error)) => return Err(error.to_string()),
                 _ => {}

@@ -14,11 +14,13 @@ use reader::Reader;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite;
 use tokio_tungstenite::tungstenite::error::{CapacityError, ProtocolError};
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame as Fragment;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, WebSocketConfig};
 
 /// An established WebSocket connection.
@@ -43,6 +45,9 @@ pub const HEADER_BYTES_MAX: usize = 14;
 
 /// The smallest fragment size for which header bytes are [refunded](refund).
 const FRAGMENT_BYTES_MIN: usize = 125;
+
+/// The size of the fragments that [`feed_in_fragments`] makes.
+const FRAGMENT_BYTES: usize = 2 << 20;
 
 /// A close frame holds 125 bytes, of which 2 are the status code.
 const CLOSE_REASON_BYTES_MAX: usize = 123;
@@ -142,6 +147,34 @@ pub async fn with_send_timeout(
         Ok(sent) => sent.map_err(|error| ConnectionError::Closed(error.to_string())),
         Err(_) => Err(ConnectionError::Closed("send timed out".to_owned())),
     }
+}
+
+/// Queues a message, in fragments if it is binary and large (RFC 6455 §5.4).
+///
+/// Sent whole, such a message would hold up the thread, enlarge the buffers of both sides for good,
+/// and time out on a slow link however often it is repeated. A pong after each fragment shows the
+/// receiver that the connection is alive (§5.5.3).
+///
+/// # Errors
+/// As for [`with_send_timeout`], whose `limit` applies to each fragment.
+pub async fn feed_in_fragments(
+    socket: &mut Socket,
+    message: Message,
+    limit: Duration,
+) -> Result<(), ConnectionError> {
+    if !message.is_binary() || message.len() <= FRAGMENT_BYTES {
+        return with_send_timeout(limit, socket.feed(message)).await;
+    }
+    let (mut rest, mut kind) = (message.into_data(), Data::Binary);
+    while !rest.is_empty() {
+        let payload = rest.split_to(rest.len().min(FRAGMENT_BYTES));
+        let fragment = Fragment::message(payload, OpCode::Data(kind), rest.is_empty());
+        with_send_timeout(limit, socket.feed(Message::Frame(fragment))).await?;
+        with_send_timeout(limit, socket.send(Message::Pong(Vec::new().into()))).await?;
+        kind = Data::Continue;
+        yield_now().await;
+    }
+    Ok(())
 }
 
 /// Encodes a frame as a WebSocket message.

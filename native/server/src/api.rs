@@ -24,6 +24,7 @@ use crate::budget::turns::Turns;
 use crate::budget::{Budget, Tenant};
 use crate::inbox::{CallContext, Responder, WatchStream};
 use crate::net::limits::ConnectionLimits;
+use crate::options::{ETCD_VERSION, WATCH_PROGRESS_INTERVAL};
 use crate::transport::LocalNode;
 use auth::Authenticator;
 use axum::Router;
@@ -37,7 +38,9 @@ use raft_core::request::{Consistency, Request, Resources, Response};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::txn::Txn;
+use raft_core::wire::client_frame_bytes_max;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What the clients of a node may use in total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +69,10 @@ pub struct Api {
     pub hosts: AllowedHosts,
     /// Whether TLS clients without a certificate are served.
     pub allow_anonymous: bool,
+    /// See [`NodeOptions::watch_progress_interval`](crate::NodeOptions::watch_progress_interval).
+    pub watch_progress_interval: Duration,
+    /// The version that the etcd API reports, as `MAJOR.MINOR.PATCH`.
+    pub etcd_version: String,
     /// The files of the web page.
     pub page: Page,
     /// The connection limits and the shutdown signal.
@@ -95,12 +102,29 @@ impl Api {
             node,
             hosts,
             allow_anonymous: false,
+            watch_progress_interval: WATCH_PROGRESS_INTERVAL,
+            etcd_version: ETCD_VERSION.to_owned(),
             page: Page::default(),
             limits,
             observers: Observers::default(),
             turns: Turns::default(),
             backups: Backups::default(),
         }
+    }
+
+    /// The version that etcd would report for its cluster and its storage: `MAJOR.MINOR.0`.
+    fn etcd_cluster_version(&self) -> String {
+        format!("{}.0", self.etcd_version.rsplit_once('.').unwrap_or_default().0)
+    }
+
+    /// The largest gRPC message that a client may send, in bytes. The margin is etcd's.
+    fn message_bytes_max(&self) -> usize {
+        self.node.inbox.limits().request_bytes_max + (512 << 10)
+    }
+
+    /// The largest WebSocket message that a client may send, in bytes.
+    fn frame_bytes_max(&self) -> usize {
+        client_frame_bytes_max(self.node.inbox.limits().request_bytes_max)
     }
 
     /// Whose share `caller` takes, and whether it is logged in.

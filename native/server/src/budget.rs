@@ -36,6 +36,9 @@ pub(crate) const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 1_000 }
 /// The memory of a request in the driver and the replica, with a small reply, in bytes.
 pub(crate) const REQUEST_BYTES: usize = 3 << 10;
 
+/// A call's request is in memory three times: as received, decoded, and as a request to the store.
+pub(crate) const REQUEST_COPIES: usize = 3;
+
 /// The memory of a comparison or an operation in all copies of its request, in bytes.
 pub(crate) const ELEMENT_BYTES: usize = 640;
 

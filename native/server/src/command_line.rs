@@ -7,13 +7,13 @@ mod tls;
 
 use crate::api::hosts::HostPattern;
 use crate::error::StartupError;
-use crate::options::{NodeOptions, SLOW_REQUEST_MS, STATE_CHECK_SECONDS};
+use crate::options::{ETCD_VERSION, NodeOptions, SLOW_REQUEST_MS, STATE_CHECK_SECONDS};
 use crate::storage::bootstrap_marker;
 use crate::transport::SupportedVersions;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
-use raft_core::config::Timing;
+use raft_core::config::{TXN_OPS_DEFAULT, Timing};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::VERSION;
 use raft_net::address::{Address, Addresses, parse_bind_address};
@@ -139,6 +139,26 @@ struct Args {
     /// only briefly [default: as many as the limits on open files and memory allow]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_connections: Option<u32>,
+
+    /// The size of the keys and values in one request of this node's clients, up to 64MiB. The node
+    /// needs about 60 times as much memory [default: 1536KiB]
+    #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
+    max_request_bytes: Option<u64>,
+
+    /// The number of comparisons, or of operations in one branch, in a transaction of this node's
+    /// clients, up to 16384
+    #[arg(long, value_name = "N", default_value_t = TXN_OPS_DEFAULT)]
+    max_txn_ops: usize,
+
+    /// How often an idle watch of the etcd API with progress_notify is told the revision, from
+    /// 100ms to 24h [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    watch_progress_interval: Option<Duration>,
+
+    /// The version that the etcd API reports, for clients that insist on a certain one. It does not
+    /// change how the node behaves
+    #[arg(long, value_name = "X.Y.Z", default_value = ETCD_VERSION)]
+    etcd_version: String,
 
     /// A further name under which clients and browsers reach this node, such as that of a service
     /// or a proxy: NAME on any port, NAME:PORT or *.DOMAIN. May be repeated
@@ -316,6 +336,14 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         slow_request_ms: args.slow_request,
         quota_bytes: args.quota,
         connections_max: args.max_connections.map(|count| count as usize),
+        request_bytes_max: args
+            .max_request_bytes
+            .map_or(default.request_bytes_max, |bytes| bytes.try_into().unwrap_or(usize::MAX)),
+        txn_ops_max: args.max_txn_ops,
+        watch_progress_interval: args
+            .watch_progress_interval
+            .unwrap_or(default.watch_progress_interval),
+        etcd_version: args.etcd_version,
         allowed_hosts: args.allow_host,
         versions: SupportedVersions { protocol: VERSION, cluster: args.test_cluster_version },
         ..default
@@ -404,6 +432,10 @@ mod tests {
             vec!["--quota", "0"],
             vec!["--quota", "1h"],
             vec!["--max-connections", "0"],
+            vec!["--max-request-bytes", "65MiB"],
+            vec!["--max-txn-ops", "16385"],
+            vec!["--watch-progress-interval", "0s"],
+            vec!["--etcd-version", "3.6"],
             vec!["--allow-host", "https://kv.example"],
             vec!["--history-retention", "5"],
             vec!["--history-retention", "5M"],

@@ -45,6 +45,7 @@ use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::Replica;
 use raft_core::request::Request;
 use raft_core::store::auth::Caller;
+use raft_core::store::write_bytes_max;
 use raft_core::telemetry::bundle::NodeSettings;
 use raft_core::wal::{SEGMENT_BYTES, Wal};
 use raft_net::address::{host_and_port, is_loopback};
@@ -145,6 +146,8 @@ async fn run_incarnation(
     data_loss: Option<&DataLoss>,
     threads: &mut Threads,
 ) -> Result<Exit, StartupError> {
+    let memory = options.memory_bytes.unwrap_or_else(memory_bytes);
+    let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
     let is_marked = bootstrap_marker::exists(&options.data_dir);
     let connect = tls.map(|tls| tls.connector()).into();
@@ -153,7 +156,6 @@ async fn run_incarnation(
         () = control.stop.wait() => return Ok(Exit::Stopped),
         bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
     };
-    let plan = MemoryPlan::new(options.memory_bytes.unwrap_or_else(memory_bytes));
     let quota_bytes =
         options.quota_bytes.unwrap_or_else(|| quota::default_bytes(plan, &options.data_dir));
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
@@ -170,6 +172,8 @@ async fn run_incarnation(
     });
     let mut api = Api::new(node.clone(), &addresses, plan.capacity(options.connections_max));
     api.allow_anonymous = matches!(options.security, Security::Tls { allow_anonymous: true, .. });
+    api.watch_progress_interval = options.watch_progress_interval;
+    api.etcd_version.clone_from(&options.etcd_version);
     api.page = control.hooks.page;
     api.hosts.set_names(options.allowed_hosts.clone());
     let api = Arc::new(api);
@@ -290,6 +294,13 @@ fn warn_if_overcommitted(options: &NodeOptions, plan: MemoryPlan, api: &Api) {
             quota >> 20
         );
     }
+    let write_bytes = write_bytes_max(api.node.quota_bytes);
+    if options.request_bytes_max > write_bytes {
+        warn!(
+            "the quota allows writes of only {write_bytes} bytes; raise --quota, or lower \
+             --max-request-bytes"
+        );
+    }
     if options.connections_max.is_some_and(|count| count > clients) {
         warn!(
             "the limit on open files allows only {clients} client connections; raise it, or lower \
@@ -336,6 +347,8 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
         snapshot_log_bytes: bytes - bytes / steps as usize * slot as usize,
         snapshot_log_entries: entries - entries / steps * slot,
         history_retention: options.history_retention,
+        request_bytes_max: options.request_bytes_max,
+        txn_ops_max: options.txn_ops_max,
         ..plan.limits()
     }
 }

@@ -3,7 +3,10 @@
 use crate::api::hosts::HostPattern;
 use crate::error::StartupError;
 use crate::transport::SupportedVersions;
-use raft_core::config::{Retention, Timing};
+use raft_core::config::{
+    REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT, Retention, TXN_OPS_CEILING, TXN_OPS_DEFAULT,
+    Timing,
+};
 use raft_core::id::NodeId;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::VERSION;
@@ -17,6 +20,13 @@ pub(crate) const SLOW_REQUEST_MS: u64 = 500;
 
 /// The default time between comparisons of the nodes' states.
 pub(crate) const STATE_CHECK_SECONDS: u32 = 300;
+
+/// The default of [`NodeOptions::watch_progress_interval`]. It is much shorter than etcd's, so that
+/// a client can resume an idle watch despite automatic compaction.
+pub(crate) const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The default of [`NodeOptions::etcd_version`].
+pub(crate) const ETCD_VERSION: &str = "3.6.5";
 
 /// The minimum number of heartbeats per election timeout. With fewer, one late heartbeat could
 /// start an election.
@@ -56,6 +66,18 @@ pub struct NodeOptions {
     pub quota_bytes: Option<u64>,
     /// The limit on client connections, unless it follows the limits on open files and memory.
     pub connections_max: Option<usize>,
+    /// The most bytes of keys and values in a request of this node's clients, up to 64 MiB. The
+    /// node does not start if it has too little memory for such a request.
+    pub request_bytes_max: usize,
+    /// The most comparisons, or operations of one branch, in a transaction of this node's clients,
+    /// up to 16,384.
+    pub txn_ops_max: usize,
+    /// How often an idle watch of the etcd API with `progress_notify` is told the revision, from
+    /// 100 ms to a day.
+    pub watch_progress_interval: Duration,
+    /// The version that the etcd API reports, as `MAJOR.MINOR.PATCH`. Clients enable features by
+    /// it. It does not change how the node behaves.
+    pub etcd_version: String,
     /// Further names of this node.
     pub allowed_hosts: Vec<HostPattern>,
     /// The highest versions that the node supports.
@@ -130,6 +152,10 @@ impl NodeOptions {
             slow_request_ms: SLOW_REQUEST_MS,
             quota_bytes: None,
             connections_max: None,
+            request_bytes_max: REQUEST_BYTES_DEFAULT,
+            txn_ops_max: TXN_OPS_DEFAULT,
+            watch_progress_interval: WATCH_PROGRESS_INTERVAL,
+            etcd_version: ETCD_VERSION.to_owned(),
             allowed_hosts: Vec::new(),
             versions: SupportedVersions { protocol: VERSION, cluster: CLUSTER_VERSION_MAX },
         }
@@ -137,7 +163,29 @@ impl NodeOptions {
 
     /// Checks the options against each other.
     pub(crate) fn validate(&self) -> Result<(), StartupError> {
+        self.validate_api().map_err(StartupError::usage)?;
         validate_timing(&self.timing).and(self.validate_addresses()).map_err(StartupError::usage)
+    }
+
+    fn validate_api(&self) -> Result<(), String> {
+        for (flag, value, ceiling) in [
+            ("--max-request-bytes", self.request_bytes_max, REQUEST_BYTES_CEILING),
+            ("--max-txn-ops", self.txn_ops_max, TXN_OPS_CEILING),
+        ] {
+            if !(1..=ceiling).contains(&value) {
+                return Err(format!("{flag} {value} is out of range; give 1 to {ceiling}"));
+            }
+        }
+        let intervals = Duration::from_millis(100)..=Duration::from_hours(24);
+        if !intervals.contains(&self.watch_progress_interval) {
+            return Err("--watch-progress-interval is out of range; give 100ms to 24h".to_owned());
+        }
+        let version = &self.etcd_version;
+        let is_number = |part: &str| part.parse::<u32>().is_ok_and(|it| it.to_string() == part);
+        if !version.split('.').map(is_number).eq([true; 3]) {
+            return Err(format!("--etcd-version {version:?} is malformed; write it like 3.5.30"));
+        }
+        Ok(())
     }
 
     fn validate_addresses(&self) -> Result<(), String> {

@@ -83,7 +83,7 @@ impl Responses {
         if matches!(response, Err(error) if error.is_retriable() || *error == Error::DiskFull) {
             return Ok(());
         }
-        let flaws = request_flaws(&request, &model.limits);
+        let flaws = request_flaws(&request, view.limits);
         // The limit on a reply is no verdict on the request. The model's response decides it below.
         let is_reply_too_large = matches!(response, Err(Error::TooLarge { limit, .. })
             if *limit == model.limits.reply_bytes_max as u64);

@@ -1,5 +1,6 @@
 //! The part of a node's state that the checker inspects.
 
+use raft_core::config::Limits;
 use raft_core::id::{EntryId, Index, NodeId, Term};
 use raft_core::raft::Role;
 use raft_core::raft::log::Log;
@@ -39,6 +40,8 @@ pub struct View<'a> {
     pub is_unavailable: bool,
     /// The configuration it currently uses.
     pub configuration: &'a Configuration,
+    /// Its own limits, which decide what it admits from its clients.
+    pub limits: &'a Limits,
     /// The in-memory log.
     pub log: &'a Log,
     /// The state machine.
@@ -69,6 +72,7 @@ impl<'a> View<'a> {
             is_loading: raft.is_loading(),
             is_unavailable: replica.availability() != Availability::Serving,
             configuration: raft.configuration(),
+            limits: replica.limits(),
             log: raft.log(),
             store: replica.store(),
         }

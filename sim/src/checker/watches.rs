@@ -92,7 +92,7 @@ impl Watches {
     ) -> Check {
         let Some(stream) = self.0.get_mut(ticket) else { return Ok(()) };
         let node = view.node;
-        stream.follow(response, model, model.state(view.applied), sometimes).map_err(|fault| {
+        stream.follow(response, model, view, sometimes).map_err(|fault| {
             let facts = format!("a watch {fault}: node {node} sends {response:?}");
             CheckFailure { property: Property::Watch, facts }
         })?;
@@ -105,20 +105,21 @@ impl Watches {
 }
 
 impl Stream {
-    /// Follows a response of a node in this `state`. The error completes the phrase "a watch".
+    /// Follows a response of the node in `view`. The error completes the phrase "a watch".
     fn follow(
         &mut self,
         WatchResponse { revision, event }: &WatchResponse,
         model: &Model,
-        state: &State,
+        view: &View<'_>,
         sometimes: &mut Sometimes,
     ) -> Result<(), String> {
+        let state = model.state(view.applied);
         require(*revision <= state.revision, "reports a revision that its node has not reached")?;
         let unknown = "responds although it is not running";
         match event {
             WatchEvent::Created { id } => {
                 let (watch, before) = self.requested.remove(id).ok_or("starts unasked")?;
-                let flaws = watch_flaws(&watch, self.running.contains_key(id), &model.limits);
+                let flaws = watch_flaws(&watch, self.running.contains_key(id), view.limits);
                 require(flaws.is_empty(), "starts although it is invalid")?;
                 sometimes.hit_if(self.running.len() == 63, Point::ManyWatches);
                 require(*revision >= before.revision, "starts before it was requested")?;
@@ -137,7 +138,7 @@ impl Stream {
             WatchEvent::Ended { id, .. } => _ = self.running.remove(id).ok_or(unknown)?,
             WatchEvent::Rejected { id, error } => {
                 let (watch, _) = self.requested.remove(id).ok_or("is rejected unasked")?;
-                let flaws = watch_flaws(&watch, self.running.contains_key(id), &model.limits);
+                let flaws = watch_flaws(&watch, self.running.contains_key(id), view.limits);
                 let is_explained = error.is_retriable()
                     || is_denial(error)
                     || (!flaws.is_empty() && validity::agrees(&flaws, Some(error), sometimes));

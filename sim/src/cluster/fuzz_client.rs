@@ -28,7 +28,7 @@ impl Sim {
         let node = &self.nodes[index];
         let (node, burst) = match (node.replica(), self.leader()) {
             (Some(replica), _) if !self.is_recovering => {
-                (node.id, self.fuzz_client.requests(replica, &self.options.limits))
+                (node.id, self.fuzz_client.requests(replica, replica.limits()))
             }
             // The run ends only when no lease is left.
             (_, Some(leader)) if self.is_recovering && !is_draining => {
@@ -71,7 +71,7 @@ impl Sim {
         let bytes = std::mem::take(&mut open.unacknowledged_bytes);
         let (node, mut requests) = (node.id, vec![WatchRequest::Acknowledge { bytes }]);
         if !self.is_recovering {
-            requests.extend(client.watch_requests(replica.store(), &self.options.limits));
+            requests.extend(client.watch_requests(replica.store(), replica.limits()));
         } else if bytes == 0 && self.checker.have_watches_caught_up(node) {
             client.stream = None;
             requests.push(WatchRequest::Close);

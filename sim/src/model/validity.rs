@@ -14,7 +14,6 @@ use raft_core::store::range::KeyRange;
 use raft_core::store::txn::{Op, Target, Txn};
 use raft_core::store::watch::Watch;
 
-pub(crate) const OPERATIONS_MAX: usize = 128;
 pub(crate) const TXNS_MAX: usize = 128;
 pub(crate) const DEPTH_MAX: usize = 30;
 pub(crate) const OVERLAP_MAX: usize = 16;
@@ -71,6 +70,7 @@ pub(crate) fn request_flaws(request: &Request, limits: &Limits) -> Vec<Flaw> {
         }
         Request::Change { .. } | Request::Transfer { .. } | Request::Status => {}
     }
+    review.flag(review.length > limits.txn_ops_max, Flaw::LongList);
     review.bound(limits.request_bytes_max, review.bytes);
     review.flaws
 }
@@ -106,6 +106,8 @@ struct Review<'a> {
     flaws: Vec<Flaw>,
     /// The total length of the keys, values and names.
     bytes: usize,
+    /// The highest sum of the longest lists of a transaction and of those that enclose it.
+    length: usize,
     txns: usize,
     has_writes: bool,
     /// The ranges of the comparisons and deletes.
@@ -172,7 +174,7 @@ impl<'a> Review<'a> {
     fn txn(&mut self, txn: &'a Txn, depth: usize, used: usize) {
         let used = used + txn.compare.len().max(txn.success.len()).max(txn.failure.len());
         self.txns += 1;
-        self.flag(used > OPERATIONS_MAX, Flaw::LongList);
+        self.length = self.length.max(used);
         self.flag(depth > DEPTH_MAX, Flaw::DeepNesting);
         for compare in &txn.compare {
             self.keys(&compare.keys);

@@ -38,6 +38,8 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         history_retention: Retention { age: None, age_min: None, bytes: Some(history_bytes) },
         // A single-key client sends up to two values of 1,000 bytes.
         request_bytes_max: vary!(request_bytes_max: 2_100, 3_000),
+        // `Options::limits_of` varies it between nodes.
+        txn_ops_max: default.txn_ops_max,
         list_keys_max: vary!(list_keys_max: 1, 3),
         list_bytes_max: vary!(list_bytes_max: 1, 50),
         members_max: vary!(members_max: 4, 7),

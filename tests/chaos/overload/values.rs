@@ -9,7 +9,7 @@ use super::cluster::PASSWORD;
 use super::data::{self, Data, PREFIX, range_end};
 use super::payload::SERIAL;
 use crate::random::Random;
-use raft_core::store::txn::OPERATIONS_MAX;
+use raft_core::config::TXN_OPS_DEFAULT;
 
 /// The most elements in all lists of one request, and their deepest nesting.
 const ELEMENTS_MAX: usize = 6_000;
@@ -80,7 +80,7 @@ impl Values {
         // APIs list their most important variant first, such as the only operation that reads.
         let chosen = if random.chance(40) { 0 } else { random.below(count as u64) as usize };
         let is_refused = match name_of(chosen).trim_start_matches("request_") {
-            "txn" => self.copies > OPERATIONS_MAX / 2,
+            "txn" => self.copies > TXN_OPS_DEFAULT / 2,
             "put" | "delete" | "delete_range" | "claim" => !self.may_write,
             _ => false,
         };
@@ -165,7 +165,7 @@ impl Values {
     pub(super) fn list<T>(&mut self, name: &str, build: impl FnOnce(&mut Self, usize) -> T) -> T {
         let (mut random, copies) = (self.random(name), self.copies);
         // A nested transaction may have only the operations that the outer ones leave.
-        let most = OPERATIONS_MAX >> self.depth.min(6);
+        let most = TXN_OPS_DEFAULT >> self.depth.min(6);
         let length = match name {
             _ if self.depth == DEPTH_MAX => 0,
             _ if random.chance(1) => ELEMENTS_MAX,

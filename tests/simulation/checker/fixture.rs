@@ -18,6 +18,7 @@ use raft_core::wal::Write;
 use raft_sim::Sometimes;
 use raft_sim::checker::{Check, Checker, Property, View};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 /// The property that `check` reports as violated. Panics if the check passed.
 pub(crate) fn violated(check: Check) -> Property {
@@ -285,7 +286,9 @@ fn view<'a>(
     configuration: &'a Configuration,
     followers: &'a BTreeMap<NodeId, Progress>,
 ) -> View<'a> {
+    static LIMITS: LazyLock<Limits> = LazyLock::new(Limits::default);
     View {
+        limits: &LIMITS,
         node: NodeId(node.id),
         term: Term(node.term),
         vote: Some(NodeId(node.vote)),

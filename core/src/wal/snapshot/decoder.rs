@@ -1,14 +1,15 @@
 //! The streaming snapshot decoder.
 
 use crate::checksum::crc32;
+use crate::config::REQUEST_BYTES_CEILING;
 use crate::raft::message::SnapshotMeta;
 use crate::store::state::Builder;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{FirstPart, HEADER_BYTES, LENGTH_BYTES, MAGIC, SnapshotError, VERSION};
 
-/// The maximum size of a part, far above the value size limit. Without it, one flipped bit in a
-/// length could make the decoder buffer the rest of the input.
-const PART_BYTES_MAX: usize = 16 << 20;
+/// The maximum size of a part, which can hold two versions of a key. Without it, one flipped bit in
+/// a length could make the decoder buffer the rest of the input.
+const PART_BYTES_MAX: usize = 2 * REQUEST_BYTES_CEILING + (1 << 20);
 
 /// The version that raft-kv 0.2 wrote. It differs only in its sessions.
 const LEGACY_VERSION: u8 = 3;

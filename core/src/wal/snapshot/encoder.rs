@@ -6,6 +6,7 @@ use crate::store::Store;
 use crate::store::state::Cursor;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, MAGIC, NO_MORE_PARTS, VERSION};
+use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
 /// The encoder works in blocks, which end after this many bytes or [`BLOCK_PARTS`] parts. A block
@@ -62,6 +63,9 @@ impl Encoder {
         let end = offset.saturating_add(self.limit as u64);
         let mut block =
             self.checkpoints.partition_point(|checkpoint| checkpoint.offset <= offset) - 1;
+        if self.checkpoints.get(block + 1).is_some_and(|next| end <= next.offset) {
+            return Some((self.chunk_within(&self.checkpoints[block], offset), false));
+        }
         let start = self.checkpoints[block].offset;
         // A snapshot that has filled one chunk will probably fill the next, so preallocate.
         let capacity =
@@ -85,7 +89,34 @@ impl Encoder {
         }
         let is_last = reached_end && bytes.len() <= self.limit;
         bytes.truncate(self.limit);
+        bytes.shrink_to(self.limit.saturating_mul(2));
         Some((bytes, is_last))
+    }
+
+    /// Encodes a chunk that lies within the block at `checkpoint`, and copies nothing else. A large
+    /// value spans many chunks, so encoding its whole block for each would take quadratic time.
+    fn chunk_within(&self, checkpoint: &Checkpoint, offset: u64) -> Vec<u8> {
+        let skip = (offset - checkpoint.offset) as usize;
+        let mut window = Window { skip, limit: self.limit, bytes: Vec::with_capacity(self.limit) };
+        if checkpoint.offset == 0 {
+            window.extend(&self.preamble());
+        }
+        let mut parts = self.snapshot.store.parts_after(&checkpoint.cursor).filter_map(|it| it.1);
+        while window.bytes.len() < self.limit
+            && let Some(part) = parts.next()
+        {
+            window.extend(&(binary::length(&part) as u32).to_le_bytes());
+            postcard::serialize_with_flavor(&part, &mut window).expect("encoding is infallible");
+        }
+        window.bytes
+    }
+
+    /// The bytes before the store's parts.
+    fn preamble(&self) -> Vec<u8> {
+        let Snapshot { meta, store } = &self.snapshot;
+        let mut bytes = [&MAGIC[..], &[VERSION]].concat();
+        append_part(&FirstPart { meta: meta.clone(), header: store.header() }, &mut bytes);
+        bytes
     }
 
     fn block_bytes(&self) -> usize {
@@ -95,12 +126,9 @@ impl Encoder {
     /// Encodes the block at `checkpoint`. Returns the next checkpoint, or `None` after the last
     /// block.
     fn append_block(&self, checkpoint: &Checkpoint, bytes: &mut Vec<u8>) -> Option<Checkpoint> {
-        let start = bytes.len();
-        let Snapshot { meta, store } = &self.snapshot;
+        let (start, store) = (bytes.len(), &self.snapshot.store);
         if checkpoint.offset == 0 {
-            bytes.extend_from_slice(MAGIC);
-            bytes.push(VERSION);
-            append_part(&FirstPart { meta: meta.clone(), header: store.header() }, bytes);
+            bytes.extend(self.preamble());
         }
         for (count, (cursor, part)) in (1..).zip(store.parts_after(&checkpoint.cursor)) {
             if let Some(part) = part {
@@ -116,6 +144,38 @@ impl Encoder {
         let crc = crc32(checkpoint.crc, &bytes[start..]);
         bytes.extend_from_slice(&crc.to_le_bytes());
         None
+    }
+}
+
+/// A postcard output that drops the first `skip` bytes, and keeps at most `limit`.
+struct Window {
+    skip: usize,
+    limit: usize,
+    bytes: Vec<u8>,
+}
+
+impl Window {
+    fn extend(&mut self, bytes: &[u8]) {
+        let (skipped, rest) = bytes.split_at(self.skip.min(bytes.len()));
+        self.skip -= skipped.len();
+        self.bytes.extend_from_slice(&rest[..rest.len().min(self.limit - self.bytes.len())]);
+    }
+}
+
+impl Flavor for &mut Window {
+    type Output = ();
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.try_extend(&[byte])
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.extend(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
     }
 }
 

@@ -30,7 +30,7 @@ mod maintenance;
 mod queue;
 mod watch;
 
-pub(crate) use framing::{MESSAGE_BYTES_MAX, PREFIX_BYTES, framed_length};
+pub(crate) use framing::{PREFIX_BYTES, framed_length};
 pub use gateway::calls;
 
 use crate::api::Api;
@@ -71,7 +71,10 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         ($($server:ident),*) => {
             Router::new()$(.merge(service(
                 api.clone(),
-                |backend| $server::new(backend).max_decoding_message_size(MESSAGE_BYTES_MAX),
+                |backend| {
+                    let bytes_max = backend.api.message_bytes_max();
+                    $server::new(backend).max_decoding_message_size(bytes_max)
+                },
             )))*
         };
     }

@@ -43,7 +43,7 @@ use hyper_util::server::conn::auto;
 use raft_client::CLIENT_PATH;
 use raft_core::error::Error;
 use raft_core::replica::Availability;
-use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
+use raft_core::wire::PEER_FRAME_BYTES_MAX;
 use raft_net::tls::Stream;
 use raft_net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
 use refusals::{Refusal, RefusalLog, Throttles};
@@ -426,7 +426,8 @@ impl Connection {
                 })
             }
             CLIENT_PATH => {
-                let config = websocket::config(CLIENT_FRAME_BYTES_MAX, CLIENT_BUFFER_BYTES);
+                let config =
+                    websocket::config(self.shared.api.frame_bytes_max(), CLIENT_BUFFER_BYTES);
                 let config = config.write_buffer_size(CLIENT_BUFFER_BYTES);
                 let connection = self.clone();
                 self.switch_protocols(request, config, move |socket| async move {
@@ -452,6 +453,7 @@ impl Connection {
             .map_err(|error| invalid(&format!("{error}; use the WebSocket protocol (RFC 6455)")))?;
         let upgraded = hyper::upgrade::on(request);
         let (permit, account) = (self.permit.clone(), self.account.clone());
+        let bytes_max = self.shared.api.frame_bytes_max();
         let serving = async move {
             // The client may disconnect before the upgrade completes.
             let Ok(upgraded) = upgraded.await else { return };
@@ -459,7 +461,7 @@ impl Connection {
                 return;
             };
             let Ok(stream) = parts.io.into_inner().move_to_current_runtime() else { return };
-            let meter = Meter::new(account, parts.read_buf.into());
+            let meter = Meter::new(account, parts.read_buf.into(), bytes_max);
             serve(meter::accept(websocket::stream(stream), meter, config).await).await;
         };
         let serving = Box::pin(serving);

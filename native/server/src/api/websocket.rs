@@ -28,7 +28,7 @@ use raft_core::id::Revision;
 use raft_core::request::Request;
 use raft_core::store::auth::Caller;
 use raft_core::store::watch::{WatchEvent, WatchRequest, WatchResponse};
-use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Credentials, Frame};
+use raft_core::wire::{Credentials, Frame};
 use raft_net::websocket::{
     self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, PingLimiter, Socket, invalid,
     with_send_timeout,
@@ -70,9 +70,9 @@ const UNANSWERED_PINGS_MAX: u32 = 3;
 /// The read limit of an observer per [`PING_INTERVAL`]. It only needs to send pings and pongs.
 const OBSERVER_READ_LIMIT: u64 = 16 << 10;
 
-/// The read limit of other clients per [`PING_INTERVAL`]: the largest request plus a margin.
+/// The read limit of other clients per [`PING_INTERVAL`] is the largest frame plus this margin.
 /// Complete requests are refunded and do not count.
-const CLIENT_READ_LIMIT: u64 = CLIENT_FRAME_BYTES_MAX as u64 + (1 << 20);
+const READ_MARGIN_BYTES: u64 = 1 << 20;
 
 /// The timeout for sending one response to a client that has stopped reading.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -534,7 +534,9 @@ impl<'a> Connection<'a> {
             };
             measured.add(series, read_at, Outcome::of(&response));
             self.in_flight_bytes -= bytes;
-            let frame = move || Frame::Response { id, response: codec::fit(response, is_write) };
+            let bytes_max = self.api.frame_bytes_max();
+            let frame =
+                move || Frame::Response { id, response: codec::fit(response, is_write, bytes_max) };
             self.feed_charged(socket, frame, charge).await?;
         }
         drop(measured);
@@ -570,7 +572,11 @@ impl<'a> Connection<'a> {
 
     fn renew_read_limit(&self, socket: &mut Socket) {
         let is_observer = self.subscription.is_some();
-        let bytes = if is_observer { OBSERVER_READ_LIMIT } else { CLIENT_READ_LIMIT };
+        let bytes = if is_observer {
+            OBSERVER_READ_LIMIT
+        } else {
+            self.api.frame_bytes_max() as u64 + READ_MARGIN_BYTES
+        };
         websocket::set_read_limit(socket, Some(bytes));
     }
 

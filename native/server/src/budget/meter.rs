@@ -8,7 +8,6 @@
 use crate::budget::{Charge, CurrentAccount, Tenant};
 use raft_core::error::{AuthError, Error};
 use raft_core::fair::Purpose;
-use raft_core::wire::CLIENT_FRAME_BYTES_MAX;
 use raft_net::websocket::{Gate, Socket, Stream, invalid};
 use std::any::Any;
 use std::pin::Pin;
@@ -37,6 +36,7 @@ pub(crate) struct Meter {
     remaining: usize,
     /// The length of the current message so far. `None` after its last fragment's header.
     message_bytes: Option<usize>,
+    message_bytes_max: usize,
     /// Set from the header of a large message until the socket is [shrunk](shrink).
     charge: Option<Charge>,
     charging: Option<Charging>,
@@ -46,12 +46,13 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// Creates the meter of a connection, of which `held` has been read already.
-    pub(crate) fn new(account: CurrentAccount, held: Vec<u8>) -> Self {
+    pub(crate) fn new(account: CurrentAccount, held: Vec<u8>, message_bytes_max: usize) -> Self {
         Self {
             account,
             held,
             remaining: 0,
             message_bytes: None,
+            message_bytes_max,
             charge: None,
             charging: None,
             error: None,
@@ -76,10 +77,10 @@ impl Meter {
             let length = usize::try_from(length).unwrap_or(usize::MAX);
             if !is_control {
                 let total = self.message_bytes.unwrap_or(0).saturating_add(length);
-                let fits = Error::check_size(CLIENT_FRAME_BYTES_MAX, total);
+                let fits = Error::check_size(self.message_bytes_max, total);
                 if fits.is_err() || (total > SMALL_BYTES_MAX && self.charge.is_none()) {
                     // Waiting for more in the middle of a message could deadlock.
-                    let bytes = if is_final { total } else { CLIENT_FRAME_BYTES_MAX };
+                    let bytes = if is_final { total } else { self.message_bytes_max };
                     return (at, fits.map(|()| Some(bytes)));
                 }
                 self.message_bytes = (!is_final).then_some(total);
@@ -207,7 +208,7 @@ mod tests {
     fn reads(tenant: Tenant, mut input: &[u8], size: usize) -> Vec<(usize, usize)> {
         let [account] = accounts(tenant);
         let (mut meter, mut total) =
-            (Meter::new(CurrentAccount::new(account.clone()), Vec::new()), 0);
+            (Meter::new(CurrentAccount::new(account.clone()), Vec::new(), 4 << 20), 0);
         let read = || {
             let (context, mut bytes) = (&mut Context::from_waker(Waker::noop()), vec![0; size]);
             let buffer = &mut ReadBuf::new(&mut bytes);

@@ -1,7 +1,8 @@
 //! Divides the node's memory between its consumers.
 
 use crate::api::Capacity;
-use crate::budget::REQUEST_BYTES;
+use crate::budget::{ELEMENT_BYTES, REQUEST_BYTES, REQUEST_COPIES};
+use crate::error::StartupError;
 use raft_core::config::Limits;
 use raft_core::fair::share_max;
 
@@ -9,7 +10,7 @@ use raft_core::fair::share_max;
 /// disk, a password hash, and sessions.
 const BASE_BYTES: u64 = 96 << 20;
 
-/// The least memory that is divided, in bytes. With less, the largest request would not fit.
+/// The least memory that is divided, in bytes. With less, a request of 1.5 MiB would not fit.
 const DIVIDED_BYTES_MIN: u64 = 128 << 20;
 
 /// The clients of a small node get this many bytes, but at most half of what is divided.
@@ -43,6 +44,33 @@ impl MemoryPlan {
         let [quota_bytes, client_bytes] =
             [quota, clients].map(|it| it.try_into().unwrap_or(usize::MAX));
         Self { quota_bytes, client_bytes }
+    }
+
+    /// Like [`MemoryPlan::new`], for a node that admits requests of `bytes_max` and `ops_max`.
+    ///
+    /// # Errors
+    /// The budget could never grant the memory for such a request.
+    pub(crate) fn for_requests(
+        memory_bytes: u64,
+        bytes_max: usize,
+        ops_max: usize,
+    ) -> Result<Self, StartupError> {
+        // A transaction has three lists.
+        let needed = REQUEST_COPIES * bytes_max + 3 * ops_max * ELEMENT_BYTES;
+        let granted = |memory| share_max(Self::new(memory).capacity(None).budget_bytes);
+        if needed <= granted(memory_bytes) {
+            return Ok(Self::new(memory_bytes));
+        }
+        let enough_mib = (0..1 << 16).find(|mib| needed <= granted(mib << 20));
+        Err(StartupError::usage(format!(
+            "a request of {bytes_max} bytes and {ops_max} operations takes {} MiB, but {} MiB of \
+             memory allow {} MiB for one request; give the node {} MiB, or lower \
+             --max-request-bytes or --max-txn-ops",
+            needed.div_ceil(1 << 20),
+            memory_bytes >> 20,
+            granted(memory_bytes) >> 20,
+            enough_mib.expect("64 GiB suffice for the ceilings"),
+        )))
     }
 
     /// The default quota in bytes. It is a whole number of MiB.
@@ -100,5 +128,14 @@ mod tests {
         assert!(snapshot_log_bytes + log_keep_bytes + write_window_bytes < 25 << 20);
         let tiny = MemoryPlan::new(0).limits();
         assert!(tiny.write_window_bytes > tiny.request_bytes_max);
+    }
+
+    #[test]
+    fn refusal_of_a_limit_names_the_least_memory_that_affords_it() {
+        let plan = |mib: u64| MemoryPlan::for_requests(mib << 20, 32 << 20, 10_000);
+        assert!(plan(2_286).unwrap_err().message.contains("give the node 2287 MiB"));
+        assert!(plan(2_287).is_ok());
+        let Limits { request_bytes_max, txn_ops_max, .. } = Limits::default();
+        assert!(MemoryPlan::for_requests(0, request_bytes_max, txn_ops_max).is_ok());
     }
 }

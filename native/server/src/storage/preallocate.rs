@@ -354,8 +354,10 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
     for number in old {
         let spare = dir.spare(number);
         fs::rename(dir.segment(number), &spare)?;
-        // Recycling a file with a hard link would overwrite someone's backup.
-        let is_kept = done.spares.len() < retirement.keep && spare.metadata()?.nlink() == 1;
+        // Recycling a file with a hard link would overwrite someone's backup. One that a large
+        // entry has extended would waste space.
+        let is_reusable = |it: fs::Metadata| it.nlink() == 1 && it.len() <= SEGMENT_BYTES;
+        let is_kept = done.spares.len() < retirement.keep && is_reusable(spare.metadata()?);
         if is_kept { &mut done.spares } else { &mut done.obsolete }.push(spare);
     }
     dir.sync()?;

@@ -313,9 +313,9 @@ impl Writer {
                     self.retry_while_full(|writer| writer.receive(offset, &bytes))?;
                 }
                 Op::StoreReceived(last) => self.store_received(last)?,
-                Op::OpenSegment { number, header, .. } => {
+                Op::OpenSegment { number, header, bytes } => {
                     let header = padded(0, header);
-                    self.retry_while_full(|writer| writer.open(number, &header))?;
+                    self.retry_while_full(|writer| writer.open(number, &header, bytes))?;
                 }
                 Op::Write { number, offset, bytes } => {
                     let bytes = padded(offset, bytes);
@@ -364,9 +364,8 @@ impl Writer {
         }
     }
 
-    /// Turns a preallocated file into the next segment. Any single write fits into it, because
-    /// writes are bounded by `Limits::write_bytes_max`.
-    fn open(&mut self, number: u64, header: &[u8]) -> Result<(), Failure> {
+    /// Turns a preallocated file into the next segment, of at least `bytes`.
+    fn open(&mut self, number: u64, header: &[u8], bytes: u64) -> Result<(), Failure> {
         let path = self.dir.segment(number);
         let mut open = || {
             let spare = self.preallocator.take()?;
@@ -374,6 +373,10 @@ impl Writer {
             fs::rename(&spare, &path).inspect_err(|_| self.preallocator.put_back(spare))?;
             let file = descriptors::retry(|| File::options().write(true).open(&path))?;
             file.write_all_at(header, 0)?;
+            // One entry can be larger than a spare. The length must be final before it is tracked.
+            if file.metadata()?.len() < bytes {
+                file.set_len(bytes.next_multiple_of(PAGE_BYTES))?;
+            }
             self.live_files.track(Name::Segment(number), path.clone())?;
             Ok(file)
         };

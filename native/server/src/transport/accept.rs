@@ -156,6 +156,8 @@ async fn receive_batches(
             }
             Ok(None) => {
                 registration.record_activity(false);
+                // The fragments of a large message may follow without a pause.
+                yield_now().await;
                 continue;
             }
             Err(error) => return error,

@@ -395,7 +395,7 @@ async fn send_batches(
 async fn send_all(socket: &mut Socket, messages: Vec<Outgoing>) -> Result<(), LinkError> {
     for outgoing in messages {
         if !outgoing.is_stale(Instant::now()) {
-            with_send_timeout(SEND_TIMEOUT, socket.feed(outgoing.message)).await?;
+            websocket::feed_in_fragments(socket, outgoing.message, SEND_TIMEOUT).await?;
         }
     }
     Ok(with_send_timeout(SEND_TIMEOUT, socket.flush()).await?)

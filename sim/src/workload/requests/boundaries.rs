@@ -2,7 +2,7 @@
 //! should send.
 
 use super::Generator;
-use crate::model::validity::{DEPTH_MAX, OPERATIONS_MAX, OVERLAP_MAX, TTL_MAX, TXNS_MAX};
+use crate::model::validity::{DEPTH_MAX, OVERLAP_MAX, TTL_MAX, TXNS_MAX};
 use crate::workload::access;
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
@@ -81,7 +81,7 @@ impl Generator<'_> {
         // Among so many parts, an unusual one would nearly always add a second flaw.
         let unusual_ppm = std::mem::take(&mut self.options.unusual_ppm);
         let txn = match self.random.below(6) {
-            0 => self.long_lists(),
+            0 => self.long_lists(limits),
             1 => self.deep_nesting(),
             2 => self.many_txns(),
             3 => self.overlapping_scans(),
@@ -112,9 +112,9 @@ impl Generator<'_> {
     }
 
     /// One long list, or a nested one that shares the bound with its parent's.
-    fn long_lists(&mut self) -> Txn {
+    fn long_lists(&mut self, limits: &Limits) -> Txn {
         let outer = self.random.pick(&[0, 0, 1, 100]);
-        let inner = self.near(OPERATIONS_MAX) - outer;
+        let inner = self.near(limits.txn_ops_max) - outer;
         let txn = if self.one_in(3) {
             let compare = Compare { keys: KeyRange::Key(self.key()), ..self.compare() };
             Txn { compare: vec![compare; inner], ..Op::Put(self.put()).into() }

@@ -1,8 +1,8 @@
 //! The requests of a large seed, which fill the store with numbered keys and drain it again.
 
 use super::{Generator, TTL_MAX};
-use crate::model::validity::OPERATIONS_MAX;
 use raft_core::bytes::Bytes;
+use raft_core::config::TXN_OPS_DEFAULT;
 use raft_core::id::LeaseId;
 use raft_core::store::command::Write;
 use raft_core::store::range::KeyRange;
@@ -34,7 +34,7 @@ impl Generator<'_> {
         let (first, count) = (self.bulk_number(), u64::from(self.options.bulk_keys));
         let stride = self.random.pick(&[1, count - 1, 37]);
         let lease = self.lease.filter(|_| self.one_in(4));
-        let puts = (0..count).take(OPERATIONS_MAX).map(|step| {
+        let puts = (0..count).take(TXN_OPS_DEFAULT).map(|step| {
             let key = key((first + step * stride) % count);
             Op::Put(Put { lease, ..Put::new(key, self.value()) })
         });

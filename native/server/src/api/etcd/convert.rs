@@ -8,9 +8,7 @@ use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::{LeaseId, Revision};
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
-use raft_core::store::txn::{
-    Compare, Delete, OPERATIONS_MAX, Op, OpResult, Put, Relation, Target, Txn, TxnResult,
-};
+use raft_core::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
 use raft_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raft_etcd_api::etcdserverpb::{self as pb, ResponseHeader, request_op, response_op};
@@ -146,13 +144,13 @@ fn compare(compare: &pb::Compare) -> Result<Compare, Status> {
     Ok(Compare { keys, relation, target })
 }
 
-/// Translates a transaction. `is_compacted` says whether the store has ever been compacted.
-pub(super) fn txn(request: &pb::TxnRequest, is_compacted: bool) -> Result<Txn, Status> {
-    txn_within(request, OPERATIONS_MAX, is_compacted)
-}
-
-/// Translates a transaction whose lists may have `limit` entries each.
-fn txn_within(request: &pb::TxnRequest, limit: usize, is_compacted: bool) -> Result<Txn, Status> {
+/// Translates a transaction whose lists may have `limit` entries each. `is_compacted` says whether
+/// the store has ever been compacted.
+pub(super) fn txn(
+    request: &pb::TxnRequest,
+    limit: usize,
+    is_compacted: bool,
+) -> Result<Txn, Status> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left =
         limit.checked_sub(longest).ok_or_else(|| errors::status(Error::TooManyOperations))?;
@@ -167,7 +165,7 @@ fn txn_within(request: &pb::TxnRequest, limit: usize, is_compacted: bool) -> Res
         Some(request_op::Request::RequestPut(request)) => put(request).map(Op::Put),
         Some(request_op::Request::RequestDeleteRange(request)) => delete(request).map(Op::Delete),
         Some(request_op::Request::RequestTxn(request)) => {
-            txn_within(request, left, is_compacted).map(Op::Txn)
+            txn(request, left, is_compacted).map(Op::Txn)
         }
         None => Err(invalid("key not found")),
     };

@@ -16,9 +16,6 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use tonic::{Response, Status};
 
-/// The largest gRPC message that a client may send, as in etcd.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
-
 /// The length of a message's prefix: a compression flag and a 32-bit length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 

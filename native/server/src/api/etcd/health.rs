@@ -2,7 +2,7 @@
 
 use super::backend::{Answer, Backend};
 use super::gateway::json_response;
-use super::maintenance::{ETCD_VERSION, lacks_space};
+use super::maintenance::lacks_space;
 use crate::api::Api;
 use crate::inbox::CallContext;
 use crate::net::presence::Presence;
@@ -21,9 +21,6 @@ use std::future::pending;
 use std::sync::Arc;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
-
-/// The minor version of [`ETCD_VERSION`], which etcd reports for the cluster as a whole.
-const ETCD_CLUSTER_VERSION: &str = "3.5.0";
 
 /// As in etcd, a node is serving even without a leader, because it still answers local reads. One
 /// that is unavailable refuses the connection.
@@ -53,8 +50,9 @@ pub(super) fn router(api: Arc<Api>) -> Router {
     Router::new().route("/health", get(health)).route("/version", get(version)).with_state(api)
 }
 
-async fn version() -> axum::response::Response {
-    let body = json!({ "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_CLUSTER_VERSION });
+async fn version(State(api): State<Arc<Api>>) -> axum::response::Response {
+    let minor = api.etcd_cluster_version();
+    let body = json!({ "etcdserver": api.etcd_version, "etcdcluster": minor, "storage": minor });
     json_response(StatusCode::OK, body.to_string())
 }
 

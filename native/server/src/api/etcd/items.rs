@@ -4,7 +4,7 @@
 //! they arrive, and a value can stay in the store's buffer, which all watchers share.
 
 use super::convert;
-use super::framing::{Encoded, MESSAGE_BYTES_MAX};
+use super::framing::Encoded;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use raft_core::bytes::Bytes;
@@ -13,8 +13,8 @@ use raft_core::store::watch::KeyChange;
 use raft_etcd_api::etcdserverpb::RangeResponse;
 use raft_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
 
-/// The most bytes of events in one fragment. The rest of the message limit is for the header.
-const FRAGMENT_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 256;
+/// The most bytes of events in one fragment. With its header, it fits etcd's default of 2 MiB.
+const FRAGMENT_BYTES_MAX: usize = (2 << 20) - 256;
 
 // The numbers of `WatchResponse.events`, `Event.kv`, `Event.prev_kv`, and the key and the value.
 const EVENTS: u32 = 11;

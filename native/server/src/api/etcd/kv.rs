@@ -95,7 +95,7 @@ impl Kv for Backend {
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
         let request = request.into_inner();
         let is_compacted = self.api.node.compact_revision.load(Ordering::Relaxed) > 0;
-        let txn = convert::txn(&request, is_compacted)?;
+        let txn = convert::txn(&request, self.api.node.inbox.limits().txn_ops_max, is_compacted)?;
         let request = if txn.is_read_only() {
             read(Read::Txn(txn), is_serializable(&request))
         } else {

@@ -14,10 +14,6 @@ use tokio::time::timeout;
 use tonic::codegen::BoxStream;
 use tonic::{Code, Request, Response, Status};
 
-/// The etcd release whose behaviour this API has. Clients enable features by it: Kubernetes uses
-/// progress requests from 3.5.13 on.
-pub(super) const ETCD_VERSION: &str = "3.5.30";
-
 /// Whether etcd's alarm `NOSPACE` applies: the store has reached its quota, or the disk is full.
 pub(super) fn lacks_space(status: &request::Status) -> bool {
     status.store.is_full() || status.disk == DiskHealth::Full
@@ -67,7 +63,7 @@ impl Maintenance for Backend {
         let size = status.store.bytes.max(1).cast_signed();
         Ok(Response::new(pb::StatusResponse {
             header: self.header(status.store.revision),
-            version: ETCD_VERSION.to_owned(),
+            version: self.api.etcd_version.clone(),
             db_size: size,
             db_size_in_use: status.store.used_bytes.max(1).cast_signed(),
             leader: status.leader.map_or(0, |leader| leader.0),

@@ -20,14 +20,9 @@ use raft_etcd_api::etcdserverpb::{self as pb, watch_server};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Status, Streaming};
-
-/// How often an idle watch with `progress_notify` is told the revision. It is much shorter than
-/// etcd's default, so that a client can resume the watch despite automatic compaction.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The ID in a response that is not about one existing watch. It is -1 on the wire.
 const NO_WATCH: WatchId = WatchId::MAX;
@@ -87,7 +82,8 @@ struct WatchState {
 
 impl Session {
     async fn run(mut self, mut requests: Streaming<pb::WatchRequest>) -> Result<(), Status> {
-        let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+        let interval = self.backend.api.watch_progress_interval;
+        let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The watches continue after the client has closed its half of the stream.
         let mut is_half_closed = false;

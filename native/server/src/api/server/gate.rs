@@ -10,7 +10,7 @@ use super::upload::Upload;
 use super::{Connection, stream_window};
 use crate::api::admission::{self, Channel};
 use crate::api::auth::ANONYMOUS_BYTES_MAX;
-use crate::api::etcd::{self, MESSAGE_BYTES_MAX};
+use crate::api::etcd;
 use crate::api::http::response::{HttpResponse, rejection};
 use crate::budget::{Charge, ELEMENT_BYTES, Tenant};
 use crate::inbox::{CallContext, Format};
@@ -79,7 +79,8 @@ impl Connection {
         let mut charge = account.charge(route.purpose, memory_of(request, route))?;
         if route.is_duplex {
             let context = CallContext::new(caller, route.format, charge);
-            *request.body_mut() = std::mem::take(upload).into_stream(context.clone(), login);
+            *request.body_mut() =
+                std::mem::take(upload).into_stream(context.clone(), login, api.message_bytes_max());
             return Ok(context);
         }
         self.receive(request, route, upload, &mut charge, login).await?;
@@ -140,9 +141,9 @@ impl Connection {
     ) -> Result<(), Error> {
         let limit = match route.format {
             _ if login.is_err() => ANONYMOUS_BYTES_MAX,
-            Format::Protobuf => MESSAGE_BYTES_MAX + etcd::PREFIX_BYTES,
+            Format::Protobuf => self.shared.api.message_bytes_max() + etcd::PREFIX_BYTES,
             // This fits the largest message in base64.
-            Format::Gateway => 2 * MESSAGE_BYTES_MAX,
+            Format::Gateway => 2 * self.shared.api.message_bytes_max(),
             Format::Binary | Format::Json => self.shared.api.node.inbox.limits().request_bytes_max,
         };
         let body = match upload.read_all(route.format == Format::Protobuf, limit, charge).await {

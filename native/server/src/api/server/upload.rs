@@ -4,8 +4,8 @@
 //! HTTP/2, where nothing counts it.
 
 use crate::api::auth::ANONYMOUS_BYTES_MAX;
-use crate::api::etcd::{self, MESSAGE_BYTES_MAX, PREFIX_BYTES, framed_length};
-use crate::budget::Charge;
+use crate::api::etcd::{self, PREFIX_BYTES, framed_length};
+use crate::budget::{Charge, REQUEST_COPIES};
 use crate::inbox::CallContext;
 use axum::body::{Body, Bytes};
 use futures_util::{FutureExt as _, stream};
@@ -18,9 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-
-/// A request is in memory three times: here, decoded, and as a request to the store.
-const COPIES: usize = 3;
 
 /// The charge of every call covers a body of this size.
 const COVERED_BYTES: usize = 512;
@@ -110,7 +107,7 @@ impl Upload {
             if length > COVERED_BYTES && charge.purpose() == Purpose::Control {
                 *charge = charge.account().charge(Purpose::Write, charge.bytes())?;
             }
-            charge.grow(COPIES * length.saturating_sub(covered))?;
+            charge.grow(REQUEST_COPIES * length.saturating_sub(covered))?;
             covered = covered.max(length);
             self.buffer.reserve_exact(length - self.buffer.len());
             if !self.fill(length).await? || !self.has_more(PAUSE_MAX).await? {
@@ -121,12 +118,17 @@ impl Upload {
     }
 
     /// Turns this into a body of whole gRPC messages. A task queues them as they arrive, and ends
-    /// the stream if its client has no room for them.
-    pub(super) fn into_stream(mut self, context: CallContext, login: Result<(), Error>) -> Body {
+    /// the stream if its client has no room for them, or if one exceeds `bytes_max`.
+    pub(super) fn into_stream(
+        mut self,
+        context: CallContext,
+        login: Result<(), Error>,
+        bytes_max: usize,
+    ) -> Body {
         let (sender, receiver) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             let result = tokio::select! {
-                result = self.queue_messages(&context, login, &sender) => result,
+                result = self.queue_messages(&context, login, bytes_max, &sender) => result,
                 () = sender.closed() => Ok(()),
             };
             if let Err(error) = result {
@@ -153,6 +155,7 @@ impl Upload {
         &mut self,
         context: &CallContext,
         login: Result<(), Error>,
+        bytes_max: usize,
         sender: &mpsc::UnboundedSender<Messages>,
     ) -> Result<(), Error> {
         self.rest = [&std::mem::take(&mut self.buffer)[..], &self.rest].concat().into();
@@ -171,10 +174,10 @@ impl Upload {
             if total > ANONYMOUS_BYTES_MAX {
                 login.clone()?;
             }
-            Error::check_size(MESSAGE_BYTES_MAX + PREFIX_BYTES, first)?;
+            Error::check_size(bytes_max + PREFIX_BYTES, first)?;
             let account = context.account();
             account.consumer().count_received(count, length);
-            let bytes = QUEUED_BYTES + COPIES * length;
+            let bytes = QUEUED_BYTES + REQUEST_COPIES * length;
             let charge = if length <= COVERED_BYTES
                 && Arc::strong_count(&queued) <= COVERED_MESSAGES
             {
@@ -226,7 +229,7 @@ mod tests {
             let body = upload(bytes, 7).read_all(is_grpc, limit, &mut charge).await?;
             Ok((body.len(), charge.bytes()))
         };
-        assert_eq!(read(&[1; 1_000], false, 1_000).await, Ok((1_000, COPIES * 488)));
+        assert_eq!(read(&[1; 1_000], false, 1_000).await, Ok((1_000, REQUEST_COPIES * 488)));
         assert!(matches!(read(&[1; 1_001], false, 1_000).await, Err(Error::TooLarge { .. })));
         assert_eq!(read(&[0, 0, 16, 0, 0], true, 2 << 20).await, Err(OVERLOADED));
     }
@@ -238,7 +241,8 @@ mod tests {
         for chunk in 1..=sent.len() {
             let charge = account.charge(Purpose::Watch, 0).unwrap();
             let context = CallContext::new(Caller::Anonymous, Format::Protobuf, charge);
-            let body = upload(&sent, chunk).into_stream(context, Ok(())).into_data_stream();
+            let body =
+                upload(&sent, chunk).into_stream(context, Ok(()), 2 << 20).into_data_stream();
             let pieces: Vec<_> = body.map(Result::unwrap).collect().await;
             assert!(pieces.iter().all(|piece| piece.len() % 7 == 0) && pieces.concat() == sent);
         }

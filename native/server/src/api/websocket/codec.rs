@@ -5,7 +5,7 @@ use crate::budget::meter::SMALL_BYTES_MAX;
 use futures_util::SinkExt as _;
 use raft_core::error::Error;
 use raft_core::request::Response;
-use raft_core::wire::{self, CLIENT_FRAME_BYTES_MAX, Frame};
+use raft_core::wire::{self, Frame, client_frame_bytes_max};
 use raft_net::websocket::{self, ConnectionError, Socket, invalid, with_send_timeout};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
@@ -14,8 +14,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 
-/// The limit on the keys and values in a frame. The rest of the frame is for its other fields.
-const CONTENT_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - (64 << 10);
+/// The part of a frame that is kept for fields other than keys and values.
+const OVERHEAD_BYTES: usize = 64 << 10;
 
 /// A large message is written in pieces of this size. The timeout applies to each.
 const PIECE_BYTES: usize = 64 << 10;
@@ -42,10 +42,13 @@ pub(super) async fn decode_large(
     Ok(decoding.await.map_err(ConnectionError::Protocol)??.map(|(frame, _)| frame))
 }
 
-/// Replaces a reply that does not fit into a frame with an error.
-pub(super) fn fit(response: Response, is_write: bool) -> Response {
+/// Replaces a reply that does not fit into a frame with an error. An item that was written
+/// under a higher limit gets a larger frame, so that it stays readable.
+pub(super) fn fit(response: Response, is_write: bool, frame_bytes_max: usize) -> Response {
     let reply = response?;
-    let fits = Error::check_size(CONTENT_BYTES_MAX, reply.size().encoded_bytes);
+    let size = reply.size();
+    let bytes_max = frame_bytes_max.max(client_frame_bytes_max(size.largest_item_bytes));
+    let fits = Error::check_size(bytes_max - OVERHEAD_BYTES, size.encoded_bytes);
     fits.map_err(|reason| reply.omitted(is_write, reason))?;
     Ok(reply)
 }
