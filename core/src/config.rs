@@ -34,7 +34,7 @@ pub struct Config {
 pub struct Member {
     /// The node's id.
     pub id: NodeId,
-    /// The node's address, as `host:port`.
+    /// The address at which the other members reach it, as `host:port`.
     pub address: String,
     /// The admitted incarnation of its data directory. [`Incarnation::UNKNOWN`] for an initial
     /// member until a leader has recorded it.

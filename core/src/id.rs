@@ -194,10 +194,10 @@ impl ClusterId {
         }))
     }
 
-    /// The ID of a cluster that was restored at `addresses` from the backup that `seed` identifies.
-    /// It differs from [`ClusterId::of`] in the lower 32 bits.
-    pub fn restored<S: AsRef<str>>(addresses: &[S], seed: u32) -> Self {
-        Self(Self::of(addresses).0 ^ u64::from(seed.max(1)))
+    /// The ID of a cluster with the same addresses that was restored from the backup that `seed`
+    /// identifies. It differs in the lower 32 bits.
+    pub fn restored(self, seed: u32) -> Self {
+        Self(self.0 ^ u64::from(seed.max(1)))
     }
 
     /// Whether both clusters were bootstrapped or restored with the same list of addresses.

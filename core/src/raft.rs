@@ -574,6 +574,11 @@ impl Raft {
         &self.configurations.latest().1
     }
 
+    /// The index at which that configuration took effect, or that of a later snapshot.
+    pub fn configuration_index(&self) -> Index {
+        self.configurations.latest().0
+    }
+
     /// The metadata of the latest snapshot.
     pub fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.snapshot.as_ref()

@@ -13,6 +13,7 @@ mod garbage;
 mod jobs;
 mod maintenance;
 mod pending;
+mod profile;
 mod queries;
 mod quota;
 mod requests;
@@ -34,6 +35,7 @@ use crate::fair::{Accounts, Flow, Holder, Unlimited};
 use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
 use crate::raft::disk::{Durable, WriteBatch};
 use crate::raft::event::Event;
+use crate::raft::membership::Profile;
 use crate::raft::message::{Entry, Message, SnapshotMeta};
 use crate::raft::progress::Progress;
 use crate::raft::{Output, Raft};
@@ -42,6 +44,7 @@ use crate::replica::calls::Calls;
 use crate::replica::garbage::Garbage;
 use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
 use crate::replica::pending::{Origin, Pending};
+use crate::replica::profile::Publisher;
 use crate::replica::queries::Queries;
 use crate::replica::quota::Quotas;
 use crate::replica::snapshots::Snapshots;
@@ -175,6 +178,8 @@ pub enum PeerBody {
     StateCheck(StateCheckMessage),
     /// A report of disk space, or the refusal of a learner.
     Quota(QuotaMessage),
+    /// A member asks its leader to publish its profile.
+    Profile(Profile),
 }
 
 /// Work for the driver. The fields can be handled independently of each other; see the [driver
@@ -235,6 +240,7 @@ pub struct Replica {
     versions: Versions,
     state_checks: StateChecks,
     quotas: Quotas,
+    publisher: Publisher,
     garbage: Garbage,
     ticks: Ticks,
     snapshots: Snapshots,
@@ -267,6 +273,7 @@ impl Replica {
             versions: Versions::default(),
             state_checks: StateChecks::default(),
             quotas: Quotas::default(),
+            publisher: Publisher::default(),
             garbage: Garbage::default(),
             snapshots: Snapshots::default(),
             pending: Pending::new(Ticket(rng.next_u64() >> 1)),
@@ -420,6 +427,9 @@ impl Replica {
                 }
             }
             PeerBody::Subscribe => self.raft.announce_commits_to(from, self.now + SUBSCRIPTION),
+            PeerBody::Profile(profile) => {
+                self.raft.publish_profile(self.now, (from, incarnation), profile);
+            }
             PeerBody::Quota(message) => self.on_quota_message(from, message),
             PeerBody::StateCheck(message) => {
                 self.on_state_check_message(from, incarnation, message);
@@ -522,6 +532,7 @@ impl Replica {
             resources: Resources::default(),
             configuration: raft.configuration().clone(),
             followers: raft.followers().map(follower).collect(),
+            configuration_index: raft.configuration_index(),
             not_ready: raft.not_ready(self.applied.index),
             state_check: self.state_check_status(),
         }

@@ -12,7 +12,7 @@ use crate::id::{Index, NodeId, Revision, Term};
 use crate::raft::change::ChangePreview;
 use crate::raft::disk::DiskHealth;
 use crate::raft::event::RoleName;
-use crate::raft::membership::{Change, Configuration};
+use crate::raft::membership::{Change, Configuration, Member};
 use crate::raft::readiness::NotReady;
 use crate::store::auth::AuthInfo;
 use crate::store::command::{History, LeaseList, Outcome, Read, Session, StoreHash, Write};
@@ -173,6 +173,9 @@ pub struct Status {
     pub resources: Resources,
     /// Its latest configuration, committed or not.
     pub configuration: Configuration,
+    /// The index at which that configuration took effect, or that of a later snapshot.
+    #[serde(default)]
+    pub configuration_index: Index,
     /// The replication progress of the other members. Empty unless this node is the leader.
     pub followers: Vec<FollowerStatus>,
     /// Why the node is not ready. Empty if it is.
@@ -307,11 +310,14 @@ impl Request {
                 Error::check_size(limits.request_bytes_max, read.size())
             }
             Self::Change {
-                change: Change::Add { member, .. } | Change::Replace { by: member, .. },
+                change:
+                    Change::Add { member: Member { address, .. }, .. }
+                    | Change::Replace { by: Member { address, .. }, .. }
+                    | Change::Update { address, .. },
                 ..
             } => {
-                Error::check_size(limits.address_bytes_max, member.address.len())?;
-                let is_printable = member.address.bytes().all(|byte| byte.is_ascii_graphic());
+                Error::check_size(limits.address_bytes_max, address.len())?;
+                let is_printable = address.bytes().all(|byte| byte.is_ascii_graphic());
                 let reason = "the address contains invalid characters; write it as host:port";
                 is_printable.then_some(()).ok_or(Error::Invalid { reason: reason.to_owned() })
             }

@@ -141,6 +141,7 @@ impl SentMessage {
             PeerBody::Forward { .. }
             | PeerBody::Forwarded { .. }
             | PeerBody::Subscribe
+            | PeerBody::Profile(_)
             | PeerBody::Quota(_) => MessageKind::Forwarded,
             PeerBody::StateCheck(_) => return None,
         };

@@ -244,6 +244,7 @@ impl PeerBody {
             | Self::Forwarded { .. }
             | Self::Subscribe
             | Self::Quota(_)
+            | Self::Profile(_)
             | Self::StateCheck(_) => 6,
         }
     }

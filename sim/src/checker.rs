@@ -303,6 +303,7 @@ impl Checker {
                 PeerBody::Raft(message) => self.check_message(view, *to, message)?,
                 PeerBody::Forward { .. }
                 | PeerBody::Subscribe
+                | PeerBody::Profile(_)
                 | PeerBody::Quota(_)
                 | PeerBody::StateCheck(_) => {}
                 PeerBody::Forwarded { response, .. } => {

@@ -363,6 +363,9 @@ impl fmt::Display for Packet {
         match self {
             Self::Peer(Envelope { body: PeerBody::Raft(message), .. }) => write!(f, "{message}"),
             Self::Peer(Envelope { body: PeerBody::Subscribe, .. }) => write!(f, "subscribe"),
+            Self::Peer(Envelope { body: PeerBody::Profile(it), .. }) => {
+                write!(f, "profile {}", it.name)
+            }
             Self::Peer(Envelope { body: PeerBody::Quota(it), .. }) => write!(f, "quota {it:?}"),
             Self::Peer(Envelope { body: PeerBody::StateCheck(message), .. }) => {
                 write!(f, "StateCheck {message:?}")

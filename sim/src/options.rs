@@ -43,6 +43,8 @@ pub struct Options {
     pub native_fast_paths: bool,
     /// Whether nodes are told that a peer has crashed, and sometimes falsely.
     pub reports_crashes: bool,
+    /// Whether nodes publish a profile, which changes at every other restart.
+    pub has_profiles: bool,
     /// Maximum time that a starting node takes to load its snapshot. It takes part in Raft
     /// meanwhile.
     pub load_max: Duration,
@@ -331,6 +333,7 @@ impl Options {
             partial_batch_ppm: 0,
             native_fast_paths: false,
             reports_crashes: false,
+            has_profiles: false,
             load_max: Duration::ZERO,
             clock_skew_ppm: 0,
             requires_read_confirmation: false,
@@ -381,6 +384,7 @@ impl Options {
             workload: Some(workload(random, &timing)),
             network,
             reports_crashes: mix(seed).is_multiple_of(2),
+            has_profiles: mix(seed).is_multiple_of(7),
             native_fast_paths: random.chance(500_000),
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,

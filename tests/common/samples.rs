@@ -8,7 +8,7 @@ use raft_core::id::{
 };
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName, StepDownReason};
-use raft_core::raft::membership::{Change, ConfChangeError, Configuration, Goal, Member};
+use raft_core::raft::membership::{Change, ConfChangeError, Configuration, Goal, Member, Profile};
 use raft_core::raft::message::{
     AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
 };
@@ -274,6 +274,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
         ));
     }
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
+    bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
     bodies.push(("disk quota".to_owned(), PeerBody::Quota(QuotaMessage::Disk(8192))));
     bodies.push(("quota refusal".to_owned(), PeerBody::Quota(QuotaMessage::Refused(8192))));
     let check = StateCheckId { index: Index(901), time: ClusterTime(7) };
@@ -401,7 +402,13 @@ pub(crate) fn configuration() -> Configuration {
         members: [1, 2, 3, 4, 5].map(node).into(),
         cluster_incarnation: Incarnation(1),
         initial_incarnations: [Incarnation(1), Incarnation(2)].into(),
+        profiles: [(NodeId(1), profile())].into(),
+        highest_id: NodeId(9),
     }
+}
+
+fn profile() -> Profile {
+    Profile { name: "a".to_owned(), client_urls: vec!["http://h1:2379".to_owned()] }
 }
 
 fn member(id: u64) -> Member {
@@ -445,6 +452,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("status", Request::Status),
         ("add", change(Change::Add { member: member(4), goal: Goal::Vote })),
         ("add a learner", change(Change::Add { member: member(4), goal: Goal::Stay })),
+        ("update", change(Change::Update { node, address: "h:1".to_owned() })),
         ("promote", change(Change::Promote(node))),
         ("remove", change(Change::Remove(node))),
         ("replace", change(Change::Replace { node: NodeId(2), by: member(4) })),
@@ -641,6 +649,7 @@ fn diagnostics() -> Diagnostics {
         version: "0.2.0".to_owned(),
         cluster_version_max: 1,
         bind: "0.0.0.0:8001".to_owned(),
+        peer_address: None,
         is_loopback_only: false,
         has_tls: true,
         allow_anonymous: false,
@@ -737,6 +746,7 @@ fn status() -> Status {
             history_cut_to_seconds: Some(40),
         },
         configuration: configuration(),
+        configuration_index: Index(1),
         not_ready: vec![NotReady::CatchingUp],
         state_check: StateCheckStatus {
             result: StateCheckResult::Verified,

@@ -1,5 +1,6 @@
 //! Integration tests with real `raft-kv` and `raft-cli` processes, sockets and files.
 
+mod as_etcd;
 mod auth;
 mod backup;
 mod bench;

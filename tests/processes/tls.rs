@@ -1,5 +1,7 @@
 //! TLS for clients, mutual TLS between peers, and the certificate files.
 
+mod ports;
+
 use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, cli_command, wait_until};
 use crate::load::block_on;

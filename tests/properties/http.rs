@@ -15,6 +15,7 @@ use raft_core::wire::{Frame, Hello, VERSION};
 use raft_server::testing::{
     Api, Identity, Inbound, Inbox, Listener, LocalNode, Origin, Responder, Server, THREAD_NAME,
 };
+use raft_server::{Port, Traffic};
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -195,8 +196,8 @@ fn run(started: &mpsc::Sender<u16>) {
         let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()], Default::default()));
         let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let port = free.expect("a port is free").port();
-        let mut listening =
-            Listener::bind(&format!("127.0.0.1:{port}")).expect("it was free a moment ago");
+        let mut listening = Listener::bind(&[Port::new(format!("127.0.0.1:{port}"), Traffic::All)])
+            .expect("it was free a moment ago");
         let _server = Server::start(&api, &mut listening).expect("the listener starts");
         started.send(port).expect("the test waits");
         loop {

@@ -173,6 +173,7 @@ impl<'a> Args<'a> {
                         member.incarnation = incarnation.unwrap_or(member.incarnation);
                         Change::Add { member, goal }
                     }
+                    "update" => Change::Update { node, address: self.word("an address")?.into() },
                     "promote" => Change::Promote(node),
                     "remove" => Change::Remove(node),
                     _ => Change::Replace { node, by: member(self.node()?) },

@@ -7,6 +7,7 @@ use raft_core::config::{Limits, Timing};
 use raft_core::fair::Flow;
 use raft_core::id::{Index, NodeId, Term, Ticket, WriteSeq};
 use raft_core::raft::HardState;
+use raft_core::raft::membership::Profile;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::{Envelope, Input, Replica};
 use raft_core::store::auth::Caller;
@@ -58,7 +59,8 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             }
             "time" | "timeout" | "heartbeat" | "wake" => clock(cluster, name, &mut args)?,
             "set" | "delete" | "get" | "list" | "add" | "promote" | "remove" | "replace"
-            | "transfer" | "range" | "txn" | "compact" | "grant" | "renew" | "revoke" | "lease" => {
+            | "update" | "transfer" | "range" | "txn" | "compact" | "grant" | "renew"
+            | "revoke" | "lease" => {
                 let id = args.node()?;
                 let is_call = args.named("call")?.unwrap_or(false);
                 let (tenant, connection) = (args.named("tenant")?, args.named("connection")?);
@@ -82,6 +84,10 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 cluster.step(id, Input::Release(ticket))?;
             }
             "watch" | "progress" | "acknowledge" => watch(cluster, name, &mut args)?,
+            "name" => {
+                let (id, name) = (args.node()?, args.word("a name")?.to_owned());
+                cluster.replica(id)?.set_profile(Profile { name, client_urls: Vec::new() });
+            }
             "quota" => {
                 let (id, bytes) = (args.node()?, parse(args.word("a number of bytes")?)?);
                 cluster.set_quota(id, bytes)?;
@@ -299,7 +305,12 @@ fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
         "space" => vec![show::space(replica)],
         "logs" => vec![show::terms(replica)],
         "log" => show::entries(replica.raft().log()),
-        "members" => vec![replica.raft().configuration().to_string()],
+        "members" => {
+            let configuration = replica.raft().configuration();
+            let names =
+                configuration.profiles.iter().map(|(id, it)| format!(", n{id} is {}", it.name));
+            vec![configuration.to_string() + &names.collect::<String>()]
+        }
         "deadline" => vec![show::deadline(replica, cluster.now)],
         "incarnations" => vec![show::incarnations(replica)],
         _ => vec![show::store(replica)],

@@ -126,6 +126,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
             format!("Forwarded applied at index {index}{failed}{}", replica_count(*replicas))
         }
         PeerBody::Subscribe => "Subscribe".to_owned(),
+        PeerBody::Profile(profile) => format!("Profile {}", profile.name),
         PeerBody::Quota(message) => format!("Quota {message:?}"),
         PeerBody::StateCheck(message) => format!("StateCheck {message:?}"),
     }
@@ -151,6 +152,7 @@ pub(crate) fn request(request: &Request) -> String {
             let dry = if *dry_run { " (dry run)" } else { "" };
             let what = match change {
                 Change::Add { member, .. } => format!("add n{}", member.id),
+                Change::Update { node, address } => format!("update n{node} to {address}"),
                 Change::Promote(node) => format!("promote n{node}"),
                 Change::Remove(node) => format!("remove n{node}"),
                 Change::Replace { node, by } => format!("replace n{node} by n{}", by.id),

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::id::{EntryId, Incarnation, Index, NodeId};
 use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, StepDownReason};
-use crate::raft::membership::{Change, ConfChangeError, Configuration, Goal};
+use crate::raft::membership::{Change, ConfChangeError, Configuration, Goal, Profile};
 use crate::raft::message::{Body, Entry, Payload};
 use crate::raft::progress::{Mode, Progress};
 use crate::raft::{Raft, Role};
@@ -66,6 +66,29 @@ impl Raft {
         let id = self.append(Payload::Configuration(Box::new(preview.next.clone())));
         before.check(self);
         Ok((id, preview))
+    }
+
+    /// As leader, records the profile of a member's admitted incarnation. Does nothing while no
+    /// change can start, so the member must repeat its request.
+    pub fn publish_profile(
+        &mut self,
+        now: Instant,
+        (node, incarnation): (NodeId, Incarnation),
+        profile: Profile,
+    ) {
+        let before = self.begin_step(now);
+        let configuration = self.configuration();
+        if self.check_can_change().is_ok()
+            && !self.disk.is_full
+            && incarnation != Incarnation::UNKNOWN
+            && configuration.incarnation_of(node) == incarnation
+            && profile.is_valid()
+            && !configuration.has_profile(node, &profile)
+        {
+            let next = configuration.with_profile(node, profile);
+            self.append(Payload::Configuration(Box::new(next)));
+        }
+        before.check(self);
     }
 
     fn next_configuration(&self, change: &Change) -> Result<Configuration, ConfChangeError> {

@@ -78,6 +78,44 @@ pub struct Configuration {
     /// either.
     #[serde(deserialize_with = "sorted::set")]
     pub initial_incarnations: BTreeSet<Incarnation>,
+    /// The profiles that members have published. Empty ones are left out.
+    #[serde(default, deserialize_with = "sorted::map")]
+    pub profiles: BTreeMap<NodeId, Profile>,
+    /// The highest id that any member has had. The ids that the cluster chooses lie above it, so a
+    /// repeated removal cannot hit the member's replacement.
+    #[serde(default)]
+    pub highest_id: NodeId,
+}
+
+/// What a member tells clients about itself. Consensus does not depend on it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Profile {
+    /// The name by which tools find the member, or empty.
+    pub name: String,
+    /// Where it serves clients, as `http://host:port` or `https://host:port`. Empty if it does so
+    /// at the member's address.
+    pub client_urls: Vec<String>,
+}
+
+impl Profile {
+    /// The maximum [size](Self::size) of a profile.
+    pub const BYTES_MAX: usize = 2 << 10;
+
+    /// The size of the name and the URLs in bytes, with a separator for each URL.
+    pub fn size(&self) -> usize {
+        self.name.len() + self.client_urls.iter().map(|url| url.len() + 1).sum::<usize>()
+    }
+
+    /// Whether the profile is small enough, and safe to print.
+    pub fn is_valid(&self) -> bool {
+        let mut texts = self.client_urls.iter().chain([&self.name]);
+        self.size() <= Self::BYTES_MAX && !texts.any(|text| text.contains(char::is_control))
+    }
+
+    /// The `host:port` of each client URL.
+    pub fn client_addresses(&self) -> impl Iterator<Item = &str> {
+        self.client_urls.iter().filter_map(|url| Some(url.split_once("://")?.1))
+    }
 }
 
 /// A requested membership change.
@@ -86,7 +124,7 @@ pub struct Configuration {
 pub enum Change {
     /// Adds a node as a learner.
     Add {
-        /// The new node.
+        /// The new node. With id 0, the cluster chooses an id that it has never used.
         member: Member,
         /// What happens once it has caught up.
         #[serde(default)]
@@ -103,6 +141,13 @@ pub enum Change {
         /// The new node.
         by: Member,
     },
+    /// Changes the address at which the other members reach a member.
+    Update {
+        /// The member.
+        node: NodeId,
+        /// Its new address, as `host:port`.
+        address: String,
+    },
 }
 
 impl Configuration {
@@ -111,8 +156,25 @@ impl Configuration {
         Self {
             voters: members.iter().map(|member| member.id).collect(),
             members: members.iter().map(|member| (member.id, member.clone())).collect(),
+            highest_id: members.iter().map(|member| member.id).max().unwrap_or_default(),
             ..Self::default()
         }
+    }
+
+    /// The `host:port` at which clients should reach `member`.
+    pub fn client_address<'a>(&'a self, member: &'a Member) -> &'a str {
+        let published = self.profiles.get(&member.id).and_then(|it| it.client_addresses().next());
+        published.unwrap_or(&member.address)
+    }
+
+    /// The [client address](Self::client_address) of each member.
+    pub fn client_addresses(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        self.members.values().map(|member| (member.id, self.client_address(member)))
+    }
+
+    /// The member that the others reach at `address`.
+    pub fn member_at(&self, address: &str) -> Option<&Member> {
+        self.members.values().find(|member| member.address == address)
     }
 
     /// Whether `node` is a voter, in either set of a joint configuration.
@@ -207,7 +269,16 @@ impl Configuration {
                     return Err(ConfChangeError::LastVoter);
                 }
             }
+            Change::Update { node, address } => {
+                let member =
+                    next.members.get_mut(node).ok_or(ConfChangeError::NotAMember(*node))?;
+                if let Some(other) = self.member_at(address).filter(|other| other.id != *node) {
+                    return Err(ConfChangeError::AddressTaken { by: other.id });
+                }
+                member.address.clone_from(address);
+            }
         }
+        next.profiles.retain(|node, _| next.members.contains_key(node));
         Ok(next)
     }
 
@@ -216,6 +287,20 @@ impl Configuration {
         let mut next = self.clone();
         let outgoing = std::mem::take(&mut next.outgoing);
         next.members.retain(|node, _| !outgoing.contains(node) || next.voters.contains(node));
+        next.profiles.retain(|node, _| next.members.contains_key(node));
+        next
+    }
+
+    /// Whether `profile` is the one that `node` has published.
+    pub fn has_profile(&self, node: NodeId, profile: &Profile) -> bool {
+        self.profiles.get(&node).unwrap_or(&Profile::default()) == profile
+    }
+
+    /// Replaces the profile of the member `node`.
+    pub fn with_profile(&self, node: NodeId, profile: Profile) -> Self {
+        let mut next = self.clone();
+        next.profiles.insert(node, profile);
+        next.profiles.retain(|_, profile| *profile != Profile::default());
         next
     }
 
@@ -279,18 +364,23 @@ impl Configuration {
         if self.members.contains_key(&member.id) {
             return Err(ConfChangeError::AlreadyAMember(member.id));
         }
-        if let Some(other) = self.members.values().find(|other| other.address == member.address) {
+        if let Some(other) = self.member_at(&member.address) {
             return Err(ConfChangeError::AddressTaken { by: other.id });
         }
         if self.members.len() >= members_max {
             return Err(ConfChangeError::Full);
         }
+        let id = match member.id {
+            NodeId(0) => NodeId(self.highest_id.0.checked_add(1).ok_or(ConfChangeError::Full)?),
+            id => id,
+        };
         if let Goal::Replace(old) = goal {
             // The latest replacement request wins.
             self.cancel_replacement(old, Goal::Stay);
         }
-        self.learners.insert(member.id, goal);
-        self.members.insert(member.id, member.clone());
+        self.highest_id = self.highest_id.max(id);
+        self.learners.insert(id, goal);
+        self.members.insert(id, Member { id, ..member.clone() });
         Ok(())
     }
 }

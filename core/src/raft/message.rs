@@ -42,7 +42,10 @@ impl Entry {
         32 + match &self.payload {
             Payload::Noop => 0,
             Payload::Command(command) => command.len(),
-            Payload::Configuration(configuration) => 64 * configuration.members.len(),
+            Payload::Configuration(configuration) => {
+                let profiles = configuration.profiles.values().map(|profile| profile.size());
+                64 * configuration.members.len() + profiles.sum::<usize>()
+            }
         }
     }
 }

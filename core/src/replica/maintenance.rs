@@ -37,6 +37,7 @@ impl Replica {
     pub(super) fn propose_maintenance(&mut self) {
         self.poll_ticks();
         self.report_disk_quota();
+        self.publish_profile();
         if !self.is_current_leader() || self.now < self.maintenance.check_at {
             return;
         }

@@ -75,7 +75,10 @@ pub struct NodeSettings {
     pub version: String,
     /// The highest cluster version that the node supports.
     pub cluster_version_max: u32,
-    /// The address that it listens on.
+    /// The address at which its peers reach it, if it serves no clients there.
+    #[serde(default)]
+    pub peer_address: Option<String>,
+    /// The address that it listens on. Of several, the least protected one that serves data.
     pub bind: String,
     /// Whether only its own machine can connect.
     pub is_loopback_only: bool,

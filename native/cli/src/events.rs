@@ -136,7 +136,7 @@ impl KnownMembers {
     /// because the user chose among those with `--cluster`.
     fn added(&mut self, status: &Status) -> impl Iterator<Item = String> {
         let is_first = self.0.is_empty();
-        let all = status.configuration.members.values().map(|member| member.address.clone());
+        let all = status.configuration.client_addresses().map(|(_, address)| address.to_owned());
         all.filter(move |new| {
             self.0.len() < ADDRESSES_MAX && self.0.insert(new.clone()) && !is_first
         })

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use raft_client::{Client, ClientError, ConnectOptions};
 use raft_core::error::Error;
 use raft_core::id::NodeId;
-use raft_core::raft::membership::{Change, Configuration, Goal, Member};
+use raft_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
 use raft_core::request::{Changed, Reply, Request};
 use raft_net::address::Address;
 use serde_json::json;
@@ -51,6 +51,11 @@ Examples:
   raft-kv --id 4 --join localhost:8001 --listen localhost:8004      start the new node first
   raft-cli member replace 3 localhost:8004";
 
+const UPDATE_EXAMPLES: &str = "\
+Examples:
+  raft-cli member update 3 db3:9001
+  raft-kv --id 3 --join db1:8001 --listen db3:9001      then restart it there, with its data";
+
 const LIST_EXAMPLES: &str = "\
 Examples:
   raft-cli member list
@@ -64,7 +69,7 @@ pub(super) enum Command {
     /// Add a node started with --join; it is a learner until it has caught up, then a voter
     #[command(after_help = ADD_EXAMPLES)]
     Add {
-        /// The new node's address
+        /// The address at which the new node serves clients
         #[arg(value_name = "HOST:PORT")]
         address: Address,
         /// Keep the node as a learner
@@ -91,13 +96,25 @@ pub(super) enum Command {
         #[command(flatten)]
         options: ChangeOptions,
     },
+    /// Change the address at which the other nodes reach a member
+    #[command(after_help = UPDATE_EXAMPLES)]
+    Update {
+        /// The node's ID
+        #[arg(value_parser = node_id)]
+        id: NodeId,
+        /// Its new address
+        #[arg(value_name = "HOST:PORT")]
+        address: Address,
+        #[command(flatten)]
+        options: ChangeOptions,
+    },
     /// Replace a voter with a new node, in one step once the new node has caught up
     #[command(after_help = REPLACE_EXAMPLES)]
     Replace {
         /// The ID of the voter to remove
         #[arg(value_parser = node_id)]
         id: NodeId,
-        /// The new node's address
+        /// The address at which the new node serves clients
         #[arg(value_name = "HOST:PORT")]
         address: Address,
         #[command(flatten)]
@@ -129,6 +146,9 @@ pub(super) async fn run(
             )
         }
         Command::Promote { id, options } => (Change::Promote(id), options),
+        Command::Update { id, address: Address(address), options } => {
+            (Change::Update { node: id, address }, options)
+        }
         Command::Remove { id, options } => (Change::Remove(id), options),
         Command::Replace { id, address, options } => (
             Change::Replace { node: id, by: identify_new_node(client, address, timeout).await? },
@@ -210,7 +230,12 @@ async fn identify_new_node(
             let error = Error::ClusterMismatch { have: welcome.cluster, want };
             Err(ClientError::Api(error).into())
         }
-        _ => Ok(Member { id: welcome.node, address, incarnation: welcome.incarnation }),
+        _ => {
+            let (diagnostics, _) =
+                raft_client::diagnostics(&address, client.options(), timeout).await?;
+            let address = diagnostics.settings.peer_address.unwrap_or(address);
+            Ok(Member { id: welcome.node, address, incarnation: welcome.incarnation })
+        }
     }
 }
 
@@ -243,6 +268,7 @@ fn print_change(change: &Change, changed: &Changed, output: &Output) -> Result<(
             )
         }
         Change::Promote(id) => format!("node {id}: voter"),
+        Change::Update { node, address } => format!("node {node}: now at {address}"),
         Change::Remove(id) => format!("node {id}: removed"),
         Change::Replace { node, by } => format!(
             "node {} at {}: learner, replaces node {node} once caught up",
@@ -293,6 +319,10 @@ async fn list(
         for Member { id, address, .. } in configuration.members.values() {
             let kind = if configuration.is_voter(*id) { "VOTER" } else { "LEARNER" };
             let mut notes = Vec::new();
+            if let Some(Profile { name, client_urls }) = configuration.profiles.get(id) {
+                notes.extend((!name.is_empty()).then(|| name.clone()));
+                notes.extend(client_urls.iter().map(|url| format!("clients at {url}")));
+            }
             if down.contains(id) {
                 notes.push("down".to_owned());
             } else if let Some(lag) = cluster.lag(*id).filter(|lag| *lag > 0) {

@@ -84,7 +84,10 @@ impl ClusterStatus {
             return Err(denial.clone());
         }
         let members: Vec<Member> = this.most_recent().map_or_else(Vec::new, |most_recent| {
-            most_recent.configuration.members.values().cloned().collect()
+            let configuration = &most_recent.configuration;
+            let for_clients =
+                |it| Member { address: configuration.client_address(it).to_owned(), ..*it };
+            configuration.members.values().map(for_clients).collect()
         });
         let is_queried = |member: &&Member| {
             addresses.contains(&member.address)

@@ -216,8 +216,13 @@ impl Client {
 
 /// Looks up a member's address in the connected node's configuration.
 async fn address_of(link: &Link, member: NodeId) -> Option<String> {
-    let mut status = Status::try_from(link.call(Request::Status).await.ok()?.ok()?).ok()?;
-    Some(status.configuration.members.remove(&member)?.address)
+    let Status { configuration, .. } =
+        Status::try_from(link.call(Request::Status).await.ok()?.ok()?).ok()?;
+    let member = configuration.members.get(&member)?;
+    // A node that relays a request to its leader uses the ports for peers.
+    let connected = configuration.member_at(&link.address);
+    let is_peer_port = connected.is_some_and(|it| configuration.client_address(it) != it.address);
+    Some(if is_peer_port { &member.address } else { configuration.client_address(member) }.into())
 }
 
 pub(crate) fn random() -> u64 {

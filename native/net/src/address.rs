@@ -1,6 +1,7 @@
 //! Parsing and validation of `host:port` addresses in command-line flags.
 
 use raft_core::config::MEMBERS_MAX;
+use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
@@ -26,6 +27,33 @@ impl FromStr for Address {
         } else {
             Ok(Self(address))
         }
+    }
+}
+
+/// `http://host:port` or `https://host:port`. The host may be a wildcard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Url {
+    /// Whether the scheme is `https`.
+    pub has_tls: bool,
+    /// The lowercase `host:port`.
+    pub address: String,
+}
+
+impl FromStr for Url {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (scheme, address) = text.trim().split_once("://").unwrap_or_default();
+        match (scheme, parse_bind_address(address)) {
+            ("http" | "https", Ok(address)) => Ok(Self { has_tls: scheme == "https", address }),
+            _ => Err(format!("'{text}' is not a supported URL; write it as http[s]://host:port")),
+        }
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", if self.has_tls { "https" } else { "http" }, self.address)
     }
 }
 

@@ -9,7 +9,7 @@
 //! | `tls.crt`, `tls.key` | Either, under the names of a Kubernetes secret |
 
 use crate::tls::issue::Issued;
-use crate::tls::{KeyPairPem, Pem, PemFiles, TlsError};
+use crate::tls::{KeyPairPem, NodeFiles, Pem, PemFiles, Policy, TlsError};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -55,21 +55,48 @@ pub struct CertificatePaths {
     pub own: Option<(PathBuf, PathBuf)>,
 }
 
+/// A node's TLS settings, for its clients, its peers or both.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsOptions {
+    /// The node's certificate and key, and the trusted CAs.
+    pub paths: CertificatePaths,
+    /// The certificate and key with which the node dials its peers, if not its own.
+    pub dialing: Option<(PathBuf, PathBuf)>,
+    /// A file of certificate revocation lists.
+    pub crl: Option<PathBuf>,
+    /// Further restrictions.
+    pub policy: Policy,
+}
+
+impl From<CertificatePaths> for TlsOptions {
+    fn from(paths: CertificatePaths) -> Self {
+        Self { paths, ..Self::default() }
+    }
+}
+
+impl TlsOptions {
+    /// Reads the files. From a directory, it takes `node.crt` or else `tls.crt`.
+    ///
+    /// # Errors
+    /// A file is missing or unreadable.
+    pub fn read(&self) -> Result<NodeFiles, TlsError> {
+        let ca = self.paths.read_ca()?;
+        let own = self.paths.read_own(|dir| {
+            let stem = [NODE, KUBERNETES].into_iter().find(|stem| has_certificate(dir, stem));
+            Ok(Some(stem.unwrap_or(NODE).to_owned()))
+        })?;
+        let own = own.ok_or_else(|| {
+            TlsError("the node has no certificate; give --cert-file and --key-file".to_owned())
+        })?;
+        let dialing = self.dialing.as_ref().map(read_files).transpose()?;
+        Ok(NodeFiles { own, dialing, ca, crl: self.crl.as_deref().map(read).transpose()? })
+    }
+}
+
 impl CertificatePaths {
     /// The files in a certificate directory.
     pub fn in_directory(dir: impl Into<PathBuf>) -> Self {
         Self { dir: Some(dir.into()), ..Self::default() }
-    }
-
-    /// Reads a node's files. From a directory, it takes `node.crt` or else `tls.crt`.
-    ///
-    /// # Errors
-    /// A file is missing or unreadable.
-    pub fn read_for_node(&self) -> Result<PemFiles, TlsError> {
-        self.read(|dir| {
-            let stem = [NODE, KUBERNETES].into_iter().find(|stem| has_certificate(dir, stem));
-            Ok(Some(stem.unwrap_or(NODE).to_owned()))
-        })
     }
 
     /// Reads a client's files. From a directory, it takes the certificate of `root`, or else
@@ -78,7 +105,8 @@ impl CertificatePaths {
     /// # Errors
     /// A file is missing or unreadable, or the directory has certificates of several users.
     pub fn read_for_client(&self) -> Result<PemFiles, TlsError> {
-        self.read(|dir| {
+        let ca = self.read_ca()?.ok_or_else(TlsError::no_ca)?;
+        let own = self.read_own(|dir| {
             let preferred = [client_stem("root"), KUBERNETES.to_owned()];
             if let Some(stem) = preferred.into_iter().find(|stem| has_certificate(dir, stem)) {
                 return Ok(Some(stem));
@@ -96,25 +124,29 @@ impl CertificatePaths {
                     dir.display()
                 ))),
             }
-        })
-    }
-
-    fn read(
-        &self,
-        choose_stem: impl FnOnce(&Path) -> Result<Option<String>, TlsError>,
-    ) -> Result<PemFiles, TlsError> {
-        let ca = self.ca.clone().or_else(|| Some(certificate_path(self.dir.as_ref()?, CA)));
-        let ca = ca.ok_or_else(|| TlsError("no CA is given; add --ca-file FILE".to_owned()))?;
-        let ca = read(&ca)?;
-        let own = match (&self.own, &self.dir) {
-            (Some((certificate, key)), _) => {
-                Some(KeyPairPem { certificate: read(certificate)?, key: read(key)? })
-            }
-            (None, Some(dir)) => choose_stem(dir)?.map(|stem| read_pair(dir, &stem)).transpose()?,
-            (None, None) => None,
-        };
+        })?;
         Ok(PemFiles { ca, own })
     }
+
+    fn read_ca(&self) -> Result<Option<Pem>, TlsError> {
+        let path = self.ca.clone().or_else(|| Some(certificate_path(self.dir.as_ref()?, CA)));
+        path.as_deref().map(read).transpose()
+    }
+
+    fn read_own(
+        &self,
+        choose_stem: impl FnOnce(&Path) -> Result<Option<String>, TlsError>,
+    ) -> Result<Option<KeyPairPem>, TlsError> {
+        match (&self.own, &self.dir) {
+            (Some(files), _) => read_files(files).map(Some),
+            (None, Some(dir)) => choose_stem(dir)?.map(|stem| read_pair(dir, &stem)).transpose(),
+            (None, None) => Ok(None),
+        }
+    }
+}
+
+fn read_files((certificate, key): &(PathBuf, PathBuf)) -> Result<KeyPairPem, TlsError> {
+    Ok(KeyPairPem { certificate: read(certificate)?, key: read(key)? })
 }
 
 fn has_certificate(dir: &Path, stem: &str) -> bool {
@@ -126,8 +158,7 @@ fn has_certificate(dir: &Path, stem: &str) -> bool {
 /// # Errors
 /// As for [`read`].
 pub fn read_pair(dir: &Path, stem: &str) -> Result<KeyPairPem, TlsError> {
-    let certificate = read(&certificate_path(dir, stem))?;
-    Ok(KeyPairPem { certificate, key: read(&key_path(dir, stem))? })
+    read_files(&(certificate_path(dir, stem), key_path(dir, stem)))
 }
 
 /// Reads a PEM file.

@@ -12,11 +12,13 @@ mod grpc;
 pub mod issue;
 mod node;
 mod pem;
+mod policy;
 mod stream;
 
 pub use certificate::{RemoteCertificate, Validity};
 pub use connector::Connector;
 pub use error::{TlsError, explain};
 pub use node::{Expiry, NodeTls};
-pub use pem::{KeyPairPem, Pem, PemFiles};
+pub use pem::{KeyPairPem, NodeFiles, Pem, PemFiles};
+pub use policy::{Policy, Version};
 pub use stream::Stream;

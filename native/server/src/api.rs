@@ -67,8 +67,6 @@ pub struct Api {
     pub auth: Authenticator,
     /// The accepted values of the `Host` and `Origin` headers.
     pub hosts: AllowedHosts,
-    /// Whether TLS clients without a certificate are served.
-    pub allow_anonymous: bool,
     /// See [`NodeOptions::watch_progress_interval`](crate::NodeOptions::watch_progress_interval).
     pub watch_progress_interval: Duration,
     /// The version that the etcd API reports, as `MAJOR.MINOR.PATCH`.
@@ -101,7 +99,7 @@ impl Api {
             budget: Budget::new(capacity.budget_bytes),
             node,
             hosts,
-            allow_anonymous: false,
+
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
             etcd_version: ETCD_VERSION.to_owned(),
             page: Page::default(),

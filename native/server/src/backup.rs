@@ -5,6 +5,7 @@
 
 pub(crate) mod format;
 
+use crate::options::cluster_id;
 use format::Checksum;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
 use raft_core::raft::membership::{Configuration, Member};
@@ -83,6 +84,7 @@ impl Backup {
         self,
         checksum: Checksum,
         addresses: &[String],
+        token: Option<&String>,
         bump: u64,
     ) -> Option<(ClusterId, Snapshot)> {
         // Nodes that start from different states must not form one cluster.
@@ -104,7 +106,7 @@ impl Backup {
             time: store.last_command_time(),
             configuration: Configuration::initial(&members),
         };
-        Some((ClusterId::restored(addresses, seed), Snapshot { meta, store }))
+        Some((cluster_id(addresses, token).restored(seed), Snapshot { meta, store }))
     }
 
     /// Describes the backup.

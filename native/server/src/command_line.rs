@@ -1,6 +1,9 @@
 //! The flags and subcommands of `raft-kv`.
 
+mod etcd;
 mod offline;
+mod ports;
+mod restore_target;
 mod retention;
 mod sources;
 mod tls;
@@ -16,13 +19,14 @@ use clap_complete::Shell;
 use raft_core::config::{TXN_OPS_DEFAULT, Timing};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::VERSION;
-use raft_net::address::{Address, Addresses, parse_bind_address};
+use raft_net::address::{Address, Addresses};
 use retention::Bound;
 use sources::Settings;
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tracing::Level;
 
 /// The address of a node that is started without `--cluster` or `--join`.
 const DEFAULT_ADDRESS: &str = "localhost:8001";
@@ -96,10 +100,6 @@ struct Args {
     /// existing one. Use it in production, and create the cluster once with `raft-kv init`
     #[arg(long)]
     no_bootstrap: bool,
-
-    /// The address to listen on, if not the node's own; 0.0.0.0:8001 means all interfaces
-    #[arg(long, value_name = "HOST:PORT", value_parser = parse_bind_address)]
-    bind: Option<String>,
 
     /// The directory for the log and snapshots [default: ./raft-data/node-N]
     #[arg(long, value_name = "DIR")]
@@ -185,6 +185,9 @@ struct Args {
     test_cluster_version: u32,
 
     #[command(flatten)]
+    ports: ports::PortArgs,
+
+    #[command(flatten)]
     tls: tls::TlsArgs,
 }
 
@@ -201,6 +204,8 @@ enum Command {
     },
     #[command(flatten)]
     Offline(offline::Command),
+    /// Run a node with etcd's flags, variables and YAML file, as under the name `etcd`
+    Etcd,
     /// Print a shell completion script
     Completions {
         /// The shell
@@ -229,7 +234,7 @@ impl Args {
 #[derive(Debug)]
 pub enum Parsed {
     /// Run a node.
-    Run(Box<NodeOptions>, LogFormat),
+    Run(Box<NodeOptions>, Logging),
     /// Run a subcommand.
     Task(Task),
     /// Print the help text or the version.
@@ -248,6 +253,9 @@ impl Task {
     pub fn run(self) -> Result<(), StartupError> {
         match self.0 {
             Command::Init { data_dir } => init(&data_dir),
+            Command::Etcd => {
+                Err(StartupError::usage("etcd is not the first argument; put it first".to_owned()))
+            }
             Command::Offline(command) => command.run(),
             Command::Completions { shell } => {
                 let mut script = Vec::new();
@@ -273,6 +281,17 @@ fn init(data_dir: &Path) -> Result<(), StartupError> {
     Ok(())
 }
 
+/// What a node logs, and how.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Logging {
+    /// The format.
+    pub format: LogFormat,
+    /// The most verbose level, unless `RUST_LOG` is set.
+    pub level: Level,
+    /// Warnings about the settings, to be logged at startup.
+    pub notices: Vec<String>,
+}
+
 /// The format of a node's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
@@ -283,7 +302,7 @@ pub enum LogFormat {
 }
 
 /// Parses a command line, and takes the flags that it lacks from the `RAFT_KV_*` variables of
-/// `environment` and from the `--config` file.
+/// `environment` and from the `--config` file. A program named `etcd` takes etcd's settings.
 ///
 /// # Errors
 /// A one-line usage error, which names the variable or the file that is at fault.
@@ -292,8 +311,16 @@ pub fn parse_with_environment(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Parsed, StartupError> {
     let command_line: Vec<OsString> = command_line.into_iter().collect();
-    let settings = Settings::collect(&Args::command(), &command_line, environment)?;
-    parse(settings.apply(command_line)).map_err(|error| settings.attribute(error))
+    let environment: Vec<(OsString, OsString)> = environment.into_iter().collect();
+    if let Some(arguments) = etcd::arguments(&command_line) {
+        return etcd::parse(arguments, &environment);
+    }
+    let settings = Settings::collect(&Args::command(), &command_line, environment.clone())?;
+    let parsed = parse(settings.apply(command_line)).map_err(|error| settings.attribute(error))?;
+    if let Parsed::Run(..) = parsed {
+        etcd::refuse_variables(&environment)?;
+    }
+    Ok(parsed)
 }
 
 /// Parses a command line that starts with the program name. Uses no other source of settings.
@@ -314,12 +341,11 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         return Ok(Parsed::Task(Task(command)));
     }
     let timing = args.timing();
-    let security = args.tls.security()?;
     let history_retention = retention::combine(&args.history_retention).ok_or_else(|| {
         let advice = "give at most one duration and one size, or only off";
         StartupError::usage(format!("conflicting values for --history-retention; {advice}"))
     })?;
-    let Args { id, cluster, join, listen, no_bootstrap, bind, data_dir, .. } = args;
+    let Args { id, cluster, join, listen, no_bootstrap, data_dir, .. } = args;
     let id = id.unwrap_or(1);
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
     let default = match (cluster, join.zip(listen)) {
@@ -327,9 +353,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         (None, Some((join, own))) => NodeOptions::joining(id, &own.0, &join.0, data_dir),
         (None, None) => NodeOptions::initial_member(id, &[DEFAULT_ADDRESS], data_dir),
     };
-    let options = NodeOptions {
-        bind: bind.unwrap_or(default.bind),
-        security,
+    let mut options = NodeOptions {
+        ports: args.ports.ports(&default.address),
         no_bootstrap,
         timing,
         history_retention,
@@ -348,8 +373,11 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         versions: SupportedVersions { protocol: VERSION, cluster: args.test_cluster_version },
         ..default
     };
+    args.tls.apply(&mut options)?;
+    options.profile = args.ports.profile(&options);
     options.validate()?;
-    Ok(Parsed::Run(Box::new(options), args.log_format))
+    let logging = Logging { format: args.log_format, level: Level::INFO, notices: Vec::new() };
+    Ok(Parsed::Run(Box::new(options), logging))
 }
 
 #[cfg(test)]
@@ -444,6 +472,11 @@ mod tests {
             vec!["--history-retention", "99999999999999999d"],
             vec!["--join", ONE, "--listen", "localhost:8004"],
             vec!["--allow-anonymous"],
+            vec!["--peer-listen", ONE],
+            vec!["--peer-listen", ONE, "--bind", ONE],
+            vec!["--peer-listen", ONE, "--bind", "localhost:1", "--peer-allowed-name", "a"],
+            vec!["--crl-file", "revoked.crl"],
+            vec!["--name", "a\nb"],
             vec!["--certs-dir", "certs", "--insecure"],
             vec!["--ca-file", "ca.crt"],
             vec!["--certs-dir", "certs", "--cert-file", "node.crt"],

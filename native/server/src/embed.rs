@@ -46,7 +46,7 @@ impl Node {
     pub fn spawn(options: NodeOptions, hooks: Hooks) -> Result<Self, StartupError> {
         options.validate()?;
         let control = Arc::new(Control { hooks, ..Control::default() });
-        let (address, shared) = (options.address.clone(), control.clone());
+        let (address, shared) = (options.client_address().to_owned(), control.clone());
         let run = move || {
             if let Some(Err(error)) = shared.fatal.catch_panic(|| node::run(&options, &shared)) {
                 shared.fatal.set(error);

@@ -38,9 +38,9 @@ pub use api::page::Page;
 pub use embed::Node;
 pub use error::{EXIT_IDENTITY, EXIT_OTHER, EXIT_USAGE, StartupError};
 pub use node::control::{Console, Hooks};
-pub use options::{BootstrapMode, NodeOptions, Security};
+pub use options::{Admission, BootstrapMode, InitialCluster, NodeOptions, Port, Profile, Traffic};
 pub use raft_core::config::{Retention, Timing};
-pub use raft_net::certificates::CertificatePaths;
+pub use raft_net::certificates::{CertificatePaths, TlsOptions};
 
 /// Writing a backup file, from a cluster's stream or from another store's keys.
 pub mod backup_file {

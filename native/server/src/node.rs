@@ -6,6 +6,7 @@
 //! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
 
 pub(crate) mod bootstrap;
+mod by_address;
 mod certificates;
 pub(crate) mod control;
 pub(crate) mod driver;
@@ -25,15 +26,15 @@ use crate::error::StartupError;
 use crate::inbox::Inbox;
 use crate::metrics::Metrics;
 use crate::net::listener::Listener;
-use crate::options::{NodeOptions, Security};
+use crate::options::{BootstrapMode, NodeOptions, Port, Traffic};
 use crate::storage::bootstrap_marker;
 use crate::storage::capacity::memory_bytes;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
-use crate::storage::{diverged, superseded};
-use crate::transport::LocalNode;
+use crate::storage::{diverged, etcd_directory, superseded};
 use crate::transport::dial::REDIAL_DELAY_MAX;
+use crate::transport::{LocalNode, Tls};
 use bootstrap::{Bootstrapped, DataLoss, bootstrap, random};
 use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
@@ -50,7 +51,6 @@ use raft_core::telemetry::bundle::NodeSettings;
 use raft_core::wal::{SEGMENT_BYTES, Wal};
 use raft_net::address::{host_and_port, is_loopback};
 use raft_net::clock::Clock;
-use raft_net::tls::NodeTls;
 use resources::MemoryPlan;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -82,9 +82,9 @@ struct Threads {
 /// touched, so that a port conflict changes nothing.
 pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), StartupError> {
     let clock = Clock::start();
-    let mut listener = Listener::bind(&options.bind)?;
+    let mut listener = Listener::bind(&options.ports)?;
     let certificates = secure(options, &listener, control)?;
-    let tls = certificates.as_ref().map(|certificates| &certificates.tls);
+    let tls = &certificates.as_ref().map(|it| it.tls.clone()).unwrap_or_default();
     let mut data_loss = None;
     loop {
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
@@ -117,20 +117,22 @@ fn secure(
     listener: &Listener,
     control: &Control,
 ) -> Result<Option<Certificates>, StartupError> {
-    match &options.security {
-        Security::Tls { paths, .. } => {
-            Certificates::start(paths, &options.address, control.reload.clone()).map(Some)
-        }
-        Security::LoopbackOnly if !listener.is_loopback_only() => {
-            Err(StartupError::usage(format!(
-                "refusing to listen on {} without TLS, since anyone who reaches the port could \
-             read and change all data; run raft-cli certs init DIR HOST... and add \
-             --certs-dir DIR, or add --insecure",
-                options.bind
-            )))
-        }
-        Security::LoopbackOnly | Security::Insecure => Ok(None),
+    let is_exposed = |port: &&Port| !options.has_tls(port) && !listener.is_loopback_only(port);
+    if let Some(port) = data_ports(options).find(is_exposed).filter(|_| !options.insecure) {
+        return Err(StartupError::usage(format!(
+            "refusing to listen on {} without TLS, since anyone who reaches the port could read \
+             and change all data; run raft-cli certs init DIR HOST... and add --certs-dir DIR, or \
+             add --insecure",
+            port.address
+        )));
     }
+    let has_tls = options.tls.is_some() || options.peer_tls.is_some();
+    has_tls.then(|| Certificates::start(options, control.reload.clone())).transpose()
+}
+
+/// The ports that give access to the data.
+fn data_ports(options: &NodeOptions) -> impl Iterator<Item = &Port> {
+    options.ports.iter().filter(|port| port.traffic != Traffic::Metrics)
 }
 
 /// Runs one incarnation, from bootstrap to shutdown.
@@ -140,7 +142,7 @@ fn secure(
 async fn run_incarnation(
     options: &NodeOptions,
     listener: &mut Listener,
-    tls: Option<&Arc<NodeTls>>,
+    tls: &Tls,
     clock: Clock,
     control: &Control,
     data_loss: Option<&DataLoss>,
@@ -150,12 +152,16 @@ async fn run_incarnation(
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
     let is_marked = bootstrap_marker::exists(&options.data_dir);
-    let connect = tls.map(|tls| tls.connector()).into();
-    let Bootstrapped { mut opened, start, peers, addresses, warning } = tokio::select! {
+    let connect = tls.connect_options();
+    let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
+    let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = tokio::select! {
         biased;
         () = control.stop.wait() => return Ok(Exit::Stopped),
         bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
     };
+    if is_by_address {
+        etcd_directory::keep_etcd_out(&options.data_dir);
+    }
     let quota_bytes =
         options.quota_bytes.unwrap_or_else(|| quota::default_bytes(plan, &options.data_dir));
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
@@ -164,24 +170,28 @@ async fn run_incarnation(
         metrics: Arc::new(Metrics::new(settings(options, listener, quota_bytes))),
         quota_bytes: Some(quota_bytes),
         versions: options.versions,
-        tls: tls.cloned(),
+        has_peer_port: options.has_peer_port(),
+        tls: tls.clone(),
+        admission: options.admission.clone(),
         fatal: control.fatal.clone(),
         startup_members: peers,
         startup_addresses: addresses.clone(),
         ..LocalNode::new(identity, start, options.address.clone(), inbox)
     });
     let mut api = Api::new(node.clone(), &addresses, plan.capacity(options.connections_max));
-    api.allow_anonymous = matches!(options.security, Security::Tls { allow_anonymous: true, .. });
     api.watch_progress_interval = options.watch_progress_interval;
     api.etcd_version.clone_from(&options.etcd_version);
     api.page = control.hooks.page;
-    api.hosts.set_names(options.allowed_hosts.clone());
+    let published = options.profile.client_addresses().filter_map(|address| address.parse().ok());
+    let published = published.filter(|_| !options.admission.requires_allowed_host);
+    api.hosts.set_names(published.chain(options.allowed_hosts.clone()).collect());
     let api = Arc::new(api);
     let has_quarantined_files = opened.has_quarantined_files;
     let state = opened.take_state(node.inbox.limits().log_keep_bytes);
     let (mut replica, writer, disk_state, thread) =
         restore(options, &node, opened, clock, is_marked)?;
     replica.set_quota(options.id, node.identity.incarnation, quota_bytes);
+    replica.set_profile(options.profile.clone());
     threads.writer = Some(thread);
 
     if data_loss.is_none() {
@@ -223,11 +233,12 @@ async fn run_incarnation(
         reason = node.data_loss.wait() => {
             return Ok(Exit::DataLoss(DataLoss { reason: reason.clone(), restored: None }));
         }
-        cluster = restored::dialed_by(&node, &options.mode) => {
+        cluster = restored::dialed_by(&node, options) => {
             let reason = restored::REASON.to_owned();
             return Ok(Exit::DataLoss(DataLoss { reason, restored: Some(cluster) }));
         }
         by = node.superseded_by.wait() => return Err(superseded::mark(&options.data_dir, *by)),
+        error = by_address::removed(&node), if is_by_address => return Err(error),
         () = init::requested(options, &node, is_marked) => return Ok(Exit::Init),
         never = systemd::report(&node), if notifies_systemd => match never {},
         _ = control.fatal.wait() => return Ok(Exit::Stopped),
@@ -248,13 +259,16 @@ async fn run_incarnation(
 /// The settings that the node reports to clients. They must not include secrets.
 fn settings(options: &NodeOptions, listener: &Listener, quota_bytes: u64) -> NodeSettings {
     let NodeOptions { timing, history_retention, .. } = options;
+    let protection = |port: &&Port| (listener.is_loopback_only(port), options.has_tls(port));
+    let port = data_ports(options).min_by_key(protection).expect("there is a port for peers");
     NodeSettings {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_version_max: options.versions.cluster,
-        bind: options.bind.clone(),
-        is_loopback_only: listener.is_loopback_only(),
-        has_tls: matches!(options.security, Security::Tls { .. }),
-        allow_anonymous: matches!(options.security, Security::Tls { allow_anonymous: true, .. }),
+        peer_address: options.has_peer_port().then(|| options.address.clone()),
+        bind: port.address.clone(),
+        is_loopback_only: listener.is_loopback_only(port),
+        has_tls: options.has_tls(port),
+        allow_anonymous: options.admission.allow_anonymous,
         quota_bytes,
         data_dir: options.data_dir.display().to_string(),
         no_bootstrap: options.no_bootstrap,
@@ -275,12 +289,14 @@ async fn mark_if_diverged(node: Arc<LocalNode>, dir: PathBuf) {
 
 /// Warns if a host name that looks public resolves only to loopback addresses.
 fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
-    let (host, port) = host_and_port(&options.bind);
-    if listener.is_loopback_only() && !is_loopback(host) {
-        warn!(
-            "{host} resolves only to loopback addresses (see /etc/hosts); for other machines to \
-             reach this node, add --bind 0.0.0.0:{port}"
-        );
+    for port in options.ports.iter().filter(|port| listener.is_loopback_only(port)) {
+        let (host, port) = host_and_port(&port.address);
+        if !is_loopback(host) {
+            warn!(
+                "{host} resolves only to loopback addresses (see /etc/hosts); for other machines \
+                 to reach this node, add --bind 0.0.0.0:{port}"
+            );
+        }
     }
 }
 
@@ -316,9 +332,8 @@ fn warn_if_moved(options: &NodeOptions, configuration: &Configuration) {
         && member.address != *address
     {
         warn!(
-            "the last known configuration lists node {id} at {}, not at {address}, and clients are \
-             sent there; listen there or, if the node has been removed since, add it at its new \
-             address",
+            "the last known configuration lists node {id} at {}, not at {address}; listen there, or \
+             run raft-cli member update {id} {address}",
             member.address
         );
     }

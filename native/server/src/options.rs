@@ -1,5 +1,10 @@
 //! The settings of a node, with their defaults and their validation.
 
+mod ports;
+
+pub use ports::{Admission, Port, Traffic};
+pub use raft_core::raft::membership::Profile;
+
 use crate::api::hosts::HostPattern;
 use crate::error::StartupError;
 use crate::transport::SupportedVersions;
@@ -7,11 +12,11 @@ use raft_core::config::{
     REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT, Retention, TXN_OPS_CEILING, TXN_OPS_DEFAULT,
     Timing,
 };
-use raft_core::id::NodeId;
+use raft_core::id::{ClusterId, NodeId};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::VERSION;
 use raft_net::address::{Address, Addresses, parse_bind_address};
-use raft_net::certificates::CertificatePaths;
+use raft_net::certificates::TlsOptions;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -36,17 +41,27 @@ const HEARTBEATS_PER_TIMEOUT_MIN: u32 = 3;
 /// [`joining`](Self::joining), which have the defaults of `raft-kv`, and then change fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeOptions {
-    /// The node's id.
+    /// The node's id. Unused with [`BootstrapMode::ByAddress`].
     pub id: NodeId,
     /// The address at which other nodes reach this one.
     pub address: String,
-    /// The address to listen on.
-    pub bind: String,
-    /// Whether the node uses TLS.
-    pub security: Security,
     /// If set, new passwords are hashed with bcrypt at this cost (4 to 14), so that etcd can verify
     /// them. Otherwise only a cluster that came from etcd uses bcrypt, and others use Argon2id.
     pub bcrypt_cost: Option<u32>,
+    /// The name and the client URLs that the node publishes.
+    pub profile: Profile,
+    /// The addresses to listen on.
+    pub ports: Vec<Port>,
+    /// TLS for clients, and for peers that share their port.
+    pub tls: Option<TlsOptions>,
+    /// TLS for peers that have [their own port](Traffic::Peers).
+    pub peer_tls: Option<TlsOptions>,
+    /// Whether the node may serve data without TLS on an address other than loopback.
+    pub insecure: bool,
+    /// Whom the node serves.
+    pub admission: Admission,
+    /// Distinguishes a new cluster from others with the same addresses.
+    pub cluster_token: Option<String>,
     /// How the node finds its cluster.
     pub mode: BootstrapMode,
     /// Whether the node must not create a new cluster.
@@ -91,22 +106,18 @@ pub enum BootstrapMode {
     InitialMember(Vec<String>),
     /// `--join`: the node discovers a running cluster through these addresses.
     Join(Vec<String>),
+    /// As in etcd: the node takes its id from its data directory or, if that is new, from the
+    /// member that has its address.
+    ByAddress(InitialCluster),
 }
 
-/// How a node protects its port.
+/// The cluster that a node enters if its data directory is new.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Security {
-    /// No TLS, and the node may listen only on loopback addresses.
-    LoopbackOnly,
-    /// No TLS, on any address.
-    Insecure,
-    /// TLS for all connections.
-    Tls {
-        /// The node's certificate, key and CAs.
-        paths: CertificatePaths,
-        /// Whether clients without a certificate are served.
-        allow_anonymous: bool,
-    },
+pub struct InitialCluster {
+    /// The `host:port` of the members, this node included. In a new cluster, the N-th is node N.
+    pub addresses: Vec<String>,
+    /// Whether these members bootstrap the cluster. Otherwise it must have added this node.
+    pub is_new: bool,
 }
 
 impl NodeOptions {
@@ -135,14 +146,19 @@ impl NodeOptions {
         Self::new(id, normalize(address), mode, data_dir.into())
     }
 
-    fn new(id: u64, address: String, mode: BootstrapMode, data_dir: PathBuf) -> Self {
+    pub(crate) fn new(id: u64, address: String, mode: BootstrapMode, data_dir: PathBuf) -> Self {
         let state_check_interval = Some(Duration::from_secs(STATE_CHECK_SECONDS.into()));
         Self {
             id: NodeId(id),
-            bind: address.clone(),
+            ports: vec![Port::new(address.clone(), Traffic::All)],
             address,
-            security: Security::LoopbackOnly,
             bcrypt_cost: None,
+            profile: Profile::default(),
+            tls: None,
+            peer_tls: None,
+            insecure: false,
+            admission: Admission::default(),
+            cluster_token: None,
             mode,
             no_bootstrap: false,
             data_dir,
@@ -159,6 +175,27 @@ impl NodeOptions {
             allowed_hosts: Vec::new(),
             versions: SupportedVersions { protocol: VERSION, cluster: CLUSTER_VERSION_MAX },
         }
+    }
+
+    /// The ID of a cluster that is bootstrapped at `addresses`.
+    pub(crate) fn cluster_id(&self, addresses: &[String]) -> ClusterId {
+        cluster_id(addresses, self.cluster_token.as_ref())
+    }
+
+    /// Whether peers have ports of their own.
+    pub(crate) fn has_peer_port(&self) -> bool {
+        self.ports.iter().any(|port| port.traffic == Traffic::Peers)
+    }
+
+    /// Whether `port` uses TLS.
+    pub(crate) fn has_tls(&self, port: &Port) -> bool {
+        let tls = if port.traffic == Traffic::Peers { &self.peer_tls } else { &self.tls };
+        tls.is_some() && !port.is_plain
+    }
+
+    /// The `host:port` at which clients reach the node.
+    pub(crate) fn client_address(&self) -> &str {
+        self.profile.client_addresses().next().unwrap_or(&self.address)
     }
 
     /// Checks the options against each other.
@@ -188,9 +225,34 @@ impl NodeOptions {
         Ok(())
     }
 
+    fn validate_ports(&self) -> Result<(), String> {
+        for (number, Port { address, .. }) in self.ports.iter().enumerate() {
+            parse_bind_address(address)?;
+            if self.ports[..number].iter().any(|earlier| earlier.address == *address) {
+                return Err(format!("{address} has two listeners; give each its own port"));
+            }
+        }
+        let mut for_peers = self.ports.iter().filter(|port| port.traffic.has_peers());
+        let is_uniform = for_peers.clone().next().is_some_and(|first| {
+            for_peers.all(|port| port.traffic == first.traffic && !port.is_plain)
+        });
+        if !is_uniform || self.peer_tls.is_some() && !self.has_peer_port() {
+            return Err("the ports for peers are missing or mixed; give one kind".to_owned());
+        }
+        if !self.profile.is_valid() {
+            return Err(format!(
+                "the name or the client addresses are unusable; give at most {} printable bytes",
+                Profile::BYTES_MAX
+            ));
+        }
+        Ok(())
+    }
+
     fn validate_addresses(&self) -> Result<(), String> {
         let Self { id, address, mode, .. } = self;
-        let (BootstrapMode::InitialMember(cluster) | BootstrapMode::Join(cluster)) = mode;
+        let (BootstrapMode::InitialMember(cluster)
+        | BootstrapMode::Join(cluster)
+        | BootstrapMode::ByAddress(InitialCluster { addresses: cluster, .. })) = mode;
         if cluster.join(",").parse::<Addresses>()?.0 != *cluster {
             return Err(format!("{cluster:?} is malformed; give one lowercase host:port per item"));
         }
@@ -203,9 +265,14 @@ impl NodeOptions {
                 Err(format!("node {id} is listed at {listed}, not at {address}; use one address"))
             }
             _ if id.0 == 0 => Err("--id 0 is invalid; node ids start at 1".to_owned()),
-            _ => address.parse::<Address>().and(parse_bind_address(&self.bind)).map(drop),
+            _ => address.parse::<Address>().and(self.validate_ports()),
         }
     }
+}
+
+/// The ID of a cluster that is bootstrapped at `addresses`. Each `token` gives another one.
+pub(crate) fn cluster_id(addresses: &[String], token: Option<&String>) -> ClusterId {
+    ClusterId::of(&Vec::from_iter(token.into_iter().chain(addresses)))
 }
 
 fn validate_timing(timing: &Timing) -> Result<(), String> {

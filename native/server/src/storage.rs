@@ -13,6 +13,7 @@ pub(crate) mod capacity;
 pub(crate) mod config_file;
 pub(crate) mod datadir;
 pub(crate) mod diverged;
+pub(crate) mod etcd_directory;
 pub(crate) mod export;
 pub(crate) mod identity;
 mod live_files;

@@ -23,6 +23,7 @@ pub(crate) mod registry;
 use crate::fatal::Fatal;
 use crate::inbox::Inbox;
 use crate::metrics::Metrics;
+use crate::options::Admission;
 use crate::storage::identity::Identity;
 use raft_client::ConnectOptions;
 use raft_core::id::{ClusterId, NodeId, StartId, Term};
@@ -65,6 +66,22 @@ pub struct SupportedVersions {
     pub cluster: u32,
 }
 
+/// A node's certificates, for each side that uses TLS. With one port, both sides have the same.
+#[derive(Clone, Debug, Default)]
+pub struct Tls {
+    /// For clients.
+    pub clients: Option<Arc<NodeTls>>,
+    /// For peers.
+    pub peers: Option<Arc<NodeTls>>,
+}
+
+impl Tls {
+    /// The options for connecting to other nodes, with this node's current certificate.
+    pub fn connect_options(&self) -> ConnectOptions {
+        self.peers.as_deref().and_then(NodeTls::connector).into()
+    }
+}
+
 /// The state of this node that its connections share with the driver.
 #[derive(Debug)]
 pub struct LocalNode {
@@ -74,8 +91,12 @@ pub struct LocalNode {
     pub start: StartId,
     /// The address that this node advertises, as `host:port`.
     pub address: String,
-    /// The node's certificates, if it uses TLS.
-    pub tls: Option<Arc<NodeTls>>,
+    /// Whether peers have a port of their own, so that `address` serves no clients.
+    pub has_peer_port: bool,
+    /// The node's certificates.
+    pub tls: Tls,
+    /// Whom the node serves.
+    pub admission: Admission,
     /// The other members as known at startup, from the data directory, the flags or `--join`.
     pub startup_members: Vec<(NodeId, String)>,
     /// The addresses of the cluster as known at startup.
@@ -130,7 +151,9 @@ impl LocalNode {
             identity,
             start,
             address,
-            tls: None,
+            has_peer_port: false,
+            tls: Tls::default(),
+            admission: Admission::default(),
             startup_members: Vec::new(),
             startup_addresses: Vec::new(),
             inbox,
@@ -163,10 +186,5 @@ impl LocalNode {
     /// Resolves once the node has this availability.
     pub async fn becomes(&self, availability: Availability) {
         let _ = self.availability.subscribe().wait_for(|current| *current == availability).await;
-    }
-
-    /// The options for connecting to other nodes, with this node's current certificate.
-    pub fn connect_options(&self) -> ConnectOptions {
-        self.tls.as_deref().map(NodeTls::connector).into()
     }
 }

@@ -4,7 +4,7 @@
 
 use raft_net::certificates::{self, NODE};
 use raft_net::tls::issue::Authority;
-use raft_server::{CertificatePaths, Console, EXIT_USAGE, Hooks, Node, NodeOptions, Security};
+use raft_server::{CertificatePaths, Console, EXIT_USAGE, Hooks, Node, NodeOptions};
 use std::fs;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -87,6 +87,6 @@ async fn with_tls(mut options: NodeOptions) {
     certificates::create_ca(&dir, &ca).unwrap();
     certificates::write_pair(&dir, NODE, &issued).unwrap();
     let paths = CertificatePaths::in_directory(dir);
-    options.security = Security::Tls { paths, allow_anonymous: false };
+    options.tls = Some(paths.into());
     Node::start(options).await.unwrap().shutdown().await.unwrap();
 }

@@ -17,6 +17,7 @@ use raft_core::fair::{Accounts, Holder, Share};
 use raft_core::id::{NodeId, Process};
 use raft_core::raft::event::Event as RaftEvent;
 use raft_core::raft::log::LogSize;
+use raft_core::raft::membership::Profile;
 use raft_core::replica::{Effects, Input, Replica};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::time::Instant;
@@ -96,6 +97,10 @@ impl Sim {
         }
         let mut replica = Replica::restore(config, recovered.durable, silent_since);
         replica.set_skipped(skipped);
+        if self.options.has_profiles {
+            let name = format!("start-{}", node.starts / 2);
+            replica.set_profile(Profile { name, client_urls: Vec::new() });
+        }
         if self.options.timing.state_check_interval.is_some() {
             for id in 1..=self.options.nodes + self.options.spares {
                 replica.set_supported_version(NodeId(id), CLUSTER_VERSION_MAX);

@@ -6,7 +6,7 @@
 use crate::model::keys::contains;
 use raft_core::config::Limits;
 use raft_core::error::Error;
-use raft_core::raft::membership::Change;
+use raft_core::raft::membership::{Change, Member};
 use raft_core::request::Request;
 use raft_core::store::auth::{AuthChange, AuthQuery};
 use raft_core::store::command::{Read, Write};
@@ -61,11 +61,14 @@ pub(crate) fn request_flaws(request: &Request, limits: &Limits) -> Vec<Flaw> {
         Request::Write { write, .. } => review.write(write),
         Request::Read { read, .. } => review.read(read),
         Request::Change {
-            change: Change::Add { member, .. } | Change::Replace { by: member, .. },
+            change:
+                Change::Add { member: Member { address, .. }, .. }
+                | Change::Replace { by: Member { address, .. }, .. }
+                | Change::Update { address, .. },
             ..
         } => {
-            review.bound(limits.address_bytes_max, member.address.len());
-            let is_printable = member.address.chars().all(|it| ('!'..='~').contains(&it));
+            review.bound(limits.address_bytes_max, address.len());
+            let is_printable = address.chars().all(|it| ('!'..='~').contains(&it));
             review.flag(!is_printable, Flaw::BadAddress);
         }
         Request::Change { .. } | Request::Transfer { .. } | Request::Status => {}

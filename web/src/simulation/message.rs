@@ -54,6 +54,7 @@ pub fn classify(sim: &Sim, flight: &Flight) -> (MessageKind, Option<bool>, Term)
             PeerBody::Forwarded { response, .. } => Some(response.is_ok()),
             PeerBody::Forward { .. }
             | PeerBody::Subscribe
+            | PeerBody::Profile(_)
             | PeerBody::Quota(_)
             | PeerBody::StateCheck(_) => None,
         },

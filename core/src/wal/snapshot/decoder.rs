@@ -2,8 +2,11 @@
 
 use crate::checksum::crc32;
 use crate::config::REQUEST_BYTES_CEILING;
+use crate::id::{EntryId, Incarnation, NodeId};
+use crate::raft::membership::{Goal, Member};
 use crate::raft::message::SnapshotMeta;
 use crate::store::state::Builder;
+use crate::time::ClusterTime;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{FirstPart, HEADER_BYTES, LENGTH_BYTES, MAGIC, SnapshotError, VERSION};
 
@@ -11,7 +14,7 @@ use crate::wal::snapshot::{FirstPart, HEADER_BYTES, LENGTH_BYTES, MAGIC, Snapsho
 /// a length could make the decoder buffer the rest of the input.
 const PART_BYTES_MAX: usize = 2 * REQUEST_BYTES_CEILING + (1 << 20);
 
-/// The version that raft-kv 0.2 wrote. It differs only in its sessions.
+/// The version that raft-kv 0.2 wrote. It differs only in its sessions and its configuration.
 const LEGACY_VERSION: u8 = 3;
 
 /// Builds a store incrementally from snapshot chunks. Apart from the store, it buffers only the
@@ -139,9 +142,20 @@ fn add_part(part: &[u8], is_legacy: bool, to: &mut Option<Decoded>) -> bool {
         let Ok((part, [])) = postcard::take_from_bytes(part) else { return false };
         return store.push(part);
     }
+    let upgraded = is_legacy.then(|| upgrade_first_part(part).unwrap_or_default());
+    let part = upgraded.as_deref().unwrap_or(part);
     let Ok((FirstPart { meta, header }, [])) = postcard::take_from_bytes(part) else {
         return false;
     };
     *to = Builder::new(header).map(|store| Decoded { meta, store });
     to.is_some()
+}
+
+/// Inserts the fields that a configuration of [`LEGACY_VERSION`] lacks: no profiles, and 0 as the
+/// highest id. A restore replaces the configuration anyway.
+fn upgrade_first_part(part: &[u8]) -> Option<Vec<u8>> {
+    type Members = ([Vec<NodeId>; 2], Vec<(NodeId, Goal)>, Vec<(NodeId, Member)>);
+    type Meta = (EntryId, ClusterTime, Members, Incarnation, Vec<Incarnation>);
+    let (_, header) = postcard::take_from_bytes::<Meta>(part).ok()?;
+    Some([&part[..part.len() - header.len()], &[0, 0], header].concat())
 }

@@ -46,15 +46,15 @@ impl Leader {
             .filter_map(|(_, status)| Some((status.leader?, status)))
             .min_by_key(|(_, status)| Reverse(status.term));
         let leader = newest.and_then(|(id, status)| {
-            let members = &status.configuration.members;
+            let members =
+                || status.configuration.client_addresses().map(|(id, at)| (id, at.to_owned()));
             let address_of = |id| statuses().find(|(_, status)| status.node == id);
-            let given = address_of(id).map(|(address, _)| address);
-            let address = given.or(members.get(&id).map(|member| &member.address))?.clone();
-            let others = members.values().filter(|member| {
-                address_of(member.id).is_none() && !cluster.contains(&member.address)
-            });
-            let cluster = cluster.iter().chain(others.map(|member| &member.address));
-            Some(Self { id, address, cluster: cluster.cloned().collect() })
+            let given = address_of(id).map(|(address, _)| address.clone());
+            let address = given.or_else(|| Some(members().find(|(member, _)| *member == id)?.1))?;
+            let others =
+                members().filter(|(id, at)| address_of(*id).is_none() && !cluster.contains(at));
+            let cluster = cluster.iter().cloned().chain(others.map(|(_, address)| address));
+            Some(Self { id, address, cluster: cluster.collect() })
         });
         leader.ok_or_else(|| match results.first() {
             Some(Err(error)) if statuses().next().is_none() => error.clone(),

@@ -17,7 +17,8 @@ pub(super) const NODE_UNIT: &str = "raft-kv node";
 #[derive(Clone, Debug)]
 pub struct RemoteCertificate {
     name: Option<Arc<str>>,
-    has_server_usage: bool,
+    /// `None` if the certificate lists no extended key usages.
+    has_server_usage: Option<bool>,
     has_node_unit: bool,
     der: Arc<CertificateDer<'static>>,
 }
@@ -34,7 +35,7 @@ impl RemoteCertificate {
             .any(|unit| unit.as_str().is_ok_and(|unit| unit == NODE_UNIT));
         Some(Self {
             name: name.map(Arc::from),
-            has_server_usage: usage.is_some_and(|usage| usage.value.server_auth),
+            has_server_usage: usage.map(|usage| usage.value.server_auth),
             has_node_unit,
             der: Arc::new(der.clone().into_owned()),
         })
@@ -45,10 +46,12 @@ impl RemoteCertificate {
         self.name.as_deref()
     }
 
-    /// Whether the extended key usages list serverAuth. TLS allows every usage to a certificate
-    /// that lists none, but many CAs issue those to clients, so they do not count here.
-    pub fn has_server_usage(&self) -> bool {
-        self.has_server_usage
+    /// Whether the extended key usages could be those of a peer of the node that has `own`.
+    ///
+    /// TLS allows every usage to a certificate that lists none, but many CAs issue those to
+    /// clients. One without serverAuth therefore counts only if the node's own is of that kind.
+    pub(super) fn has_usages_of_peer(&self, own: &Self) -> bool {
+        [Some(true), own.has_server_usage].contains(&self.has_server_usage)
     }
 
     /// Whether the subject has the organizational unit `raft-kv node`.
@@ -56,20 +59,27 @@ impl RemoteCertificate {
         self.has_node_unit
     }
 
-    /// Whether this is a server certificate for the host of `address` (`host:port`).
-    pub fn is_server_at(&self, address: &str) -> bool {
-        let (Ok(parsed), Ok(name)) =
-            (ParsedCertificate::try_from(&*self.der), server_name(address))
-        else {
-            return false;
-        };
-        self.has_server_usage && verify_server_name(&parsed, &name).is_ok()
+    /// Whether the certificate is valid for the host of `address` (`host:port`).
+    pub fn is_valid_at(&self, address: &str) -> bool {
+        self.is_valid_for(bare_host(address))
     }
+
+    /// Whether the certificate is valid for a DNS name or an IP address.
+    pub(super) fn is_valid_for(&self, host: &str) -> bool {
+        match (ParsedCertificate::try_from(&*self.der), ServerName::try_from(host)) {
+            (Ok(parsed), Ok(name)) => verify_server_name(&parsed, &name).is_ok(),
+            _ => false,
+        }
+    }
+}
+
+fn bare_host(address: &str) -> &str {
+    host_and_port(address).0.trim_start_matches('[').trim_end_matches(']')
 }
 
 /// The name that a certificate must have to be valid for `address` (`host:port`).
 pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, TlsError> {
-    let host = host_and_port(address).0.trim_start_matches('[').trim_end_matches(']');
+    let host = bare_host(address);
     ServerName::try_from(host.to_owned()).map_err(|_| {
         TlsError(format!("no certificate can be valid for {host}; use a DNS name or an IP address"))
     })

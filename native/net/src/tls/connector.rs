@@ -2,8 +2,9 @@
 
 use super::certificate::server_name;
 use super::error::TlsError;
-use super::pem::{PemFiles, provider};
-use super::stream::{ALPN_HTTP1, CaRemovals, Stream};
+use super::pem::PemFiles;
+use super::policy::Policy;
+use super::stream::{ALPN_HTTP1, Removals, Stream};
 use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use tokio_rustls::TlsConnector;
 pub struct Connector {
     config: Arc<ClientConfig>,
     /// Set for a node's connections.
-    pub(super) removals: Option<CaRemovals>,
+    pub(super) removals: Option<Removals>,
     /// Runs the handshakes, if not the caller's runtime.
     pub(super) runtime: Option<runtime::Handle>,
 }
@@ -33,9 +34,12 @@ impl Connector {
     /// # Errors
     /// A file is malformed, the CA has expired, or the key is not the certificate's.
     pub fn new(files: &PemFiles) -> Result<Self, TlsError> {
-        let builder = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .expect("the provider supports TLS 1.2 and 1.3")
+        Self::with_policy(files, &Policy::default())
+    }
+
+    pub(super) fn with_policy(files: &PemFiles, policy: &Policy) -> Result<Self, TlsError> {
+        let builder = policy
+            .configure(ClientConfig::builder_with_provider)?
             .with_root_certificates(files.ca.authorities()?.1);
         let config = match &files.own {
             Some(own) => builder
@@ -73,6 +77,11 @@ impl Connector {
                 task.join_next().await.expect("the set has one task")??
             }
         };
+        if let Some(trust) = &self.removals {
+            trust
+                .borrow()
+                .check_revocation(tls.get_ref().1.peer_certificates().unwrap_or_default())?;
+        }
         Ok(Stream::tls(tls.into(), self.removals.clone()))
     }
 }

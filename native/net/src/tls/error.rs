@@ -7,6 +7,12 @@ use std::{fmt, io};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsError(pub String);
 
+impl TlsError {
+    pub(crate) fn no_ca() -> Self {
+        Self("no CA is given; add --ca-file FILE".to_owned())
+    }
+}
+
 impl fmt::Display for TlsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -30,6 +36,9 @@ pub fn explain(error: &io::Error, address: &str) -> Option<String> {
             "{address} rejected our certificate as expired or not yet valid; renew it, or check \
              the clocks"
         ),
+        Error::AlertReceived(AlertDescription::CertificateRequired) => {
+            format!("{address} requires a client certificate; add --cert-file and --key-file")
+        }
         Error::AlertReceived(alert) => format!(
             "{address} rejected our certificate or TLS settings ({alert:?}); use a client \
              certificate from the cluster's CA"
@@ -75,5 +84,5 @@ fn list_names(names: &[String]) -> String {
 }
 
 /// Completes the sentence "The certificate ..." for one that lacks a node's key usages.
-pub(super) const NOT_A_NODE: &str = "is not a node's; a node needs the extended key usages \
+const NOT_A_NODE: &str = "is not a node's; a node needs the extended key usages \
      serverAuth and clientAuth, as raft-cli certs node issues them";

@@ -2,16 +2,16 @@
 
 use super::certificate::{RemoteCertificate, Validity, server_name};
 use super::connector::Connector;
-use super::error::{NOT_A_NODE, TlsError, certificate_problem};
-use super::pem::{Dated, PemFiles, provider};
+use super::error::{TlsError, certificate_problem};
+use super::pem::{Dated, KeyPairPem, NodeFiles, PemFiles, provider};
+use super::policy::{Policy, Trust, revoked_serials};
 use super::stream::{ALPN_HTTP1, ALPN_HTTP2, Stream};
-use rustls::ServerConfig;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::UnixTime;
-use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
+use rustls::{CertificateError, Error, ServerConfig};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use std::{fmt, io};
@@ -28,10 +28,10 @@ const ALERT_DRAIN_BYTES_MAX: u64 = 64 << 10;
 
 /// The certificate, key and trusted CAs of a node, for inbound and outbound connections.
 pub struct NodeTls {
-    /// The node's `host:port`, for which its certificate must be valid.
-    address: String,
+    /// The `host:port` at which peers reach the node, unless these settings are only for clients.
+    peer_address: Option<String>,
     current: RwLock<Arc<Loaded>>,
-    removals: watch::Sender<Arc<dyn ClientCertVerifier>>,
+    removals: watch::Sender<Arc<Trust>>,
     runtime: runtime::Handle,
 }
 
@@ -41,49 +41,54 @@ pub struct Expiry {
     /// The node's certificate, or an intermediate CA of its chain if that expires first.
     pub certificate: Validity,
     /// The trusted CA that expires first.
-    pub ca: Validity,
+    pub ca: Option<Validity>,
 }
 
 struct Loaded {
     acceptor: TlsAcceptor,
-    connector: Connector,
-    verifier: Arc<dyn ClientCertVerifier>,
+    /// How the node dials its peers, and the certificate that it presents to them.
+    dialer: Option<(Connector, RemoteCertificate)>,
+    trust: Arc<Trust>,
     authorities: Vec<Dated>,
     expiry: Expiry,
 }
 
 impl NodeTls {
-    /// Creates the settings of the node at `address` (`host:port`). Outbound handshakes run on
-    /// `runtime`, so that their signatures do not delay the driver.
+    /// Creates a node's settings. They are for its peers too if `peer_address` is its `host:port`.
+    /// Outbound handshakes run on `runtime`, so that their signatures do not delay the driver.
     ///
     /// # Errors
-    /// A file is malformed, or peers and clients would reject the certificate: it has expired, is
-    /// from another CA, is not valid for the host, or lacks a key usage.
+    /// A file is malformed, or the certificate has expired, or peers would reject it: it is from
+    /// another CA, is not valid for the host, or lacks a key usage.
     pub fn new(
-        files: &PemFiles,
-        address: &str,
+        files: &NodeFiles,
+        policy: &Policy,
+        peer_address: Option<&str>,
         runtime: runtime::Handle,
     ) -> Result<Self, TlsError> {
-        let loaded = Loaded::new(files, address)?;
+        let loaded = Loaded::new(files, policy, peer_address)?;
         Ok(Self {
-            address: address.to_owned(),
-            removals: watch::Sender::new(loaded.verifier.clone()),
+            peer_address: peer_address.map(str::to_owned),
+            removals: watch::Sender::new(loaded.trust.clone()),
             current: RwLock::new(Arc::new(loaded)),
             runtime,
         })
     }
 
-    /// Uses `files` for new connections. If a CA is no longer among them, established connections
-    /// verify the remote certificate again.
+    /// Uses `files` for new connections. If a CA is no longer among them, or the revocation lists
+    /// have changed, established connections verify the remote certificate again.
     ///
     /// # Errors
     /// As for [`NodeTls::new`]. The previous settings then stay in use.
-    pub fn replace(&self, files: &PemFiles) -> Result<(), TlsError> {
-        let (old, new) = (self.current(), Arc::new(Loaded::new(files, &self.address)?));
+    pub fn replace(&self, files: &NodeFiles) -> Result<(), TlsError> {
+        let old = self.current();
+        let new = Arc::new(Loaded::new(files, &old.trust.policy, self.peer_address.as_deref())?);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = new.clone();
         // A connection subscribes before it reads `current`, so none can miss the removal.
-        if old.authorities.iter().any(|authority| !new.authorities.contains(authority)) {
-            self.removals.send_replace(new.verifier.clone());
+        if old.authorities.iter().any(|authority| !new.authorities.contains(authority))
+            || old.trust.revoked != new.trust.revoked
+        {
+            self.removals.send_replace(new.trust.clone());
         }
         Ok(())
     }
@@ -93,23 +98,28 @@ impl NodeTls {
         self.current().expiry
     }
 
-    /// A connector with the current settings.
-    pub fn connector(&self) -> Connector {
+    /// A connector with the current settings, unless they are only for clients.
+    pub fn connector(&self) -> Option<Connector> {
         let removals = self.removals.subscribe();
-        let mut connector = self.current().connector.clone();
+        let mut connector = self.current().dialer.as_ref()?.0.clone();
         (connector.removals, connector.runtime) = (Some(removals), Some(self.runtime.clone()));
-        connector
+        Some(connector)
     }
 
-    /// Performs the handshake of an inbound connection. The caller must set a timeout. The client
-    /// is asked for a certificate, but need not present one. If it offers both HTTP versions,
-    /// `prefers_http1` decides.
+    /// Whether `certificate` has the extended key usages of a peer.
+    pub fn may_be_peer(&self, certificate: &RemoteCertificate) -> bool {
+        self.current().dialer.as_ref().is_some_and(|(_, own)| certificate.has_usages_of_peer(own))
+    }
+
+    /// Performs the handshake of an inbound connection. The caller must set a timeout. If the
+    /// client offers both HTTP versions, `prefers_http1` decides.
     ///
     /// # Errors
     /// The handshake fails, for example because the client's certificate is not trusted.
     pub async fn accept(&self, tcp: TcpStream, prefers_http1: bool) -> io::Result<Stream> {
         let removals = self.removals.subscribe();
-        let mut acceptor = self.current().acceptor.clone();
+        let current = self.current();
+        let mut acceptor = current.acceptor.clone();
         if prefers_http1 {
             let mut config = ServerConfig::clone(acceptor.config());
             config.alpn_protocols = vec![ALPN_HTTP1.to_vec(), ALPN_HTTP2.to_vec()];
@@ -117,7 +127,12 @@ impl NodeTls {
         }
         let handshake = acceptor.accept(tcp).into_fallible();
         match handshake.await {
-            Ok(tls) => Ok(Stream::tls(tls.into(), Some(removals))),
+            Ok(tls) => {
+                current
+                    .trust
+                    .check_dialer(tls.get_ref().1.peer_certificates().unwrap_or_default())?;
+                Ok(Stream::tls(tls.into(), Some(removals)))
+            }
             Err((error, mut tcp)) => {
                 // Closing with unread input sends a TCP reset, which can overtake the alert.
                 let _ = tcp.shutdown().await;
@@ -134,53 +149,82 @@ impl NodeTls {
 }
 
 impl Loaded {
-    fn new(files: &PemFiles, address: &str) -> Result<Self, TlsError> {
-        let own = files.own.as_ref().ok_or_else(|| {
-            TlsError("the node has no certificate; give --cert-file and --key-file".to_owned())
-        })?;
-        let (authorities, roots) = files.ca.authorities()?;
-        let key = own.certified_key()?;
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
-            .allow_unauthenticated()
-            .build()
-            .expect("there is at least one CA");
-
-        // Verify the certificate as a peer would.
-        let unusable = |problem: &str| {
-            TlsError(format!("the certificate {} {problem}", own.certificate.source))
+    fn new(
+        files: &NodeFiles,
+        policy: &Policy,
+        peer_address: Option<&str>,
+    ) -> Result<Self, TlsError> {
+        let (authorities, verifier) = match &files.ca {
+            Some(ca) => {
+                let (authorities, roots) = ca.authorities()?;
+                let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
+                if !policy.requires_certificate {
+                    builder = builder.allow_unauthenticated();
+                }
+                (authorities, builder.build().expect("there is at least one CA"))
+            }
+            None if policy.requires_certificate => return Err(TlsError::no_ca()),
+            None => (Vec::new(), WebPkiClientVerifier::no_client_auth()),
         };
-        let (leaf, chain, now) = (&key.cert[0], &key.cert[1..], UnixTime::now());
-        WebPkiServerVerifier::builder_with_provider(roots, provider())
-            .build()
-            .expect("there is at least one CA")
-            .verify_server_cert(leaf, chain, &server_name(address)?, &[], now)
-            .and_then(|_| verifier.verify_client_cert(leaf, chain, now))
-            .map_err(|error| unusable(&certificate_problem(&error)))?;
-        if !RemoteCertificate::parse(leaf).is_some_and(|own| own.has_server_usage()) {
-            return Err(unusable(NOT_A_NODE));
-        }
+        let revoked = files.crl.as_ref().map(revoked_serials).transpose()?.unwrap_or_default();
+        let trust = Arc::new(Trust { verifier, revoked, policy: policy.clone() });
+        let dialer = peer_address.map(|address| dialer(files, &trust, address)).transpose()?;
 
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .expect("the provider supports TLS 1.2 and 1.3")
-            .with_client_cert_verifier(verifier.clone())
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+        let mut chains = files.own.certificate.certificates()?;
+        if chains[0].1.remaining_seconds() < 0 {
+            return Err(unusable(&files.own, &CertificateError::Expired.into()));
+        }
+        if let Some(dialing) = &files.dialing {
+            chains.extend(dialing.certificate.certificates()?);
+        }
+        let mut config = policy
+            .configure(ServerConfig::builder_with_provider)?
+            .with_client_cert_verifier(trust.verifier.clone())
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(files.own.certified_key()?)));
         config.alpn_protocols = vec![ALPN_HTTP2.to_vec(), ALPN_HTTP1.to_vec()];
         // A resumed session would skip the verification of the client's certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         let expiry = Expiry {
-            certificate: first_to_expire(&own.certificate.certificates()?),
+            certificate: first_to_expire(&chains).expect("a file has a certificate"),
             ca: first_to_expire(&authorities),
         };
-        let (acceptor, connector) = (TlsAcceptor::from(Arc::new(config)), Connector::new(files)?);
-        Ok(Self { acceptor, connector, verifier, authorities, expiry })
+        let acceptor = TlsAcceptor::from(Arc::new(config));
+        Ok(Self { acceptor, dialer, trust, authorities, expiry })
     }
 }
 
-fn first_to_expire(certificates: &[Dated]) -> Validity {
-    let validities = certificates.iter().map(|(_, validity)| *validity);
-    validities.min_by_key(|validity| validity.not_after).expect("a file has a certificate")
+/// Verifies the certificates of the node at `address` as a peer would, and prepares to dial.
+fn dialer(
+    files: &NodeFiles,
+    trust: &Trust,
+    address: &str,
+) -> Result<(Connector, RemoteCertificate), TlsError> {
+    let ca = files.ca.clone().ok_or_else(TlsError::no_ca)?;
+    let (chain, now) = (&files.own.certified_key()?.cert, UnixTime::now());
+    WebPkiServerVerifier::builder_with_provider(ca.authorities()?.1, provider())
+        .build()
+        .expect("there is at least one CA")
+        .verify_server_cert(&chain[0], &chain[1..], &server_name(address)?, &[], now)
+        .map_err(|error| unusable(&files.own, &error))?;
+
+    let own = files.dialing.as_ref().unwrap_or(&files.own);
+    let chain = &own.certified_key()?.cert;
+    let certificate = (trust.verifier.verify_client_cert(&chain[0], &chain[1..], now))
+        .and_then(|_| {
+            RemoteCertificate::parse(&chain[0]).ok_or(CertificateError::BadEncoding.into())
+        })
+        .map_err(|error| unusable(own, &error))?;
+    let files = PemFiles { ca, own: Some(own.clone()) };
+    Ok((Connector::with_policy(&files, &trust.policy)?, certificate))
+}
+
+fn unusable(pair: &KeyPairPem, error: &Error) -> TlsError {
+    TlsError(format!("the certificate {} {}", pair.certificate.source, certificate_problem(error)))
+}
+
+fn first_to_expire(certificates: &[Dated]) -> Option<Validity> {
+    certificates.iter().map(|(_, validity)| *validity).min_by_key(|validity| validity.not_after)
 }
 
 impl fmt::Debug for NodeTls {

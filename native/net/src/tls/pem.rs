@@ -28,7 +28,20 @@ pub struct KeyPairPem {
     pub key: Pem,
 }
 
-/// All that one side of a connection needs.
+/// The files of a node, for its clients, its peers or both.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeFiles {
+    /// The node's certificate.
+    pub own: KeyPairPem,
+    /// The certificate with which it dials its peers, if that is another one.
+    pub dialing: Option<KeyPairPem>,
+    /// The trusted CAs. Without any, clients are not asked for a certificate.
+    pub ca: Option<Pem>,
+    /// Certificate revocation lists.
+    pub crl: Option<Pem>,
+}
+
+/// All that the dialing side of a connection needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PemFiles {
     /// The trusted CAs.

@@ -1,8 +1,7 @@
 //! A TCP connection with or without TLS.
 
 use super::certificate::RemoteCertificate;
-use rustls::pki_types::UnixTime;
-use rustls::server::danger::ClientCertVerifier;
+use super::policy::Trust;
 use std::io::{self, ErrorKind, IoSlice};
 use std::os::fd::AsFd as _;
 use std::pin::Pin;
@@ -19,20 +18,20 @@ pub(super) const ALPN_HTTP2: &[u8] = b"h2";
 /// The ALPN name of HTTP/1.1.
 pub(super) const ALPN_HTTP1: &[u8] = b"http/1.1";
 
-/// Receives a node's new verifier whenever the node stops trusting a CA.
-pub(super) type CaRemovals = watch::Receiver<Arc<dyn ClientCertVerifier>>;
+/// Receives what a node trusts whenever it removes a CA or its revocation lists change.
+pub(super) type Removals = watch::Receiver<Arc<Trust>>;
 
 /// An established connection.
 ///
-/// A node's TLS connection fails at its next read or write once the CA of the remote certificate
-/// has been removed.
+/// A node's TLS connection fails at its next read or write once the remote certificate has been
+/// revoked, or its CA has been removed.
 #[derive(Debug)]
 pub struct Stream(Inner);
 
 #[derive(Debug)]
 enum Inner {
     Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>, Option<CaRemovals>),
+    Tls(Box<TlsStream<TcpStream>>, Option<Removals>),
 }
 
 trait Io: AsyncRead + AsyncWrite + Unpin {}
@@ -45,7 +44,7 @@ impl Stream {
         Self(Inner::Plain(tcp))
     }
 
-    pub(super) fn tls(tls: TlsStream<TcpStream>, removals: Option<CaRemovals>) -> Self {
+    pub(super) fn tls(tls: TlsStream<TcpStream>, removals: Option<Removals>) -> Self {
         Self(Inner::Tls(Box::new(tls), removals))
     }
 
@@ -98,13 +97,13 @@ impl Stream {
         if let Some(removals) = removals
             && removals.has_changed().unwrap_or(false)
         {
-            let verifier = removals.borrow_and_update().clone();
-            if let Some([leaf, chain @ ..]) = tls.get_ref().1.peer_certificates()
-                && let Err(error) = verifier.verify_client_cert(leaf, chain, UnixTime::now())
+            let trust = removals.borrow_and_update().clone();
+            if let Err(error) =
+                trust.recheck(tls.get_ref().1.peer_certificates().unwrap_or_default())
             {
                 // Later reads and writes must fail too.
                 removals.mark_changed();
-                return Err(io::Error::new(ErrorKind::InvalidData, error));
+                return Err(error);
             }
         }
         Ok(Pin::new(tls as &mut dyn Io))

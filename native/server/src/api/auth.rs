@@ -58,8 +58,10 @@ pub struct Remote {
     pub(crate) presence: Presence,
     /// The common name of its verified certificate.
     pub certificate_name: Option<Name>,
-    /// Whether that certificate could be a node's.
-    pub is_server: bool,
+    /// Whether it could be a node, by its certificate or by the port that it has reached.
+    pub may_be_peer: bool,
+    /// Whether it has reached a port that serves only peers.
+    pub is_at_peer_port: bool,
     /// Whether the client has no certificate, at a node that serves only clients with one or with a
     /// log-in.
     pub must_log_in: bool,
@@ -72,7 +74,8 @@ impl Remote {
             ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             presence: Presence::ALWAYS,
             certificate_name: None,
-            is_server: false,
+            may_be_peer: false,
+            is_at_peer_port: false,
             must_log_in: false,
         };
         extensions.get().unwrap_or(&UNKNOWN)
@@ -106,7 +109,7 @@ pub struct Authenticator {
 impl Authenticator {
     /// Creates the authenticator of `node`.
     pub fn new(node: Arc<LocalNode>) -> Self {
-        let tokens = Tokens::new(node.identity.cluster);
+        let tokens = Tokens::new(node.identity.cluster, node.admission.token_idle_time.as_secs());
         Self { node, passwords: Passwords::default(), tokens, probes: Default::default() }
     }
 
@@ -218,7 +221,8 @@ impl Authenticator {
         // The token for a certificate ends like any other.
         let current = users.user(name).map(|user| user.password_revision);
         let Some(revision) = password_revision.or(current) else { return Secret::default() };
-        let claims = Claims::new(name.clone(), revision, users.generation(), now());
+        let expires_at = now() + self.node.admission.token_lifetime.as_secs();
+        let claims = Claims::new(name.clone(), revision, users.generation(), expires_at);
         self.tokens.sign(key, &claims)
     }
 

@@ -108,8 +108,7 @@ impl AllowedHosts {
     /// [`Error::Denied`] if the origin is not allowed.
     pub fn check_tls_request<B>(&self, request: &Request<B>) -> Result<(), Error> {
         let Some(origin) = single(request.headers(), ORIGIN)? else { return Ok(()) };
-        let authority = request.uri().authority().map(|name| name.as_str().to_ascii_lowercase());
-        let host = authority.or(single(request.headers(), HOST)?);
+        let host = host_of(request)?;
         let is_node = |name: &str| {
             host.as_deref() == Some(name)
                 || self.is_named(name, &[443])
@@ -150,6 +149,16 @@ impl AllowedHosts {
         Err(foreign_origin(&origin))
     }
 
+    /// Checks that the request is for one of the [further names](Self::set_names).
+    ///
+    /// # Errors
+    /// [`Error::Denied`] if it is not.
+    pub fn require_named<B>(&self, request: &Request<B>) -> Result<(), Error> {
+        let is_named = host_of(request)?.is_some_and(|host| self.is_named(&host, &[80]));
+        let reason = "the host is not allowed; use a name from the node's --host-whitelist";
+        is_named.then_some(()).ok_or_else(|| denied(reason))
+    }
+
     fn is_named(&self, authority: &str, default_ports: &[u16]) -> bool {
         let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
         names.iter().any(|pattern| pattern.matches(authority, default_ports))
@@ -168,6 +177,11 @@ fn aliases(address: &str) -> Vec<String> {
     let without_port = hosts.iter().filter(|_| port == 80).map(|host| (*host).to_owned());
     let with_port = hosts.iter().map(|host| format!("{host}:{port}"));
     with_port.chain(without_port).collect()
+}
+
+fn host_of<B>(request: &Request<B>) -> Result<Option<String>, Error> {
+    let authority = request.uri().authority().map(|name| name.as_str().to_ascii_lowercase());
+    Ok(authority.or(single(request.headers(), HOST)?))
 }
 
 /// The lowercased value of a header that may occur at most once.

@@ -3,6 +3,7 @@
 
 mod keys;
 mod preconditions;
+mod probes;
 pub(crate) mod query;
 pub(crate) mod response;
 mod watch;
@@ -21,20 +22,11 @@ use hyper::{Method, Request, StatusCode, Uri};
 use query::unescape;
 use raft_core::bytes::Bytes;
 use raft_core::error::{AuthError, Error};
-use raft_core::raft::readiness::NotReady;
-use raft_core::request::{self, Consistency, Reply};
-use raft_core::store::auth::Caller;
-use raft_core::store::command::Read;
-use raft_core::store::txn::Txn;
+use raft_core::request::{self, Reply};
 use response::{
     HttpResponse, content, error_response, json, not_allowed, or_rejection, unexpected,
 };
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
-
-/// The timeout of a health check. Orchestrators probe about once per second.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// gRPC's status code for an unknown method.
 const GRPC_UNIMPLEMENTED: u16 = 12;
@@ -50,8 +42,10 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         .route("/v1/login", any(log_in))
         .route("/v1/status", read_only(get(status)))
         .route("/metrics", read_only(get(metrics)))
-        .route("/livez", read_only(get(liveness)))
-        .route("/readyz", read_only(get(readiness)))
+        .route("/livez", read_only(get(probes::liveness)))
+        .route("/livez/serializable_read", read_only(get(probes::liveness)))
+        .route("/readyz", read_only(get(probes::readiness)))
+        .route("/readyz/{check}", read_only(get(probes::single_check)))
         .with_state(api)
 }
 
@@ -181,47 +175,6 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
         let weight = weight.trim().strip_prefix("q=").and_then(|weight| weight.parse::<f32>().ok());
         name.trim().eq_ignore_ascii_case("gzip") && weight.is_some_and(|weight| weight > 0.0)
     })
-}
-
-/// `/livez`: whether the driver loop responds.
-async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
-    match timeout(PROBE_TIMEOUT, api.node.inbox.call(Caller::Node, request::Request::Status)).await
-    {
-        Ok(Ok(_)) => json(StatusCode::OK, &serde_json::json!({ "live": true })),
-        _ => {
-            let reason = "the node is not responding; check its standard error";
-            json(
-                StatusCode::SERVICE_UNAVAILABLE,
-                &serde_json::json!({ "live": false, "reason": reason }),
-            )
-        }
-    }
-}
-
-/// `/readyz`: whether the node is [ready](raft_core::raft::readiness), and can serve a linearizable
-/// read. The read comes first, so that the status reflects all that was committed before the probe.
-async fn readiness(State(api): State<Arc<Api>>) -> HttpResponse {
-    let inbox = &api.node.inbox;
-    let read = Read::Txn(Txn::default());
-    let request = request::Request::Read { read, consistency: Consistency::Linearizable };
-    let read = timeout(PROBE_TIMEOUT, inbox.call(Caller::Node, request)).await;
-    let Ok(Ok(Reply::Status(status))) =
-        timeout(PROBE_TIMEOUT, inbox.call(Caller::Node, request::Request::Status)).await
-    else {
-        return not_ready("the node does not respond; see /livez", &[]);
-    };
-    let reasons: Vec<String> = status.not_ready.iter().map(ToString::to_string).collect();
-    match read {
-        _ if !reasons.is_empty() => not_ready(&reasons.join(". "), &status.not_ready),
-        Ok(Ok(_)) => json(StatusCode::OK, &serde_json::json!({ "ready": true })),
-        Ok(Err(error)) => not_ready(&error.to_string(), &[]),
-        Err(_) => not_ready("no quorum confirmed a read within 1 second; see /v1/status", &[]),
-    }
-}
-
-fn not_ready(reason: &str, codes: &[NotReady]) -> HttpResponse {
-    let body = serde_json::json!({ "ready": false, "reason": reason, "not_ready": codes });
-    json(StatusCode::SERVICE_UNAVAILABLE, &body)
 }
 
 #[cfg(test)]

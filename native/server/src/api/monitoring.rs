@@ -10,6 +10,7 @@ use crate::metrics::Metrics;
 use crate::metrics::histogram::Histogram;
 use crate::metrics::requests::Outcome;
 use crate::storage::process;
+use crate::transport::Tls;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeGaugeValue, MetricEncoder, NoLabelSet, text,
@@ -115,15 +116,21 @@ fn diagnostics(api: Arc<Api>, status: Option<Box<Status>>) -> Diagnostics {
 }
 
 fn certificates(api: &Api) -> Vec<CertificateStatus> {
-    let Some(Expiry { certificate, ca }) = api.node.tls.as_deref().map(NodeTls::expiry) else {
-        return Vec::new();
-    };
     let status = |name: &str, validity: Validity| CertificateStatus {
         name: name.to_owned(),
         expires_at: UnixTime(u64::try_from(validity.not_after).unwrap_or(0) * 1_000_000),
         is_due_for_renewal: validity.is_due_for_renewal(),
     };
-    vec![status("node", certificate), status("ca", ca)]
+    let Tls { clients, peers } = &api.node.tls;
+    let peers = peers.as_deref().filter(|_| api.node.has_peer_port);
+    let mut all = Vec::new();
+    for (tls, names) in [(clients.as_deref(), ["node", "ca"]), (peers, ["peer", "peer-ca"])] {
+        if let Some(Expiry { certificate, ca }) = tls.map(NodeTls::expiry) {
+            all.push(status(names[0], certificate));
+            all.extend(ca.map(|ca| status(names[1], ca)));
+        }
+    }
+    all
 }
 
 fn render(api: Arc<Api>, status: Option<Box<Status>>) -> String {

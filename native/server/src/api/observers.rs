@@ -124,6 +124,7 @@ mod tests {
             resources: Default::default(),
             configuration: Configuration::default(),
             followers: Vec::new(),
+            configuration_index: Index(1),
             not_ready: Vec::new(),
             state_check: Default::default(),
         };

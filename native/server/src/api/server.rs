@@ -1,4 +1,4 @@
-//! Serves HTTP/1.1 and HTTP/2 connections on the node's one port.
+//! Serves HTTP/1.1 and HTTP/2 connections on the node's ports.
 //!
 //! They run on a runtime of their own, so that parsing and large responses never delay the replica.
 //! A connection that upgrades to WebSocket moves to the driver's thread, which saves peers and
@@ -17,7 +17,7 @@ mod routes;
 mod stream;
 mod upload;
 
-use crate::api::admission::{self, Channel};
+use crate::api::admission::{Channel, Entrance};
 use crate::api::auth::Remote;
 use crate::api::http::response::{HttpResponse, rejection};
 use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
@@ -131,20 +131,26 @@ impl Server {
             api: api.clone(),
             router: api.router(),
             driver,
-            builder: builder(&api.budget),
+            builder: builder(api),
             throttles: Throttles::default(),
             routes: Routes::new(api.page),
         });
         let _context = http.enter();
         http.spawn(api.budget.clone().run());
-        listener.serve(&api.limits, move |stream, permit| {
-            let (shared, permit) = (shared.clone(), Arc::new(permit));
-            async move {
-                let account = Account::open(&shared.api.budget, permit.usage(), Tenant::NoLogin);
-                let account = CurrentAccount::new(account);
-                let serving =
-                    Box::pin(serve_connection(shared, stream, permit.clone(), account.clone()));
-                permit.unless_evicted(pin!(turns::run(|| account.get(), None, serving))).await;
+        listener.serve(&api.limits, |port| {
+            let (shared, entrance) = (shared.clone(), Entrance::new(port, &api.node.tls));
+            move |stream, permit| {
+                let (shared, entrance, permit) =
+                    (shared.clone(), entrance.clone(), Arc::new(permit));
+                async move {
+                    let account =
+                        Account::open(&shared.api.budget, permit.usage(), Tenant::NoLogin);
+                    let account = CurrentAccount::new(account);
+                    let serving =
+                        serve_connection(shared, entrance, stream, permit.clone(), account.clone());
+                    let serving = turns::run(|| account.get(), None, Box::pin(serving));
+                    permit.unless_evicted(pin!(serving)).await;
+                }
             }
         })?;
         Ok(server)
@@ -179,7 +185,7 @@ fn stream_window(budget: &Budget) -> usize {
     (budget.capacity() / 512).min(STREAM_WINDOW_BYTES_MAX)
 }
 
-fn builder(budget: &Budget) -> auto::Builder<TokioExecutor> {
+fn builder(Api { budget, node, .. }: &Api) -> auto::Builder<TokioExecutor> {
     // A client would wait forever for a stream beyond this limit, so the budget refuses it sooner.
     let streams_max = budget.capacity() / REQUEST_BYTES;
     let window = stream_window(budget) as u32;
@@ -197,7 +203,7 @@ fn builder(budget: &Budget) -> auto::Builder<TokioExecutor> {
         .auto_date_header(false)
         .max_frame_size(frame::PAYLOAD_BYTES_MAX as u32)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
-        .max_concurrent_streams(u32::try_from(streams_max).unwrap_or(u32::MAX))
+        .max_concurrent_streams(streams_max.min(node.admission.streams_max as usize) as u32)
         .max_send_buf_size(SEND_BUFFER_BYTES)
         // The defaults would close the connection of a client that cancels many calls at once.
         .max_pending_accept_reset_streams(streams_max)
@@ -235,10 +241,15 @@ struct Connection {
 /// Performs the TLS handshake if both sides use TLS, and finds out whether HTTP/2 follows.
 ///
 /// A plaintext client of a node with TLS gets this far, so that it can be told what is wrong.
-async fn negotiate(api: &Api, tcp: TcpStream, log: &RefusalLog) -> io::Result<(Stream, bool)> {
+async fn negotiate(
+    api: &Api,
+    entrance: &Entrance,
+    tcp: TcpStream,
+    log: &RefusalLog,
+) -> io::Result<(Stream, bool)> {
     let mut start = [0; 3];
     tcp.peek(&mut start).await?;
-    let Some(tls) = api.node.tls.as_ref().filter(|_| start[0] == TLS_HANDSHAKE) else {
+    let Some(tls) = entrance.tls.as_ref().filter(|_| start[0] == TLS_HANDSHAKE) else {
         return Ok((Stream::plain(tcp), start == *b"PRI"));
     };
     // Nagle's algorithm would delay the handshake.
@@ -255,6 +266,7 @@ async fn negotiate(api: &Api, tcp: TcpStream, log: &RefusalLog) -> io::Result<(S
 /// Serves an accepted connection until it closes or is upgraded to WebSocket.
 async fn serve_connection(
     shared: Arc<Shared>,
+    entrance: Entrance,
     stream: TcpStream,
     permit: Arc<ConnectionPermit>,
     account: CurrentAccount,
@@ -262,19 +274,21 @@ async fn serve_connection(
     let limits = &shared.api.limits;
     let Ok(address) = stream.peer_addr() else { return };
     let log = RefusalLog { throttles: shared.throttles.clone(), client: address };
-    let negotiated = timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, stream, &log)).await;
+    let negotiated =
+        timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, &entrance, stream, &log)).await;
     let Ok(Ok((stream, is_http2))) = negotiated else { return };
     // A gRPC client keeps using a node for as long as it can connect, whatever errors it gets.
     if is_http2 && shared.api.node.is_unavailable() {
         return;
     }
-    let channel = Channel::of(&stream);
+    let channel = Channel::of(&stream, &entrance);
     let filter = is_http2.then(|| Http2Filter::new(log.clone()));
     let Ok(stream) = SharedStream::new(stream, filter, permit.usage().clone()) else { return };
     let remote = channel.remote(&shared.api, address.ip(), stream.presence());
     account.switch(shared.api.tenant(&remote.caller()).0, &permit);
     // gRPC clients send the HTTP/2 preface at once, but may make their first call much later.
-    let is_grpc_client = is_http2 && admission::check(&shared.api, &channel, CLIENT_PATH).is_ok();
+    let is_grpc_client =
+        is_http2 && channel.check(&shared.api, "/etcdserverpb.KV/Range", true).is_ok();
     if is_grpc_client {
         permit.admit_as_client();
     }

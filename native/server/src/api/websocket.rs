@@ -7,6 +7,7 @@
 
 mod codec;
 
+use crate::api::admission::wrong_port;
 use crate::api::auth::Remote;
 use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
@@ -18,6 +19,7 @@ use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, 
 use crate::inbox::{Format, Inbound, Ready, Responder, WatchStream, Watched};
 use crate::metrics::requests::{Outcome, Series};
 use crate::net::limits::{ConnectionPermit, InUse};
+use crate::options::Traffic;
 use crate::transport::PEER_PATH;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, SinkExt, StreamExt};
@@ -343,9 +345,18 @@ impl<'a> Connection<'a> {
             }
             Frame::LogIn(credentials) => return Box::pin(self.log_in(socket, credentials)).await,
             // Nodes ask each other for the configuration, and are not users.
-            Frame::Request { id, request: request @ Request::Status } if self.remote.is_server => {
+            Frame::Request { id, request: request @ Request::Status }
+                if self.remote.may_be_peer =>
+            {
                 let response = Box::pin(self.api.node.inbox.call(Caller::Node, request)).await;
                 return self.feed(socket, &Frame::Response { id, response }).await;
+            }
+            // A follower relays these two to its leader, with the token of its own client.
+            Frame::Request {
+                request: Request::Change { .. } | Request::Transfer { .. }, ..
+            } => frame,
+            _ if self.remote.is_at_peer_port => {
+                return Err(ConnectionError::Protocol(wrong_port(Traffic::Peers)));
             }
             frame => frame,
         };

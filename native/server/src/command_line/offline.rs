@@ -1,16 +1,16 @@
 //! The subcommands of `raft-kv` that work on files while no node runs: `export`, `restore` and
 //! `inspect`.
 
+use super::restore_target::{Target, TargetArgs};
 use crate::backup::{REVISION_BUMP, Source, Summary};
 use crate::error::StartupError;
 use crate::node::bootstrap::random;
 use crate::progress::{Progress, Size};
 use crate::storage::backup::{self, PartialBackup, Verified};
 use crate::storage::identity::{Identity, Origin};
-use crate::storage::{export, restore};
+use crate::storage::{etcd_directory, export, restore};
 use clap::{Args, Subcommand};
 use raft_core::id::{Incarnation, NodeId};
-use raft_net::address::Addresses;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -27,6 +27,8 @@ Examples:
   On each machine, with the same file and list, and its own --id:
     raft-kv restore monday.backup --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data
     raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data --no-bootstrap
+  For a node that runs with etcd's flags, with the values of those flags:
+    raft-kv restore etcd.db --name db1 --initial-cluster db1=https://db1:2380,... --data-dir data
 The result is a new cluster, which never exchanges data with the old one. Stop the old one first.
 To replace one node of a working cluster, do not restore: start it with an empty directory.";
 
@@ -71,15 +73,8 @@ pub(crate) enum Command {
 pub(crate) struct Restore {
     /// The backup file, the same on every node
     file: PathBuf,
-    /// This node's id: its 1-based position in --cluster
-    #[arg(long, value_name = "N")]
-    id: u64,
-    /// The members of the new cluster, the same list on every node
-    #[arg(long, value_name = "HOST:PORT,...")]
-    cluster: Addresses,
-    /// The directory to create, which must be missing or empty [default: ./raft-data/node-N]
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Add N to the revision and compact the history, so that clients never see the revision go
     /// back; the same on every node. Double it each time that you restore the same file or an older
     /// one again. 0 keeps the revision and the history, and is safe only if nothing was written
@@ -202,22 +197,15 @@ fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report 
 
 impl Restore {
     fn run(self, progress: &Progress) -> Result<Report, StartupError> {
-        let Self { file, id, cluster: Addresses(addresses), data_dir, bump_revision, .. } = self;
-        let (nodes, list) = (addresses.len(), addresses.join(","));
-        if !(1..=nodes as u64).contains(&id) {
-            return Err(StartupError::usage(format!(
-                "--id {id} is outside the list of {nodes} addresses; give a number from 1 to \
-                 {nodes}"
-            )));
-        }
-        let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
+        let Self { file, bump_revision, .. } = self;
+        let Target { id, addresses, token, data_dir, runs_as_etcd } = self.target.resolve()?;
         restore::check_target(&data_dir)?;
         let (mut backup, verified) = backup::read(&file, progress)?;
         if self.disable_auth {
             backup.disable_auth();
         }
         let Summary { revision: backup_revision, keys, leases, .. } = backup.summary();
-        let restored = backup.restore(verified.checksum, &addresses, bump_revision);
+        let restored = backup.restore(verified.checksum, &addresses, token.as_ref(), bump_revision);
         let (cluster, snapshot) = restored.ok_or_else(|| {
             StartupError::usage(format!(
                 "revision {backup_revision} cannot be raised by {bump_revision}; give a smaller \
@@ -232,17 +220,23 @@ impl Restore {
             salt: random()? as u32,
             starts: 0,
             segment: 1,
-            origin: Origin::Bootstrapped(addresses),
+            origin: Origin::Bootstrapped(addresses.clone()),
         };
         restore::create(&data_dir, &identity, snapshot, progress)?;
 
-        let dir = data_dir.display();
+        let (dir, list) = (data_dir.display(), addresses.join(","));
+        let start = if runs_as_etcd {
+            etcd_directory::keep_etcd_out(&data_dir);
+            format!("  raft-kv etcd --data-dir {dir}")
+        } else {
+            format!("  raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap")
+        };
         let mut lines = vec![
             format!("Restored {keys} keys and {leases} leases into {dir}"),
             format!("  Cluster:     {cluster}, which must be the same on every node"),
             format!("  Revision:    {revision} ({backup_revision} in the backup)"),
             "Stop the old cluster, then start this node with its usual options and:".to_owned(),
-            format!("  raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap"),
+            start,
         ];
         lines.push(format!(
             "If you restore this file or an older one later, give a --bump-revision above the \

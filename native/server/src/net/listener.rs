@@ -1,8 +1,9 @@
-//! The node's single TCP port, shared by clients and peers.
+//! The node's TCP ports. By default there is one, shared by clients and peers.
 
 use crate::descriptors;
 use crate::error::StartupError;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit};
+use crate::options::Port;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -23,25 +24,26 @@ const BACKLOG: u32 = 4_096;
 /// How long requests in flight may take to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A port that is bound at startup, but listened on only once the node serves.
+/// Ports that are bound at startup, but listened on only once the node serves.
 ///
 /// In between, connections are refused immediately, so nodes that start together do not wait for
 /// each other's startup probes.
 #[derive(Debug)]
-pub struct Listener {
-    address: String,
+pub struct Listener(Vec<Sockets>);
+
+/// A socket for every local address that a port's host resolves to.
+#[derive(Debug)]
+struct Sockets {
+    port: Port,
     /// Bound, not yet listening.
     bound: Vec<TcpSocket>,
     /// Kept as standard sockets, because they outlive the runtime of one incarnation.
     listening: Vec<TcpListener>,
 }
 
-impl Listener {
-    /// Binds every local address that `address` resolves to.
-    ///
-    /// # Errors
-    /// The host does not resolve, the port is in use, or no address can be bound.
-    pub fn bind(address: &str) -> Result<Self, StartupError> {
+impl Sockets {
+    fn bind(port: &Port) -> Result<Self, StartupError> {
+        let address = &port.address;
         let resolved = address.to_socket_addrs().map_err(|error| {
             StartupError::other(format!("cannot resolve {address} ({error}); check the host name"))
         })?;
@@ -59,51 +61,68 @@ impl Listener {
         // One address is enough: `localhost` may resolve to ::1 on a machine without IPv6.
         match failure {
             Some(error) if bound.is_empty() => Err(cannot_listen(address, &error)),
-            _ => Ok(Self { address: address.to_owned(), bound, listening: Vec::new() }),
+            _ => Ok(Self { port: port.clone(), bound, listening: Vec::new() }),
         }
     }
 
-    /// Whether only loopback addresses are bound.
-    pub fn is_loopback_only(&self) -> bool {
+    fn is_loopback_only(&self) -> bool {
         let bound = self.bound.iter().map(TcpSocket::local_addr);
         let mut addresses = bound.chain(self.listening.iter().map(TcpListener::local_addr));
         addresses.all(|address| address.is_ok_and(|address| address.ip().is_loopback()))
     }
+}
 
-    /// Accepts connections on the current runtime, and spawns `handler` for each.
+impl Listener {
+    /// Binds `ports`.
     ///
     /// # Errors
-    /// The port cannot be listened on.
+    /// A host does not resolve, a port is in use, or none of its addresses can be bound.
+    pub fn bind(ports: &[Port]) -> Result<Self, StartupError> {
+        ports.iter().map(Sockets::bind).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Whether only loopback addresses are bound for `port`.
+    pub fn is_loopback_only(&self, port: &Port) -> bool {
+        self.0.iter().any(|sockets| sockets.port == *port && sockets.is_loopback_only())
+    }
+
+    /// Accepts connections on the current runtime, and spawns its port's handler for each.
+    ///
+    /// # Errors
+    /// A port cannot be listened on.
     pub fn serve<H, F>(
         &mut self,
         limits: &Arc<ConnectionLimits>,
-        handler: H,
+        handler_for: impl Fn(&Port) -> H,
     ) -> Result<(), StartupError>
     where
-        H: Fn(TcpStream, ConnectionPermit) -> F + Clone + Send + 'static,
+        H: Fn(TcpStream, ConnectionPermit) -> F + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        let failed = |error: io::Error| match error.kind() {
-            io::ErrorKind::AddrInUse => port_in_use(&self.address),
-            _ => cannot_listen(&self.address, &error),
-        };
-        for socket in self.bound.drain(..) {
-            let listener = socket.listen(BACKLOG).and_then(tokio::net::TcpListener::into_std);
-            self.listening.push(listener.map_err(failed)?);
-        }
-        for listener in &self.listening {
-            let listener = listener.try_clone().and_then(tokio::net::TcpListener::from_std);
-            tokio::spawn(accept_loop(listener.map_err(failed)?, limits.clone(), handler.clone()));
+        for Sockets { port, bound, listening } in &mut self.0 {
+            let failed = |error: io::Error| match error.kind() {
+                io::ErrorKind::AddrInUse => port_in_use(&port.address),
+                _ => cannot_listen(&port.address, &error),
+            };
+            for socket in bound.drain(..) {
+                let listener = socket.listen(BACKLOG).and_then(tokio::net::TcpListener::into_std);
+                listening.push(listener.map_err(failed)?);
+            }
+            for listener in listening {
+                let listener = listener.try_clone().and_then(tokio::net::TcpListener::from_std);
+                let listener = listener.map_err(failed)?;
+                tokio::spawn(accept_loop(listener, limits.clone(), handler_for(port)));
+            }
         }
         Ok(())
     }
 
-    /// Lets the port close as soon as the tasks that accept connections have ended.
+    /// Lets the ports close as soon as the tasks that accept connections have ended.
     pub fn stop_listening(&mut self) {
-        self.listening.clear();
+        self.0.clear();
     }
 
-    /// Closes the port, so that new clients fail over at once, and waits up to 2 s for the
+    /// Closes the ports, so that new clients fail over at once, and waits up to 2 s for the
     /// requests in flight.
     pub async fn close(&mut self, limits: &ConnectionLimits) {
         self.stop_listening();
@@ -155,7 +174,7 @@ fn port_in_use(address: &str) -> StartupError {
 
 fn cannot_listen(address: &str, error: &io::Error) -> StartupError {
     StartupError::other(format!(
-        "cannot listen on {address} ({error}); give --bind an address of this machine, such as \
-         0.0.0.0:8001"
+        "cannot listen on {address} ({error}); give --bind, or the flag that names it, an address \
+         of this machine, such as 0.0.0.0:8001"
     ))
 }

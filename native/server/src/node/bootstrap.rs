@@ -14,8 +14,8 @@
 //! the peers.
 
 use crate::error::StartupError;
-use crate::node::restored;
-use crate::options::{BootstrapMode, NodeOptions};
+use crate::node::{by_address, restored};
+use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::storage::identity::{Identity, Origin};
 use crate::storage::recovery::{self, Content, Inspected, Opened};
 use crate::storage::{diverged, superseded};
@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The timeout for each `--join` address when discovering the cluster.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delay before probing again if a peer reports that this node's id is in use. The previous
 /// process may have been killed a moment ago.
@@ -41,6 +41,8 @@ const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The result of a successful bootstrap.
 #[derive(Debug)]
 pub(crate) struct Bootstrapped {
+    /// The options, with the node's id [resolved](by_address::resolve).
+    pub options: NodeOptions,
     /// The data directory and the recovered state.
     pub opened: Opened,
     /// Identifies this process in its hellos.
@@ -89,9 +91,10 @@ pub(crate) async fn bootstrap(
     let inspected = recovery::inspect(&options.data_dir)?;
     inspected.check_cluster_version(options.versions.cluster)?;
     inspected.check_commands()?;
+    let options = &by_address::resolve(options, connect, &inspected).await?;
     let expected_cluster = match &options.mode {
-        BootstrapMode::InitialMember(addresses) => Some(cluster_at(addresses, &inspected)),
-        BootstrapMode::Join(_) => None,
+        BootstrapMode::InitialMember(addresses) => Some(cluster_at(options, addresses, &inspected)),
+        BootstrapMode::Join(_) | BootstrapMode::ByAddress(_) => None,
     };
     inspected.check_owner(options.id, expected_cluster)?;
     let known = KnownCluster::discover(options, connect, &inspected).await?;
@@ -114,6 +117,13 @@ pub(crate) async fn bootstrap(
         Content::Intact(_) => data_loss.map(|loss| loss.reason.clone()),
         Content::Empty => None,
     };
+    // No other member could refill a node that has no address to join at.
+    if let (Some(reason), BootstrapMode::Join(addresses)) = (&data_loss, &options.mode)
+        && addresses.is_empty()
+        && peers.is_empty()
+    {
+        return Err(inspected.sole_member_error(reason));
+    }
     let random_start = random()? as u32;
     let deadline = Instant::now() + SILENCE_TIMEOUT;
     let (identity, start) = loop {
@@ -124,7 +134,7 @@ pub(crate) async fn bootstrap(
         let hello = hello(&identity, start, &options.address, options.id, false, options.versions);
         let responses = probe_peers(&hello, &peers, connect).await;
         if restored.is_none() && inspected.has_no_log() {
-            restored = restored::among_peers(cluster, &options.mode, &responses);
+            restored = restored::among_peers(cluster, options, &responses);
             if restored.is_some() {
                 data_loss = inspected.cluster().map(|_| restored::REASON.to_owned());
                 continue;
@@ -180,7 +190,14 @@ pub(crate) async fn bootstrap(
         }
     };
     let warning = warning.or_else(|| opened.repair.clone());
-    Ok(Bootstrapped { opened, start, peers, addresses: known.addresses, warning })
+    Ok(Bootstrapped {
+        options: options.clone(),
+        opened,
+        start,
+        peers,
+        addresses: known.addresses,
+        warning,
+    })
 }
 
 impl KnownCluster {
@@ -200,7 +217,7 @@ impl KnownCluster {
                 (None, BootstrapMode::InitialMember(addresses)) => {
                     (1..).map(NodeId).zip(addresses.iter().cloned()).collect()
                 }
-                (None, BootstrapMode::Join(_)) => recovered
+                (None, _) => recovered
                     .identity
                     .initial_members()
                     .map(|(id, address)| (id, address.to_owned()))
@@ -216,11 +233,12 @@ impl KnownCluster {
         }
         match &options.mode {
             BootstrapMode::InitialMember(addresses) => Ok(Self {
-                cluster: cluster_at(addresses, inspected),
+                cluster: cluster_at(options, addresses, inspected),
                 members: (1..).map(NodeId).zip(addresses.iter().cloned()).collect(),
                 addresses: addresses.clone(),
             }),
-            BootstrapMode::Join(addresses) => {
+            BootstrapMode::Join(addresses)
+            | BootstrapMode::ByAddress(InitialCluster { addresses, .. }) => {
                 let (cluster, configuration) = fetch_configuration(addresses, connect).await?;
                 check_id_and_address(options, &configuration)?;
                 let members = members_of(&configuration);
@@ -234,8 +252,8 @@ impl KnownCluster {
 
 /// The cluster that `--cluster` names: the directory's, if that was bootstrapped or restored at
 /// `addresses`, and otherwise a new one.
-fn cluster_at(addresses: &[String], inspected: &Inspected) -> ClusterId {
-    let new = ClusterId::of(addresses);
+fn cluster_at(options: &NodeOptions, addresses: &[String], inspected: &Inspected) -> ClusterId {
+    let new = options.cluster_id(addresses);
     inspected.cluster().filter(|own| own.has_same_addresses(new)).unwrap_or(new)
 }
 
@@ -325,14 +343,14 @@ fn identity(
     let origin = match (&inspected.content, &options.mode, data_loss) {
         // The node joins a restored cluster, which it must not bootstrap again.
         (_, BootstrapMode::InitialMember(addresses), _)
-            if cluster != cluster_at(addresses, inspected) =>
+            if cluster != cluster_at(options, addresses, inspected) =>
         {
             Origin::Joined
         }
         (Content::Intact(recovered), BootstrapMode::InitialMember(addresses), None)
             if is_marked
                 && recovered.identity.segment == 0
-                && cluster == ClusterId::of(addresses) =>
+                && cluster == options.cluster_id(addresses) =>
         {
             let origin = Origin::Bootstrapped(addresses.clone());
             return Ok(Identity { origin, ..recovered.identity.clone().started() });

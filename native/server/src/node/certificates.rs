@@ -2,8 +2,11 @@
 
 use crate::error::StartupError;
 use crate::node::control::BLOCKING_TIMEOUT;
-use raft_net::certificates::CertificatePaths;
-use raft_net::tls::{Expiry, NodeTls, PemFiles, TlsError};
+use crate::options::NodeOptions;
+use crate::transport::Tls;
+use futures_util::future::join_all;
+use raft_net::certificates::TlsOptions;
+use raft_net::tls::{Expiry, NodeFiles, NodeTls, TlsError};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -23,29 +26,47 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// A node's certificates, and the thread that keeps them current. That thread also runs the node's
 /// outbound handshakes. Dropping this stops it.
 pub(super) struct Certificates {
-    pub(super) tls: Arc<NodeTls>,
+    pub(super) tls: Tls,
     reloader: AbortHandle,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Certificates {
-    /// Loads the certificates of the node at `address`. `requests` asks for a reload at once.
+    /// Loads the node's certificates. `requests` asks for a reload at once.
     ///
     /// # Errors
     /// The certificates are unusable, or no thread can be started.
     pub(super) fn start(
-        paths: &CertificatePaths,
-        address: &str,
+        options: &NodeOptions,
         requests: Arc<Notify>,
     ) -> Result<Self, StartupError> {
         let unusable = |TlsError(message)| StartupError::other(message);
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(StartupError::cannot_start)?;
-        let files = paths.read_for_node().map_err(unusable)?;
-        let tls =
-            Arc::new(NodeTls::new(&files, address, runtime.handle().clone()).map_err(unusable)?);
-        let reloader = Reloader { paths: paths.clone(), tls: tls.clone(), files, logged: None };
-        let task = runtime.spawn(reloader.run(requests));
+        let mut reloaders = Vec::new();
+        let mut load = |options: &Option<TlsOptions>, peer_address| {
+            let Some(options) = options.clone() else { return Ok(None) };
+            let (files, runtime) = (options.read()?, runtime.handle().clone());
+            let tls = Arc::new(NodeTls::new(&files, &options.policy, peer_address, runtime)?);
+            let (logged, warned_at) = (None, None);
+            reloaders.push(Reloader { options, tls: tls.clone(), files, logged, warned_at });
+            Ok(Some(tls))
+        };
+        let address = Some(options.address.as_str());
+        let tls = if options.has_peer_port() {
+            let clients = load(&options.tls, None).map_err(unusable)?;
+            Tls { clients, peers: load(&options.peer_tls, address).map_err(unusable)? }
+        } else {
+            let shared = load(&options.tls, address).map_err(unusable)?;
+            Tls { clients: shared.clone(), peers: shared }
+        };
+        let task = runtime.spawn(async move {
+            loop {
+                // Waiting first also keeps warnings out of the output of a refused start.
+                let is_requested = timeout(POLL_INTERVAL, requests.notified()).await.is_ok();
+                join_all(reloaders.iter_mut().map(|it| it.poll(is_requested))).await;
+            }
+        });
         let reloader = task.abort_handle();
         let thread = thread::Builder::new().name("tls".to_owned()).spawn(move || {
             let _ = runtime.block_on(task);
@@ -63,41 +84,38 @@ impl Drop for Certificates {
 }
 
 struct Reloader {
-    paths: CertificatePaths,
+    options: TlsOptions,
     tls: Arc<NodeTls>,
     /// The contents in use.
-    files: PemFiles,
+    files: NodeFiles,
     /// Why the files on disk are not in use, if that has been logged.
     logged: Option<TlsError>,
+    /// When the last warning about an expiry was logged.
+    warned_at: Option<Instant>,
 }
 
 impl Reloader {
-    async fn run(mut self, requests: Arc<Notify>) {
-        let mut warned_at: Option<Instant> = None;
-        loop {
-            // Waiting first also keeps warnings out of the output of a refused start.
-            let is_requested = timeout(POLL_INTERVAL, requests.notified()).await.is_ok();
-            match self.reload(is_requested).await {
-                Ok(()) => self.logged = None,
-                Err(reason) if !is_requested && self.logged.as_ref() == Some(&reason) => {}
-                Err(reason) => {
-                    warn!("cannot reload the certificates, so the old ones stay in use: {reason}");
-                    self.logged = Some(reason);
-                }
+    async fn poll(&mut self, is_requested: bool) {
+        match self.reload(is_requested).await {
+            Ok(()) => self.logged = None,
+            Err(reason) if !is_requested && self.logged.as_ref() == Some(&reason) => {}
+            Err(reason) => {
+                warn!("cannot reload the certificates, so the old ones stay in use: {reason}");
+                self.logged = Some(reason);
             }
-            if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
-                && warn_of_expiry(self.tls.expiry())
-            {
-                warned_at = Some(Instant::now());
-            }
+        }
+        if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+            && warn_of_expiry(self.tls.expiry())
+        {
+            self.warned_at = Some(Instant::now());
         }
     }
 
     async fn reload(&mut self, is_requested: bool) -> Result<(), TlsError> {
-        let paths = self.paths.clone();
+        let options = self.options.clone();
         // A directory that is swapped during a read yields a mix of both versions, so two reads
         // must agree. Otherwise the next poll tries again.
-        let read = move || Some(paths.read_for_node()).filter(|it| *it == paths.read_for_node());
+        let read = move || Some(options.read()).filter(|it| *it == options.read());
         // A slow file system must not hold up the handshakes on this thread.
         let Ok(Some(files)) = spawn_blocking(read).await else { return Ok(()) };
         let files = files?;
@@ -114,11 +132,12 @@ impl Reloader {
 /// Logs each certificate that is due for renewal. Returns whether there was one.
 fn warn_of_expiry(Expiry { certificate, ca }: Expiry) -> bool {
     let all = [
-        (certificate, "this node's certificate", "renew it with raft-cli certs node"),
+        (Some(certificate), "this node's certificate", "renew it with raft-cli certs node"),
         (ca, "a trusted CA", "replace it as docs/operations.md describes"),
     ];
     let mut is_any_due = false;
-    for (validity, what, advice) in all.into_iter().filter(|(it, ..)| it.is_due_for_renewal()) {
+    for (validity, what, advice) in all {
+        let Some(validity) = validity.filter(|it| it.is_due_for_renewal()) else { continue };
         let at = validity.expires_at();
         if validity.remaining_seconds() < 0 {
             error!("{what} expired at {at}; {advice}");

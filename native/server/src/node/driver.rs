@@ -302,9 +302,11 @@ impl Driver {
         {
             let auth = self.replica.store().auth();
             let lacks_password = auth.user(ROOT).is_some_and(|root| root.password_hash.is_none());
-            if lacks_password && self.node.tls.is_none() && !auth.is_enabled() {
-                let reason = "root could not log in, because it has no password and the node has \
-                              no TLS; run raft-cli user passwd root first";
+            let has_certificates =
+                self.node.tls.clients.is_some() && self.node.admission.certificates_name_users;
+            if lacks_password && !has_certificates && !auth.is_enabled() {
+                let reason = "root could not log in, because it has no password and the node takes \
+                              no certificates; run raft-cli user passwd root first";
                 return Err(Error::Invalid { reason: reason.to_owned() });
             }
             *token_key = Secret::new(random_bytes::<32>());
@@ -426,7 +428,7 @@ impl Driver {
     fn adopt_configuration(&mut self, configuration: &Configuration) {
         let Identity { node, incarnation, .. } = self.node.identity;
         self.links.set_members(configuration);
-        let addresses = configuration.members.values().map(|member| &member.address);
+        let addresses = configuration.client_addresses().map(|(_, address)| address);
         if !configuration.members.is_empty() {
             self.api.hosts.set_members(addresses);
         }

@@ -4,7 +4,7 @@
 //! data, or was not restored, learns the ID from its peers. It then waits to be admitted like any
 //! other new incarnation, and neither votes nor bootstraps a cluster of its own.
 
-use crate::options::BootstrapMode;
+use crate::options::{BootstrapMode, NodeOptions};
 use crate::transport::LocalNode;
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Index};
@@ -16,9 +16,9 @@ use std::future::pending;
 pub(super) const REASON: &str = "it has no log, and the other members were restored from a backup";
 
 /// Whether `cluster` was restored at the addresses of `--cluster`.
-fn is_restored(cluster: ClusterId, mode: &BootstrapMode) -> bool {
-    let BootstrapMode::InitialMember(addresses) = mode else { return false };
-    let unrestored = ClusterId::of(addresses);
+fn is_restored(cluster: ClusterId, options: &NodeOptions) -> bool {
+    let BootstrapMode::InitialMember(addresses) = &options.mode else { return false };
+    let unrestored = options.cluster_id(addresses);
     cluster != unrestored && cluster.has_same_addresses(unrestored)
 }
 
@@ -26,7 +26,7 @@ fn is_restored(cluster: ClusterId, mode: &BootstrapMode) -> bool {
 /// its startup probe. `None` if the peers belong to none, or to several.
 pub(super) fn among_peers(
     own: ClusterId,
-    mode: &BootstrapMode,
+    options: &NodeOptions,
     responses: &[Result<(), Error>],
 ) -> Option<ClusterId> {
     let clusters = responses.iter().filter_map(|response| match response {
@@ -34,18 +34,18 @@ pub(super) fn among_peers(
         Err(Error::ClusterMismatch { have, .. }) => Some(*have),
         Err(_) => None,
     });
-    let mut restored = clusters.filter(|cluster| is_restored(*cluster, mode));
+    let mut restored = clusters.filter(|cluster| is_restored(*cluster, options));
     let first = restored.next()?;
     (first != own && restored.all(|other| other == first)).then_some(first)
 }
 
 /// Resolves when a member of a restored cluster dials this node while its log is empty. That
 /// happens if the node started first.
-pub(super) async fn dialed_by(node: &LocalNode, mode: &BootstrapMode) -> ClusterId {
+pub(super) async fn dialed_by(node: &LocalNode, options: &NodeOptions) -> ClusterId {
     let mut rejected = node.rejected_cluster.subscribe();
-    while !is_restored(node.identity.cluster, mode) && rejected.changed().await.is_ok() {
+    while !is_restored(node.identity.cluster, options) && rejected.changed().await.is_ok() {
         let cluster = *rejected.borrow_and_update();
-        if is_restored(cluster, mode) {
+        if is_restored(cluster, options) {
             match node.inbox.call(Caller::Node, Request::Status).await {
                 Ok(Reply::Status(status)) if status.last_index == Index(0) => return cluster,
                 _ => break,

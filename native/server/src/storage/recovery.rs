@@ -22,7 +22,7 @@ use crate::error::StartupError;
 use crate::storage::datadir::{DataDir, io_error, retry_if_full};
 use crate::storage::identity::{Identity, IdentityError, VERSION};
 use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
-use crate::storage::restore;
+use crate::storage::{etcd_directory, restore};
 use listing::Listing;
 use raft_core::error::ConfChangeError;
 use raft_core::id::{ClusterId, NodeId};
@@ -96,6 +96,7 @@ pub fn inspect(path: &Path) -> Result<Inspected, StartupError> {
     let (dir, listing) = if is_missing {
         (None, Listing::default())
     } else {
+        etcd_directory::check(path)?;
         let dir = DataDir::lock(path)?;
         restore::check_finished(path)?;
         let listing = Listing::read(path).map_err(|error| io_error("read", path, &error))?;
@@ -303,7 +304,8 @@ impl Inspected {
         corruption_error(
             &self.path,
             reason,
-            "if other nodes have joined, start it with --join and the address of one",
+            "if other nodes have joined, start it with --join and the address of one, or list them \
+             in --initial-cluster",
         )
     }
 }

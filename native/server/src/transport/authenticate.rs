@@ -23,7 +23,7 @@ use std::time::Duration;
 /// How long other members have to report their configuration. The peer is waiting meanwhile.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Checks the certificate of an inbound peer connection. Passes if this node does not use TLS.
+/// Checks the certificate of an inbound peer connection. The gate has checked its key usages.
 ///
 /// # Errors
 /// [`Error::Denied`] if the certificate does not prove that the remote side is `peer`.
@@ -32,19 +32,19 @@ pub(crate) async fn check_peer(
     peer: &PeerId,
     certificate: Option<RemoteCertificate>,
 ) -> Result<(), Error> {
-    if node.tls.is_none() {
+    if node.tls.peers.is_none() || !node.admission.checks_peer_hosts {
         return Ok(());
     }
     let PeerId { node: id, address, .. } = peer;
     let denied = |reason| Err(Error::Denied { reason });
-    let Some(certificate) = certificate.filter(|it| it.is_server_at(address)) else {
+    let Some(certificate) = certificate.filter(|it| it.is_valid_at(address)) else {
         return denied(format!(
             "the certificate is not that of a node at {address}; issue one with raft-cli certs node"
         ));
     };
     let members = known_members(node).await;
     let is_accepted = match members.get(id) {
-        Some(listed) => certificate.is_server_at(listed),
+        Some(listed) => certificate.is_valid_at(listed),
         None => certificate.has_node_unit(),
     };
     if is_accepted || is_listed_elsewhere(node, &members, *id, &certificate).await {
@@ -74,7 +74,7 @@ async fn is_listed_elsewhere(
     id: NodeId,
     certificate: &RemoteCertificate,
 ) -> bool {
-    let options = node.connect_options();
+    let options = node.tls.connect_options();
     let mut addresses: BTreeSet<&String> =
         members.values().chain(&node.startup_addresses).collect();
     addresses.remove(&node.address);
@@ -86,7 +86,7 @@ async fn is_listed_elsewhere(
         if let Ok((welcome, status)) = lookup
             && welcome.cluster == node.identity.cluster
             && let Some(member) = status.configuration.members.get(&id)
-            && certificate.is_server_at(&member.address)
+            && certificate.is_valid_at(&member.address)
         {
             return true;
         }

@@ -287,7 +287,7 @@ async fn dial_at(
         Ok(connected) => connected.map_err(LinkError::network)?,
         Err(_) => return Err(LinkError::network("connect timed out")),
     };
-    let (hello, options) = (node.hello(to, bulk), node.connect_options());
+    let (hello, options) = (node.hello(to, bulk), node.tls.connect_options());
     match timeout(HANDSHAKE_TIMEOUT, send_hello(hello, address, &options, stream)).await {
         Err(_) => Err(LinkError::network("handshake timed out")),
         Ok(Err(error)) => Err(error.into()),
@@ -443,6 +443,7 @@ pub(super) fn is_bulk(envelope: &Envelope) -> bool {
         },
         PeerBody::Forwarded { .. }
         | PeerBody::Subscribe
+        | PeerBody::Profile(_)
         | PeerBody::Quota(_)
         | PeerBody::StateCheck(_) => false,
     }

@@ -67,8 +67,13 @@ impl Links {
             }
             match self.links.get_mut(&member.id) {
                 Some(link) if link.address == member.address => link.expires_at = None,
-                _ => {
+                previous => {
                     let link = Link::start(&self.node, member.id, &member.address, None);
+                    // A member runs at its old address until it restarts, and the change of its
+                    // address may need its acknowledgement to commit.
+                    if let Some(previous) = previous {
+                        link.advertised.send_replace(previous.advertised.borrow().clone());
+                    }
                     self.links.insert(member.id, link);
                 }
             }

@@ -10,7 +10,7 @@
 //! `timestamp`, `level`, `message`, `target` and the event's fields. The transcript's lines have
 //! the target `transcript`, and `RUST_LOG` does not filter them.
 
-use raft_server::command_line::LogFormat;
+use raft_server::command_line::{LogFormat, Logging};
 use serde_json::json;
 use std::fmt;
 use std::io::{self, Write};
@@ -60,7 +60,8 @@ impl Console {
     ///
     /// # Errors
     /// The thread cannot be spawned, or the process already has a subscriber.
-    pub(crate) fn start(format: LogFormat) -> io::Result<Self> {
+    pub(crate) fn start(logging: &Logging) -> io::Result<Self> {
+        let format = logging.format;
         let (queue, outputs) = sync_channel(QUEUED_LINES_MAX);
         thread::Builder::new().name("console".to_owned()).spawn(move || print_all(&outputs))?;
         let console = Self { queue, format };
@@ -69,7 +70,7 @@ impl Console {
             std::panic::set_hook(Box::new(|panic| print_fatal(panic.to_string())));
         }
 
-        let directives = std::env::var("RUST_LOG").unwrap_or_default();
+        let directives = std::env::var("RUST_LOG").unwrap_or_else(|_| logging.level.to_string());
         let (filter, error) = match parse_filter(&directives) {
             Ok(filter) => (filter, None),
             Err(error) => (Targets::new().with_default(Level::INFO), Some(error)),
@@ -78,6 +79,9 @@ impl Console {
             .map_err(io::Error::other)?;
         if let Some(error) = error {
             warn!("ignoring RUST_LOG={directives}: {error}");
+        }
+        for notice in &logging.notices {
+            warn!("{notice}");
         }
         Ok(console)
     }

@@ -49,8 +49,8 @@ async fn run() -> Result<(), StartupError> {
             Ok(())
         }
         Parsed::Task(task) => task.run(),
-        Parsed::Run(options, format) => {
-            let console = Console::start(format).map_err(StartupError::cannot_start)?;
+        Parsed::Run(options, logging) => {
+            let console = Console::start(&logging).map_err(StartupError::cannot_start)?;
             let result = serve(*options, console.clone()).await;
             console.flush();
             result

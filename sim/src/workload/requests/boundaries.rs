@@ -68,10 +68,11 @@ impl Generator<'_> {
         let address = self.random.pick(&["", "!:~", "a b:1", "é:1", "\x7f", &long, &long]).into();
         let [id, node] = [(); 2].map(|()| NodeId(self.random.pick(&[0, 1, 2, 99, u64::MAX])));
         let member = Member { id, address, incarnation: Incarnation(self.extreme()) };
-        let change = match self.random.below(5) {
+        let change = match self.random.below(6) {
             0 => return Request::Status,
             1 => self.random.pick(&[Change::Promote(node), Change::Remove(node)]),
             2 => Change::Replace { node, by: member },
+            3 => Change::Update { node, address: member.address },
             _ => Change::Add { member, goal: self.random.pick(&[Goal::Stay, Goal::Replace(node)]) },
         };
         Request::Change { change, dry_run: true }

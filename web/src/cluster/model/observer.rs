@@ -100,8 +100,8 @@ impl Observer {
     /// The cluster's state, once any node has reported.
     pub fn state(&self, history: &History) -> Option<ClusterState<'_>> {
         let reference = self.reference()?;
-        let members = reference.status.configuration.members.iter().take(NODES_MAX);
-        let members = members.map(|(id, it)| self.member(*id, &it.address, reference, history));
+        let members = reference.status.configuration.client_addresses().take(NODES_MAX);
+        let members = members.map(|(id, address)| self.member(id, address, reference, history));
         Some(ClusterState {
             reference: &reference.status,
             leader: self.leader_of(reference),

@@ -27,6 +27,7 @@ pub(super) fn name(packet: &Packet) -> &'static str {
         PeerBody::Forwarded { .. } => "Forwarded response",
         PeerBody::Subscribe => "Subscription",
         PeerBody::Quota(_) => "Quota",
+        PeerBody::Profile(_) => "Profile",
         PeerBody::StateCheck(_) => "State check",
         PeerBody::Raft(message) => match &message.body {
             Body::RequestVote { pre_vote: true, .. } => "PreVote",
@@ -61,6 +62,7 @@ pub(super) fn content(packet: &Packet) -> String {
                 response_content(&Err(error.clone()))
             }
             PeerBody::Subscribe => "Notify me of each commit immediately.".to_owned(),
+            PeerBody::Profile(_) => "This is my name.".to_owned(),
             PeerBody::Quota(_) => "Space is short.".to_owned(),
             PeerBody::StateCheck(_) => "Let us compare our state machines.".to_owned(),
         },
@@ -182,6 +184,7 @@ pub(super) fn rule(packet: &Packet) -> &'static str {
                 "A follower forwards writes to the leader (thesis §6.2)."
             }
             PeerBody::Subscribe => "A follower with watchers does not wait for the next heartbeat.",
+            PeerBody::Profile(_) => "The configuration tells clients where each member is.",
             PeerBody::Quota(_) => "Every member must have room for the whole store.",
             PeerBody::StateCheck(_) => {
                 "Nodes compare hashes of their state. A node that differs from the majority stops."

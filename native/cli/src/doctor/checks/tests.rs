@@ -26,6 +26,7 @@ fn healthy(id: u64, size: u64) -> NodeReport {
         disk: DiskHealth::Healthy,
         configuration: Configuration::initial(&(1..=size).map(member).collect::<Vec<_>>()),
         followers: Vec::new(),
+        configuration_index: Index(1),
         not_ready: Vec::new(),
         state_check: Default::default(),
         resources: Default::default(),

@@ -11,13 +11,6 @@ use raft_core::store::auth::{Auth, Caller, Name, Secret};
 use ring::hmac;
 use std::sync::{Mutex, PoisonError};
 
-/// How long a token is valid at every node, in seconds.
-const LIFETIME_SECS: u64 = 60 * 60;
-
-/// A node accepts an older token for this many seconds after its last use there. etcd's tokens last
-/// while they are in use, and some of its clients never log in again.
-const IDLE_SECS: u64 = 5 * 60;
-
 /// The most tokens whose last use a node remembers.
 const EXTENDED_MAX: usize = 100_000;
 
@@ -38,8 +31,13 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    pub(super) fn new(user: Name, password_revision: u64, generation: u64, now: u64) -> Self {
-        Self { generation, expires_at: now + LIFETIME_SECS, password_revision, user }
+    pub(super) fn new(
+        user: Name,
+        password_revision: u64,
+        generation: u64,
+        expires_at: u64,
+    ) -> Self {
+        Self { generation, expires_at, password_revision, user }
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -64,6 +62,8 @@ impl Claims {
 pub(super) struct Tokens {
     /// Signed too, because a cluster that was restored from a backup has the same key.
     cluster: ClusterId,
+    /// For how many seconds each use extends a token at this node.
+    idle_secs: u64,
     extended: Mutex<Extended>,
 }
 
@@ -81,8 +81,8 @@ impl std::fmt::Debug for Extended {
 }
 
 impl Tokens {
-    pub(super) fn new(cluster: ClusterId) -> Self {
-        Self { cluster, extended: Mutex::default() }
+    pub(super) fn new(cluster: ClusterId, idle_secs: u64) -> Self {
+        Self { cluster, idle_secs, extended: Mutex::default() }
     }
 
     pub(super) fn sign(&self, key: &Secret, claims: &Claims) -> Secret {
@@ -119,21 +119,21 @@ impl Tokens {
         [&self.cluster.0.to_le_bytes()[..], claims].concat()
     }
 
-    /// Extends a genuine token by [`IDLE_SECS`]. Returns `false` if it has expired.
+    /// Extends a genuine token. Returns `false` if it has expired.
     fn record_use(&self, tag: &Tag, expires_at: u64, now: u64) -> bool {
-        if now + IDLE_SECS <= expires_at {
+        if now + self.idle_secs < expires_at {
             return true;
         }
         let mut extended = self.extended.lock().unwrap_or_else(PoisonError::into_inner);
         let Extended { valid_until, swept_at } = &mut *extended;
-        if now.abs_diff(*swept_at) >= IDLE_SECS {
+        if now.abs_diff(*swept_at) > self.idle_secs {
             valid_until.retain(|_, until| now < *until);
             *swept_at = now;
         }
         let known = valid_until.get(tag).copied();
         let is_valid = now < known.unwrap_or(expires_at);
         if is_valid && (known.is_some() || valid_until.len() < EXTENDED_MAX) {
-            valid_until.insert(*tag, now + IDLE_SECS);
+            valid_until.insert(*tag, now + self.idle_secs);
         }
         is_valid
     }
@@ -152,6 +152,9 @@ pub(super) mod tests {
     use raft_core::store::command::{Command, Write};
     use raft_core::time::ClusterTime;
 
+    const LIFETIME_SECS: u64 = 3_600;
+    const IDLE_SECS: u64 = 300;
+
     /// Enabled authentication with only the user root.
     pub(in crate::api::auth) fn users(password_hash: Option<Secret>) -> Auth {
         let mut store = Store::default();
@@ -167,18 +170,21 @@ pub(super) mod tests {
     }
 
     fn sign(tokens: &Tokens, users: &Auth) -> Secret {
-        let claims = Claims::new(ROOT.into(), 2, users.generation(), 0);
+        let claims = Claims::new(ROOT.into(), 2, users.generation(), LIFETIME_SECS);
         tokens.sign(users.token_key().unwrap(), &claims)
     }
 
     #[test]
     fn token_is_valid_only_unchanged_and_in_its_cluster() {
-        let (tokens, users) = (Tokens::new(ClusterId(1)), users(None));
+        let (tokens, users) = (Tokens::new(ClusterId(1), IDLE_SECS), users(None));
         let token = sign(&tokens, &users);
         let root = Caller::User { name: ROOT.into(), password_revision: Some(2) };
         assert_eq!(tokens.verify(&users, &token, 0), (root, false));
         assert_eq!(tokens.verify(&Auth::default(), &token, 0), (Caller::Unverified, true));
-        assert_eq!(Tokens::new(ClusterId(2)).verify(&users, &token, 0).0, Caller::Unverified);
+        assert_eq!(
+            Tokens::new(ClusterId(2), IDLE_SECS).verify(&users, &token, 0).0,
+            Caller::Unverified
+        );
         for at in 0..token.expose().len() {
             let mut changed = token.expose().to_vec();
             changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
@@ -190,9 +196,9 @@ pub(super) mod tests {
 
     #[test]
     fn signed_token_with_another_password_revision_proves_nothing() {
-        let (tokens, users) = (Tokens::new(ClusterId(1)), users(None));
+        let (tokens, users) = (Tokens::new(ClusterId(1), IDLE_SECS), users(None));
         for revision in [0, 1, 3] {
-            let claims = Claims::new(ROOT.into(), revision, 0, 0);
+            let claims = Claims::new(ROOT.into(), revision, 0, LIFETIME_SECS);
             let token = tokens.sign(users.token_key().unwrap(), &claims);
             assert_eq!(tokens.verify(&users, &token, 0).0, Caller::Unverified);
         }
@@ -200,10 +206,10 @@ pub(super) mod tests {
 
     #[test]
     fn token_outlasts_its_lifetime_only_while_it_is_in_use() {
-        let (tokens, users) = (Tokens::new(ClusterId(1)), users(None));
+        let (tokens, users) = (Tokens::new(ClusterId(1), IDLE_SECS), users(None));
         let token = sign(&tokens, &users);
         let is_valid = |tokens: &Tokens, now| tokens.verify(&users, &token, now).0.name().is_some();
-        assert!(!is_valid(&Tokens::new(ClusterId(1)), LIFETIME_SECS));
+        assert!(!is_valid(&Tokens::new(ClusterId(1), IDLE_SECS), LIFETIME_SECS));
         assert!((0..=2 * LIFETIME_SECS).step_by(200).all(|now| is_valid(&tokens, now)));
         assert!(!is_valid(&tokens, 2 * LIFETIME_SECS + IDLE_SECS));
     }

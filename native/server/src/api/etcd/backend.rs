@@ -178,7 +178,7 @@ impl Backend {
         let client = Client::new(addresses, inbox.timing().request_timeout);
         // Without a log-in, the leader would take this node's certificate for the caller's.
         let login = Some(Login::with_token(self.api.auth.token_for(&self.context.caller)));
-        let options = ConnectOptions { login, ..self.api.node.connect_options() };
+        let options = ConnectOptions { login, ..self.api.node.tls.connect_options() };
         match client.with_options(options).request(request).await {
             Ok(reply) => Ok(reply),
             Err(ClientError::Api(error)) => Err(error),

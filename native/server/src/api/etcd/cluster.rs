@@ -1,22 +1,23 @@
-//! The Cluster service. A member's ID is its node ID, and its one address serves peers and clients.
+//! The Cluster service. A member's ID is its node ID.
 
 use super::backend::{Answer, Backend};
 use super::errors;
-use raft_client::ClientError;
-use raft_core::error::Error;
-use raft_core::id::{Incarnation, NodeId, Revision};
-use raft_core::raft::membership::{Change, Configuration, Goal, Member};
+use raft_core::id::{Incarnation, Index, NodeId, Revision};
+use raft_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
 use raft_core::request::{self, Changed};
 use raft_core::store::command::Read;
 use raft_core::store::txn::Txn;
 use raft_etcd_api::etcdserverpb::{self as pb, cluster_server::Cluster};
-use raft_net::address::Address;
+use raft_net::address::{Address, Url};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status};
 
 /// How long MemberAdd waits for the new node, and MemberList for a quorum, before they go on.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often MemberList looks for the profile of a member that has just started.
+const PROFILE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[tonic::async_trait]
 impl Cluster for Backend {
@@ -27,10 +28,11 @@ impl Cluster for Backend {
         // Before the node contacts an address of the caller's choice.
         self.require_root().await?;
         let request = request.into_inner();
-        let new = self.identify(address(self.scheme(), &request.peer_ur_ls)?).await?;
-        let (id, goal) = (new.id.0, if request.is_learner { Goal::Stay } else { Goal::Vote });
+        let new = self.identify(self.peer_address(&request.peer_ur_ls)?).await;
+        let urls = [self.peer_url(&new)];
+        let goal = if request.is_learner { Goal::Stay } else { Goal::Vote };
         let members = self.change(Change::Add { member: new, goal }).await?;
-        let member = members.iter().find(|member| member.id == id).cloned();
+        let member = members.iter().find(|member| member.peer_ur_ls == urls).cloned();
         Ok(Response::new(pb::MemberAddResponse { header: self.member_header(), member, members }))
     }
 
@@ -46,17 +48,9 @@ impl Cluster for Backend {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Answer<pb::MemberUpdateResponse> {
-        self.require_root().await?;
         let request = request.into_inner();
-        let address = address(self.scheme(), &request.peer_ur_ls)?;
-        let configuration = self.configuration(true).await?;
-        let member = configuration.members.get(&NodeId(request.id));
-        if member.ok_or_else(errors::member_not_found)?.address != address {
-            return Err(Status::unimplemented(
-                "a member's address cannot change; remove the member and add it at its new address",
-            ));
-        }
-        let members = members(self.scheme(), &configuration);
+        let (node, address) = (NodeId(request.id), self.peer_address(&request.peer_ur_ls)?);
+        let members = self.change(Change::Update { node, address }).await?;
         Ok(Response::new(pb::MemberUpdateResponse { header: self.member_header(), members }))
     }
 
@@ -64,8 +58,11 @@ impl Cluster for Backend {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Answer<pb::MemberListResponse> {
-        let members =
-            members(self.scheme(), &self.configuration(request.get_ref().linearizable).await?);
+        // Operators need the list most when there is no quorum, so that is not an error.
+        if self.leader().is_some() {
+            let _ = timeout(CONTACT_TIMEOUT, self.catch_up(request.get_ref().linearizable)).await;
+        }
+        let members = self.members(&self.node_status().await?.configuration);
         Ok(Response::new(pb::MemberListResponse { header: self.member_header(), members }))
     }
 
@@ -79,45 +76,36 @@ impl Cluster for Backend {
 }
 
 impl Backend {
-    /// The start of every member's URL. Either all nodes of a cluster use TLS, or none.
-    fn scheme(&self) -> &'static str {
-        if self.api.node.tls.is_some() { "https://" } else { "http://" }
-    }
-
     /// The headers of this service have no revision.
     fn member_header(&self) -> Option<pb::ResponseHeader> {
         self.header(Revision(0))
     }
 
-    /// This node's configuration. With `catch_up`, it includes every committed change if a quorum
-    /// is reachable. Operators need the list most when there is none, so that is not an error.
-    async fn configuration(&self, catch_up: bool) -> Result<Configuration, Status> {
-        if catch_up && self.leader().is_some() {
-            let any_read = Read::Txn(Txn::default());
-            let _ = timeout(CONTACT_TIMEOUT, self.api.call(&self.context, any_read.into())).await;
+    /// Waits for the profiles of the running members, because a member of etcd has published its
+    /// own before it serves. If the list `is_linearizable`, also waits for all committed changes.
+    async fn catch_up(&self, is_linearizable: bool) {
+        if is_linearizable {
+            let _ = self.api.call(&self.context, Read::Txn(Txn::default()).into()).await;
         }
-        Ok(self.node_status().await?.configuration)
+        let node = &self.api.node;
+        let is_running = |id: &&NodeId| **id == node.identity.node || node.peers.is_connected(**id);
+        while node.has_peer_port
+            && let Ok(request::Status { configuration: it, .. }) = self.node_status().await
+            && it.members.keys().filter(is_running).any(|id| !it.profiles.contains_key(id))
+        {
+            sleep(PROFILE_POLL_INTERVAL).await;
+        }
     }
 
-    /// Describes the node at `address`. One that is not running yet gets the ID after the highest
-    /// in use, and the leader records its incarnation when it first responds.
-    async fn identify(&self, address: String) -> Result<Member, Status> {
-        let want = self.api.node.identity.cluster;
-        match raft_client::welcome(&address, &self.api.node.connect_options(), CONTACT_TIMEOUT)
-            .await
-        {
-            Ok(welcome) if welcome.cluster == want => {
-                Ok(Member { id: welcome.node, address, incarnation: welcome.incarnation })
+    /// Describes the new member at `address`. The cluster chooses its ID, unless an empty node was
+    /// started there with `--join` and an ID of its own.
+    async fn identify(&self, address: String) -> Member {
+        let node = &self.api.node;
+        match raft_client::welcome(&address, &node.tls.connect_options(), CONTACT_TIMEOUT).await {
+            Ok(it) if it.cluster == node.identity.cluster && it.commit_index == Index(0) => {
+                Member { id: it.node, address, incarnation: it.incarnation }
             }
-            Ok(welcome) => {
-                Err(errors::status(Error::ClusterMismatch { have: welcome.cluster, want }))
-            }
-            Err(ClientError::Api(error)) => Err(Status::failed_precondition(error.to_string())),
-            Err(_) => {
-                let highest = self.configuration(true).await?.members.into_keys().max();
-                let id = highest.unwrap_or_default().next();
-                Ok(Member { id, address, incarnation: Incarnation::UNKNOWN })
-            }
+            _ => Member { id: NodeId(0), address, incarnation: Incarnation::UNKNOWN },
         }
     }
 
@@ -125,32 +113,50 @@ impl Backend {
     async fn change(&self, change: Change) -> Result<Vec<pb::Member>, Status> {
         let request = request::Request::Change { change, dry_run: false };
         let changed = self.call_leader(request).await.and_then(Changed::try_from);
-        Ok(members(self.scheme(), &changed.map_err(errors::status)?.after))
+        Ok(self.members(&changed.map_err(errors::status)?.after))
     }
-}
 
-fn members(scheme: &str, configuration: &Configuration) -> Vec<pb::Member> {
-    let describe = |member: &Member| {
-        let urls = vec![format!("{scheme}{}", member.address)];
-        let is_learner = !configuration.is_voter(member.id);
-        // etcd's tools recognize a member that has never started by its lack of a name.
-        let has_started = !is_learner || member.incarnation != Incarnation::UNKNOWN;
-        pb::Member {
-            id: member.id.0,
-            name: if has_started { format!("node-{}", member.id) } else { String::new() },
-            client_ur_ls: if has_started { urls.clone() } else { Vec::new() },
-            peer_ur_ls: urls,
-            is_learner,
+    fn members(&self, configuration: &Configuration) -> Vec<pb::Member> {
+        let describe = |member: &Member| {
+            let published = configuration.profiles.get(&member.id);
+            let Profile { mut name, mut client_urls } = published.cloned().unwrap_or_default();
+            let is_recorded =
+                configuration.is_voter(member.id) || member.incarnation != Incarnation::UNKNOWN;
+            // etcd's tools recognize a member that has never started by its lack of a name.
+            let has_started = published.is_some() || is_recorded && !self.api.node.has_peer_port;
+            if has_started && name.is_empty() {
+                name = format!("node-{}", member.id);
+            }
+            if has_started && client_urls.is_empty() {
+                client_urls.push(self.peer_url(member));
+            }
+            pb::Member {
+                id: member.id.0,
+                name,
+                client_ur_ls: client_urls,
+                peer_ur_ls: vec![self.peer_url(member)],
+                // To etcd's tools, a learner is a member that they have to promote.
+                is_learner: configuration.learners.get(&member.id) == Some(&Goal::Stay),
+            }
+        };
+        configuration.members.values().map(describe).collect()
+    }
+
+    /// Either all peers of a cluster use TLS, or none.
+    fn peer_url(&self, member: &Member) -> String {
+        let has_tls = self.api.node.tls.peers.is_some();
+        Url { has_tls, address: member.address.clone() }.to_string()
+    }
+
+    /// The `host:port` of a member's peer URLs, which must be one URL with the cluster's scheme.
+    fn peer_address(&self, urls: &[String]) -> Result<String, Status> {
+        if let [url] = urls
+            && let Ok(Url { has_tls, address }) = url.parse()
+            && has_tls == self.api.node.tls.peers.is_some()
+            && let Ok(Address(address)) = address.parse()
+        {
+            return Ok(address);
         }
-    };
-    configuration.members.values().map(describe).collect()
-}
-
-/// The `host:port` of a member's peer URLs, which must be one URL that starts with `scheme`.
-fn address(scheme: &str, urls: &[String]) -> Result<String, Status> {
-    let address = if let [url] = urls { url.strip_prefix(scheme) } else { None };
-    match address.map(str::parse) {
-        Some(Ok(Address(address))) => Ok(address),
-        _ => Err(errors::invalid("given member URLs are invalid")),
+        Err(errors::invalid("given member URLs are invalid"))
     }
 }

@@ -20,10 +20,6 @@ pub(super) fn stopped() -> Status {
     etcd(Code::Unavailable, "server stopped")
 }
 
-pub(super) fn member_not_found() -> Status {
-    etcd(Code::NotFound, "member not found")
-}
-
 pub(super) fn unimplemented() -> Status {
     Status::unimplemented("raft-kv does not implement this call; see docs/etcd-compatibility.md")
 }
@@ -106,7 +102,7 @@ pub(super) fn cancel_reason(error: Error) -> String {
 fn refusal(reason: ConfChangeError) -> Status {
     let failed = |text| etcd(Code::FailedPrecondition, text);
     match reason {
-        ConfChangeError::NotAMember(_) => member_not_found(),
+        ConfChangeError::NotAMember(_) => etcd(Code::NotFound, "member not found"),
         ConfChangeError::AlreadyAMember(_) => failed("member ID already exist"),
         ConfChangeError::AddressTaken { .. } => failed("Peer URLs already exists"),
         ConfChangeError::AlreadyAVoter(_) => failed("can only promote a learner member"),

@@ -8,12 +8,13 @@ use super::body::ChargedBody;
 use super::routes::{Access, Route};
 use super::upload::Upload;
 use super::{Connection, stream_window};
-use crate::api::admission::{self, Channel};
 use crate::api::auth::ANONYMOUS_BYTES_MAX;
 use crate::api::etcd;
+use crate::api::http::is_grpc;
 use crate::api::http::response::{HttpResponse, rejection};
 use crate::budget::{Charge, ELEMENT_BYTES, Tenant};
 use crate::inbox::{CallContext, Format};
+use crate::options::Traffic;
 use crate::transport::PEER_PATH;
 use axum::body::Body;
 use futures_util::FutureExt as _;
@@ -50,10 +51,15 @@ impl Connection {
     pub(super) async fn admit(
         &self,
         request: &mut Request<Body>,
-        route: Route,
+        mut route: Route,
         upload: &mut Upload,
     ) -> Result<CallContext, Error> {
         let api = &self.shared.api;
+        if route.access == Access::Metrics
+            && (self.channel.traffic == Traffic::Metrics || api.node.admission.has_open_metrics)
+        {
+            route.access = Access::Probe;
+        }
         self.check_connection(request, route).inspect_err(|error| self.log.rejected(error))?;
         let caller = match self.identify(request, route, upload).await {
             Err(Error::Incomplete) if matches!(route.access, Access::Status | Access::Metrics) => {
@@ -90,16 +96,24 @@ impl Connection {
     /// Checks the client's certificate, and the request's host and origin.
     fn check_connection(&self, request: &Request<Body>, route: Route) -> Result<(), Error> {
         let api = &self.shared.api;
-        admission::check(api, &self.channel, request.uri().path())?;
+        let (admission, path) = (&api.node.admission, request.uri().path());
+        self.channel.check(api, path, is_grpc(request))?;
+        if route.format == Format::Gateway && !admission.has_gateway {
+            return Err(Error::Denied { reason: "the gateway is turned off; use gRPC".to_owned() });
+        }
         // A call of etcd's API may wait for a lock before it responds at all.
         if request.method() == Method::POST && !self.has_streams.initialized() {
             let _ = self.has_streams.set(());
         }
-        match self.channel {
+        let is_plain_http = !self.channel.is_encrypted && route.format != Format::Protobuf;
+        if admission.requires_allowed_host && is_plain_http && self.channel.traffic.has_clients() {
+            api.hosts.require_named(request)?;
+        }
+        match route.access {
             // A prober may not know the node's host name.
-            _ if route.access == Access::Probe => Ok(()),
-            Channel::Plaintext => api.hosts.check_request(request),
-            Channel::Tls(_) => api.hosts.check_tls_request(request),
+            Access::Probe => Ok(()),
+            _ if self.channel.is_encrypted => api.hosts.check_tls_request(request),
+            _ => api.hosts.check_request(request),
         }
     }
 

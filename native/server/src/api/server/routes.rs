@@ -1,5 +1,6 @@
 //! What the gate needs to know about each path. Any path that is not named here needs a log-in.
 
+use crate::api::admission::is_probe;
 use crate::api::etcd;
 use crate::api::page::Page;
 use crate::inbox::Format;
@@ -87,7 +88,7 @@ impl Routes {
             return Route { is_duplex: true, ..etcd_route("", Format::Protobuf) };
         }
         let access = match path {
-            "/livez" | "/readyz" | "/health" | "/version" => Access::Probe,
+            _ if is_probe(path) => Access::Probe,
             // The two WebSocket protocols have gates of their own.
             "/v1/login" | CLIENT_PATH | PEER_PATH => Access::Public,
             "/v1/status" => Access::Status,

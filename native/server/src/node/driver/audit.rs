@@ -54,6 +54,10 @@ fn describe(request: &Request) -> Option<String> {
             format!("compact to revision {revision}")
         }
         Request::Change { change, dry_run: false } => match change {
+            Change::Add { member, .. } if member.id.0 == 0 => {
+                format!("add a node at {}", member.address)
+            }
+            Change::Update { node, address } => format!("move node {node} to {address}"),
             Change::Add { member, .. } => format!("add node {} at {}", member.id, member.address),
             Change::Promote(node) => format!("promote node {node}"),
             Change::Remove(node) => format!("remove node {node}"),

@@ -1,0 +1,86 @@
+//! `/livez` and `/readyz`, with the single checks that etcd has below them.
+
+use super::response::{HttpResponse, error_response, json};
+use crate::api::Api;
+use axum::extract::State;
+use hyper::{StatusCode, Uri};
+use raft_core::raft::readiness::NotReady;
+use raft_core::request::{Consistency, Request, Status};
+use raft_core::store::auth::Caller;
+use raft_core::store::command::Read;
+use raft_core::store::txn::Txn;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The timeout of a health check. Orchestrators probe about once per second.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// `/livez`: whether the driver loop responds.
+pub(super) async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
+    match status(&api).await {
+        Ok(_) => json(StatusCode::OK, &json!({ "live": true })),
+        Err(reason) => {
+            json(StatusCode::SERVICE_UNAVAILABLE, &json!({ "live": false, "reason": reason }))
+        }
+    }
+}
+
+/// `/readyz`: whether the node is [ready](raft_core::raft::readiness), and can serve a linearizable
+/// read. The read comes first, so that the status reflects all that was committed before the probe.
+///
+/// With etcd's `exclude=linearizable_read`, the node needs no quorum.
+pub(super) async fn readiness(State(api): State<Arc<Api>>, uri: Uri) -> HttpResponse {
+    if uri.query().unwrap_or_default().split('&').any(|it| it == "exclude=linearizable_read") {
+        return report(read(&api, Consistency::Local).await, &[]);
+    }
+    let read = read(&api, Consistency::Linearizable).await;
+    match status(&api).await {
+        Ok(Status { not_ready, .. }) if !not_ready.is_empty() => {
+            let reasons: Vec<String> = not_ready.iter().map(ToString::to_string).collect();
+            report(Err(reasons.join(". ")), &not_ready)
+        }
+        status => report(status.and(read), &[]),
+    }
+}
+
+/// `/readyz/{check}`: one of etcd's checks.
+pub(super) async fn single_check(State(api): State<Arc<Api>>, uri: Uri) -> HttpResponse {
+    let result = match uri.path().trim_start_matches("/readyz/") {
+        "serializable_read" => read(&api, Consistency::Local).await,
+        "linearizable_read" => read(&api, Consistency::Linearizable).await,
+        "data_corruption" if api.node.diverged.initialized() => Err(NotReady::Diverged.to_string()),
+        "data_corruption" => Ok(()),
+        "non_learner" => status(&api).await.and_then(|status| {
+            let is_voter = status.configuration.is_voter(status.node);
+            is_voter.then_some(()).ok_or_else(|| NotReady::NotPromoted.to_string())
+        }),
+        _ => {
+            let message = "no such check; try serializable_read, linearizable_read, \
+                           data_corruption or non_learner";
+            return error_response(StatusCode::NOT_FOUND, "no_such_page", message);
+        }
+    };
+    report(result, &[])
+}
+
+async fn status(api: &Api) -> Result<Status, String> {
+    let response = timeout(PROBE_TIMEOUT, api.node.inbox.call(Caller::Node, Request::Status)).await;
+    let status = response.ok().and_then(|response| response.ok()?.try_into().ok());
+    status.ok_or_else(|| "the node is not responding; check its standard error".to_owned())
+}
+
+async fn read(api: &Api, consistency: Consistency) -> Result<(), String> {
+    let request = Request::Read { read: Read::Txn(Txn::default()), consistency };
+    match timeout(PROBE_TIMEOUT, api.node.inbox.call(Caller::Node, request)).await {
+        Ok(response) => response.map(drop).map_err(|error| error.to_string()),
+        Err(_) => Err("no read was confirmed within 1 second; see /v1/status".to_owned()),
+    }
+}
+
+fn report(result: Result<(), String>, codes: &[NotReady]) -> HttpResponse {
+    let Err(reason) = result else { return json(StatusCode::OK, &json!({ "ready": true })) };
+    let body = json!({ "ready": false, "reason": reason, "not_ready": codes });
+    json(StatusCode::SERVICE_UNAVAILABLE, &body)
+}

@@ -1,0 +1,121 @@
+//! [`BootstrapMode::ByAddress`]: a node that is given no id, as in etcd.
+//!
+//! | data directory | cluster | id |
+//! |---|---|---|
+//! | intact, with a log | any | the directory's; the initial cluster is ignored |
+//! | without a log | new | the position of the node's address |
+//! | without a log | existing | that of the member at the node's address |
+//! | corrupt | any | the same |
+
+use super::bootstrap::JOIN_TIMEOUT;
+use crate::error::StartupError;
+use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
+use crate::storage::recovery::{Content, Inspected};
+use crate::transport::LocalNode;
+use futures_util::future::join_all;
+use raft_client::ConnectOptions;
+use raft_core::id::NodeId;
+use raft_core::request::{Reply, Request, Status};
+use raft_core::store::auth::Caller;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often a node without a leader asks whether it is still a member.
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The equivalent options with an id, and with one of the other modes.
+///
+/// # Errors
+/// The node needs a running cluster that lists its address, and finds none.
+pub(super) async fn resolve(
+    options: &NodeOptions,
+    connect: &ConnectOptions,
+    inspected: &Inspected,
+) -> Result<NodeOptions, StartupError> {
+    let BootstrapMode::ByAddress(InitialCluster { addresses, is_new }) = &options.mode else {
+        return Ok(options.clone());
+    };
+    let own = &options.address;
+    let others: Vec<&String> = addresses.iter().filter(|address| *address != own).collect();
+    let (id, mode) = match &inspected.content {
+        Content::Intact(recovered) if !inspected.has_no_log() => {
+            (recovered.identity.node, BootstrapMode::Join(Vec::new()))
+        }
+        Content::Corrupt { reason, .. } if others.is_empty() => {
+            return Err(inspected.sole_member_error(reason));
+        }
+        Content::Empty | Content::Intact(_) if *is_new => {
+            let position = (1..).zip(addresses).find(|(_, address)| *address == own);
+            let (id, _) = position.ok_or_else(|| {
+                StartupError::usage(format!(
+                    "--initial-cluster has no member at {own}; add it, or correct \
+                     --initial-advertise-peer-urls"
+                ))
+            })?;
+            (NodeId(id), BootstrapMode::InitialMember(addresses.clone()))
+        }
+        _ => find_member(own, &others, connect).await?,
+    };
+    Ok(NodeOptions { id, mode, ..options.clone() })
+}
+
+/// Asks the `others` for the id of the member at `own`. The most recent configuration decides.
+async fn find_member(
+    own: &str,
+    others: &[&String],
+    connect: &ConnectOptions,
+) -> Result<(NodeId, BootstrapMode), StartupError> {
+    let responses =
+        join_all(others.iter().map(|at| raft_client::status(at, connect, JOIN_TIMEOUT))).await;
+    let statuses = others.iter().zip(&responses);
+    let statuses = statuses.filter_map(|(at, response)| Some((*at, &response.as_ref().ok()?.1)));
+    let Some((at, status)) = statuses.max_by_key(|(_, it)| (it.commit_index, it.last_index)) else {
+        let failure = responses.iter().find_map(|response| response.as_ref().err());
+        return Err(StartupError::other(format!(
+            "no other member of --initial-cluster answers ({}); start one, or check the list",
+            failure.map_or("it lists none".to_owned(), ToString::to_string)
+        )));
+    };
+    let member = status.configuration.member_at(own).ok_or_else(|| {
+        StartupError::identity(format!(
+            "the cluster has no member at {own}; run etcdctl member add first, or correct \
+             --initial-advertise-peer-urls"
+        ))
+    })?;
+    Ok((member.id, BootstrapMode::Join(vec![at.clone()])))
+}
+
+/// Resolves once the cluster has removed this node. Its id is never used again, so it must stop.
+pub(super) async fn removed(node: &LocalNode) -> StartupError {
+    loop {
+        sleep(REMOVAL_POLL_INTERVAL).await;
+        if node.leadership.borrow().leader.is_some() {
+            continue;
+        }
+        let Ok(Reply::Status(own)) = node.inbox.call(Caller::Node, Request::Status).await else {
+            continue;
+        };
+        let members = own.configuration.members.values().map(|member| &member.address);
+        let addresses: BTreeSet<&String> = members.chain(&node.startup_addresses).collect();
+        let connect = node.tls.connect_options();
+        let others = addresses.into_iter().filter(|address| **address != node.address);
+        let responses = join_all(others.map(|at| raft_client::status(at, &connect, JOIN_TIMEOUT)));
+        let mut responses = responses.await.into_iter().flatten();
+        if responses.any(|(it, of)| it.cluster == node.identity.cluster && has_removed(&of, &own)) {
+            return StartupError::identity(
+                "the member has been permanently removed from the cluster; to add it again, \
+                 delete its data directory and run etcdctl member add"
+                    .to_owned(),
+            );
+        }
+    }
+}
+
+/// Whether the committed configuration of `other` has dropped the node of `own`.
+fn has_removed(other: &Status, own: &Status) -> bool {
+    other.configuration_index <= other.commit_index
+        && other.commit_index >= own.commit_index
+        && other.configuration.highest_id >= own.node
+        && !other.configuration.members.contains_key(&own.node)
+}

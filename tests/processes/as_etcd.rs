@@ -1,0 +1,132 @@
+//! Nodes that run with etcd's flags.
+
+use crate::harness::{self, Cluster, CommandOutput, Port, WAIT_TIMEOUT, binary, wait_until};
+use serde_json::{Value, json};
+use std::fs;
+use std::process::Command;
+
+/// Members named `m1` and so on. The addresses of the cluster are those for clients.
+struct Members {
+    cluster: Cluster,
+    peer_ports: Vec<Port>,
+}
+
+impl Members {
+    fn prepare(count: usize) -> Self {
+        let peer_ports = (0..count).map(|_| Port::claim()).collect();
+        Self { cluster: Cluster::with_size(count, 0), peer_ports }
+    }
+
+    fn peer_url(&self, number: u64) -> String {
+        format!("http://{}", self.peer_ports[number as usize - 1].address())
+    }
+
+    /// The flags that a start and a restore share.
+    fn flags(&self, number: u64, listed: &[u64]) -> [String; 5] {
+        let list: Vec<_> =
+            listed.iter().map(|it| format!("m{it}={}", self.peer_url(*it))).collect();
+        [
+            format!("--name=m{number}"),
+            format!("--data-dir={}", self.cluster.data_dir(number).display()),
+            format!("--initial-cluster={}", list.join(",")),
+            format!("--initial-advertise-peer-urls={}", self.peer_url(number)),
+            "--initial-cluster-token=test".to_owned(),
+        ]
+    }
+
+    fn command(&self, number: u64, listed: &[u64], state: &str) -> Command {
+        let client_url = format!("http://{}", self.cluster.address(number));
+        let mut command = Command::new(binary("raft-kv"));
+        command.arg("etcd").args(self.flags(number, listed));
+        command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
+        command.args(["--listen-peer-urls", &self.peer_url(number), "--log-format=console"]);
+        command.args(["--initial-cluster-state", state, "--election-timeout=300"]);
+        command
+    }
+
+    fn start(&mut self, number: u64, listed: &[u64], state: &str) {
+        self.cluster.start_as(number, self.command(number, listed, state));
+    }
+
+    fn wait_until_ready(&self) {
+        for address in self.cluster.running_addresses() {
+            let probe = || harness::http::json(&address, "GET /readyz", "", WAIT_TIMEOUT);
+            wait_until("the member is ready", || probe().is_ok());
+        }
+    }
+
+    /// Calls a method of the Cluster service at member `number`.
+    fn call(&self, number: u64, method: &str, request: &Value) -> Result<Value, String> {
+        let (line, body) = (format!("POST /v3/cluster/member/{method}"), request.to_string());
+        harness::http::json(self.cluster.address(number), &line, &body, WAIT_TIMEOUT)
+    }
+}
+
+#[test]
+fn member_is_added_promoted_moved_removed_and_replaced() {
+    let mut members = Members::prepare(2);
+    members.start(1, &[1], "new");
+    members.wait_until_ready();
+    let early = CommandOutput::run(&mut members.command(2, &[1, 2], "existing"));
+    assert!(early.code == 9 && early.stderr.contains("etcdctl member add"), "{early:?}");
+
+    let learner = json!({ "peerURLs": [members.peer_url(2)], "isLearner": true });
+    let added = members.call(1, "add", &learner).unwrap()["member"].take();
+    assert_eq!((&added["ID"], &added["name"]), (&json!("2"), &Value::Null));
+    members.start(2, &[2, 1], "existing");
+    members.wait_until_ready();
+    let repeated = members.call(2, "add", &learner).unwrap_err();
+    assert!(repeated.contains("Peer URLs already exists"), "{repeated}");
+    let id = json!({ "ID": 2 });
+    wait_until("the learner is promoted", || members.call(2, "promote", &id).is_ok());
+
+    // Of two voters, the one that moves must acknowledge its own move, at its old address.
+    let _old_port = std::mem::replace(&mut members.peer_ports[1], Port::claim());
+    let urls = [members.peer_url(2)];
+    members.call(2, "update", &json!({ "ID": 2, "peerURLs": urls })).unwrap();
+    members.cluster.kill(2);
+    members.start(2, &[2], "new");
+    members.wait_until_ready();
+    let client_urls = [format!("http://{}", members.cluster.address(2))];
+    let expected = json!({ "ID": "2", "name": "m2", "peerURLs": urls, "clientURLs": client_urls });
+    assert_eq!(members.call(1, "list", &json!({})).unwrap()["members"][1], expected);
+
+    members.call(1, "remove", &id).unwrap();
+    let (code, _, errors) = members.cluster.wait_for_exit(2);
+    assert!(code == 9 && errors.concat().contains("permanently removed"), "{errors:?}");
+    assert_eq!(members.call(1, "add", &json!({ "peerURLs": urls })).unwrap()["member"]["ID"], "3");
+    assert!(members.call(1, "remove", &id).unwrap_err().contains("member not found"));
+    fs::remove_dir_all(members.cluster.data_dir(2)).unwrap();
+    members.start(2, &[1, 2], "existing");
+    members.wait_until_ready();
+}
+
+#[test]
+fn restored_members_refill_one_that_was_not_restored() {
+    let source = Cluster::start_with_size(1, 0);
+    let file = source.dir().join("backup").display().to_string();
+    assert_eq!([source.cli(["set", "a", "1"]).code, source.cli(["backup", &file]).code], [0, 0]);
+    let (mut members, all) = (Members::prepare(3), [3, 1, 2]);
+    for number in [1, 2] {
+        let mut restore = Command::new(binary("raft-kv"));
+        restore.args(["restore", &file]).args(members.flags(number, &all));
+        assert_eq!(CommandOutput::run(&mut restore).code, 0);
+        assert!(members.cluster.data_dir(number).join("member").is_file());
+    }
+    all.into_iter().for_each(|number| members.start(number, &all, "new"));
+    members.wait_until_ready();
+    let at_third = ["--cluster", members.cluster.address(3), "get", "a"];
+    assert_eq!(members.cluster.cli(at_third).stdout, "1\n");
+}
+
+#[test]
+fn data_directory_of_etcd_is_refused_untouched() {
+    let members = Members::prepare(1);
+    let dir = members.cluster.data_dir(1);
+    fs::create_dir_all(dir.join("member/wal")).unwrap();
+    for mut command in [members.command(1, &[1], "new"), members.cluster.command(1)] {
+        let output = CommandOutput::run(&mut command);
+        assert!(output.code == 9 && output.stderr.contains("etcdctl snapshot save"), "{output:?}");
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+    }
+}

@@ -1,0 +1,117 @@
+//! Separate ports for clients, peers and metrics, each with its own demands on certificates.
+
+use super::*;
+use crate::harness::{Port, binary, node_command};
+use raft_client::{Client, ConnectOptions};
+use raft_core::request::Request;
+use rcgen::{
+    CertificateRevocationListParams, DnType, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
+};
+use std::process::Command;
+
+fn is_welcome(address: &str, tls: &Connector) -> bool {
+    block_on(raft_client::welcome(address, &Some(tls.clone()).into(), WAIT_TIMEOUT)).is_ok()
+}
+
+/// A certificate without extended key usages, as cert-manager issues by default.
+fn named(ca: &Authority, name: &str, serial: u64) -> Issued {
+    let mut params = foreign("localhost", &[]);
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.serial_number = Some(serial.into());
+    ca.sign(params).unwrap()
+}
+
+fn revoke(file: &Path, serial: u64) {
+    let time = date_time_ymd(2020, 1, 1);
+    let revoked = RevokedCertParams {
+        serial_number: serial.into(),
+        revocation_time: time,
+        reason_code: None,
+        invalidity_date: None,
+    };
+    let list = CertificateRevocationListParams {
+        this_update: time,
+        next_update: date_time_ymd(2021, 1, 1),
+        crl_number: serial.into(),
+        issuing_distribution_point: None,
+        revoked_certs: vec![revoked],
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    let issuer = Issuer::new(CertificateParams::default(), KeyPair::generate().unwrap());
+    fs::write(file, list.signed_by(&issuer).unwrap().der()).unwrap();
+}
+
+#[test]
+fn each_port_serves_only_its_own_traffic() {
+    let mut cluster = Cluster::with_size(2, 0);
+    cluster.use_tls();
+    let (dir, ports) = (cluster.certs_dir(), [(); 4].map(|()| Port::claim()));
+    let [peer, other_peer, metrics, other_metrics] = ports.each_ref().map(Port::address);
+    let member = named(&authority(&cluster), "root", 1);
+    certificates::write_pair(&dir, "peer", &member).unwrap();
+    for (id, own, metrics) in [(1, &peer, &metrics), (2, &other_peer, &other_metrics)] {
+        let mut command = node_command(id, &format!("{peer},{other_peer}"), &cluster.data_dir(id));
+        command.args(["--bind", cluster.address(id), "--peer-listen", own]).current_dir(&dir);
+        command.args(["--metrics-listen", metrics, "--certs-dir=.", "--peer-allowed-name=root"]);
+        command.args(["--peer-cert-file=peer.crt", "--peer-key-file=peer.key"]);
+        cluster.start_as(id, command);
+    }
+    cluster.wait_until_ready();
+    let (client, as_member) = (cluster.address(1), presenting(&cluster, Some(&member)));
+    let get = |address, tls, path| http(address, tls, &format!("GET {path}"), "", "");
+    assert_response(&get(client, Some(&as_member), PEER_PATH), 403, "only clients");
+    assert_response(&get(&peer, Some(&as_member), "/v1/kv/a"), 403, "only peers");
+    assert_response(&get(&metrics, None, "/v1/kv/a"), 403, "only metrics");
+    let stranger = presenting(&cluster, Some(&named(&authority(&cluster), "worker", 2)));
+    let welcomed = [&as_member, &stranger, &as_root(&cluster)].map(|tls| is_welcome(&peer, tls));
+    assert_eq!(welcomed, [true, false, false]);
+    let options: ConnectOptions = Some(as_member.clone()).into();
+    let refusal = block_on(raft_client::diagnostics(&peer, &options, WAIT_TIMEOUT)).unwrap_err();
+    assert!(refusal.to_string().contains("only peers"), "{refusal}");
+
+    ok(&cluster, &["user", "add", "root", "--no-password"]);
+    ok(&cluster, &["user", "grant-role", "root", "root"]);
+    ok(&cluster, &["auth", "enable"]);
+    for path in ["/metrics", "/livez/serializable_read", "/readyz/linearizable_read"] {
+        wait_until(path, || get(&metrics, None, path).starts_with("HTTP/1.1 200 "));
+    }
+    // The common name of a peer is no user.
+    let at_peer_port = Client::new(vec![peer.clone()], WAIT_TIMEOUT).with_options(options);
+    let refusal = block_on(at_peer_port.request(Request::Transfer { to: None })).unwrap_err();
+    assert!(refusal.to_string().contains("log in"), "{refusal}");
+    // A client that knows only a follower finds the leader's port for clients.
+    ok(&cluster, &["--cluster", cluster.address(3 - cluster.leader()), "transfer"]);
+}
+
+#[test]
+fn clients_of_another_ca_are_served_until_they_are_revoked() {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.use_tls();
+    let (dir, address) = (cluster.certs_dir(), cluster.address(1).to_owned());
+    let ((clients, ca), peer_port) = (Authority::generate().unwrap(), Port::claim());
+    let server = authority(&cluster).sign(foreign("localhost", &[ServerAuth])).unwrap();
+    certificates::write_pair(&dir, "server", &server).unwrap();
+    certificates::write_pair(&dir, "clients", &ca).unwrap();
+    revoke(&dir.join("crl"), 1);
+    let mut command = Command::new(binary("raft-kv"));
+    command.current_dir(&dir).args(["etcd", "--cert-file=server.crt", "--key-file=server.key"]);
+    command.args([
+        "--trusted-ca-file=clients.crt",
+        "--client-crl-file=crl",
+        "--log-format=console",
+    ]);
+    command.arg(format!("--listen-client-urls=https://{address}"));
+    command.arg(format!("--listen-peer-urls=http://{}", peer_port.address()));
+    cluster.start_as(1, command);
+
+    let [first, second] = [1, 2].map(|it| presenting(&cluster, Some(&named(&clients, "a", it))));
+    wait_until("the node listens", || is_welcome(&address, &second));
+    for refused in [first, as_root(&cluster), presenting(&cluster, None)] {
+        assert!(!is_welcome(&address, &refused));
+    }
+    let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let channel = runtime.block_on(grpc(&address, &second));
+    wait_until("the node serves", || runtime.block_on(range(&channel)).is_ok());
+    revoke(&dir.join("crl"), 2);
+    wait_until("the open connection fails", || runtime.block_on(range(&channel)).is_err());
+}
