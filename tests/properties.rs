@@ -15,6 +15,9 @@ mod commands;
 mod disk;
 #[path = "properties/edit.rs"]
 mod edit;
+#[cfg(feature = "nodes")]
+#[path = "properties/etcd_snapshots.rs"]
+mod etcd_snapshots;
 #[path = "properties/frames.rs"]
 mod frames;
 #[path = "common/heap.rs"]
@@ -56,6 +59,12 @@ fn corrupted_log_is_rejected_or_recovers_a_written_state() {
 #[test]
 fn snapshots_are_rejected_or_round_trip() {
     for_any_bytes(100_000, 200, snapshots::check);
+}
+
+#[cfg(feature = "nodes")]
+#[test]
+fn snapshots_of_etcd_are_rejected_or_round_trip() {
+    for_any_bytes(3_000, 400, etcd_snapshots::check);
 }
 
 #[test]

@@ -14,7 +14,7 @@
 //! | `budget` | The bound on the work of one operation |
 //! | `quota` | The bound on the store's memory |
 //! | `history` | How much history is kept |
-//! | [`restore`] | Prepares a store for a new cluster |
+//! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
 //! | `mvcc` | The versions of keys, and compaction |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 

@@ -11,6 +11,8 @@ mod commands;
 mod disk;
 #[path = "../../tests/properties/edit.rs"]
 mod edit;
+#[path = "../../tests/properties/etcd_snapshots.rs"]
+mod etcd_snapshots;
 #[path = "../../tests/properties/frames.rs"]
 mod frames;
 #[path = "../../tests/common/heap.rs"]
@@ -37,6 +39,11 @@ pub fn arguments(bytes: &[u8]) {
 /// Fuzzes the command decoder and the store.
 pub fn commands(bytes: &[u8]) {
     commands::check(bytes);
+}
+
+/// Fuzzes the reader and the writer of etcd's snapshots.
+pub fn etcd_snapshots(bytes: &[u8]) {
+    etcd_snapshots::check(bytes);
 }
 
 /// Fuzzes the binary and JSON frame decoders.

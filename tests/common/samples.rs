@@ -129,7 +129,7 @@ fn auth_frames() -> Vec<(String, Frame)> {
         Frame::Request { id: 7, request: Request::Read { read, consistency } }
     });
     let answers = [
-        AuthInfo::Status { enabled: true, revision: 9 },
+        AuthInfo::Status { enabled: true, revision: 9, bcrypt_cost: Some(10) },
         AuthInfo::Names(vec![user()]),
         AuthInfo::Permissions(vec![permission]),
     ];

@@ -4,8 +4,9 @@ use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, 
 use crate::load::{block_on, set};
 use raft_client::Client;
 use raft_core::store::auth::Secret;
-use raft_etcd_api::etcdserverpb::SnapshotRequest;
+use raft_etcd_api::etcdserverpb::auth_client::AuthClient;
 use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use raft_etcd_api::etcdserverpb::{AuthUserAddRequest, HashRequest, SnapshotRequest};
 use raft_server::testing::REVISION_BUMP;
 use serde_json::Value;
 use std::fs;
@@ -14,6 +15,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tonic::transport::Channel;
+
+const ETCD_SNAPSHOT: &[u8] =
+    include_bytes!("../../native/server/src/backup/etcd/fixtures/etcd-3.5.db");
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
@@ -91,9 +95,13 @@ fn wait_for_items(cluster: &Cluster, id: u64, expected: &str) {
     wait_until("the node has all keys", || cluster.cli(list).stdout == expected);
 }
 
-async fn maintenance(cluster: &Cluster) -> MaintenanceClient<Channel> {
+async fn channel(cluster: &Cluster) -> Channel {
     let endpoint = Channel::from_shared(format!("http://{}", cluster.address(1))).unwrap();
-    MaintenanceClient::new(endpoint.connect().await.unwrap())
+    endpoint.connect().await.unwrap()
+}
+
+async fn maintenance(cluster: &Cluster) -> MaintenanceClient<Channel> {
+    MaintenanceClient::new(channel(cluster).await)
 }
 
 fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
@@ -174,7 +182,7 @@ fn backup_under_load_includes_every_acknowledged_write() {
 }
 
 #[test]
-fn snapshot_call_of_the_etcd_api_streams_a_backup() {
+fn snapshot_call_of_the_etcd_api_streams_a_snapshot_of_etcd() {
     let (cluster, _) = filled();
     let mut bytes = Vec::new();
     block_on(async {
@@ -189,7 +197,22 @@ fn snapshot_call_of_the_etcd_api_streams_a_backup() {
     });
     let file = cluster.dir().join("snapshot");
     fs::write(&file, bytes).unwrap();
+    assert_eq!(parse(&offline(&["inspect", text(&file), "--json"]))["source"], "etcd");
     assert_eq!(items(&restored(1, &file)), items(&cluster));
+}
+
+#[test]
+fn hash_call_follows_the_keys() {
+    let (cluster, _) = filled();
+    let hash = || {
+        block_on(async {
+            maintenance(&cluster).await.hash(HashRequest {}).await.unwrap().into_inner().hash
+        })
+    };
+    let before = hash();
+    assert_eq!(hash(), before);
+    parse(&cli(&cluster, &["set", "twice", "3"]));
+    assert_ne!(hash(), before);
 }
 
 #[test]
@@ -225,6 +248,34 @@ fn backup_needs_root_and_carries_users_and_roles() {
     let import = ["import-etcd", "--endpoints", old.address(1), text(&file)];
     assert_eq!(cli(&old, &import).code, 7);
     assert_eq!(parse(&cli(&old, &[&import[..], &["--user", "root:pw"]].concat()))["keys"], 2);
+    let imported = restored(1, &file);
+    assert_eq!(parse(&cli(&imported, &["--user", "ann:pw", "get", "twice"]))["value"], "2");
+    assert_eq!(cli(&imported, &["get", "twice"]).code, 7);
+}
+
+#[test]
+fn new_passwords_suit_etcd_with_the_flag_or_in_a_cluster_from_etcd() {
+    let mut flagged = Cluster::with_size(1, 0);
+    flagged.add_flags(["--bcrypt-cost", "4"]);
+    flagged.start_node(1);
+    let file = flagged.dir().join("snapshot");
+    fs::write(&file, ETCD_SNAPSHOT).unwrap();
+    let migrated = restored(1, &file);
+    parse(&cli(&migrated, &["--user", "root:root-pw", "auth", "disable"]));
+
+    for (cluster, is_locked) in [(flagged, false), (migrated, false), (filled().0, true)] {
+        block_on(async {
+            let client = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
+            client.add_user("library", Some(Secret::new("pw"))).await.unwrap();
+            let (name, password) = ("grpc".into(), "pw".into());
+            let request = AuthUserAddRequest { name, password, ..Default::default() };
+            AuthClient::new(channel(&cluster).await).user_add(request).await.unwrap();
+        });
+        let (from, to) = (back_up(&cluster, "backup"), cluster.dir().join("converted"));
+        let export = offline(&["export", "--format", "etcd", "--from", text(&from), text(&to)]);
+        let are_named = ["grpc", "library"].map(|user| export.stderr.contains(user));
+        assert_eq!((export.code, are_named), (0, [is_locked; 2]), "{export:?}");
+    }
 }
 
 #[test]
@@ -307,6 +358,8 @@ fn unusable_file_is_refused_and_nothing_is_written() {
     for (bytes, reason) in [
         (&flipped[..], "checksum does not match"),
         (&good[..good.len() - 1], "truncated"),
+        (&ETCD_SNAPSHOT[..8_192], "--skip-hash-check"),
+        (&ETCD_SNAPSHOT[..8_224], "checksum does not match"),
         (&[], "not a raft-kv backup"),
     ] {
         fs::write(&file, bytes).unwrap();
@@ -341,8 +394,10 @@ fn import_keeps_revisions_versions_and_leases() {
     let endpoints = format!("{},http://{}", dead.address(1), etcd.address(1));
     let import = ["import-etcd", "--endpoints", &endpoints, text(&file)];
     let imported = CommandOutput::run(cli_command().args(import));
-    assert!(imported.stdout.contains("102 keys and 2 leases at revision 7"), "{imported:?}");
-    assert!(imported.stderr.contains("Users and roles are not imported"), "{imported:?}");
+    assert!(
+        imported.stdout.contains("102 keys, 2 leases and 0 users at revision 7"),
+        "{imported:?}"
+    );
 
     let new = restored(1, &file);
     assert_eq!(items(&new), items(&etcd));

@@ -66,7 +66,7 @@ fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 /// A store after a few commands.
-fn store(tape: &mut Tape) -> Store {
+pub(crate) fn store(tape: &mut Tape) -> Store {
     let mut store = Store::default();
     for index in (1..1 + tape.below(16) as u64).map(Index) {
         let command = command(tape);

@@ -6,8 +6,10 @@
 //! trusts the caller that it is given.
 
 mod access;
+mod migration;
 mod role;
 
+pub use migration::{AuthTables, UserRecord};
 pub use role::{Access, Permission};
 
 use crate::bytes::Bytes;
@@ -269,6 +271,9 @@ pub enum AuthInfo {
         enabled: bool,
         /// etcd's auth revision: it starts at 1, and every change except `Enable` raises it.
         revision: u64,
+        /// The cost with which new passwords should be hashed with bcrypt, or `None` for Argon2id.
+        #[serde(default)]
+        bcrypt_cost: Option<u32>,
     },
     /// Users or roles, in order.
     Names(Vec<Name>),
@@ -294,6 +299,9 @@ pub struct Auth {
     token_key: Option<Secret>,
     /// The auth revision, less one.
     changes: u64,
+    /// A snapshot stores it as a part of its own, which a backup of raft-kv 0.2 lacks.
+    #[serde(skip)]
+    pub(super) bcrypt_cost: Option<u32>,
     users: Arc<BTreeMap<Name, User>>,
     roles: Arc<BTreeMap<Name, Arc<Role>>>,
 }
@@ -312,6 +320,11 @@ impl Auth {
     /// A number that starts at 0 and grows with every change, including `Enable`.
     pub fn generation(&self) -> u64 {
         self.changes.saturating_mul(2) | u64::from(self.is_enabled())
+    }
+
+    /// The cost of new bcrypt hashes, if the cluster came from etcd. No command changes it.
+    pub fn bcrypt_cost(&self) -> Option<u32> {
+        self.bcrypt_cost
     }
 
     /// The user called `name`.
@@ -439,9 +452,11 @@ impl Auth {
     /// Answers a query whose caller has been checked.
     pub(crate) fn query(&self, query: &AuthQuery) -> Result<AuthInfo, AuthError> {
         Ok(match query {
-            AuthQuery::Status => {
-                AuthInfo::Status { enabled: self.is_enabled(), revision: self.revision() }
-            }
+            AuthQuery::Status => AuthInfo::Status {
+                enabled: self.is_enabled(),
+                revision: self.revision(),
+                bcrypt_cost: self.bcrypt_cost,
+            },
             AuthQuery::Users => AuthInfo::Names(self.users.keys().cloned().collect()),
             AuthQuery::User(name) => {
                 let user = self.user(name).ok_or(AuthError::UserNotFound)?;

@@ -397,6 +397,11 @@ impl Mvcc {
         }
     }
 
+    /// Advances to `revision`, so that its changes can be [restored](Mvcc::restore_change).
+    pub(crate) fn restore_revision(&mut self, revision: Revision) {
+        self.next = Position::after(revision);
+    }
+
     /// Adds a version from a snapshot that precedes the retained history. Returns `false` if it is
     /// invalid; the store must then be discarded.
     pub(crate) fn restore_base(&mut self, version: Arc<Version>) -> bool {
@@ -419,8 +424,11 @@ impl Mvcc {
             Arc::make_mut(&mut new).key = stored.clone();
             new.clone()
         });
+        // etcd can change a key twice in a revision, so an imported history can too.
+        let replaces_base =
+            previous.as_ref().is_some_and(|old| old.position.revision < self.compacted);
         let is_valid = (Position::start_of(self.compacted)..self.next).contains(&new.position)
-            && (new.position.revision > self.compacted || previous.is_none())
+            && (new.position.revision > self.compacted || !replaces_base)
             && (new.is_live() || new.lease == LeaseId::NONE);
         if is_valid { Ok((new.key.clone(), self.record(new, previous, time))) } else { Err(()) }
     }

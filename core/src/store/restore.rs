@@ -1,10 +1,12 @@
-//! Prepares a store for a new cluster: from a backup, or from the keys of another database.
+//! Prepares a store for a new cluster: from a backup, or from the history of another database.
+//! Also lists the content of a store for another database.
 
 use crate::id::{LeaseId, Revision};
 use crate::store::Store;
+use crate::store::auth::Auth;
 use crate::store::key::Key;
 use crate::store::lease::{TTL_MAX, TTL_MIN};
-use crate::store::mvcc::{Mvcc, Position, Version};
+use crate::store::mvcc::{Position, Version};
 use crate::store::range::Item;
 use crate::time::ClusterTime;
 use std::sync::Arc;
@@ -35,69 +37,94 @@ impl Store {
         self.leases.renew_all();
         Some(self)
     }
+
+    /// Every version and delete that a read or a watch can still see, in the order of writing.
+    ///
+    /// Sorts the versions from before the compacted revision, which takes 16 bytes for each.
+    pub fn versions(&self) -> impl Iterator<Item = Item> {
+        let compacted = self.compact_revision();
+        let history = move |from| self.mvcc.history().iter_from(&from).map(|(_, change)| change);
+        let base = || {
+            let newest = self.mvcc.index().iter().map(|(_, newest)| newest);
+            let replaced = history(Position::after(compacted)).flat_map(|it| &it.previous);
+            newest.chain(replaced).filter(|it| it.is_live() && it.position.revision < compacted)
+        };
+        // The copy of the revision saves most comparisons a cache miss.
+        let mut sorted: Vec<(Revision, &Version)> = Vec::with_capacity(base().count());
+        sorted.extend(base().map(|it| (it.position.revision, &**it)));
+        sorted.sort_unstable_by_key(|&(revision, it)| (revision, &it.position.sub, &it.key));
+        let changes = history(Position::start_of(compacted)).map(|change| &*change.new);
+        sorted.into_iter().map(|(_, it)| it).chain(changes).map(|it| it.item(false))
+    }
+
+    /// The leases in the order of their IDs, each with its granted time to live in seconds.
+    pub fn granted_leases(&self) -> impl Iterator<Item = (LeaseId, u64)> {
+        self.leases.by_id().iter().map(|(id, lease)| (*id, lease.ttl))
+    }
 }
 
-/// Builds a store from the keys and leases that another database had at one revision. The store
-/// is compacted at that revision.
+/// Builds a store from the history and the leases of another database.
 #[derive(Debug)]
 pub struct Import {
     store: Store,
-    /// The position of the next key that was written at the store's revision.
+    compacted: Revision,
+    /// The position after the last version.
     next: Position,
 }
 
 impl Import {
-    /// Starts with no keys. Returns `None` if no store can be at `revision`.
-    pub fn new(revision: Revision) -> Option<Self> {
-        (1..=REVISION_MAX).contains(&revision.0).then(|| Self {
-            store: Store { mvcc: Mvcc::restore(revision, revision), ..Store::default() },
-            next: Position::start_of(revision),
-        })
+    /// Starts a history that is complete after the revision `compacted`, which is 0 if there has
+    /// been no compaction. Returns `None` if no store can reach that revision.
+    pub fn new(compacted: Revision) -> Option<Self> {
+        let (store, next) = (Store::default(), Position::start_of(Revision(1)));
+        (compacted.0 <= REVISION_MAX).then_some(Self { store, compacted, next })
     }
 
-    /// Adds a key. Its lease gets the shortest time to live, unless [`Import::add_lease`] gives it
-    /// another. Returns `false` if the key is empty, repeated or has impossible revisions; the
-    /// import must then be discarded.
+    /// Adds the next version in the order of [`Store::versions`], or a delete if it has no value.
+    /// Versions that the compaction has made invisible may be included.
+    ///
+    /// Returns `false` if the version is impossible, or if a revision before it is missing, which
+    /// watches would silently skip. The import must then be discarded.
     #[must_use]
-    pub fn add_key(&mut self, item: Item) -> bool {
+    pub fn add_version(&mut self, item: Item) -> bool {
         let Item { key, value, create_revision, mod_revision, version, lease } = item;
+        let last = self.next.revision;
         let is_valid = !key.is_empty()
-            && value.is_some()
-            && version > 0
-            && (1..=mod_revision.0).contains(&create_revision.0);
-        let (key, lease) = (Key::new(&key), lease.unwrap_or(LeaseId::NONE));
-        if self.store.leases.get(lease).is_none() {
-            self.add_lease(lease, TTL_MIN);
+            && (2..=REVISION_MAX).contains(&mod_revision.0)
+            && (last..=last.max(self.compacted).next()).contains(&mod_revision)
+            && match value {
+                Some(_) => version > 0 && (1..=mod_revision.0).contains(&create_revision.0),
+                None => version == 0 && create_revision.0 == 0,
+            };
+        if !is_valid {
+            return false;
         }
-        self.store.leases.move_key(&key, LeaseId::NONE, lease);
-        let value = value.map(Into::into);
-        let at =
-            |position| Arc::new(Version { key, value, position, create_revision, version, lease });
-        let is_added = if mod_revision == self.next.revision {
-            let position = self.next;
-            self.next = position.next();
-            self.store.mvcc.restore_change(at(position), ClusterTime::default()).is_ok()
-        } else {
-            self.store.mvcc.restore_base(at(Position::start_of(mod_revision)))
-        };
-        is_valid && is_added
+        let position = self.next.max(Position::start_of(mod_revision));
+        self.next = position.next();
+        let (key, value) = (Key::new(&key), value.map(Into::into));
+        let lease = lease.unwrap_or(LeaseId::NONE);
+        let new = Arc::new(Version { key, value, position, create_revision, version, lease });
+        self.store.mvcc.restore_revision(mod_revision);
+        self.store.restore_change(new, ClusterTime::default())
     }
 
-    /// Adds a lease, or changes its time to live, which is in seconds.
+    /// Adds a lease with a time to live in seconds.
     pub fn add_lease(&mut self, id: LeaseId, ttl: u64) {
         if id != LeaseId::NONE {
             self.store.leases.start(id, ttl.clamp(TTL_MIN, TTL_MAX));
         }
     }
 
-    /// The leases so far, including those that only a key has named.
-    pub fn leases(&self) -> impl Iterator<Item = LeaseId> {
-        self.store.leases.by_id().iter().map(|(id, _)| *id)
-    }
-
-    /// Returns the store.
-    pub fn finish(self) -> Store {
-        self.store
+    /// Returns the store. It is at the revision of the last version or of the compaction, whichever
+    /// is later. A key whose lease was not added never expires, as in etcd.
+    pub fn finish(self, auth: Auth) -> Store {
+        let mut store = Store { auth, ..self.store };
+        if self.compacted > store.revision() {
+            store.mvcc.skip_to(self.compacted);
+        } else if self.compacted.0 > 0 {
+            store.mvcc.compact(self.compacted).expect("the whole history is readable");
+        }
+        store
     }
 }
 
@@ -107,6 +134,7 @@ mod tests {
     use crate::id::Index;
     use crate::store::auth::Caller;
     use crate::store::command::{Command, Condition, Write};
+    use crate::store::state::{Builder, Cursor};
 
     const LEASE: LeaseId = LeaseId(7);
 
@@ -117,14 +145,15 @@ mod tests {
     }
 
     fn items() -> [Item; 3] {
-        [item("a", 2, 9, None), item("b", 3, 5, Some(LEASE)), item("c", 9, 9, Some(LeaseId(8)))]
+        [item("b", 3, 5, Some(LEASE)), item("a", 2, 9, None), item("c", 9, 9, Some(LeaseId(8)))]
     }
 
     fn imported() -> Store {
         let mut import = Import::new(Revision(9)).unwrap();
-        assert!(items().into_iter().all(|item| import.add_key(item)));
+        assert!(items().into_iter().all(|item| import.add_version(item)));
         import.add_lease(LEASE, 5);
-        import.finish()
+        import.add_lease(LeaseId(8), 0);
+        import.finish(Auth::default())
     }
 
     fn apply(store: &mut Store, second: u64, write: Write) {
@@ -135,7 +164,7 @@ mod tests {
     #[test]
     fn import_keeps_revisions_versions_and_leases() {
         let mut store = imported();
-        assert!(store.items().eq(items()));
+        assert!(store.versions().eq(items()));
         assert_eq!((store.revision(), store.compact_revision()), (Revision(9), Revision(9)));
         for (second, keys) in (1..).zip([3, 2, 2, 2, 1]) {
             apply(&mut store, second, Write::Tick);
@@ -144,17 +173,41 @@ mod tests {
     }
 
     #[test]
-    fn import_rejects_impossible_keys() {
+    fn import_rejects_impossible_versions_and_gaps() {
         for bad in [
-            item("", 1, 1, None),
-            item("old", 2, 2, None),
-            item("old", 9, 9, None),
-            item("future", 2, 10, None),
+            item("", 4, 4, None),
+            item("earlier", 2, 2, None),
+            item("after a gap", 2, 11, None),
             item("reversed", 5, 4, None),
         ] {
             let mut import = Import::new(Revision(9)).unwrap();
-            assert!(import.add_key(item("old", 2, 2, None)));
-            assert!(!import.add_key(bad.clone()), "{bad:?}");
+            assert!(import.add_version(item("old", 3, 3, None)));
+            assert!(!import.add_version(bad.clone()), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn import_finishes_a_compaction_and_survives_a_snapshot() {
+        let put = |key, revision| item(key, 2, revision, None);
+        let delete = |key, at| Item { value: None, version: 0, ..item(key, 0, at, None) };
+        let history =
+            [put("b", 2), put("a", 2), put("b", 3), put("c", 4), delete("c", 4), delete("a", 5)];
+        for (compacted, visible) in [
+            (0, &[0, 1, 2, 3, 4, 5][..]),
+            (3, &[1, 2, 3, 4, 5]),
+            (4, &[1, 2, 3, 4, 5]),
+            (5, &[2, 5]),
+            (6, &[2]),
+        ] {
+            let mut import = Import::new(Revision(compacted)).unwrap();
+            assert!(history.iter().all(|item| import.add_version(item.clone())));
+            let store = import.finish(Auth::default());
+            assert_eq!(store.revision().0, compacted.max(5));
+            assert!(store.versions().eq(visible.iter().map(|at| history[*at].clone())));
+            let mut builder = Builder::new(store.header()).unwrap();
+            let mut parts = store.parts_after(&Cursor::Start).filter_map(|(_, part)| part);
+            assert!(parts.all(|part| builder.push(part)), "compacted at {compacted}");
+            assert_eq!(builder.finish(), store);
         }
     }
 

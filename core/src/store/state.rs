@@ -64,6 +64,8 @@ pub(crate) enum Part {
     Quota(u64),
     /// In key order.
     Claim(Key, ClaimId),
+    /// [`Auth::bcrypt_cost`], if there is one. It precedes the claims.
+    BcryptCost(u32),
 }
 
 /// The last element visited, after which the sequence can be resumed.
@@ -77,6 +79,7 @@ pub(crate) enum Cursor {
     Lease(LeaseId),
     Session(ClientId),
     Auth,
+    BcryptCost,
     Claim(Key),
 }
 
@@ -130,7 +133,7 @@ impl Store {
 
         let leases = match cursor {
             Cursor::Lease(last) => Some(self.leases.by_id().iter_after(Some(last))),
-            Cursor::Session(_) | Cursor::Auth | Cursor::Claim(_) => None,
+            Cursor::Session(_) | Cursor::Auth | Cursor::BcryptCost | Cursor::Claim(_) => None,
             _ => Some(self.leases.by_id().iter()),
         };
         let leases = leases.into_iter().flatten();
@@ -138,7 +141,7 @@ impl Store {
 
         let sessions = match cursor {
             Cursor::Session(last) => Some(self.sessions.after(Some(*last))),
-            Cursor::Auth | Cursor::Claim(_) => None,
+            Cursor::Auth | Cursor::BcryptCost | Cursor::Claim(_) => None,
             _ => Some(self.sessions.after(None)),
         };
         let sessions = sessions.into_iter().flatten().map(|(client, cached)| {
@@ -147,6 +150,8 @@ impl Store {
 
         let has_auth = *cursor < Cursor::Auth && self.auth.generation() > 0;
         let auth = has_auth.then(|| (Cursor::Auth, Some(Part::Auth(self.auth.clone()))));
+        let cost = self.auth.bcrypt_cost.filter(|_| *cursor < Cursor::BcryptCost);
+        let cost = cost.map(|cost| (Cursor::BcryptCost, Some(Part::BcryptCost(cost))));
 
         let last_claim = if let Cursor::Claim(last) = cursor { Some(last) } else { None };
         let claims = self
@@ -154,7 +159,7 @@ impl Store {
             .iter_after(last_claim)
             .map(|(key, id)| (Cursor::Claim(key.clone()), Some(Part::Claim(key.clone(), *id))));
         let data = quota.into_iter().chain(keys).chain(changes).chain(leases);
-        data.chain(sessions).chain(auth).chain(claims)
+        data.chain(sessions).chain(auth).chain(cost).chain(claims)
     }
 
     /// The CRC-32 of the encoded header and parts, with each value replaced by its length and its
@@ -195,6 +200,14 @@ impl Store {
     pub(crate) fn hash_time(&self) -> Duration {
         let versions = (self.mvcc.index().len() + self.mvcc.history().len()) as u64;
         Duration::from_micros(versions + self.bytes() as u64 / SCRUB_ROUNDS / HASHED_BYTES_PER_US)
+    }
+
+    /// Replays a change. Returns `false` if it is invalid; the store must then be discarded.
+    pub(super) fn restore_change(&mut self, new: Arc<Version>, time: ClusterTime) -> bool {
+        let lease = new.lease;
+        let Ok((key, replaced)) = self.mvcc.restore_change(new, time) else { return false };
+        self.leases.move_key(&key, replaced.map_or(LeaseId::NONE, |old| old.lease), lease);
+        true
     }
 
     fn parts(&self) -> impl Iterator<Item = Part> {
@@ -248,6 +261,7 @@ impl Builder {
             Part::Lease(id, _) => Cursor::Lease(*id),
             Part::Session(client, _) => Cursor::Session(*client),
             Part::Auth(_) => Cursor::Auth,
+            Part::BcryptCost(_) => Cursor::BcryptCost,
             Part::Claim(key, _) => Cursor::Claim(key.clone()),
         };
         if cursor <= self.last {
@@ -255,13 +269,14 @@ impl Builder {
         }
         self.last = cursor;
         match part {
+            Part::BcryptCost(cost) => self.store.auth.bcrypt_cost.replace(cost).is_none(),
             Part::Quota(bytes) => self.store.quota.replace(bytes).is_none(),
             Part::Key(version) => self.push_base(version),
             Part::Change { new, time, base } => {
                 let is_after_base = new.position.revision > self.store.compact_revision();
                 let is_valid = |base: &Version| is_after_base && base.key == new.key;
                 base.is_none_or(|base| is_valid(&base) && self.push_base(base))
-                    && self.push_change(new, time)
+                    && self.store.restore_change(new, time)
             }
             Part::Lease(id, lease) => {
                 self.store.leases.insert(id, lease);
@@ -294,14 +309,6 @@ impl Builder {
     fn push_base(&mut self, version: Arc<Version>) -> bool {
         self.store.leases.move_key(&version.key, LeaseId::NONE, version.lease);
         self.store.mvcc.restore_base(version)
-    }
-
-    fn push_change(&mut self, new: Arc<Version>, time: ClusterTime) -> bool {
-        let lease = new.lease;
-        let Ok((key, replaced)) = self.store.mvcc.restore_change(new, time) else { return false };
-        let old_lease = replaced.map_or(LeaseId::NONE, |old| old.lease);
-        self.store.leases.move_key(&key, old_lease, lease);
-        true
     }
 
     pub(crate) fn settings(&self) -> Settings {

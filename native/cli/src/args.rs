@@ -237,7 +237,7 @@ pub(super) enum Command {
         /// The backup file to write
         file: PathBuf,
     },
-    /// Read the keys and leases of a running etcd into a backup file
+    /// Save a snapshot of a running etcd, and check that raft-kv can restore it
     #[command(after_help = import::EXAMPLES)]
     ImportEtcd(import::ImportArgs),
     /// Show the status of every node

@@ -290,7 +290,7 @@ fn done(output: &Output) -> Result<(), CliError> {
 async fn show(query: AuthQuery, client: &Client, output: &Output) -> Result<(), CliError> {
     let field = if query == AuthQuery::Users { "user" } else { "role" };
     match client.query_auth(query).await? {
-        AuthInfo::Status { enabled, revision } => {
+        AuthInfo::Status { enabled, revision, .. } => {
             let text =
                 format!("Authentication is {}", if enabled { "enabled" } else { "disabled" });
             output.line(&json!({ "enabled": enabled, "revision": revision }), &text)?;

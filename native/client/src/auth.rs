@@ -22,22 +22,23 @@ impl Client {
     /// Adds a user. One without a password can log in only by client certificate.
     ///
     /// # Errors
-    /// As [`Client::change_auth`].
+    /// As [`Client::change_auth`], or [`Error::Invalid`] if the cluster uses bcrypt and the
+    /// password is longer than 72 bytes.
     pub async fn add_user(&self, user: &str, password: Option<Secret>) -> Result<(), ClientError> {
-        let password_hash = hash(password).await?;
+        let password_hash = self.hash(password).await?;
         self.change_auth(AuthChange::AddUser { user: user.into(), password_hash }).await
     }
 
     /// Replaces or removes a user's password, which ends that user's log-ins by password.
     ///
     /// # Errors
-    /// As [`Client::change_auth`].
+    /// As [`Client::add_user`].
     pub async fn set_password(
         &self,
         user: &str,
         password: Option<Secret>,
     ) -> Result<(), ClientError> {
-        let password_hash = hash(password).await?;
+        let password_hash = self.hash(password).await?;
         self.change_auth(AuthChange::SetPassword { user: user.into(), password_hash }).await
     }
 
@@ -48,9 +49,15 @@ impl Client {
     pub async fn query_auth(&self, query: AuthQuery) -> Result<AuthInfo, ClientError> {
         self.call(Read::Auth(query)).await
     }
-}
 
-async fn hash(password: Option<Secret>) -> Result<Option<Secret>, Error> {
-    let hashing = spawn_blocking(move || password.as_ref().map(password::hash));
-    hashing.await.map_err(|_| Error::Overloaded { retry_after_ms: 1_000 })
+    /// Hashes a password in the way that the cluster asks for.
+    async fn hash(&self, password: Option<Secret>) -> Result<Option<Secret>, ClientError> {
+        let Some(password) = password else { return Ok(None) };
+        let bcrypt_cost = match self.query_auth(AuthQuery::Status).await? {
+            AuthInfo::Status { bcrypt_cost, .. } => bcrypt_cost,
+            _ => None,
+        };
+        let hashing = spawn_blocking(move || password::hash(&password, bcrypt_cost));
+        Ok(Some(hashing.await.map_err(|_| Error::Overloaded { retry_after_ms: 1_000 })??))
+    }
 }

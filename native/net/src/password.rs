@@ -1,9 +1,23 @@
-//! Password hashing with Argon2id (RFC 9106). Each call takes tens of milliseconds and 19 MiB, so
-//! async code must run it on a blocking thread.
+//! Password hashing with Argon2id (RFC 9106), or with bcrypt, which is all that etcd can verify.
+//! Each call takes at least tens of milliseconds and up to 19 MiB, so async code must run it on a
+//! blocking thread.
 
 use argon2::password_hash::SaltString;
 use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version};
+use raft_core::error::Error;
 use raft_core::store::auth::Secret;
+use std::ops::RangeInclusive;
+
+/// The supported costs of bcrypt. Each step doubles the time. A node hashes one password at a time,
+/// so guesses against a costlier hash would make the log-ins of other users time out.
+pub const BCRYPT_COSTS: RangeInclusive<u32> = 4..=14;
+
+/// The default of etcd's `--bcrypt-cost`.
+pub const BCRYPT_COST_DEFAULT: u32 = 10;
+
+/// bcrypt ignores the rest of a longer password. As in etcd, such a password cannot be set, but it
+/// matches the hash that an older release of etcd has made of it.
+const BCRYPT_PASSWORD_BYTES_MAX: usize = 72;
 
 /// The memory in KiB and the number of passes, as OWASP recommends.
 const MEMORY_KIB: u32 = 19 << 10;
@@ -25,26 +39,64 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// Hashes `password` with a random salt. The result is a PHC string.
-pub fn hash(password: &Secret) -> Secret {
-    let salt = SaltString::encode_b64(&random_bytes::<16>()).expect("the salt's length is valid");
+/// Hashes `password` with a random salt: with bcrypt if there is a `bcrypt_cost`, which is clamped
+/// to [`BCRYPT_COSTS`], and otherwise with Argon2id.
+///
+/// # Errors
+/// [`Error::Invalid`] if the password is too long for bcrypt.
+pub fn hash(password: &Secret, bcrypt_cost: Option<u32>) -> Result<Secret, Error> {
+    if bcrypt_cost.is_some() && password.expose().len() > BCRYPT_PASSWORD_BYTES_MAX {
+        let reason = format!(
+            "this cluster hashes passwords with bcrypt, which takes at most \
+             {BCRYPT_PASSWORD_BYTES_MAX} bytes; choose a shorter password"
+        );
+        return Err(Error::Invalid { reason });
+    }
+    Ok(hash_any_length(password, bcrypt_cost))
+}
+
+fn hash_any_length(password: &Secret, bcrypt_cost: Option<u32>) -> Secret {
+    let salt = random_bytes();
+    if let Some(cost) = bcrypt_cost {
+        let cost = cost.clamp(*BCRYPT_COSTS.start(), *BCRYPT_COSTS.end());
+        let hash = bcrypt::hash_with_salt(password.expose(), cost, salt).expect("a valid cost");
+        return Secret::new(hash.format_for_version(bcrypt::Version::TwoA));
+    }
+    let salt = SaltString::encode_b64(&salt).expect("the salt's length is valid");
     let hash = hasher().hash_password(password.expose(), &salt);
     Secret::new(hash.expect("a secret is shorter than 4 GiB").to_string())
 }
 
-/// Whether `stored` is the hash of `password`. A missing or unusable hash takes as long to reject
-/// as a wrong password, so that the time does not reveal whether a user exists.
-pub fn verify(password: &Secret, stored: Option<&Secret>) -> bool {
-    match stored.and_then(parse) {
-        Some(stored) => hasher().verify_password(password.expose(), &stored).is_ok(),
-        None => {
-            std::hint::black_box(hash(password));
-            false
-        }
+/// Whether `stored` is a hash of `password`, of either kind. A missing or unusable hash takes as
+/// long to reject as [`hash`] takes with `bcrypt_cost`, so that the time does not reveal whether a
+/// user exists.
+pub fn verify(password: &Secret, stored: Option<&Secret>, bcrypt_cost: Option<u32>) -> bool {
+    if let Some(stored) = stored.and_then(parse_argon2) {
+        hasher().verify_password(password.expose(), &stored).is_ok()
+    } else if let Some(stored) = stored.and_then(parse_bcrypt) {
+        bcrypt::verify(password.expose(), stored).unwrap_or(false)
+    } else {
+        std::hint::black_box(hash_any_length(password, bcrypt_cost));
+        false
     }
 }
 
-fn parse(stored: &Secret) -> Option<PasswordHash<'_>> {
+/// Whether `stored` is a hash of a known kind and a supported cost. No password matches any other.
+pub fn is_usable(stored: &Secret) -> bool {
+    parse_argon2(stored).is_some() || parse_bcrypt(stored).is_some()
+}
+
+/// The cost of `stored`, even an unsupported one, or `None` if it is not a bcrypt hash.
+pub fn bcrypt_cost_of(stored: &Secret) -> Option<u32> {
+    Some(str::from_utf8(stored.expose()).ok()?.parse::<bcrypt::HashParts>().ok()?.get_cost())
+}
+
+fn parse_bcrypt(stored: &Secret) -> Option<&str> {
+    bcrypt_cost_of(stored).filter(|cost| BCRYPT_COSTS.contains(cost))?;
+    str::from_utf8(stored.expose()).ok()
+}
+
+fn parse_argon2(stored: &Secret) -> Option<PasswordHash<'_>> {
     let hash = PasswordHash::new(str::from_utf8(stored.expose()).ok()?).ok()?;
     let at_most = |name: &str, max| hash.params.get_decimal(name).is_some_and(|cost| cost <= max);
     let is_quick = at_most("t", PASSES * COST_FACTOR_MAX) && at_most("p", COST_FACTOR_MAX);
@@ -57,12 +109,24 @@ mod tests {
 
     #[test]
     fn only_the_password_matches_its_hash() {
-        let stored = hash(&Secret::new("right"));
-        assert!(verify(&Secret::new("right"), Some(&stored)));
-        assert!(!verify(&Secret::new("wrong"), Some(&stored)));
-        assert!(!verify(&Secret::new(""), None));
+        for (cost, cheap, costly) in [(None, "m=19456", "m=19457"), (Some(4), "$04$", "$15$")] {
+            let stored = hash(&Secret::new("right"), cost).unwrap();
+            assert_eq!(bcrypt_cost_of(&stored), cost);
+            assert!(verify(&Secret::new("right"), Some(&stored), None));
+            assert!(!verify(&Secret::new("wrong"), Some(&stored), None));
+            assert!(!verify(&Secret::new(""), None, cost));
 
-        let costly = str::from_utf8(stored.expose()).unwrap().replace("m=19456", "m=19457");
-        assert!(parse(&stored).is_some() && parse(&Secret::new(costly)).is_none());
+            let costly = str::from_utf8(stored.expose()).unwrap().replace(cheap, costly);
+            assert!(is_usable(&stored) && !is_usable(&Secret::new(costly)));
+        }
+    }
+
+    #[test]
+    fn bcrypt_refuses_to_set_a_long_password_but_verifies_its_start() {
+        let of_length = |length| Secret::new("x".repeat(length));
+        assert!(hash(&of_length(73), Some(4)).is_err());
+        let stored = hash(&of_length(72), Some(4)).unwrap();
+        let matches = [71, 72, 73].map(|length| verify(&of_length(length), Some(&stored), None));
+        assert_eq!(matches, [false, true, true]);
     }
 }

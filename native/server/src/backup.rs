@@ -1,12 +1,17 @@
 //! Backups: the state of a cluster at one log entry, and how a new cluster starts from it.
 //!
-//! A running node, the data directory of a stopped one and an import from etcd all give the same
-//! [format](mod@format). This module touches no files and no sockets.
+//! A backup file has [our format](mod@format) or that of [etcd's snapshots](etcd). This module
+//! touches no files and no sockets.
 
-pub(crate) mod format;
+mod bbolt;
+mod etcd;
+pub(crate) mod file;
+mod format;
+
+pub(crate) use file::{Chunk, Format};
 
 use crate::options::cluster_id;
-use format::Checksum;
+use file::Checksum;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::raft::message::SnapshotMeta;
@@ -28,9 +33,9 @@ pub const REVISION_BUMP: u64 = 1_000_000_000_000;
 pub struct Backup {
     /// How the backup was made.
     pub source: Source,
-    /// When it was made, in seconds since 1970.
+    /// When it was made, in seconds since 1970, or 0 if that is not known.
     pub created_at: i64,
-    /// The cluster that it was made from.
+    /// The cluster that it was made from, or 0 if that is not known.
     pub cluster: ClusterId,
     /// The last entry that was known to be committed. Only an export includes later ones.
     pub committed_index: Index,
@@ -38,6 +43,8 @@ pub struct Backup {
     pub committed_revision: Revision,
     /// The state.
     pub snapshot: Snapshot,
+    /// What an operator must know about its conversion from etcd's format. No file stores this.
+    pub warnings: Vec<String>,
 }
 
 /// How a backup was made. The numbers are part of the format.
@@ -48,7 +55,7 @@ pub enum Source {
     Cluster = 0,
     /// From the data directory of a stopped node.
     DataDirectory = 1,
-    /// By an import from etcd.
+    /// From a snapshot in etcd's format.
     Etcd = 2,
 }
 
@@ -62,6 +69,7 @@ impl Backup {
             committed_index: snapshot.meta.last.index,
             committed_revision: snapshot.store.revision(),
             snapshot,
+            warnings: Vec::new(),
         }
     }
 
@@ -113,6 +121,7 @@ impl Backup {
     pub fn summary(&self) -> Summary {
         let Snapshot { meta, store } = &self.snapshot;
         let created_at = OffsetDateTime::from_unix_timestamp(self.created_at).ok();
+        let created_at = created_at.filter(|_| self.created_at != 0);
         let uncommitted = (self.committed_index < meta.last.index).then(|| Uncommitted {
             first_index: self.committed_index.next(),
             last_index: meta.last.index,
@@ -120,6 +129,7 @@ impl Backup {
             revision: store.revision(),
         });
         let address = |member: &Member| member.address.escape_debug().to_string();
+        let auth = store.auth().to_tables();
         Summary {
             source: self.source,
             created_at: created_at.and_then(|time| time.format(&Rfc3339).ok()),
@@ -132,7 +142,11 @@ impl Backup {
             keys: store.len(),
             leases: store.lease_count(),
             store_bytes: store.bytes() as u64,
+            users: auth.users.len(),
+            roles: auth.roles.len(),
+            is_auth_enabled: store.auth().is_enabled(),
             uncommitted,
+            warnings: self.warnings.clone(),
         }
     }
 }
@@ -162,8 +176,16 @@ pub struct Summary {
     pub leases: usize,
     /// The approximate memory of the keys and their history, in bytes.
     pub store_bytes: u64,
+    /// The number of users.
+    pub users: usize,
+    /// The number of roles.
+    pub roles: usize,
+    /// Whether authentication is on.
+    pub is_auth_enabled: bool,
     /// The included entries that were not known to be committed, if any.
     pub uncommitted: Option<Uncommitted>,
+    /// See [`Backup::warnings`].
+    pub warnings: Vec<String>,
 }
 
 /// The end of a stopped node's log, beyond the commit index that it had recorded.

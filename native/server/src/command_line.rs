@@ -180,6 +180,11 @@ struct Args {
     #[arg(long, value_name = "SECS", default_value_t = STATE_CHECK_SECONDS)]
     state_check_interval: u32,
 
+    /// Hash new passwords with bcrypt at this cost (4 to 14; etcd uses 10), so that they also work
+    /// in etcd [default: Argon2id, or bcrypt in a cluster that came from etcd]
+    #[arg(long, value_name = "N")]
+    bcrypt_cost: Option<u32>,
+
     /// For tests of upgrades: act as a build that supports cluster versions up to this one
     #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
     test_cluster_version: u32,
@@ -358,6 +363,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         no_bootstrap,
         timing,
         history_retention,
+        bcrypt_cost: args.bcrypt_cost,
         slow_request_ms: args.slow_request,
         quota_bytes: args.quota,
         connections_max: args.max_connections.map(|count| count as usize),

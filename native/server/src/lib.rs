@@ -42,9 +42,9 @@ pub use options::{Admission, BootstrapMode, InitialCluster, NodeOptions, Port, P
 pub use raft_core::config::{Retention, Timing};
 pub use raft_net::certificates::{CertificatePaths, TlsOptions};
 
-/// Writing a backup file, from a cluster's stream or from another store's keys.
+/// Writing a backup file, from the stream of a cluster or of etcd.
 pub mod backup_file {
-    pub use crate::backup::{Backup, Source};
+    pub use crate::backup::{Backup, Source, Summary};
     pub use crate::progress::{Progress, Size};
     pub use crate::storage::backup::{PartialBackup, Verified};
 }
@@ -56,6 +56,7 @@ pub mod testing {
     pub use crate::api::etcd::calls;
     pub use crate::api::server::{Server, THREAD_NAME};
     pub use crate::backup::REVISION_BUMP;
+    pub use crate::backup::file::{Format, decode as decode_backup};
     pub use crate::inbox::{Inbound, Inbox, Responder};
     pub use crate::net::listener::Listener;
     pub use crate::storage::identity::{Identity, Origin};

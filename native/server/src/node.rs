@@ -168,6 +168,7 @@ async fn run_incarnation(
     let identity = opened.identity.clone();
     let node = Arc::new(LocalNode {
         metrics: Arc::new(Metrics::new(settings(options, listener, quota_bytes))),
+        bcrypt_cost: options.bcrypt_cost,
         quota_bytes: Some(quota_bytes),
         versions: options.versions,
         has_peer_port: options.has_peer_port(),

@@ -17,6 +17,7 @@ use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::VERSION;
 use raft_net::address::{Address, Addresses, parse_bind_address};
 use raft_net::certificates::TlsOptions;
+use raft_net::password::BCRYPT_COSTS;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -201,6 +202,11 @@ impl NodeOptions {
     /// Checks the options against each other.
     pub(crate) fn validate(&self) -> Result<(), StartupError> {
         self.validate_api().map_err(StartupError::usage)?;
+        if let Some(cost) = self.bcrypt_cost.filter(|cost| !BCRYPT_COSTS.contains(cost)) {
+            let (min, max) = BCRYPT_COSTS.into_inner();
+            let message = format!("--bcrypt-cost {cost} is out of range; give {min} to {max}");
+            return Err(StartupError::usage(message));
+        }
         validate_timing(&self.timing).and(self.validate_addresses()).map_err(StartupError::usage)
     }
 

@@ -126,6 +126,8 @@ pub struct LocalNode {
     pub cluster_version: AtomicU32,
     /// The users and roles as of the last applied entry.
     pub auth: watch::Sender<Auth>,
+    /// See [`NodeOptions::bcrypt_cost`](crate::NodeOptions::bcrypt_cost).
+    pub bcrypt_cost: Option<u32>,
     /// The current term and leader.
     pub leadership: watch::Sender<Leadership>,
     /// What the node can do for its clients.
@@ -168,6 +170,7 @@ impl LocalNode {
             disk_free_bytes: watch::Sender::default(),
             cluster_version: AtomicU32::new(0),
             auth: watch::Sender::default(),
+            bcrypt_cost: None,
             leadership: watch::Sender::default(),
             availability: watch::Sender::default(),
             is_starting: AtomicBool::new(true),

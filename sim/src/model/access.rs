@@ -198,9 +198,11 @@ impl Rules {
     /// The answer to `query`.
     pub(super) fn describe(&self, query: &AuthQuery) -> Result<AuthInfo, AuthError> {
         Ok(match query {
-            AuthQuery::Status => {
-                AuthInfo::Status { enabled: self.is_enabled, revision: self.revision() }
-            }
+            AuthQuery::Status => AuthInfo::Status {
+                enabled: self.is_enabled,
+                revision: self.revision(),
+                bcrypt_cost: None,
+            },
             AuthQuery::Users => AuthInfo::Names(self.users.keys().cloned().collect()),
             AuthQuery::Roles => AuthInfo::Names(self.roles.keys().cloned().collect()),
             AuthQuery::User(name) => {

@@ -3,11 +3,10 @@
 use crate::error::CliError;
 use clap::Args;
 use raft_client::{CertificatePaths, ConnectOptions, Login};
-use raft_core::id::LeaseId;
 use raft_etcd_api::etcdserverpb::auth_client::AuthClient;
 use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::lease_client::LeaseClient;
-use raft_etcd_api::etcdserverpb::{self as pb, RangeRequest, RangeResponse};
+use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use raft_etcd_api::etcdserverpb::{self as pb, RangeRequest, RangeResponse, SnapshotResponse};
 use raft_net::address::Address;
 use raft_server::{EXIT_OTHER, EXIT_USAGE};
 use std::cell::{Cell, RefCell};
@@ -16,14 +15,11 @@ use std::iter::successors;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use tonic::metadata::AsciiMetadataValue;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Extensions, Request, Status, Streaming};
 
-/// The largest response that is accepted, in bytes.
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
-
-/// The least time to wait for a response. A page of a large store can take etcd seconds.
+/// The least time to wait for a response.
 const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 /// How often a call is tried at each endpoint, and the delay before each further round. Together
@@ -107,43 +103,40 @@ impl Etcd {
         })
     }
 
-    pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
-        self.call(request, async |channel, request| {
-            KvClient::new(channel)
-                .max_decoding_message_size(RESPONSE_BYTES_MAX)
-                .range(request)
-                .await
+    /// The current revision.
+    pub(super) async fn revision(&self) -> Result<u64, Status> {
+        let response = self.call(read).await?;
+        Ok(response.header.map_or(0, |header| header.revision.cast_unsigned()))
+    }
+
+    /// Starts a snapshot that has every write acknowledged so far. Returns its first message too.
+    pub(super) async fn snapshot(
+        &self,
+    ) -> Result<(Option<SnapshotResponse>, Streaming<SnapshotResponse>), Status> {
+        self.call(async |channel, metadata| {
+            // A member sends its own state, however far behind that is.
+            read(channel.clone(), metadata.clone()).await?;
+            let request = Request::from_parts(metadata, Extensions::new(), pb::SnapshotRequest {});
+            let mut stream = MaintenanceClient::new(channel).snapshot(request).await?.into_inner();
+            Ok((stream.message().await?, stream))
         })
         .await
     }
 
-    pub(super) async fn leases(&self) -> Result<Vec<LeaseId>, Status> {
-        let call = self.call(pb::LeaseLeasesRequest {}, async |channel, request| {
-            let mut client =
-                LeaseClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            client.lease_leases(request).await
-        });
-        Ok(call.await?.leases.iter().map(|lease| LeaseId(lease.id.cast_unsigned())).collect())
-    }
-
-    /// The time to live that a lease was granted, in seconds, or `None` if it has ended.
-    pub(super) async fn granted_ttl(&self, id: LeaseId) -> Result<Option<u64>, Status> {
-        let request = pb::LeaseTimeToLiveRequest { id: id.0.cast_signed(), keys: false };
-        let call = self.call(request, async |channel, request| {
-            LeaseClient::new(channel).lease_time_to_live(request).await
-        });
-        match call.await {
-            Ok(lease) => Ok(u64::try_from(lease.granted_ttl).ok().filter(|ttl| *ttl > 0)),
-            Err(status) if status.code() == Code::NotFound => Ok(None),
-            Err(status) => Err(status),
-        }
+    /// The next message of a snapshot, or `None` at its end.
+    pub(super) async fn next(
+        &self,
+        stream: &mut Streaming<SnapshotResponse>,
+    ) -> Result<Option<SnapshotResponse>, Status> {
+        let message = timeout(self.call_timeout, stream.message()).await;
+        let message = message.map_err(|_| Status::unavailable("timed out"))?;
+        message.map_err(|status| Status::unavailable(cause(&status)))
     }
 
     /// Makes a call, and repeats it after a failure of the endpoint or the expiry of the token.
-    async fn call<M: Clone, R>(
+    async fn call<R>(
         &self,
-        message: M,
-        send: impl AsyncFn(Channel, Request<M>) -> Result<Response<R>, Status>,
+        send: impl AsyncFn(Channel, MetadataMap) -> Result<R, Status>,
     ) -> Result<R, Status> {
         let (first, count) = (self.current.get(), self.endpoints.len());
         let mut attempts = 0;
@@ -151,16 +144,16 @@ impl Etcd {
             let index = (first + attempts) % count;
             let (address, channel) = &self.endpoints[index];
             let attempt = async {
-                let mut request = Request::new(message.clone());
+                let mut metadata = MetadataMap::new();
                 if let Some(token) = self.token(channel).await? {
-                    request.metadata_mut().insert("token", token);
+                    metadata.insert("token", token);
                 }
-                send(channel.clone(), request).await
+                send(channel.clone(), metadata).await
             };
             let status = match timeout(self.call_timeout, attempt).await {
                 Ok(Ok(response)) => {
                     self.current.set(index);
-                    return Ok(response.into_inner());
+                    return Ok(response);
                 }
                 Ok(Err(status)) => status,
                 Err(_) => Status::unavailable("timed out"),
@@ -197,6 +190,13 @@ impl Etcd {
     }
 }
 
+/// A linearizable read that returns no keys.
+async fn read(channel: Channel, metadata: MetadataMap) -> Result<RangeResponse, Status> {
+    let range = RangeRequest { key: vec![0].into(), count_only: true, ..RangeRequest::default() };
+    let request = Request::from_parts(metadata, Extensions::new(), range);
+    Ok(KvClient::new(channel).range(request).await?.into_inner())
+}
+
 /// The innermost reason for a failed call, on one line.
 fn cause(status: &Status) -> String {
     let innermost = successors(status.source(), |&error| error.source()).last();
@@ -216,7 +216,7 @@ pub(super) fn explain(status: &Status) -> CliError {
         let advice = "check --endpoints and the TLS options, and that etcd has a quorum";
         ("unreachable", 5, format!("cannot read from etcd ({cause}); {advice}"))
     } else {
-        let advice = "check that --endpoints are client addresses of etcd 3.3 or later";
+        let advice = "check that --endpoints are client addresses of etcd 3.4 or later";
         ("etcd", EXIT_OTHER, format!("etcd rejected a request ({cause}); {advice}"))
     };
     CliError::Other { code, message, exit_code }

@@ -110,7 +110,12 @@ impl Authenticator {
     /// Creates the authenticator of `node`.
     pub fn new(node: Arc<LocalNode>) -> Self {
         let tokens = Tokens::new(node.identity.cluster, node.admission.token_idle_time.as_secs());
-        Self { node, passwords: Passwords::default(), tokens, probes: Default::default() }
+        Self {
+            passwords: Passwords::new(node.bcrypt_cost),
+            node,
+            tokens,
+            probes: Default::default(),
+        }
     }
 
     /// The caller of an HTTP or gRPC request. A header takes precedence over the certificate.
@@ -229,9 +234,10 @@ impl Authenticator {
     /// Hashes a new password for a client at `ip`, within the same limits as a log-in.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] if too many passwords are waiting.
+    /// [`Error::Overloaded`] if too many passwords are waiting, or [`Error::Invalid`] if the
+    /// password is too long for bcrypt.
     pub async fn hash_password(&self, ip: IpAddr, password: Secret) -> Result<Secret, Error> {
-        self.passwords.hash(ip, password).await
+        self.passwords.hash(&self.users(), ip, password).await
     }
 
     /// Checks that `caller` is logged in, for a request that does not reach the replica.

@@ -5,8 +5,8 @@
 
 use crate::api::Api;
 use crate::background;
+use crate::backup::{Chunk, Format};
 use crate::inbox::{Inbound, Responder};
-use crate::storage::spool::Chunk;
 use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::Revision;
@@ -65,7 +65,7 @@ impl BackupStream {
     /// # Errors
     /// That of a linearizable read, [`Error::Auth`] unless `caller` is an administrator, or
     /// [`Error::Overloaded`] if too many backups are running.
-    pub(crate) async fn start(api: &Api, caller: &Caller) -> Result<Self, Error> {
+    pub(crate) async fn start(api: &Api, caller: &Caller, format: Format) -> Result<Self, Error> {
         let range = Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) };
         let retried = |sender| Responder::Call(sender, None);
         api.node.inbox.submit(caller.clone(), Read::Range(range).into(), retried).await?;
@@ -94,7 +94,7 @@ impl BackupStream {
                     Err(io::Error::other("its client has left or stopped reading"))
                 }
             };
-            if let Err(error) = clone.stream(cluster, send) {
+            if let Err(error) = clone.stream(cluster, format, send) {
                 info!(%revision, "backup abandoned: {error}");
                 let _ = sender.blocking_send(Err(Error::DiskFull));
             }
@@ -123,8 +123,9 @@ pub(super) async fn send(
     encoding: Encoding,
 ) -> Result<(), ConnectionError> {
     let sending = async {
-        let mut backup =
-            BackupStream::start(api, caller).await.map_err(ConnectionError::Protocol)?;
+        let mut backup = BackupStream::start(api, caller, Format::RaftKv)
+            .await
+            .map_err(ConnectionError::Protocol)?;
         while let Some((data, remaining_bytes)) =
             backup.next().await.map_err(ConnectionError::Protocol)?
         {

@@ -30,6 +30,8 @@ mod maintenance;
 mod queue;
 mod watch;
 
+pub(crate) use auth::{permission, permission_message};
+pub(crate) use convert::key_value;
 pub(crate) use framing::{PREFIX_BYTES, framed_length};
 pub use gateway::calls;
 

@@ -2,7 +2,7 @@
 //! `inspect`.
 
 use super::restore_target::{Target, TargetArgs};
-use crate::backup::{REVISION_BUMP, Source, Summary};
+use crate::backup::{Format, REVISION_BUMP, Source, Summary};
 use crate::error::StartupError;
 use crate::node::bootstrap::random;
 use crate::progress::{Progress, Size};
@@ -18,9 +18,10 @@ use std::path::{Path, PathBuf};
 const EXPORT_EXAMPLES: &str = "\
 Examples:
   raft-kv export --data-dir raft-data/node-1 rescue.backup
-Use this when the cluster has lost its quorum; otherwise use raft-cli backup. Of several survivors,
+  raft-kv export --format etcd --from monday.backup snapshot.db
+For a running cluster, use raft-cli backup or etcdctl snapshot save. Of several stopped nodes,
 export the one whose last entry has the highest term, and then the highest index (raft-kv inspect
-DIR). The directory is not changed.";
+DIR). The source is not changed.";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:
@@ -41,37 +42,60 @@ Reads and checks everything that a restore or a start would. Exits with 0 only i
 /// A subcommand of `raft-kv`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Write a backup file from the data directory of a stopped node
+    /// Write a backup file or a snapshot for etcd, from a stopped node or from another file
     #[command(after_help = EXPORT_EXAMPLES)]
-    Export {
-        /// The node's data directory
-        #[arg(long, value_name = "DIR")]
-        data_dir: PathBuf,
-        /// The backup file to write, which must not exist
-        file: PathBuf,
-        /// Print the result as JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Create one node's data directory for a new cluster from a backup file
+    Export(Export),
+    /// Create one node's data directory for a new cluster from a backup or a snapshot of etcd
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(Restore),
-    /// Verify and summarise a backup file, or the data directory of a stopped node
+    /// Verify and summarise a backup, a snapshot of etcd, or the data directory of a stopped node
     #[command(after_help = INSPECT_EXAMPLES)]
     Inspect {
         /// The file or directory
         #[arg(value_name = "FILE|DIR")]
         path: PathBuf,
+        #[command(flatten)]
+        check: HashCheck,
         /// Print the result as JSON
         #[arg(long)]
         json: bool,
     },
 }
 
+/// The arguments of `raft-kv export`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Export {
+    /// The data directory of a stopped node
+    #[arg(long, value_name = "DIR", required_unless_present = "from")]
+    data_dir: Option<PathBuf>,
+    /// Convert this backup or snapshot of etcd instead
+    #[arg(long, value_name = "FILE", conflicts_with = "data_dir")]
+    from: Option<PathBuf>,
+    /// The file to write, which must not exist
+    file: PathBuf,
+    /// The format to write
+    #[arg(long, value_enum, default_value_t = Format::RaftKv)]
+    format: Format,
+    #[command(flatten)]
+    check: HashCheck,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// The option of all subcommands that read a file. It has the name that it has in etcdutl.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct HashCheck {
+    /// Accept the file member/snap/db of a stopped etcd. It has no checksum, and can lack the last
+    /// writes in etcd's WAL. A file with a wrong checksum is still refused
+    #[arg(long)]
+    skip_hash_check: bool,
+}
+
 /// The arguments of `raft-kv restore`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Restore {
-    /// The backup file, the same on every node
+    /// The backup or the snapshot of etcd, the same on every node
     file: PathBuf,
     #[command(flatten)]
     target: TargetArgs,
@@ -85,6 +109,8 @@ pub(crate) struct Restore {
     /// every node. Users and roles are kept
     #[arg(long)]
     disable_auth: bool,
+    #[command(flatten)]
+    check: HashCheck,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -102,25 +128,30 @@ impl Command {
     /// # Errors
     /// A file or directory is unusable. No backup or data directory has then been completed.
     pub(crate) fn run(self) -> Result<(), StartupError> {
-        let (Self::Export { json, .. }
+        let (Self::Export(Export { json, .. })
         | Self::Restore(Restore { json, .. })
         | Self::Inspect { json, .. }) = self;
         let progress = Progress::new(!json);
         let report = match self {
-            Self::Export { data_dir, file, .. } => export(&data_dir, &file, &progress),
+            Self::Export(arguments) => export(&arguments, &progress),
             Self::Restore(restore) => restore.run(&progress),
-            Self::Inspect { path, .. } => inspect(&path, &progress),
+            Self::Inspect { path, check, .. } => inspect(&path, check, &progress),
         }?;
         drop(progress);
         let text = if json { report.json.to_string() } else { report.lines.join("\n") };
         // The reader may have closed the pipe.
         let _ = writeln!(io::stdout(), "{text}");
+        let warnings = report.json["warnings"].as_array().filter(|_| !json);
+        for warning in warnings.into_iter().flatten().filter_map(Value::as_str) {
+            let _ = writeln!(io::stderr(), "warning: {warning}");
+        }
         Ok(())
     }
 }
 
-fn export(data_dir: &Path, file: &Path, progress: &Progress) -> Result<Report, StartupError> {
-    if export::is_inside(file, data_dir) {
+fn export(arguments: &Export, progress: &Progress) -> Result<Report, StartupError> {
+    let Export { data_dir, from, file, format, check, .. } = arguments;
+    if data_dir.as_ref().is_some_and(|dir| export::is_inside(file, dir)) {
         return Err(StartupError::usage(format!(
             "{} is inside the data directory; write the backup elsewhere",
             file.display()
@@ -133,10 +164,17 @@ fn export(data_dir: &Path, file: &Path, progress: &Progress) -> Result<Report, S
             file.display()
         )));
     }
-    let (node, backup) = export::read(data_dir, progress)?;
-    let summary = backup.summary();
-    let verified = PartialBackup::create(file)?.save(backup, progress)?;
-    let title = format!("Exported node {node} to {}", file.display());
+    let source = data_dir.as_ref().or(from.as_ref()).expect("clap requires one");
+    let (node, backup) = if from.is_some() {
+        (None, backup::read(source, check.skip_hash_check, progress)?.0)
+    } else {
+        export::read(source, progress).map(|(node, backup)| (Some(node), backup))?
+    };
+    let mut summary = backup.summary();
+    summary.warnings.extend(format.warning(&backup));
+    let verified = PartialBackup::create(file)?.save(&backup, *format, progress)?;
+    let source = node.map_or_else(|| source.display().to_string(), |node| format!("node {node}"));
+    let title = format!("Exported {source} to {}", file.display());
     let mut report = describe(title, &summary, Some(verified));
     report.lines.extend(summary.uncommitted.map(|entries| {
         format!(
@@ -144,17 +182,24 @@ fn export(data_dir: &Path, file: &Path, progress: &Progress) -> Result<Report, S
              that the writes succeeded or that the outcome is unknown."
         )
     }));
-    report.lines.push("Writes that never reached this node are not included.".to_owned());
-    report.json["node"] = json!(node);
+    if let Some(node) = node {
+        report.lines.push("Writes that never reached this node are not included.".to_owned());
+        report.json["node"] = json!(node);
+    }
     Ok(report)
 }
 
-fn inspect(path: &Path, progress: &Progress) -> Result<Report, StartupError> {
+fn inspect(path: &Path, check: HashCheck, progress: &Progress) -> Result<Report, StartupError> {
     let name = path.display();
     if !path.is_dir() {
-        let (backup, verified) = backup::read(path, progress)?;
-        let title = format!("Backup {name} is intact");
-        return Ok(describe(title, &backup.summary(), Some(verified)));
+        let (backup, verified) = backup::read(path, check.skip_hash_check, progress)?;
+        let verdict = if check.skip_hash_check { "readable" } else { "intact" };
+        let title = format!("Backup {name} is {verdict}");
+        let mut summary = backup.summary();
+        if summary.source == Source::Etcd {
+            summary.warnings.extend(Format::Etcd.warning(&backup));
+        }
+        return Ok(describe(title, &summary, Some(verified)));
     }
     let (node, backup) = export::read(path, progress)?;
     let title = format!("Data directory {name} of node {node} is intact");
@@ -171,18 +216,16 @@ fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report 
         let source = match summary.source {
             Source::Cluster => "a running cluster",
             Source::DataDirectory => "a stopped node",
-            Source::Etcd => "etcd",
+            Source::Etcd => "a snapshot in etcd's format",
         };
-        let time = summary.created_at.as_deref().unwrap_or("unknown");
+        let time = summary.created_at.as_deref().unwrap_or("at an unknown time");
         row("Created:", format!("{time}, from {source}"));
         row("File:", format!("{}, checksum {checksum}", Size(bytes)));
         report.json["bytes"] = json!(bytes);
         report.json["checksum"] = json!(checksum.to_string());
     }
     let Summary { cluster, members, last_term, last_index, revision, keys, leases, .. } = summary;
-    if summary.source == Source::Etcd {
-        row("Cluster:", cluster.to_string());
-    } else {
+    if summary.source != Source::Etcd {
         row("Cluster:", format!("{cluster} [{}]", members.join(", ")));
         row("Last entry:", format!("term {last_term}, index {last_index}"));
         let unknown = summary.uncommitted.map(|entries| format!("not known for {entries}"));
@@ -192,6 +235,11 @@ fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report 
     row("Revision:", format!("{revision}, with history from {oldest}"));
     row("Keys:", format!("{keys}, {} in memory with history", Size(summary.store_bytes)));
     row("Leases:", leases.to_string());
+    let auth = if summary.is_auth_enabled { "on" } else { "off" };
+    row(
+        "Users:",
+        format!("{}, with {} roles; authentication is {auth}", summary.users, summary.roles),
+    );
     report
 }
 
@@ -200,11 +248,11 @@ impl Restore {
         let Self { file, bump_revision, .. } = self;
         let Target { id, addresses, token, data_dir, runs_as_etcd } = self.target.resolve()?;
         restore::check_target(&data_dir)?;
-        let (mut backup, verified) = backup::read(&file, progress)?;
+        let (mut backup, verified) = backup::read(&file, self.check.skip_hash_check, progress)?;
         if self.disable_auth {
             backup.disable_auth();
         }
-        let Summary { revision: backup_revision, keys, leases, .. } = backup.summary();
+        let Summary { revision: backup_revision, keys, leases, warnings, .. } = backup.summary();
         let restored = backup.restore(verified.checksum, &addresses, token.as_ref(), bump_revision);
         let (cluster, snapshot) = restored.ok_or_else(|| {
             StartupError::usage(format!(
@@ -249,6 +297,7 @@ impl Restore {
             "backup_revision": backup_revision,
             "keys": keys,
             "leases": leases,
+            "warnings": warnings,
         });
         Ok(Report { json, lines })
     }

@@ -32,7 +32,7 @@ use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::{Availability, Effects, Input, Job, Replica};
 use raft_core::request::Reply;
 use raft_core::request::Request;
-use raft_core::store::auth::{AuthChange, ROOT, Secret};
+use raft_core::store::auth::{Auth, AuthChange, AuthInfo, ROOT, Secret};
 use raft_core::store::command::Write;
 use raft_core::store::watch::WatchRequest;
 use raft_core::telemetry::Collector;
@@ -344,6 +344,9 @@ impl Driver {
             if let Ok(Reply::Status(status)) = &mut response {
                 status.resources = self.api.resources();
             }
+            if let Ok(Reply::Auth(AuthInfo::Status { bcrypt_cost, .. })) = &mut response {
+                *bcrypt_cost = self.node.bcrypt_cost.or(*bcrypt_cost);
+            }
             self.clients.respond(ticket, response, |kind, it| self.monitor.on_response(kind, it));
         }
         for (stream, response) in watch {
@@ -396,7 +399,8 @@ impl Driver {
         self.node.revision.store(store.revision().0, Ordering::Relaxed);
         self.node.compact_revision.store(store.compact_revision().0, Ordering::Relaxed);
         self.node.cluster_version.store(self.replica.cluster_version(), Ordering::Relaxed);
-        if self.node.auth.borrow().generation() != store.auth().generation() {
+        let version = |auth: &Auth| (auth.generation(), auth.bcrypt_cost());
+        if version(&self.node.auth.borrow()) != version(store.auth()) {
             self.node.auth.send_replace(store.auth().clone());
         }
         let raft = self.replica.raft();

@@ -1,7 +1,7 @@
 //! Reads and writes backup files.
 
 use crate::backup::Backup;
-use crate::backup::format::{self, Checksum, Chunks, FormatError};
+use crate::backup::file::{self, Checksum, Format, FormatError};
 use crate::error::StartupError;
 use crate::progress::Progress;
 use crate::storage::datadir::{FILE_MODE, is_full};
@@ -62,24 +62,33 @@ impl PartialBackup {
     ///
     /// # Errors
     /// As for `append` and `finish`.
-    pub fn save(mut self, backup: Backup, progress: &Progress) -> Result<Verified, StartupError> {
-        let mut chunks = Chunks::new(backup, drop);
-        let total = chunks.total_bytes();
-        while let Some(chunk) = chunks.next() {
-            self.append(&chunk)?;
-            progress.bytes("Writing", total - chunks.remaining_bytes(), total);
+    pub(crate) fn save(
+        mut self,
+        backup: &Backup,
+        format: Format,
+        progress: &Progress,
+    ) -> Result<Verified, StartupError> {
+        // The size in memory exceeds the encoded size, so the progress shown is a lower bound.
+        let mut measured = 0;
+        let chunks = format.encode(backup, |bytes| {
+            measured += bytes as u64;
+            progress.bytes("Measuring", measured, backup.snapshot.store.total_bytes());
+        });
+        let total = chunks.remaining_bytes();
+        for (bytes, remaining) in chunks {
+            self.append(&bytes)?;
+            progress.bytes("Writing", total - remaining, total);
         }
         self.finish(progress)
     }
 
-    /// Fsyncs the file, reads it back to verify it, and durably gives it its final name.
+    /// Reads the file back to verify it, and durably gives it its final name.
     ///
     /// # Errors
     /// The file is not a whole backup, or the disk fails.
     pub fn finish(mut self, progress: &Progress) -> Result<Verified, StartupError> {
         let failed = |error| write_error(&self.path, &error);
-        self.file.sync_all().map_err(failed)?;
-        let checksum = format::verify(&mut self.file, progress).map_err(|error| match error {
+        let checked = file::verify(&mut self.file, false, progress).map_err(|error| match error {
             FormatError::Io(error) => failed(error),
             _ => StartupError::other(format!(
                 "the new backup failed verification, so {} was not written; try again, and check \
@@ -87,6 +96,25 @@ impl PartialBackup {
                 self.path.display()
             )),
         })?;
+        self.commit(checked.checksum)
+    }
+
+    /// Does as [`PartialBackup::finish`], but also decodes the file as a restore would.
+    ///
+    /// # Errors
+    /// The file cannot be restored, or the disk fails.
+    pub fn finish_decoded(
+        mut self,
+        progress: &Progress,
+    ) -> Result<(Backup, Verified), StartupError> {
+        let decoded = file::decode(&mut self.file, false, progress);
+        let (backup, checksum) = decoded.map_err(|error| read_error(&self.path, &error))?;
+        Ok((backup, self.commit(checksum)?))
+    }
+
+    fn commit(self, checksum: Checksum) -> Result<Verified, StartupError> {
+        let failed = |error| write_error(&self.path, &error);
+        self.file.sync_all().map_err(failed)?;
         let bytes = self.file.metadata().map_err(failed)?.len();
         fs::rename(&self.temporary, &self.path).map_err(failed)?;
         File::open(parent(&self.path)).and_then(|dir| dir.sync_all()).map_err(failed)?;
@@ -101,18 +129,23 @@ impl Drop for PartialBackup {
     }
 }
 
-/// Verifies and decodes a backup file.
+/// Verifies and decodes a backup file of either format; see [`file::verify`].
 ///
 /// # Errors
 /// The file is unreadable, damaged, of another version, or not a backup.
-pub(crate) fn read(path: &Path, progress: &Progress) -> Result<(Backup, Verified), StartupError> {
+pub(crate) fn read(
+    path: &Path,
+    allows_no_checksum: bool,
+    progress: &Progress,
+) -> Result<(Backup, Verified), StartupError> {
     let decode = || {
         // Opening a FIFO would block, so check the type first.
         let metadata = fs::metadata(path)?;
         if !metadata.is_file() {
             return Err(FormatError::NotABackup);
         }
-        let (backup, checksum) = format::decode(&mut File::open(path)?, progress)?;
+        let (backup, checksum) =
+            file::decode(&mut File::open(path)?, allows_no_checksum, progress)?;
         Ok((backup, Verified { bytes: metadata.len(), checksum }))
     };
     decode().map_err(|error| read_error(path, &error))
@@ -127,13 +160,18 @@ fn read_error(path: &Path, error: &FormatError) -> StartupError {
     let path = path.display();
     StartupError::other(match error {
         FormatError::NotABackup => format!(
-            "{path} is not a raft-kv backup; give a file from raft-cli backup, raft-cli \
-             import-etcd or raft-kv export"
+            "{path} is not a raft-kv backup or a snapshot of etcd; give a file from raft-cli \
+             backup, raft-kv export or etcdctl snapshot save"
         ),
-        FormatError::Bbolt => format!(
-            "{path} is a snapshot of etcd (a bbolt database), not a raft-kv backup; restore it \
-             with etcd's tools, start etcd, and run raft-cli import-etcd"
+        FormatError::NoChecksum => format!(
+            "{path} has no checksum, so it is a truncated snapshot or the database from etcd's \
+             data directory, which can lack the last writes in etcd's WAL; use a file from etcdctl \
+             snapshot save, or accept that with --skip-hash-check"
         ),
+        FormatError::Damaged(reason) => {
+            format!("snapshot {path} is damaged: {reason}; copy it again, or take a new one")
+        }
+        FormatError::Incompatible(reason) => format!("cannot convert snapshot {path}: {reason}"),
         FormatError::Length { actual, expected } => format!(
             "backup {path} is {}: it has {actual} bytes instead of {expected}; copy it again, or \
              use another backup",

@@ -1,7 +1,6 @@
 //! Encodes a backup of a running node, for a client that may read slowly.
 
-use crate::backup::format::Chunks;
-use crate::backup::{Backup, Source};
+use crate::backup::{Backup, Chunk, Format, Source};
 use crate::storage::datadir::create_private;
 use crate::storage::pacing::Allowance;
 use crate::storage::writer::WriterHandle;
@@ -10,6 +9,7 @@ use raft_core::wal::Snapshot;
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
+use tracing::warn;
 
 /// The size of the chunks that are read from the temporary file.
 const CHUNK_BYTES: u64 = 64 << 10;
@@ -17,9 +17,6 @@ const CHUNK_BYTES: u64 = 64 << 10;
 /// While the file is written, the client gets a chunk after this much, so that it does not time
 /// out.
 const SEND_INTERVAL_BYTES: usize = 64 << 20;
-
-/// A part of a backup file, and the number of bytes after it.
-pub(crate) type Chunk = (Vec<u8>, u64);
 
 /// A clone of the applied state. The log may wait until it is streamed or dropped.
 #[derive(Debug)]
@@ -54,16 +51,19 @@ impl StateClone {
     pub(crate) fn stream(
         self,
         cluster: ClusterId,
+        format: Format,
         send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
     ) -> io::Result<()> {
         let Self { snapshot, allowance, spool } = self;
         // The state is encoded twice.
         let advance = |bytes| _ = allowance.advance(bytes / 2);
-        let (mut chunks, mut unsent) =
-            (Chunks::new(Backup::new(Source::Cluster, cluster, snapshot), advance), None);
+        let backup = Backup::new(Source::Cluster, cluster, snapshot);
+        if let Some(warning) = format.warning(&backup) {
+            warn!("in the snapshot, {warning}");
+        }
+        let (mut chunks, mut unsent) = (format.encode(&backup, advance), None);
         while unsent.is_none() || !allowance.is_costly() {
-            let next =
-                || Some((chunks.next().inspect(|it| advance(it.len()))?, chunks.remaining_bytes()));
+            let next = || chunks.next().inspect(|(bytes, _)| advance(bytes.len()));
             let Some(chunk) = unsent.or_else(next) else { return Ok(()) };
             unsent = send(chunk)?;
         }
@@ -82,7 +82,7 @@ impl StateClone {
             io::Result::Ok(unsent.is_some())
         };
         let mut written = 0;
-        for bytes in chunks {
+        for (bytes, _) in chunks {
             (&file).write_all(&bytes)?;
             advance(bytes.len());
             written += bytes.len();
@@ -91,7 +91,7 @@ impl StateClone {
                 send_next()?;
             }
         }
-        drop(allowance);
+        drop((backup, allowance));
         while send_next()? {}
         Ok(())
     }

@@ -39,6 +39,8 @@ pub(super) struct Passwords {
     /// Random, so that the digests are of no use outside this process.
     digest_key: hmac::Key,
     hashing: Hashing,
+    /// This node's setting, which takes precedence over the cluster's.
+    bcrypt_cost: Option<u32>,
 }
 
 #[derive(Default)]
@@ -68,16 +70,6 @@ struct Attempt {
     password: Digest,
 }
 
-impl Default for Passwords {
-    fn default() -> Self {
-        Self {
-            state: Arc::default(),
-            digest_key: hmac::Key::new(hmac::HMAC_SHA256, &password::random_bytes::<32>()),
-            hashing: Hashing::default(),
-        }
-    }
-}
-
 impl fmt::Debug for Passwords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Passwords").finish_non_exhaustive()
@@ -85,6 +77,15 @@ impl fmt::Debug for Passwords {
 }
 
 impl Passwords {
+    pub(super) fn new(bcrypt_cost: Option<u32>) -> Self {
+        Self {
+            state: Arc::default(),
+            digest_key: hmac::Key::new(hmac::HMAC_SHA256, &password::random_bytes::<32>()),
+            hashing: Hashing::default(),
+            bcrypt_cost,
+        }
+    }
+
     /// Returns the caller if the password has been verified before. Otherwise it counts as a guess,
     /// because a client that gets no answer at once knows that it was wrong.
     pub(super) fn recall(
@@ -121,10 +122,11 @@ impl Passwords {
             return attempt.conclude(is_right);
         }
         let (state, users, password) = (self.state.clone(), users.clone(), password.clone());
+        let bcrypt_cost = self.bcrypt_cost.or(users.bcrypt_cost());
         let check = move || {
             let user = users.user(&attempt.name);
             let stored = user.and_then(|user| user.password_hash.as_ref());
-            let is_right = password::verify(&password, stored);
+            let is_right = password::verify(&password, stored, bcrypt_cost);
             lock(&state).record(&users, &attempt, is_right);
             if !is_right {
                 // An unknown name may be a password that was typed into the wrong field.
@@ -137,9 +139,15 @@ impl Passwords {
     }
 
     /// Hashes a new password.
-    pub(super) async fn hash(&self, ip: IpAddr, password: Secret) -> Result<Secret, Error> {
+    pub(super) async fn hash(
+        &self,
+        users: &Auth,
+        ip: IpAddr,
+        password: Secret,
+    ) -> Result<Secret, Error> {
         let turn = self.hashing.enter(network(ip), Owner::New).await?;
-        self.hashing.run(turn, move || password::hash(&password)).await
+        let bcrypt_cost = self.bcrypt_cost.or(users.bcrypt_cost());
+        self.hashing.run(turn, move || password::hash(&password, bcrypt_cost)).await?
     }
 
     fn attempt(&self, users: &Auth, ip: IpAddr, name: &Name, password: &Secret) -> Attempt {
@@ -254,7 +262,7 @@ mod tests {
 
     #[test]
     fn guesses_block_only_their_address_and_name() {
-        let (passwords, users, now) = (Passwords::default(), users(None), Instant::now());
+        let (passwords, users, now) = (Passwords::new(None), users(None), Instant::now());
         let attempt = |host, name: &str, password: &str| {
             passwords.attempt(&users, [10, 0, 0, host].into(), &name.into(), &Secret::new(password))
         };
@@ -276,7 +284,7 @@ mod tests {
     #[tokio::test]
     async fn stale_password_is_counted_and_hashed_once() {
         let (right, stale) = (Secret::new("right"), Secret::new("stale"));
-        let (passwords, users) = (Passwords::default(), users(Some(password::hash(&right))));
+        let (passwords, users) = (Passwords::new(None), users(password::hash(&right, None).ok()));
         let (ip, root, failed) = ([10, 0, 0, 1].into(), "root".into(), AuthError::LoginFailed);
         // This verdict must end when the user is added.
         assert_eq!(passwords.verify(&Auth::default(), ip, &root, &right).await, Err(failed.into()));

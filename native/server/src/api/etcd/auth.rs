@@ -36,7 +36,8 @@ impl Auth for Backend {
         &self,
         _: Request<pb::AuthStatusRequest>,
     ) -> Answer<pb::AuthStatusResponse> {
-        let AuthInfo::Status { enabled, revision } = self.query(AuthQuery::Status).await? else {
+        let AuthInfo::Status { enabled, revision, .. } = self.query(AuthQuery::Status).await?
+        else {
             return Err(errors::unexpected_reply());
         };
         let header = self.current_header();
@@ -233,12 +234,15 @@ impl Backend {
         }
         let Some(password) = password else { return Ok(None) };
         let hash = self.api.auth.hash_password(ip, Secret::new(password)).await;
-        hash.map(Some).map_err(errors::status)
+        hash.map(Some).map_err(|error| match error {
+            Error::Invalid { .. } => Status::unknown("bcrypt: password length exceeds 72 bytes"),
+            error => errors::status(error),
+        })
     }
 }
 
 /// Returns `None` for an unknown type. The store checks the range.
-fn permission(message: &authpb::Permission) -> Option<Permission> {
+pub(crate) fn permission(message: &authpb::Permission) -> Option<Permission> {
     let access = match Type::try_from(message.perm_type).ok()? {
         Type::Read => Access::Read,
         Type::Write => Access::Write,
@@ -248,7 +252,7 @@ fn permission(message: &authpb::Permission) -> Option<Permission> {
     Some(Permission { access, keys })
 }
 
-fn permission_message(Permission { access, keys }: Permission) -> authpb::Permission {
+pub(crate) fn permission_message(Permission { access, keys }: Permission) -> authpb::Permission {
     let perm_type = match access {
         Access::Read => Type::Read,
         Access::Write => Type::Write,

@@ -176,7 +176,7 @@ pub(super) fn txn(
     })
 }
 
-pub(super) fn key_value(item: Item) -> KeyValue {
+pub(crate) fn key_value(item: Item) -> KeyValue {
     let numbers = numbers(&item);
     KeyValue { key: shared(item.key), value: item.value.map(shared).unwrap_or_default(), ..numbers }
 }

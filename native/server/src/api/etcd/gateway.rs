@@ -83,6 +83,7 @@ const ROUTES: [(&str, &[(&str, &str)]); 8] = [
             ("maintenance/alarm", "Alarm"),
             ("maintenance/status", "Status"),
             ("maintenance/defragment", "Defragment"),
+            ("maintenance/hash", "Hash"),
             ("maintenance/hashkv", "HashKV"),
             ("maintenance/snapshot", "Snapshot"),
             ("maintenance/transfer-leadership", "MoveLeader"),

@@ -3,6 +3,7 @@
 use super::backend::{Answer, Backend};
 use super::{convert, errors};
 use crate::api::backup::{BackupStream, STALL_TIMEOUT};
+use crate::backup::Format;
 use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::NodeId;
 use raft_core::raft::disk::DiskHealth;
@@ -84,6 +85,12 @@ impl Maintenance for Backend {
         Ok(Response::new(pb::DefragmentResponse { header: self.current_header() }))
     }
 
+    /// etcd hashes its database file. This hash covers the keys and their history.
+    async fn hash(&self, request: Request<pb::HashRequest>) -> Answer<pb::HashResponse> {
+        let response = self.hash_kv(request.map(|_| pb::HashKvRequest { revision: 0 })).await?;
+        Ok(response.map(|it| pb::HashResponse { header: it.header, hash: it.hash }))
+    }
+
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Answer<pb::HashKvResponse> {
         let read = Read::Hash { revision: convert::revision(request.get_ref().revision) };
         let hash: StoreHash =
@@ -103,8 +110,8 @@ impl Maintenance for Backend {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Answer<Self::SnapshotStream> {
-        let mut backup =
-            BackupStream::start(&self.api, &self.context.caller).await.map_err(errors::status)?;
+        let backup = BackupStream::start(&self.api, &self.context.caller, Format::Etcd);
+        let mut backup = backup.await.map_err(errors::status)?;
         self.respond_with_stream(request, |backend, _, outbox| async move {
             let header = backend.header(backup.revision);
             while let Some((blob, remaining_bytes)) = backup.next().await.map_err(errors::status)? {

@@ -3,15 +3,13 @@
 use super::settings::Settings;
 use crate::options::{Admission, NodeOptions, Port, Traffic};
 use raft_net::certificates::{CertificatePaths, TlsOptions};
+use raft_net::password::BCRYPT_COST_DEFAULT;
 use raft_net::tls::{Policy, Version};
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// The default lifetime of etcd's tokens of both kinds, in seconds.
 const TOKEN_SECONDS: u32 = 300;
-
-/// The default of `--bcrypt-cost`.
-const BCRYPT_COST: u32 = 10;
 
 /// Sets the options for security. `options` has its ports, and plain ones for every `http` URL.
 pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String> {
@@ -74,7 +72,7 @@ pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Resul
         token_lifetime,
         token_idle_time,
     };
-    options.bcrypt_cost = Some(settings.take("bcrypt-cost")?.unwrap_or(BCRYPT_COST));
+    options.bcrypt_cost = Some(settings.take("bcrypt-cost")?.unwrap_or(BCRYPT_COST_DEFAULT));
     Ok(())
 }
 
