@@ -3,6 +3,7 @@
 
 PROMETHEUS, PROMTOOL   the programs (default: prometheus and promtool on PATH)
 RAFT_BIN               raft-kv; raft-cli must be next to it
+STRACE                 delays one node's fsyncs; it must be allowed to attach to a process
 The logs and the data are kept if a check fails.
 """
 import json, re, shutil, signal, ssl, sys, urllib.parse, urllib.request
@@ -10,6 +11,22 @@ from pathlib import Path
 from stores import Run, fetch, kill, output, program, same, until
 
 MONITORING = Path(__file__).resolve().parents[2] / "deploy/monitoring"
+
+
+def p99(histogram):
+    return f"histogram_quantile(0.99, rate({histogram}_bucket[15s]))"
+
+
+# The series and thresholds of etcd's standard alerts and dashboard, over shorter windows.
+NO_LEADER = "etcd_server_has_leader == 0"
+SLOW_SYNCS = p99("etcd_disk_wal_fsync_duration_seconds") + " > 0.5"
+LOST_PEER = 'rate(etcd_network_peer_sent_failures_total{To="3"}[15s]) > 0.01'
+ETCD_ACTIVITY = [
+    p99("etcd_network_peer_round_trip_time_seconds"), p99("grpc_server_handling_seconds"),
+    'rate(grpc_server_handled_total{grpc_type="unary", grpc_code="OK"}[15s])',
+    "etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes",
+    *(f"rate(etcd_network_{side}_{way}_bytes_total[15s])" for side in ("peer", "client_grpc") for way in ("sent", "received")),
+]
 
 
 def check(run):
@@ -40,7 +57,9 @@ def check(run):
                                          urllib.request.HTTPSHandler(context=context))
     for address in addresses:
         with opener.open(f"https://{address}/metrics", timeout=10) as response:
-            output(promtool, "check", "metrics", input=response.read().decode())
+            # Some of etcd's names break Prometheus's conventions.
+            ours = re.sub(r"^(# \w+ )?etcd_.*\n", "", response.read().decode(), flags=re.M)
+            output(promtool, "check", "metrics", input=ours)
     print("ok    promtool finds nothing wrong with the metrics")
 
     # The shipped configuration, with its TLS lines uncommented and shorter intervals.
@@ -71,6 +90,23 @@ def check(run):
         until(f"data for {query}", lambda: write() and values(query))
     print(f"ok    all {len(queries)} queries of the dashboard return data")
 
+    def instances(query):
+        return {series["metric"]["instance"] for series in api("query", query=query)["result"]}
+
+    def call_etcd_api():
+        return opener.open(f"https://{addresses[0]}/v3/maintenance/status", b"{}", timeout=10).read()
+    context.load_cert_chain(certs / "client.root.crt", certs / "client.root.key")
+    for query in ETCD_ACTIVITY:
+        until(f"a positive {query}", lambda: call_etcd_api() and values(f"{query} > 0"))
+    for query in NO_LEADER, SLOW_SYNCS, LOST_PEER:
+        until(f"no result for {query}", lambda: write() and not instances(query), 90)
+    delay = run.spawn("strace", program("STRACE", "strace"), "-f", "-p", nodes[2].pid, "-e", "trace=fdatasync",
+                      "-e", "inject=fdatasync:delay_exit=600ms")
+    until("slow syncs at node 3 alone", lambda: write() and instances(SLOW_SYNCS) == {addresses[2]}, 90)
+    delay.terminate()
+    delay.wait()
+    print("ok    etcd's metrics show the cluster's activity, and which node has slow syncs")
+
     def alerts():
         """The pending and firing alerts, without those that a busy machine can cause."""
         names = {alert["labels"]["alertname"] for alert in api("alerts")["alerts"]}
@@ -80,10 +116,13 @@ def check(run):
     kill(nodes[2])
     expected = {"RaftKvNodeDown", "RaftKvPeerUnreachable", "RaftKvCannotLoseAnotherNode"}
     until(f"the alerts {expected}", lambda: alerts() == expected)
+    until("failures to reach node 3", lambda: instances(LOST_PEER) == set(addresses[:2]))
     kill(nodes[1])
     until("the alert RaftKvNoLeader", lambda: "RaftKvNoLeader" in alerts())
     same({rule["health"] for group in api("rules")["groups"] for rule in group["rules"]}, {"ok"})
     print("ok    a healthy cluster has no alerts, and lost nodes raise the right ones")
+    until("a node without a leader", lambda: instances(NO_LEADER) == {addresses[0]})
+    print("ok    etcd's metrics show the lost member and the lost leader")
 
 
 if __name__ == "__main__":

@@ -3,6 +3,7 @@
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use crate::http;
 use crate::load::block_on;
+use crate::monitoring::metric;
 use futures_util::future::join_all;
 use futures_util::stream;
 use raft_etcd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -72,6 +73,59 @@ fn assert_fails<T>(result: Result<T, Status>, code: Code, text: &str) {
 fn post(address: &str, path: &str, body: &str) -> (u16, String) {
     let (status, _, body) = http::call(address, &format!("POST /v3/{path}"), "", body);
     (status, body)
+}
+
+#[test]
+fn etcds_metrics_count_calls_until_their_final_status() {
+    let mut cluster = Cluster::start();
+    let node = follower(&cluster);
+    let others = [node % 3 + 1, (node + 1) % 3 + 1];
+    let range = r#"grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary""#;
+    let stream = r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
+    let handled = |code, rest| format!(r#"grpc_server_handled_total{{grpc_code="{code}",{rest}}}"#);
+    let reaches = |cluster: &Cluster, series: &str, value: f64| {
+        wait_until(series, || metric(cluster, node, series) == Some(value));
+    };
+    block_on(async {
+        let channel = connect(&cluster, node).await;
+        put(&channel, "a", vec![0; 100_000]).await.unwrap();
+        for revision in [0, 99] {
+            let range = pb::RangeRequest { key: "a".into(), revision, ..Default::default() };
+            let mut request = Request::new(range);
+            request.metadata_mut().insert("client-api-version", "invented".parse().unwrap());
+            let _ = KvClient::new(channel.clone()).range(request).await;
+            let json = json!({ "key": "Yg==", "revision": revision });
+            post(cluster.address(node), "kv/range", &json.to_string());
+        }
+        reaches(&cluster, &handled("OK", range), 2.0);
+        reaches(&cluster, &handled("OutOfRange", range), 2.0);
+        let calls = r#"{client_api_version="unknown",type="unary"}"#;
+        reaches(&cluster, &format!("etcd_server_client_requests_total{calls}"), 5.0);
+        reaches(&cluster, "etcd_server_proposals_pending", 0.0);
+        for (direction, label) in [("sent", "To"), ("received", "From")] {
+            let bytes = |name: String| metric(&cluster, node, &name).unwrap_or(0.0);
+            let clients = bytes(format!("etcd_network_client_grpc_{direction}_bytes_total"));
+            assert!((100e3..101e3).contains(&clients), "{clients}");
+            let peer =
+                |id| format!("etcd_network_peer_{direction}_bytes_total{{{label}=\"{id}\"}}");
+            wait_until("the put's bytes", || others.iter().any(|id| bytes(peer(id)) > 100e3));
+        }
+
+        let mut events = watch(&channel, true).await;
+        reaches(&cluster, &format!("grpc_server_started_total{{{stream}}}"), 1.0);
+        reaches(&cluster, &handled("OK", stream), 0.0);
+        for id in others {
+            cluster.kill(id);
+        }
+        next(&mut events).await.unwrap_err();
+    });
+    reaches(&cluster, &handled("Unavailable", stream), 1.0);
+    reaches(&cluster, "etcd_server_has_leader", 0.0);
+    reaches(&cluster, "etcd_server_proposals_failed_total", 0.0);
+    wait_until("a failed write", || {
+        cluster.cli(["--timeout", "1", "set", "a", "b"]);
+        metric(&cluster, node, "etcd_server_proposals_failed_total") > Some(0.0)
+    });
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn http(cluster: &Cluster, id: u64, request: &str, body: &[u8]) -> String {
 }
 
 /// The value of a series, which is given with all its labels.
-fn metric(cluster: &Cluster, id: u64, series: &str) -> Option<f64> {
+pub(crate) fn metric(cluster: &Cluster, id: u64, series: &str) -> Option<f64> {
     let metrics = http(cluster, id, "GET /metrics", b"");
     metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }

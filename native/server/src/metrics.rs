@@ -7,6 +7,7 @@ pub(crate) mod histogram;
 pub(crate) mod history;
 pub(crate) mod peers;
 pub(crate) mod requests;
+pub(crate) mod rpcs;
 
 use histogram::Histogram;
 use history::SharedHistory;
@@ -26,8 +27,14 @@ pub struct Metrics {
     pub requests: Requests,
     /// The time from appending an entry to committing it, while this node is the leader.
     pub commits: Histogram,
-    /// The duration of the log's fsyncs. Shared with the writer thread.
-    pub fsyncs: Arc<Histogram>,
+    /// The duration of fsyncs. Shared with the writer thread.
+    pub fsyncs: Arc<Fsyncs>,
+    /// The writes of this node's clients that await their result.
+    pub writes_pending: AtomicU64,
+    /// The writes that the cluster could not commit, or whose clients left before it did.
+    pub writes_failed: AtomicU64,
+    /// The requests for `/health` that have failed, and those that have passed.
+    pub health_checks: [AtomicU64; 2],
     /// The elections that this node has started, not counting pre-votes.
     pub elections: AtomicU64,
     /// The terms in which this node has known a leader, not counting the first.
@@ -42,6 +49,15 @@ pub struct Metrics {
     pub history: SharedHistory,
 }
 
+/// The durations of fsyncs, by the kind of file.
+#[derive(Debug, Default)]
+pub struct Fsyncs {
+    /// Those of the log.
+    pub log: Histogram,
+    /// Those of the node's own snapshots, which are synced in chunks.
+    pub snapshot: Histogram,
+}
+
 impl Metrics {
     /// Creates the measurements of a node that starts now.
     pub fn new(settings: NodeSettings) -> Self {
@@ -51,6 +67,9 @@ impl Metrics {
             requests: Requests::new(slow.map_or(Duration::MAX, Duration::from_millis)),
             commits: Histogram::default(),
             fsyncs: Arc::default(),
+            writes_pending: AtomicU64::new(0),
+            writes_failed: AtomicU64::new(0),
+            health_checks: Default::default(),
             elections: AtomicU64::new(0),
             leader_changes: AtomicU64::new(0),
             snapshots_taken: AtomicU64::new(0),

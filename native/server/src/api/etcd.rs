@@ -34,6 +34,7 @@ pub(crate) use auth::{permission, permission_message};
 pub(crate) use convert::key_value;
 pub(crate) use framing::{PREFIX_BYTES, framed_length};
 pub use gateway::calls;
+pub(crate) use gateway::{method_name, methods};
 
 use crate::api::Api;
 use crate::api::auth::Remote;

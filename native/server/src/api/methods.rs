@@ -2,6 +2,7 @@
 
 use crate::api::etcd;
 use crate::metrics::requests::{Outcome, Requests, Series};
+use crate::metrics::rpcs::{OpenRpc, Rpc, status_code};
 use hashbrown::HashMap;
 use hyper::{Method, StatusCode};
 use raft_core::request::Request;
@@ -12,7 +13,7 @@ use std::time::Instant;
 use tonic::Code;
 
 /// The calls of the etcd API that wait for other clients.
-const BLOCKING_CALLS: [&str; 3] = ["Lock.Lock", "Election.Campaign", "Election.Observe"];
+pub(super) const BLOCKING_CALLS: [&str; 3] = ["Lock.Lock", "Election.Campaign", "Election.Observe"];
 
 /// Defines a struct with one series per field. The name of a field is its `method` label.
 macro_rules! methods {
@@ -44,20 +45,30 @@ pub struct Methods {
     websocket: WebSocket,
     http: Http,
     /// The calls of gRPC and of the JSON gateway, by path.
-    etcd: HashMap<String, Arc<Series>>,
+    etcd: HashMap<String, (Arc<Series>, Arc<Rpc>)>,
+    /// The same calls, by a name such as `KV.Put`.
+    rpcs: HashMap<String, Arc<Rpc>>,
 }
 
 impl Methods {
     /// Registers the methods of all APIs.
     pub fn new(requests: &Requests) -> Self {
+        let mut rpcs = HashMap::<String, Arc<Rpc>>::new();
         let register = |(path, api, name): (String, &'static str, String)| {
-            (path, requests.register(api, &name, BLOCKING_CALLS.contains(&name.as_str())))
+            let series = requests.register(api, &name, BLOCKING_CALLS.contains(&name.as_str()));
+            (path, (series, rpcs.entry(name).or_default().clone()))
         };
         Self {
             websocket: WebSocket::register(requests),
             http: Http::register(requests),
             etcd: etcd::calls().into_iter().map(register).collect(),
+            rpcs,
         }
+    }
+
+    /// The counters of a method, by its [name](etcd::method_name).
+    pub(crate) fn rpc(&self, name: &str) -> &Rpc {
+        &self.rpcs[name]
     }
 
     /// The series of a request on a WebSocket connection.
@@ -96,8 +107,13 @@ impl Methods {
     /// measured.
     pub fn start<B>(&self, request: &hyper::Request<B>) -> Option<Timer<'_>> {
         let (path, http) = (request.uri().path(), &self.http);
+        let (started_at, mut rpc) = (Instant::now(), None);
         let series = match *request.method() {
-            Method::POST => self.etcd.get(path)?,
+            Method::POST => {
+                let (series, counters) = self.etcd.get(path)?;
+                rpc = Some(OpenRpc::start(counters.clone(), request.headers(), started_at));
+                series
+            }
             Method::GET | Method::HEAD if path.starts_with("/v1/kv/") => &http.get,
             Method::PUT if path.starts_with("/v1/kv/") => &http.put,
             Method::DELETE if path.starts_with("/v1/kv/") => &http.delete,
@@ -105,7 +121,7 @@ impl Methods {
             Method::GET if path == "/v1/status" => &http.status,
             _ => return None,
         };
-        Some(Timer { series, started_at: Instant::now(), outcome: Outcome::Cancelled })
+        Some(Timer { series, started_at, outcome: Outcome::Cancelled, rpc })
     }
 }
 
@@ -115,13 +131,19 @@ pub struct Timer<'a> {
     series: &'a Series,
     started_at: Instant,
     outcome: Outcome,
+    rpc: Option<OpenRpc>,
 }
 
 impl Timer<'_> {
+    /// The counters of the method, for a call of the etcd API.
+    pub(crate) fn rpc(&self) -> Option<Arc<Rpc>> {
+        self.rpc.as_ref().map(|rpc| rpc.counters().clone())
+    }
+
     /// Records the request with the head of its response. A stream thus counts once, when it opens.
-    pub fn finish<B>(mut self, response: &hyper::Response<B>) {
-        // A gRPC call that fails before its first message has its status in the headers.
-        let code = response.headers().get("grpc-status").map(|it| Code::from_bytes(it.as_bytes()));
+    /// Returns a call of the etcd API, which lasts as long as the response's body.
+    pub(crate) fn finish<B>(mut self, response: &hyper::Response<B>) -> Option<OpenRpc> {
+        let code = status_code(response.headers());
         self.outcome = match (code, response.status()) {
             (Some(Code::Unavailable | Code::ResourceExhausted | Code::Internal), _)
             | (Some(Code::DeadlineExceeded | Code::DataLoss), _)
@@ -130,6 +152,9 @@ impl Timer<'_> {
             (None | Some(Code::Ok), status) if !status.is_client_error() => Outcome::Ok,
             _ => Outcome::Rejected,
         };
+        let mut rpc = self.rpc.take()?;
+        rpc.set_code(code.or_else(|| response.extensions().get().copied()));
+        Some(rpc)
     }
 }
 

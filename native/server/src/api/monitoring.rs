@@ -3,6 +3,8 @@
 //!
 //! Label values come from fixed lists, except for the IDs of the current members.
 
+mod etcd;
+
 use crate::api::Api;
 use crate::budget::{Account, Charge};
 use crate::inbox::CallContext;
@@ -159,7 +161,8 @@ impl Collector for Scrape {
         }
         activity(out, &self.api.node.metrics)?;
         requests(out, &self.api.node.metrics)?;
-        resources(out, &self.api)
+        resources(out, &self.api)?;
+        etcd::encode(out, &self.api, self.status.as_deref())
     }
 }
 
@@ -245,7 +248,7 @@ fn activity(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     let help = "On a leader, the time from appending an entry to committing it.";
     out.histograms("raft_kv_commit_duration_seconds", help, [(Vec::new(), &metrics.commits)])?;
     let help = "The duration of an fsync of the log.";
-    out.histograms("raft_kv_fsync_duration_seconds", help, [(Vec::new(), &*metrics.fsyncs)])?;
+    out.histograms("raft_kv_fsync_duration_seconds", help, [(Vec::new(), &metrics.fsyncs.log)])?;
     let peers = metrics.peers.statuses();
     let up = peers.iter().map(|it| (vec![("peer", it.node.to_string())], u64::from(it.is_up)));
     out.gauges("raft_kv_peer_up", "Whether the node is in contact with a member.", up)?;

@@ -20,6 +20,7 @@ mod upload;
 use crate::api::admission::{Channel, Entrance};
 use crate::api::auth::Remote;
 use crate::api::http::response::{HttpResponse, rejection};
+use crate::api::methods::Timer;
 use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
 use crate::api::{Api, http};
 use crate::budget::meter::{self, Meter};
@@ -367,20 +368,25 @@ impl Connection {
         let (route, in_use) =
             (self.shared.routes.of(&request, is_grpc), self.permit.usage().start());
         let mut request = request.map(Body::new);
-        let mut upload = Upload::new(std::mem::take(request.body_mut()));
+        let mut upload = Upload::new(std::mem::take(request.body_mut()))
+            .counted_in(timer.as_ref().and_then(Timer::rpc));
+        let finish = |response: &HttpResponse| timer?.finish(response);
         let mut response = match self.admit(&mut request, route, &mut upload).await {
             Ok(context) => {
                 let response = self.dispatch(request, &context).await?;
                 let keeps_frames = route.format == Format::Gateway && !is_http2;
+                let rpc = finish(&response);
                 response.map(|body| {
-                    Body::new(ChargedBody::new(body, context, in_use).keeping_frames(keeps_frames))
+                    let body = ChargedBody::new(body, context, in_use).counted_in(rpc);
+                    Body::new(body.keeping_frames(keeps_frames))
                 })
             }
-            Err(error) => Box::pin(self.refuse(request, route, upload, error)).await,
+            Err(error) => {
+                let response = Box::pin(self.refuse(request, route, upload, error)).await;
+                finish(&response);
+                response
+            }
         };
-        if let Some(timer) = timer {
-            timer.finish(&response);
-        }
         if is_grpc {
             return Ok(response);
         }

@@ -1,12 +1,14 @@
 //! Whether the other members respond, and how quickly.
 
+use crate::metrics::histogram::Histogram;
 use raft_core::id::NodeId;
 use raft_core::request::Status;
 use raft_core::telemetry::bundle::PeerStatus;
 use raft_core::telemetry::history::HistoryEvent;
 use raft_core::time::micros;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The number of pings whose median is reported.
@@ -23,6 +25,20 @@ pub struct Peers(Mutex<Table>);
 struct Table {
     connections: BTreeMap<NodeId, Connection>,
     members: BTreeMap<NodeId, Contact>,
+    traffic: BTreeMap<NodeId, Arc<Traffic>>,
+}
+
+/// Totals over all connections with one peer. Each connection keeps a reference, and needs no lock.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    /// The size of the messages to the peer.
+    pub sent_bytes: AtomicU64,
+    /// The size of the messages from the peer.
+    pub received_bytes: AtomicU64,
+    /// How often the main connection has ended, or could not be opened.
+    pub failures: AtomicU64,
+    /// The round trips of all pings.
+    pub round_trips: Histogram,
 }
 
 /// An open outbound connection.
@@ -57,11 +73,23 @@ impl Peers {
         Connected { peers: self, node }
     }
 
+    /// The totals for `node`. They are kept while it is a member or has a connection.
+    pub fn traffic(&self, node: NodeId) -> Arc<Traffic> {
+        self.lock().traffic.entry(node).or_default().clone()
+    }
+
+    /// The totals for the other members, as of the last poll.
+    pub fn traffic_of_members(&self) -> Vec<(NodeId, Arc<Traffic>)> {
+        let Table { members, traffic, .. } = &mut *self.lock();
+        members.keys().map(|node| (*node, traffic.entry(*node).or_default().clone())).collect()
+    }
+
     /// Decides which members are up, and returns the changes. A leader also counts a follower as
     /// lost after `silence` without a response, which is sooner than its connection times out.
     pub fn poll(&self, status: &Status, silence: Duration, now: Instant) -> Vec<HistoryEvent> {
-        let Table { connections, members } = &mut *self.lock();
+        let Table { connections, members, traffic } = &mut *self.lock();
         members.retain(|node, _| status.configuration.members.contains_key(node));
+        traffic.retain(|node, it| members.contains_key(node) || Arc::strong_count(it) > 1);
         let mut changes = Vec::new();
         for &node in status.configuration.members.keys().filter(|node| **node != status.node) {
             let follower = status.followers.iter().find(|follower| follower.node == node);
@@ -109,6 +137,7 @@ impl Peers {
 impl Connected<'_> {
     /// Records the pong for a ping that was sent at `sent_at`.
     pub fn record_pong(&self, sent_at: Instant, now: Instant) {
+        self.peers.traffic(self.node).round_trips.record(now - sent_at, 1);
         if let Some(connection) = self.peers.lock().connections.get_mut(&self.node) {
             connection.heard_at = now;
             connection.round_trips.push_front(now - sent_at);

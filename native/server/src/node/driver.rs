@@ -275,7 +275,10 @@ impl Driver {
         if self.node.inbox.take_abandoned() {
             // An administrative change runs to its end, so that the audit log gets its outcome.
             let abandoned = self.clients.take_abandoned(|ticket| self.audit.contains(ticket));
-            abandoned.for_each(|ticket| self.replica.step(now, Input::Release(ticket)));
+            for (ticket, kind) in abandoned {
+                self.monitor.on_abandoned(kind);
+                self.replica.step(now, Input::Release(ticket));
+            }
         }
         for (requests, caller) in self.batcher.take(now) {
             for (mut request, responder) in requests {
@@ -290,6 +293,7 @@ impl Driver {
                 let (ticket, kind) = (self.last_ticket, RequestKind::of(&request));
                 self.audit.on_request(ticket, &caller, &request);
                 self.replica.step(now, responder.input(ticket, caller.clone(), request));
+                self.monitor.on_request(kind);
                 self.clients.add_request(ticket, responder, kind);
             }
         }

@@ -2,6 +2,7 @@
 
 use crate::metrics::Metrics;
 use crate::metrics::histogram::Counts;
+use crate::metrics::requests::Outcome;
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::Raft;
@@ -48,6 +49,8 @@ pub(super) struct Monitor {
     next_poll: Instant,
     /// The number of requests served, by [`RequestKind`].
     served: [u64; 3],
+    /// Published with each poll, so that a write costs no atomic operation.
+    writes_pending: u64,
     second: Interval,
     minute: Interval,
     alarms: [bool; Alarm::ALL.len()],
@@ -91,6 +94,7 @@ impl Monitor {
             election_timeout,
             next_poll: now,
             served: [0; 3],
+            writes_pending: 0,
             second: Interval::start(SECOND_US, wall, now, [0; 3], &metrics),
             minute: Interval::start(60 * SECOND_US, wall, now, [0; 3], &metrics),
             alarms: Default::default(),
@@ -109,11 +113,28 @@ impl Monitor {
         self.next_poll
     }
 
+    /// Counts a request that the replica has been given.
+    pub(super) fn on_request(&mut self, kind: RequestKind) {
+        self.writes_pending += u64::from(matches!(kind, RequestKind::Write));
+    }
+
+    /// Counts a request whose client has left.
+    pub(super) fn on_abandoned(&mut self, kind: RequestKind) {
+        self.on_response(kind, &Err(Error::OutcomeUnknown));
+    }
+
     /// Counts a response to a client.
     pub(super) fn on_response(&mut self, kind: RequestKind, response: &Response) {
         let was_executed =
             matches!(response, Ok(_) | Err(Error::NotFound | Error::ConditionFailed { .. }));
         self.served[kind as usize] += u64::from(was_executed);
+        if matches!(kind, RequestKind::Write) {
+            self.writes_pending -= 1;
+            let is_over_quota = matches!(response, Err(Error::QuotaExceeded { .. }));
+            if Outcome::of(response) == Outcome::Failed && !is_over_quota {
+                self.metrics.writes_failed.fetch_add(1, Ordering::Relaxed);
+            }
+        }
     }
 
     /// Records the events of one batch of effects, and the state after them.
@@ -211,7 +232,8 @@ impl Monitor {
         }
         let wall = wall_time();
         self.next_poll = now + Duration::from_micros(POLL_INTERVAL_US - wall.0 % POLL_INTERVAL_US);
-        let Metrics { peers, history, .. } = &*self.metrics;
+        let Metrics { peers, history, writes_pending, .. } = &*self.metrics;
+        writes_pending.store(self.writes_pending, Ordering::Relaxed);
         for change in peers.poll(status, self.election_timeout, std::time::Instant::now()) {
             history.add_event(wall, change);
         }
@@ -242,7 +264,7 @@ impl Interval {
         served: [u64; 3],
         metrics: &Metrics,
     ) -> Self {
-        let (commits, fsyncs) = (metrics.commits.counts(), metrics.fsyncs.counts());
+        let (commits, fsyncs) = (metrics.commits.counts(), metrics.fsyncs.log.counts());
         Self { length_us, number: wall.0 / length_us, started_at: now, served, commits, fsyncs }
     }
 

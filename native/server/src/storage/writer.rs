@@ -10,7 +10,7 @@ mod saves;
 use crate::descriptors;
 use crate::error::StartupError;
 use crate::fatal::Fatal;
-use crate::metrics::histogram::Histogram;
+use crate::metrics::Fsyncs;
 use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::live_files::{Fingerprint, LiveFiles};
 use crate::storage::name::{IDENTITY, Name};
@@ -109,7 +109,7 @@ impl WriterHandle {
 /// Starts the writer thread, with `current` as the segment in which the log ends.
 ///
 /// At most `writes_max` writes may be in flight. After the returned [`WriterHandle`] is dropped,
-/// the thread finishes the queued writes and exits. It times the log's fsyncs in `fsyncs`. After a
+/// the thread finishes the queued writes and exits. It times its fsyncs in `fsyncs`. After a
 /// failure it sets `fatal`, and reports nothing more as durable.
 ///
 /// # Errors
@@ -120,7 +120,7 @@ pub(crate) fn start(
     current: Option<u64>,
     spares: Vec<PathBuf>,
     writes_max: usize,
-    fsyncs: Arc<Histogram>,
+    fsyncs: Arc<Fsyncs>,
     fatal: Fatal,
 ) -> io::Result<(WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>)> {
     let (queue, jobs) = sync_channel(writes_max + 1);
@@ -163,7 +163,7 @@ struct Writer {
     /// Jobs received while waiting for free space.
     deferred: VecDeque<Job>,
     report: watch::Sender<DiskState>,
-    fsyncs: Arc<Histogram>,
+    fsyncs: Arc<Fsyncs>,
     /// The open segments: the current one, and its predecessors until the next fsync.
     segments: BTreeMap<u64, File>,
     live_files: LiveFiles,
@@ -395,7 +395,7 @@ impl Writer {
         for (number, file) in &self.segments {
             let started_at = Instant::now();
             file.sync_data().map_err(|error| Failure::new(&self.dir.segment(*number), error))?;
-            self.fsyncs.record(started_at.elapsed(), 1);
+            self.fsyncs.log.record(started_at.elapsed(), 1);
         }
         self.check_files().map_err(Failure::Lost)?;
         self.last_synced = self.last_written;

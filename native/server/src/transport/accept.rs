@@ -122,6 +122,7 @@ async fn receive_batches(
             quota_bytes: peer.quota_bytes,
         })
         .await;
+    let traffic = node.metrics.peers.traffic(peer.node);
     let mut last_received = Instant::now();
     let mut keepalive = tokio::time::interval(PING_INTERVAL);
     loop {
@@ -139,7 +140,8 @@ async fn receive_batches(
             }
         };
         last_received = Instant::now();
-        let is_large = matches!(&received, Some(Ok(message)) if message.len() >= LARGE_FRAME_BYTES);
+        let bytes = if let Some(Ok(message)) = &received { message.len() } else { 0 };
+        traffic.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         let envelopes = match websocket::decode(received) {
             Ok(Some((frame, _))) if frame.version() > version => {
                 let mismatch = Error::VersionMismatch { have: version, want: frame.version() };
@@ -177,7 +179,7 @@ async fn receive_batches(
         }
         registration.record_activity(true);
         node.inbox.send(Inbound::Peer(envelopes)).await;
-        if is_large {
+        if bytes >= LARGE_FRAME_BYTES {
             yield_now().await;
         }
     }

@@ -1,7 +1,7 @@
 //! Outbound connections to one peer: dialing, reconnecting with backoff, and sending batches.
 
 use crate::inbox::Inbound;
-use crate::metrics::peers::Connected;
+use crate::metrics::peers::{Connected, Traffic};
 use crate::transport::{LocalNode, PEER_PATH, PING_INTERVAL, SILENCE_TIMEOUT};
 use futures_util::{SinkExt, StreamExt};
 use raft_client::{ClientError, ConnectOptions, open_websocket};
@@ -16,6 +16,7 @@ use raft_net::websocket::{
 };
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpStream, lookup_host};
@@ -112,6 +113,7 @@ pub(crate) async fn run_main(
     mut queue: mpsc::Receiver<Batch>,
 ) {
     let peer_is_up = node.peers.connect_signal(to);
+    let traffic = node.metrics.peers.traffic(to);
     let (mut logged, mut last_target, mut backoff) = (None, None, BACKOFF_MIN);
     loop {
         let failure = match connect(&node, to, &peer, false).await {
@@ -123,9 +125,9 @@ pub(crate) async fn run_main(
                 while queue.try_recv().is_ok() {}
                 *peer.connected() =
                     socket.get_ref().connection().tcp().peer_addr().ok().map(|at| (at, address));
-                let connected = node.metrics.peers.connected(to);
+                let connected = Some(node.metrics.peers.connected(to));
                 let failure =
-                    send_batches(&mut socket, version, &mut queue, None, Some(connected)).await;
+                    send_batches(&mut socket, version, &mut queue, None, connected, &traffic).await;
                 last_target = peer.connected().take().map(|(target, _)| target);
                 backoff =
                     if since.elapsed() > BACKOFF_MIN { BACKOFF_AFTER_LOSS } else { BACKOFF_MIN };
@@ -133,6 +135,7 @@ pub(crate) async fn run_main(
             }
             Err(failure) => failure,
         };
+        traffic.failures.fetch_add(1, Ordering::Relaxed);
         // Once the peer's own connections have closed, all its messages precede this report.
         if last_target.is_some_and(|it| failure.refused_at.contains(&it))
             && !node.peers.is_connected(to)
@@ -160,6 +163,7 @@ pub(crate) async fn run_bulk(
     peer: PeerAddress,
     mut queue: mpsc::Receiver<Batch>,
 ) {
+    let traffic = node.metrics.peers.traffic(to);
     while let Some((first, stale_at)) = queue.recv().await {
         let Ok(((mut socket, version), _)) = connect(&node, to, &peer, true).await else {
             // Discard the batches that went stale during the attempt.
@@ -169,8 +173,9 @@ pub(crate) async fn run_bulk(
         };
         let mut messages = Vec::new();
         encode_batch(first, stale_at, &mut messages);
-        if send_all(&mut socket, messages).await.is_ok() {
-            send_batches(&mut socket, version, &mut queue, Some(BULK_IDLE_TIMEOUT), None).await;
+        if send_all(&mut socket, messages, &traffic).await.is_ok() {
+            send_batches(&mut socket, version, &mut queue, Some(BULK_IDLE_TIMEOUT), None, &traffic)
+                .await;
         }
     }
 }
@@ -338,6 +343,7 @@ async fn send_batches(
     queue: &mut mpsc::Receiver<Batch>,
     idle_timeout: Option<Duration>,
     connected: Option<Connected<'_>>,
+    traffic: &Traffic,
 ) -> LinkError {
     let mut batches = Vec::with_capacity(BATCHES_MAX);
     let (mut last_received, mut last_sent) = (Instant::now(), Instant::now());
@@ -381,7 +387,7 @@ async fn send_batches(
             }
         }
         let started = Instant::now();
-        if let Err(failure) = send_all(socket, messages).await {
+        if let Err(failure) = send_all(socket, messages, traffic).await {
             return failure;
         }
         if started.elapsed() > PING_INTERVAL {
@@ -392,9 +398,14 @@ async fn send_batches(
 }
 
 /// Sends the messages with a single flush. The timeout applies per message, to allow slow links.
-async fn send_all(socket: &mut Socket, messages: Vec<Outgoing>) -> Result<(), LinkError> {
+async fn send_all(
+    socket: &mut Socket,
+    messages: Vec<Outgoing>,
+    traffic: &Traffic,
+) -> Result<(), LinkError> {
     for outgoing in messages {
         if !outgoing.is_stale(Instant::now()) {
+            traffic.sent_bytes.fetch_add(outgoing.message.len() as u64, Ordering::Relaxed);
             websocket::feed_in_fragments(socket, outgoing.message, SEND_TIMEOUT).await?;
         }
     }

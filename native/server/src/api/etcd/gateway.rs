@@ -131,8 +131,12 @@ fn below_version(path: &str) -> &str {
 /// The response to a call that fails before its first message.
 pub(super) fn failure(path: &str, status: Status) -> Response {
     let is_stream = find_method(below_version(path)).is_some_and(|it| it.is_server_streaming());
-    let code = http_status(status.code());
-    json_response(code, if is_stream { stream_line(Err(status)) } else { error_json(&status) })
+    let code = status.code();
+    let json = if is_stream { stream_line(Err(status)) } else { error_json(&status) };
+    let mut response = json_response(http_status(code), json);
+    // The metrics need the code, and several codes share an HTTP status.
+    response.extensions_mut().insert(code);
+    response
 }
 
 async fn serve(
@@ -160,18 +164,29 @@ async fn serve(
     }
 }
 
+/// Every method of every service.
+pub(crate) fn methods() -> impl Iterator<Item = MethodDescriptor> {
+    DESCRIPTORS.services().flat_map(|service| service.methods().collect::<Vec<_>>())
+}
+
+/// A name such as `KV.Put`.
+pub(crate) fn method_name(method: &MethodDescriptor) -> String {
+    format!("{}.{}", method.parent_service().name(), method.name())
+}
+
+fn grpc_path(method: &MethodDescriptor) -> String {
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}
+
 /// Every call: its path, its API (`grpc` or `gateway`), and a name such as `KV.Put`.
 pub fn calls() -> Vec<(String, &'static str, String)> {
-    let name = |it: &MethodDescriptor| format!("{}.{}", it.parent_service().name(), it.name());
-    let mut calls = Vec::new();
-    for service in DESCRIPTORS.services() {
-        let path = |it: &MethodDescriptor| format!("/{}/{}", service.full_name(), it.name());
-        calls.extend(service.methods().map(|method| (path(&method), "grpc", name(&method))));
-    }
+    let mut calls: Vec<_> =
+        methods().map(|it| (grpc_path(&it), "grpc", method_name(&it))).collect();
     for (path, _) in ROUTES.iter().flat_map(|(_, methods)| *methods) {
         let Some(method) = find_method(path) else { continue };
-        calls
-            .extend(["v3", "v3beta"].map(|it| (format!("/{it}/{path}"), "gateway", name(&method))));
+        calls.extend(
+            ["v3", "v3beta"].map(|it| (format!("/{it}/{path}"), "gateway", method_name(&method))),
+        );
     }
     calls
 }
@@ -198,7 +213,7 @@ async fn call(
     if let Some(value) = std::mem::take(&mut head.headers).remove("grpc-metadata-hasleader") {
         head.headers.insert(REQUIRE_LEADER, value);
     }
-    let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+    let path = grpc_path(method);
     head.uri = path.parse().expect("the names of services and methods are valid in a path");
     // A router is always ready.
     let Ok(response) = services.call(Request::from_parts(head, Body::from(messages))).await;

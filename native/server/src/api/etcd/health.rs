@@ -19,6 +19,7 @@ use raft_etcd_api::health::{HealthCheckRequest, HealthCheckResponse, health_serv
 use serde_json::json;
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 
@@ -69,6 +70,8 @@ async fn health(
             (StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": reason }))
         }
     };
+    let checks = &backend.api.node.metrics.health_checks;
+    checks[usize::from(status.is_success())].fetch_add(1, Ordering::Relaxed);
     json_response(status, body.to_string())
 }
 

@@ -6,15 +6,17 @@
 
 use crate::budget::Charge;
 use crate::inbox::CallContext;
+use crate::metrics::rpcs::{OpenRpc, status_code};
 use crate::net::limits::InUse;
 use axum::body::{Body, Bytes};
 use futures_util::task::AtomicWaker;
-use hyper::body::{Frame, SizeHint};
+use hyper::body::{Body as _, Frame, SizeHint};
 use raft_core::fair::Purpose;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
+use std::task::{Context, Poll, ready};
+use tonic::Code;
 
 /// The largest chunk. It is also the largest HTTP/2 frame by default.
 const CHUNK_BYTES_MAX: usize = 16 << 10;
@@ -34,6 +36,7 @@ pub(super) struct ChargedBody {
     /// The trailers, the error or the end that follows the data.
     last: Option<Polled>,
     keeps_frames: bool,
+    rpc: Option<OpenRpc>,
     call: Arc<Call>,
 }
 
@@ -69,7 +72,25 @@ impl AsRef<[u8]> for Chunk {
 impl ChargedBody {
     pub(super) fn new(body: Body, context: CallContext, in_use: InUse) -> Self {
         let call = Call { context, _in_use: in_use, chunks: 0.into(), waker: AtomicWaker::new() };
-        Self { body, rest: Bytes::new(), last: None, keeps_frames: false, call: Arc::new(call) }
+        let call = Arc::new(call);
+        Self { body, rest: Bytes::new(), last: None, keeps_frames: false, rpc: None, call }
+    }
+
+    /// Reports the body's size and its final status to `rpc`, which ends with the body.
+    pub(super) fn counted_in(self, rpc: Option<OpenRpc>) -> Self {
+        Self { rpc, ..self }
+    }
+
+    /// Polls the handler's body.
+    fn poll_inner(&mut self, context: &mut Context<'_>) -> Poll<Polled> {
+        let polled = ready!(Pin::new(&mut self.body).poll_frame(context));
+        if let Some(rpc) = &mut self.rpc {
+            // Only the gateway's responses end without trailers.
+            let ended = (polled.is_none() || self.body.is_end_stream()).then_some(Code::Ok);
+            let trailers = polled.iter().flatten().find_map(Frame::trailers_ref);
+            rpc.set_code(trailers.and_then(status_code).or(ended));
+        }
+        Poll::Ready(polled)
     }
 
     /// Forwards each frame as it is, and waits until it is written. Some clients of the gateway
@@ -81,6 +102,9 @@ impl ChargedBody {
     fn chunk(&self, bytes: Bytes) -> Bytes {
         let account = self.call.context.account();
         account.consumer().count_sent(bytes.len());
+        if let Some(rpc) = &self.rpc {
+            rpc.counters().sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
+        }
         self.call.chunks.fetch_add(1, SeqCst);
         let charge = || account.force_charge(Purpose::Reply, bytes.len());
         let _charge = (bytes.len() > COVERED_BYTES && !self.keeps_frames).then(charge);
@@ -102,7 +126,7 @@ impl hyper::body::Body for ChargedBody {
             }
         }
         if self.keeps_frames {
-            let polled = Pin::new(&mut self.body).poll_frame(context);
+            let polled = self.poll_inner(context);
             return polled.map_ok(|frame| frame.map_data(|bytes| self.chunk(bytes)));
         }
         let (mut pieces, mut length) = (Vec::new(), 0);
@@ -115,7 +139,7 @@ impl hyper::body::Body for ChargedBody {
             }
             // An empty slice could keep its buffer alive.
             self.rest = Bytes::new();
-            match Pin::new(&mut self.body).poll_frame(context) {
+            match self.poll_inner(context) {
                 Poll::Pending => break,
                 Poll::Ready(Some(Ok(frame))) if frame.is_data() => {
                     self.rest = frame.into_data().unwrap_or_default();

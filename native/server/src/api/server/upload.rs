@@ -7,6 +7,7 @@ use crate::api::auth::ANONYMOUS_BYTES_MAX;
 use crate::api::etcd::{self, PREFIX_BYTES, framed_length};
 use crate::budget::{Charge, REQUEST_COPIES};
 use crate::inbox::CallContext;
+use crate::metrics::rpcs::Rpc;
 use axum::body::{Body, Bytes};
 use futures_util::{FutureExt as _, stream};
 use http_body_util::BodyExt as _;
@@ -15,6 +16,7 @@ use raft_core::error::Error;
 use raft_core::fair::Purpose;
 use raft_net::websocket::invalid;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -45,11 +47,17 @@ pub(super) struct Upload {
     buffer: Vec<u8>,
     /// What has arrived and is not in the buffer yet.
     rest: Bytes,
+    rpc: Option<Arc<Rpc>>,
 }
 
 impl Upload {
     pub(super) fn new(body: Body) -> Self {
-        Self { body, buffer: Vec::new(), rest: Bytes::new() }
+        Self { body, ..Self::default() }
+    }
+
+    /// Adds the bytes that arrive to the counters of a method.
+    pub(super) fn counted_in(self, rpc: Option<Arc<Rpc>>) -> Self {
+        Self { rpc, ..self }
     }
 
     pub(super) fn has_begun(&self) -> bool {
@@ -74,6 +82,9 @@ impl Upload {
                 return Ok(false);
             };
             self.rest = frame.into_data().unwrap_or_default();
+            if let Some(rpc) = &self.rpc {
+                rpc.received_bytes.fetch_add(self.rest.len() as u64, Ordering::Relaxed);
+            }
         }
         Ok(true)
     }

@@ -90,11 +90,11 @@ impl Clients {
     pub(super) fn take_abandoned(
         &mut self,
         must_finish: impl Fn(Ticket) -> bool,
-    ) -> impl Iterator<Item = Ticket> {
+    ) -> impl Iterator<Item = (Ticket, RequestKind)> {
         let abandoned = self.requests.extract_if(move |ticket, (responder, ..)| {
             responder.is_abandoned() && !must_finish(*ticket)
         });
-        abandoned.map(|(ticket, _)| ticket)
+        abandoned.map(|(ticket, (_, kind, _))| (ticket, kind))
     }
 
     /// Shows a response to `observe` and delivers it, unless its request was abandoned.

@@ -2,6 +2,7 @@
 
 use super::{Failure, Writer};
 use crate::background;
+use crate::metrics::Fsyncs;
 use crate::storage::capacity::DiskSpace;
 use crate::storage::datadir::{DataDir, create_private};
 use crate::storage::pacing::{Allowance, Pacer};
@@ -50,12 +51,13 @@ impl Saves {
     }
 
     /// Starts to save the waiting snapshot, if its turn has come.
-    fn start(&mut self, dir: &Arc<DataDir>, pacer: &Arc<Pacer>) {
+    fn start(&mut self, dir: &Arc<DataDir>, pacer: &Arc<Pacer>, fsyncs: &Arc<Fsyncs>) {
         let is_due = |it: &mut (_, Instant)| self.running.is_none() && it.1 <= Instant::now();
         let Some((snapshot, _)) = self.waiting.take_if(is_due) else { return };
         let (dir, allowance) = (dir.clone(), pacer.register(&snapshot.store));
+        let fsyncs = fsyncs.clone();
         let save = move || {
-            match store_snapshot(&dir, &snapshot, &allowance) {
+            match store_snapshot(&dir, &snapshot, &allowance, &fsyncs) {
                 // The snapshot is large, so it is dropped here, off the critical path.
                 Ok(()) => Ok(snapshot.meta),
                 Err(failure) => Err((snapshot, failure)),
@@ -107,7 +109,7 @@ impl Writer {
     pub(super) fn save_in_background(&mut self, snapshot: Box<Snapshot>) {
         self.saves.waiting = Some((snapshot, Instant::now()));
         self.saves.registration = Some(self.pacer.register_waiting());
-        self.saves.start(&self.dir, &self.pacer);
+        self.saves.start(&self.dir, &self.pacer, &self.fsyncs);
     }
 
     /// Logs a snapshot whose save has finished, and starts the next. On shutdown, waits for the
@@ -139,7 +141,7 @@ impl Writer {
             self.saves.registration = None;
         }
         if !is_shutdown {
-            self.saves.start(&self.dir, &self.pacer);
+            self.saves.start(&self.dir, &self.pacer, &self.fsyncs);
         }
         Ok(())
     }
@@ -150,6 +152,7 @@ fn store_snapshot(
     dir: &DataDir,
     snapshot: &Snapshot,
     allowance: &Allowance,
+    fsyncs: &Fsyncs,
 ) -> Result<(), Failure> {
     let path = dir.snapshot(snapshot.meta.last);
     let stored = dir.store(&path, |file| {
@@ -159,7 +162,9 @@ fn store_snapshot(
             file.write_all(&chunk)?;
             // An early fsync delays no later one of the log, but is of no use while the log waits.
             if !allowance.advance(chunk.len()) || is_last {
+                let started_at = Instant::now();
                 file.sync_data()?;
+                fsyncs.snapshot.record(started_at.elapsed(), 1);
             }
             offset += chunk.len() as u64;
             if is_last {
