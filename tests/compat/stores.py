@@ -9,12 +9,24 @@ import argparse, base64, collections, contextlib, http.client, json, os, random,
 import socket, ssl, subprocess, sys, tempfile, time, urllib.parse
 from pathlib import Path
 
+_low, _high = map(int, os.environ.get("PORTS", "20000-29999").split("-"))
+PORTS = range(_low, _high + 1)
+
 
 def program(variable, name):
     found = shutil.which(os.environ.get(variable, name))
     if not found:
         raise FileNotFoundError(f"no {name}: put it on PATH or name it in ${variable}")
     return os.path.abspath(found)
+
+
+def as_etcd(kind, folder):
+    """The program that takes etcd's flags: etcd, or a link to raft-kv of that name in the folder."""
+    if kind == "etcd":
+        return program("ETCD", "etcd")
+    if not (folder / "etcd").exists():
+        (folder / "etcd").symlink_to(program("RAFT_BIN", "raft-kv"))
+    return folder / "etcd"
 
 
 def output(*argv, timeout=30, **options):
@@ -69,8 +81,7 @@ class Run:
     def __init__(self):
         self.dir = Path(tempfile.mkdtemp(prefix="compat-"))
         self.cleanup = contextlib.ExitStack()
-        low, high = map(int, os.environ.get("PORTS", "20000-29999").split("-"))
-        self.ports = random.sample(range(low, high + 1), high + 1 - low)
+        self.ports = random.sample(PORTS, len(PORTS))
 
     def port(self):
         while True:
@@ -178,8 +189,11 @@ class Stop(BaseException):
     """Time is up, or a signal ended the script. Retry loops must not catch this."""
 
 
-def main(suite, seconds, supports_tls=False):
-    """Runs suite's check_* methods in their order. If the store or the first does not come up, all fail."""
+def main(suite, seconds, supports_tls=False, starts_store=True):
+    """Runs suite's check_* methods in their order. If the store or the first does not come up, all fail.
+
+    Without starts_store, the suite gets the store's kind, and each check builds on the one before.
+    """
     parser = argparse.ArgumentParser(description=sys.modules[suite.__module__].__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--store", choices=["etcd", "raft-kv"], required=True)
@@ -202,20 +216,20 @@ def main(suite, seconds, supports_tls=False):
     names = [name for name in vars(suite) if name.startswith("check_")]
     run, passed, began = Run(), 0, time.monotonic()
     try:
-        store = Store(run, args.store, tls=args.tls)
-        store.start(0, 1, 2)
-        checks = suite(run, store)
+        store, nodes = Store(run, args.store, tls=args.tls), {0, 1, 2} if starts_store else set()
+        store.start(*nodes)
+        checks = suite(run, store if starts_store else args.store)
         for name in names:
             title, start = name[6:].replace("_", " "), time.monotonic()
             try:
-                if down := {0, 1, 2} - set(store.nodes):  # whatever the check before left dead
+                if down := nodes - set(store.nodes):  # whatever the check before left dead
                     store.start(*down)
                 note = getattr(checks, name)()
                 passed += 1
                 print(f"ok    {title} ({time.monotonic() - start:.1f} s)" + (f": {note}" if note else ""))
             except Exception as error:
                 print(f"FAIL  {title}: {type(error).__name__}: {error}")
-                if not passed:
+                if not passed or not starts_store:
                     break
         store.kill(*store.nodes)
         if calls := +store.calls:

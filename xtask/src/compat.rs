@@ -16,21 +16,28 @@ first step that fails.
                area against a leader and against a follower (default 5)
   etcdctl      etcdctl's commands
   kubernetes   kube-apiserver and kube-controller-manager
-  migration    kube-apiserver moves from etcd to a restored cluster
+  migration    kubeadm's etcd is replaced by raft-kv, and then by etcd again
+  membership   kubeadm's and etcdctl's steps to add, move and remove members
+  go-storage   Kubernetes' own tests of its storage layer and watch cache
+  go-etcd      etcd's own integration tests
   patroni      two PostgreSQL servers under Patroni
   examples     the Python examples
   deploy       the files in deploy/, with systemd-analyze, Compose and
                kube-apiserver; needs root
-  monitoring   Prometheus, with the dashboard and alerts of deploy/monitoring
+  monitoring   Prometheus, with the dashboard and alerts of deploy/monitoring,
+               and with etcd's metrics
 
 A program named by its variable or found on PATH is used first. Otherwise it is
 installed if possible, or the step says what to install.
 
-  ETCD, ETCDCTL             3.5.13 or later; unpacked into target/tools if apt
-                            offers such a version
+  ETCD, ETCDCTL, ETCDUTL    3.5.13 or later; unpacked into target/tools from
+                            apt, or else from Debian unstable
+  GO_PACKAGES               Go and the tests' sources, from Debian unstable
+  DEBIAN_MIRROR,            where Debian unstable is, and the keys that sign it
+  DEBIAN_KEYRING            (default: those of the system)
   KUBE_APISERVER,           installed into target/tools with micromamba
   KUBE_CONTROLLER_MANAGER
-  KUBECTL, COMPOSE          kubectl and docker-compose, likewise
+  KUBECTL, KUBEADM, COMPOSE kubectl, kubeadm and docker-compose, likewise
   PROMETHEUS, PROMTOOL      unpacked into target/tools from apt
   PATRONI, PATRONICTL       installed with pip
   PG_BIN                    PostgreSQL's programs; installed with apt, as root
@@ -55,11 +62,14 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 8] = [
+    let steps: [Step<&dyn Fn() -> Result>; 11] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "etcdctl", run: &etcdctl },
         Step { name: "kubernetes", run: &kubernetes },
-        Step { name: "migration", run: &migration },
+        Step { name: "migration", run: &|| with_kubeadm("migration.py") },
+        Step { name: "membership", run: &|| with_kubeadm("membership.py") },
+        Step { name: "go-storage", run: &|| go_suites("kubernetes/*") },
+        Step { name: "go-etcd", run: &|| go_suites("etcd/*") },
         Step { name: "patroni", run: &patroni },
         Step { name: "examples", run: &examples },
         Step { name: "deploy", run: &deploy },
@@ -92,14 +102,22 @@ fn kubernetes() -> Result {
     consumer("kubernetes.py", &["--tls"], programs)
 }
 
-fn migration() -> Result {
+/// Runs a script whose cluster kubeadm creates.
+fn with_kubeadm(name: &str) -> Result {
+    tools::fault_injection()?;
     let programs = [
         ("ETCD", tools::etcd()?),
+        ("ETCDUTL", tools::etcdutl()?),
+        ("KUBEADM", tools::kubernetes("KUBEADM", "kubeadm")?),
         ("ETCDCTL", tools::etcdctl()?),
         ("OPENSSL", tools::openssl()?),
         ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
     ];
-    run::run(script(&tools::python()?, "migration.py")?.args(["--store", "etcd"]).envs(programs))
+    consumer(name, &[], programs)
+}
+
+fn go_suites(pattern: &str) -> Result {
+    consumer("go_suites.py", &[pattern], [("GO_PACKAGES", tools::go_packages()?)])
 }
 
 fn patroni() -> Result {
@@ -138,6 +156,7 @@ fn deploy() -> Result {
 }
 
 fn monitoring() -> Result {
+    tools::fault_injection()?;
     let programs = [
         ("PROMETHEUS", tools::prometheus("PROMETHEUS", "prometheus")?),
         ("PROMTOOL", tools::prometheus("PROMTOOL", "promtool")?),

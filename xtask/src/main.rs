@@ -4,6 +4,7 @@ mod bench;
 mod chaos;
 mod checks;
 mod compat;
+mod debian;
 mod demo;
 mod deny;
 mod dist;

@@ -1,5 +1,6 @@
 //! External tools. Each function looks for its tool and installs it only if it is missing.
 
+use crate::debian::Release;
 use crate::run::{self, Result, cargo, output};
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -177,8 +178,12 @@ pub(crate) fn etcdctl() -> Result<PathBuf> {
     etcd_program("ETCDCTL", "etcdctl", "version", "etcd-client")
 }
 
-/// Finds a recent enough program of etcd, or takes it from a Debian package. The package is
-/// unpacked into target/tools, because installing it would start a service.
+pub(crate) fn etcdutl() -> Result<PathBuf> {
+    etcd_program("ETCDUTL", "etcdutl", "version", "etcd-client")
+}
+
+/// Finds a recent enough program of etcd, or unpacks it from the system's package, or else from that
+/// of Debian unstable.
 fn etcd_program(variable: &str, name: &str, version_flag: &str, package: &str) -> Result<PathBuf> {
     let prints_recent = |command: &mut Command| output(command).is_some_and(|o| is_recent_etcd(&o));
     let is_usable = |program: &PathBuf| prints_recent(Command::new(program).arg(version_flag));
@@ -195,10 +200,13 @@ fn etcd_program(variable: &str, name: &str, version_flag: &str, package: &str) -
     }
     let dir = run::target_dir()?.join("tools").join(package);
     let unpacked = dir.join("usr/bin").join(name);
-    if !is_usable(&unpacked)
-        && prints_recent(Command::new("apt-cache").args(["show", "--no-all-versions", package]))
-    {
-        unpack_package(package, &dir).map_err(|error| format!("{error}; {advice}"))?;
+    if !is_usable(&unpacked) {
+        let is_offered =
+            prints_recent(Command::new("apt-cache").args(["show", "--no-all-versions", package]));
+        let release = if is_offered { Ok(Release::SYSTEM) } else { Release::unstable() };
+        release
+            .and_then(|it| it.unpack(&[package], &dir))
+            .map_err(|error| format!("{error}; {advice}"))?;
     }
     Some(unpacked).filter(is_usable).ok_or(advice)
 }
@@ -211,14 +219,21 @@ fn is_recent_etcd(text: &str) -> bool {
     numbers.collect::<Vec<u32>>().as_slice() >= ETCD_VERSION_MIN.as_slice()
 }
 
-/// Replaces the contents of `dir` with those of a Debian package.
-fn unpack_package(package: &str, dir: &Path) -> Result {
-    let _ = fs::remove_dir_all(dir);
-    fs::create_dir_all(dir).map_err(run::file_error(dir))?;
-    run::run(Command::new("apt-get").args(["download", package]).current_dir(dir))?;
-    let downloaded = fs::read_dir(dir).map_err(run::file_error(dir))?.flatten().next();
-    let downloaded = downloaded.ok_or("apt-get downloaded no package")?;
-    run::run(Command::new("dpkg").arg("--extract").arg(downloaded.path()).arg(dir))
+/// Returns a directory with Go, and with the sources of etcd, of Kubernetes' API server and of their
+/// dependencies. Debian's packages include the tests and their certificates.
+pub(crate) fn go_packages() -> Result<PathBuf> {
+    if let Some(dir) = env::var_os("GO_PACKAGES") {
+        return Ok(dir.into());
+    }
+    let dir = run::target_dir()?.join("tools/go-packages");
+    if !dir.exists() {
+        let release = Release::unstable()?;
+        let wanted = ["golang-go", "golang-etcd-server-dev", "golang-k8s-apiserver-dev"];
+        let mut packages = release.with_dependencies(&wanted)?;
+        packages.retain(|name| name.starts_with("golang-"));
+        release.unpack(&packages, &dir)?;
+    }
+    Ok(dir)
 }
 
 /// Finds a program of Prometheus, or unpacks its Debian package into target/tools.
@@ -231,7 +246,9 @@ pub(crate) fn prometheus(variable: &str, name: &str) -> Result<PathBuf> {
     for package in ["prometheus", name] {
         let dir = run::target_dir()?.join("tools").join(package);
         if !dir.join("usr").exists() {
-            unpack_package(package, &dir).map_err(|error| format!("{error}; {advice}"))?;
+            Release::SYSTEM
+                .unpack(&[package], &dir)
+                .map_err(|error| format!("{error}; {advice}"))?;
         }
         let unpacked = dir.join("usr/bin").join(name);
         if unpacked.exists() {
