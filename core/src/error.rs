@@ -6,6 +6,7 @@ mod auth;
 pub use auth::AuthError;
 
 use crate::id::{ClusterId, NodeId, Revision};
+use crate::store::alarm::AlarmKind;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -134,6 +135,11 @@ pub enum Error {
     },
     /// The node cannot apply the cluster's writes. The request was not executed.
     Unavailable,
+    /// An administrator has raised an alarm that stops this write. Nothing was written.
+    Alarm {
+        /// The kind of that alarm.
+        kind: AlarmKind,
+    },
 }
 
 impl From<AuthError> for Error {
@@ -183,6 +189,7 @@ impl Error {
             Self::Auth { reason } => reason.code(),
             Self::Diverged => "diverged",
             Self::Unavailable => "unavailable",
+            Self::Alarm { .. } => "alarm",
         }
     }
 
@@ -264,6 +271,11 @@ impl fmt::Display for Error {
             Self::DiskFull => {
                 write!(f, "disk full: the request was not executed; free disk space on the node")
             }
+            Self::Alarm { kind } => write!(
+                f,
+                "alarm {kind}: an administrator has stopped writes; once the cause is gone, run \
+                 raft-cli alarm disarm"
+            ),
             Self::QuotaExceeded { quota } => write!(
                 f,
                 "quota exceeded: the store has reached its {quota} bytes, and nothing was written; \

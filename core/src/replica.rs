@@ -535,6 +535,7 @@ impl Replica {
             configuration_index: raft.configuration_index(),
             not_ready: raft.not_ready(self.applied.index),
             state_check: self.state_check_status(),
+            alarms: self.store.alarms().collect(),
         }
     }
 

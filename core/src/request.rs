@@ -14,6 +14,7 @@ use crate::raft::disk::DiskHealth;
 use crate::raft::event::RoleName;
 use crate::raft::membership::{Change, Configuration, Member};
 use crate::raft::readiness::NotReady;
+use crate::store::alarm::Alarm;
 use crate::store::auth::AuthInfo;
 use crate::store::command::{History, LeaseList, Outcome, Read, Session, StoreHash, Write};
 use crate::store::lease::LeaseInfo;
@@ -108,7 +109,7 @@ pub enum Reply {
     Leases(LeaseList),
     /// The result of [`Read::Hash`].
     Hash(StoreHash),
-    /// A [`Write::Revoke`], [`Write::Compact`] or [`Write::Auth`] is committed and applied.
+    /// Any other write is committed and applied.
     Done {
         /// The store's revision after the write.
         revision: Revision,
@@ -182,6 +183,9 @@ pub struct Status {
     pub not_ready: Vec<NotReady>,
     /// How its store compares with those of the other members.
     pub state_check: StateCheckStatus,
+    /// The alarms that an administrator has raised.
+    #[serde(default)]
+    pub alarms: Vec<Alarm>,
 }
 
 /// What a node has learned from comparing the hash of its store with the other members'.

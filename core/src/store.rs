@@ -13,11 +13,13 @@
 //! | [`session`], `digest`, `failure` | Deduplication of retried writes, and what it stores |
 //! | `budget` | The bound on the work of one operation |
 //! | `quota` | The bound on the store's memory |
+//! | [`alarm`] | Alarms with which an administrator stops writes |
 //! | `history` | How much history is kept |
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
 //! | `mvcc` | The versions of keys, and compaction |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
+pub mod alarm;
 pub mod auth;
 mod budget;
 pub mod command;
@@ -46,6 +48,7 @@ use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::time::ClusterTime;
+use alarm::Alarm;
 use auth::Auth;
 use command::{Command, Outcome, Settings, Write};
 use digest::Digest;
@@ -54,6 +57,7 @@ use key::Key;
 use lease::{Leases, TTL_MIN};
 use mvcc::Mvcc;
 use session::{CachedResponse, Sessions};
+use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::sync::Arc;
 use value::Value;
@@ -81,6 +85,7 @@ pub struct Store {
     settings: Settings,
     auth: Auth,
     quota: Option<u64>,
+    alarms: BTreeSet<Alarm>,
     /// Local to this node, like garbage.
     history_notes: history::Notes,
 }
@@ -165,6 +170,7 @@ impl Store {
     }
 
     fn execute(&mut self, index: Index, write: &Write) -> Result<Outcome, Failure> {
+        self.check_alarms(write)?;
         let before = self.total_bytes();
         let outcome = self.execute_write(index, write)?;
         self.fit_history(before);
@@ -202,6 +208,8 @@ impl Store {
             Write::Configure(settings) => self.settings = *settings,
             Write::Auth(change) => self.auth.apply(change).map_err(Failure::Auth)?,
             Write::SetQuota { bytes } => self.quota = Some(*bytes),
+            Write::Raise(alarm) => self.raise(*alarm)?,
+            Write::Disarm(alarm) => _ = self.alarms.remove(alarm),
         }
         Ok(Outcome::Done { revision: self.revision() })
     }
@@ -268,6 +276,7 @@ impl Store {
             settings: self.settings,
             auth: self.auth.clone(),
             quota: self.quota,
+            alarms: self.alarms.clone(),
             ..Self::default()
         };
         std::mem::replace(self, placeholder)

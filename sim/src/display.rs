@@ -63,6 +63,8 @@ impl fmt::Display for DisplayRequest<'_> {
                     Write::Revoke { id } => write!(f, "revoke lease {id}"),
                     Write::SetQuota { bytes } => write!(f, "set the quota to {bytes} bytes"),
                     Write::Tick => write!(f, "tick"),
+                    Write::Raise(alarm) => write!(f, "raise {alarm}"),
+                    Write::Disarm(alarm) => write!(f, "disarm {alarm}"),
                     Write::RenewAll => write!(f, "renew all leases"),
                     Write::Configure(_) => write!(f, "configure"),
                     Write::Auth(change) => write!(f, "{change}"),

@@ -19,6 +19,7 @@ use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::id::{ClaimId, Index, LeaseId, Revision};
 use raft_core::request::{Reply, Response};
+use raft_core::store::alarm::{Alarm, AlarmKind};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, History, LeaseList, Read, StoreHash, Write};
 use raft_core::store::lease::LeaseInfo;
@@ -26,7 +27,7 @@ use raft_core::store::range::{Item, KeyRange};
 use raft_core::store::txn::{Op, OpResult, Receipt, Target, Txn, TxnResult};
 use raft_core::store::watch::KeyChange;
 use raft_core::time::ClusterTime;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const SECOND_US: u64 = 1_000_000;
@@ -70,6 +71,7 @@ pub(crate) struct State {
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
     quota: Option<u64>,
+    alarms: BTreeSet<Alarm>,
     claims: Arc<Claims>,
     pub(crate) leases: Arc<BTreeMap<LeaseId, Lease>>,
     pub(crate) rules: Arc<Rules>,
@@ -168,6 +170,15 @@ impl Model {
         write: &Write,
         unused_id: LeaseId,
     ) -> Response {
+        let stopped_by: &[AlarmKind] = match write {
+            Write::Txn(txn) if !has_put(txn) => &[AlarmKind::Corrupt],
+            Write::Txn(_) | Write::Grant { .. } => &[AlarmKind::Corrupt, AlarmKind::NoSpace],
+            Write::Compact { .. } | Write::Revoke { .. } => &[AlarmKind::Corrupt],
+            _ => &[],
+        };
+        if let Some(alarm) = state.alarms.iter().find(|it| stopped_by.contains(&it.kind)) {
+            return Err(Error::Alarm { kind: alarm.kind });
+        }
         match write {
             Write::Txn(txn) => {
                 let (result, draft) = self.transact(state, txn)?;
@@ -210,6 +221,8 @@ impl Model {
                 return Err(Error::Compacted { compact_revision: state.compacted });
             }
             Write::Compact { revision } => state.compacted = state.readable(*revision)?,
+            Write::Raise(alarm) => _ = state.alarms.insert(*alarm),
+            Write::Disarm(alarm) => _ = state.alarms.remove(alarm),
             Write::SetQuota { bytes } => state.quota = Some(*bytes),
             Write::Configure(settings) => self.sessions.limit = settings.sessions_max as usize,
             Write::Auth(change) => state.rules = Arc::new(state.rules.after(change)?),
@@ -411,7 +424,9 @@ impl Model {
                 Reply::Lease(LeaseInfo { revision, id: *id, ttl, remaining, keys })
             }
             Read::Leases => {
-                Reply::Leases(LeaseList { revision, ids: state.leases.keys().copied().collect() })
+                let mut ids: Vec<LeaseId> = state.leases.keys().copied().collect();
+                ids.sort_by_key(|id| state.leases[id].left_us);
+                Reply::Leases(LeaseList { revision, ids })
             }
             Read::Auth(query) => Reply::Auth(state.rules.describe(query)?),
             Read::Hash { revision: at } => Reply::Hash(StoreHash {
@@ -458,4 +473,9 @@ impl State {
         let revision = self.revision;
         Reply::Lease(LeaseInfo { revision, id, ttl, remaining: ttl, keys: Vec::new() })
     }
+}
+
+fn has_put(txn: &Txn) -> bool {
+    let puts = |op: &Op| matches!(op, Op::Put(_)) || matches!(op, Op::Txn(it) if has_put(it));
+    txn.success.iter().chain(&txn.failure).any(puts)
 }

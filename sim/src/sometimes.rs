@@ -169,6 +169,7 @@ points! {
     WriteRejectedDiskFull: "a write was rejected because disks were full",
     HistoryEvicted: "the quota forced history out",
     LeasesRenewedAfterOutage: "a new leader renewed all leases after an outage",
+    StoppedByAlarm: "a write was rejected because of an alarm",
     QuotaExceeded: "a write was rejected because the store had reached its quota",
     SnapshotUnreferenced: "recovery found a snapshot that the log does not refer to",
     SegmentOpened: "a second log segment was opened",

@@ -233,7 +233,9 @@ impl Workload {
                 (again.sent, again.error) = (sent, Some(error.code()));
                 return Ok(None);
             }
-            Err(Error::QuotaExceeded { .. } | Error::DiskFull) => (Some(cx.now), None),
+            Err(Error::QuotaExceeded { .. } | Error::Alarm { .. } | Error::DiskFull) => {
+                (Some(cx.now), None)
+            }
             Err(error) if error.is_retriable() => (Some(cx.now), None),
             Err(_) => return Err(unexpected()),
         };

@@ -18,6 +18,7 @@ use raft_core::request::{
     Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,
     StateCheckResult, StateCheckStatus, Status, StoreStatus,
 };
+use raft_core::store::alarm::{self, AlarmKind};
 use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Caller, Permission, Secret};
 use raft_core::store::command::{
     Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
@@ -36,6 +37,8 @@ use raft_core::telemetry::history::{
 use raft_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_core::time::{ClusterTime, Instant};
 use raft_core::wire::{Credentials, Frame, Hello, PeerId, VERSION, Welcome};
+
+const ALARM: alarm::Alarm = alarm::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
 
 const LEASE: LeaseId = LeaseId(0x1ea5e);
 
@@ -210,6 +213,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::Auth { reason: AuthError::PermissionDenied },
         Error::Diverged,
         Error::QuotaExceeded { quota: 8192 },
+        Error::Alarm { kind: AlarmKind::Corrupt },
     ];
     errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
     errors
@@ -469,6 +473,8 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("set quota", write(Write::SetQuota { bytes: 8192 }, None)),
         ("tick", write(Write::Tick, None)),
         ("renew all", write(Write::RenewAll, None)),
+        ("raise", write(Write::Raise(ALARM), None)),
+        ("disarm", write(Write::Disarm(ALARM), None)),
         (
             "configure",
             write(Write::Configure(Settings { cluster_version: 1, sessions_max: 9 }), None),
@@ -748,6 +754,7 @@ fn status() -> Status {
         configuration: configuration(),
         configuration_index: Index(1),
         not_ready: vec![NotReady::CatchingUp],
+        alarms: vec![ALARM],
         state_check: StateCheckStatus {
             result: StateCheckResult::Verified,
             verified_index: Index(880),

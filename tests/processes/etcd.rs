@@ -400,3 +400,39 @@ fn range_stream_adds_up_to_the_range_at_its_first_revision() {
         assert_eq!(sorted.unwrap_err().code(), Code::Unimplemented);
     });
 }
+
+#[test]
+fn alarm_raised_at_a_follower_stops_writes_at_the_leader_until_it_is_disarmed() {
+    let cluster = Cluster::start();
+    let (leader, follower) =
+        (cluster.address(cluster.leader()), cluster.address(follower(&cluster)));
+    let alarm = |action: &str, kind: &str| {
+        let body = json!({ "action": action, "memberID": 123, "alarm": kind }).to_string();
+        post(follower, "maintenance/alarm", &body).1.contains(kind)
+    };
+    let statuses = || {
+        ["kv/put", "kv/deleterange", "kv/range"].map(|it| post(leader, it, r#"{"key":"aw=="}"#).0)
+    };
+    assert!(alarm("ACTIVATE", "NOSPACE") && alarm("GET", "NOSPACE") && !alarm("GET", "CORRUPT"));
+    assert_eq!(statuses(), [429, 200, 200]);
+    assert!(alarm("ACTIVATE", "CORRUPT") && alarm("DEACTIVATE", "NOSPACE"));
+    assert!(!alarm("DEACTIVATE", "NOSPACE"));
+    assert_eq!(statuses(), [500, 500, 200]);
+    assert!(http::call(leader, "GET /health", "", "").2.contains("ALARM CORRUPT"));
+    assert_eq!(cluster.cli(["alarm", "disarm"]).stdout, "OK (disarmed CORRUPT for node 123)\n");
+    assert_eq!(statuses(), [200; 3]);
+}
+
+#[test]
+fn status_and_version_report_the_flags() {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.add_flags(["--etcd-version=3.5.21", "--quota=1MB"]);
+    cluster.start_node(1);
+    cluster.wait_until_ready();
+    let status = http::call_json(cluster.address(1), "POST /v3/maintenance/status", "");
+    let fields =
+        ["version", "storageVersion", "dbSizeQuota", "downgradeInfo"].map(|it| &status[it]);
+    assert_eq!(json!(fields), json!(["3.5.21", "3.5.0", "1000000", {}]));
+    let version = json!({ "etcdserver": "3.5.21", "etcdcluster": "3.5.0", "storage": "3.5.0" });
+    assert_eq!(http::call_json(cluster.address(1), "GET /version", ""), version);
+}

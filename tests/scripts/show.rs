@@ -199,6 +199,8 @@ fn change(write: &Write) -> String {
         Write::Auth(change) => change.to_string(),
         Write::SetQuota { bytes } => format!("set_quota {bytes}"),
         Write::Tick => "tick".to_owned(),
+        Write::Raise(alarm) => format!("raise {}", alarm.kind),
+        Write::Disarm(alarm) => format!("disarm {}", alarm.kind),
         Write::RenewAll => "renew all leases".to_owned(),
         Write::Configure(settings) => format!("configure sessions_max={}", settings.sessions_max),
     }

@@ -237,6 +237,7 @@ fn holds_for_all_attempts(error: &Error) -> bool {
         | Error::LeaseNotFound
         | Error::LeaseExists
         | Error::QuotaExceeded { .. }
+        | Error::Alarm { .. }
         | Error::ResultOmitted { .. } => true,
         // A node refuses an unknown caller without consulting the session.
         Error::Auth { reason } => !reason.may_mean_unknown_caller(),

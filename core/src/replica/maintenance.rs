@@ -70,7 +70,8 @@ impl Replica {
 
     fn next_compaction(&mut self) -> Option<Write> {
         let time = self.raft.cluster_time(self.now)?;
-        Some(Write::Compact { revision: self.store.compaction_target(&self.config.limits, time)? })
+        let revision = self.store.compaction_target(&self.config.limits, time)?;
+        Some(Write::Compact { revision }).filter(|write| self.store.check_alarms(write).is_ok())
     }
 
     /// Takes note of a command that has been applied successfully.

@@ -8,6 +8,7 @@ pub use condition::{Condition, KeyWrite, Written};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use crate::store::alarm::Alarm;
 use crate::store::auth::{AuthChange, AuthQuery, Caller};
 use crate::store::lease::TTL_MAX;
 use crate::store::range::{Item, KeyRange, Range};
@@ -73,6 +74,11 @@ pub enum Write {
     },
     /// Gives every lease its full time to live again, after an outage. Only leaders propose it.
     RenewAll,
+    /// Raises an alarm. Fails with [`Error::Alarm`] if there are
+    /// [too many](crate::store::alarm::ALARMS_MAX) of its kind.
+    Raise(Alarm),
+    /// Ends an alarm, if it is raised.
+    Disarm(Alarm),
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -167,7 +173,7 @@ pub struct History {
 pub struct LeaseList {
     /// The store's current revision.
     pub revision: Revision,
-    /// The leases in ID order.
+    /// The leases in the order in which they expire, as in etcd.
     pub ids: Vec<LeaseId>,
 }
 
@@ -215,6 +221,8 @@ impl Write {
             | Self::Tick
             | Self::RenewAll
             | Self::Configure(_)
+            | Self::Raise(_)
+            | Self::Disarm(_)
             | Self::Auth(_) => 1,
         }
     }
@@ -256,7 +264,7 @@ impl Write {
             Self::Grant { ttl, .. } if *ttl > TTL_MAX => {
                 invalid("the time to live is too long; use at most 9000000000 seconds")
             }
-            Self::Compact { .. } | Self::Grant { .. } => Ok(()),
+            Self::Compact { .. } | Self::Grant { .. } | Self::Raise(_) | Self::Disarm(_) => Ok(()),
             Self::KeepAlive { .. } | Self::Revoke { .. } => Ok(()),
             Self::Tick | Self::RenewAll | Self::Configure(_) | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")

@@ -36,7 +36,11 @@ impl Digest {
             }
             write => hash(write),
         };
-        Self { is_administrative: matches!(write, Write::Auth(_) | Write::Compact { .. }), hash }
+        let is_administrative = matches!(
+            write,
+            Write::Auth(_) | Write::Compact { .. } | Write::Raise(_) | Write::Disarm(_)
+        );
+        Self { is_administrative, hash }
     }
 }
 

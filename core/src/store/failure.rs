@@ -2,6 +2,7 @@
 
 use crate::error::{AuthError, Error};
 use crate::id::Revision;
+use crate::store::alarm::AlarmKind;
 use serde::{Deserialize, Serialize};
 
 /// The errors that depend on the store's state, each named after its [`Error`]. Sessions cache
@@ -15,6 +16,7 @@ pub(crate) enum Failure {
     LeaseExists,
     QuotaExceeded { quota: u64 },
     Auth(AuthError),
+    Alarm(AlarmKind),
 }
 
 impl From<Failure> for Error {
@@ -27,6 +29,7 @@ impl From<Failure> for Error {
             Failure::LeaseExists => Self::LeaseExists,
             Failure::QuotaExceeded { quota } => Self::QuotaExceeded { quota },
             Failure::Auth(reason) => Self::Auth { reason },
+            Failure::Alarm(kind) => Self::Alarm { kind },
         }
     }
 }

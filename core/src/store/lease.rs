@@ -84,6 +84,11 @@ impl Leases {
         &self.by_id
     }
 
+    /// All leases, starting with the one that expires first.
+    pub(crate) fn by_expiry(&self) -> impl Iterator<Item = LeaseId> {
+        self.by_expiry.iter().map(|((_, id), ())| *id)
+    }
+
     pub(crate) fn get(&self, id: LeaseId) -> Option<Lease> {
         self.by_id.get(&id).copied()
     }

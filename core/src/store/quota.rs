@@ -1,8 +1,8 @@
 //! The quota, which bounds the memory of the store.
 //!
 //! The quota counts the current keys, the leases and the claims. Once their sum reaches it, the
-//! store is *full* and rejects the writes that would add to it. No alarm is stored, so none has to
-//! be cleared.
+//! store is *full* and rejects the writes that would add to it. That raises no
+//! [alarm](super::alarm), so none has to be disarmed.
 //!
 //! The [history](super::history) gets the part of the quota that is unused, so a delete frees space
 //! at once. The log and the sessions are bounded in proportion to the quota.

@@ -24,7 +24,7 @@ impl Store {
 
     pub(crate) fn lease_list(&self, budget: &mut Budget) -> Result<LeaseList, ReadError> {
         budget.spend(self.lease_count())?;
-        let ids = self.leases.by_id().iter().map(|(id, _)| *id).collect();
+        let ids = self.leases.by_expiry().collect();
         Ok(LeaseList { revision: self.revision(), ids })
     }
 

@@ -26,7 +26,7 @@ impl Store {
     /// Every lease gets its whole time to live again, so that its holder can find the new cluster.
     /// Unless `bump` is 0, the revision grows by `bump` and the history before it is compacted,
     /// which makes watchers list again. Keys keep their revisions and versions, and sessions still
-    /// deduplicate the writes that the store includes.
+    /// deduplicate the writes that the store includes. The old cluster's alarms end.
     ///
     /// Returns `None` if the revision would come within a factor of two of its maximum.
     pub fn restored(mut self, bump: u64) -> Option<Self> {
@@ -35,6 +35,7 @@ impl Store {
             self.mvcc.skip_to(Revision(revision));
         }
         self.leases.renew_all();
+        self.alarms.clear();
         Some(self)
     }
 

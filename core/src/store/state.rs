@@ -7,6 +7,7 @@ use crate::binary;
 use crate::checksum::crc32;
 use crate::id::{ClaimId, ClientId, Index, LeaseId, Revision};
 use crate::store::Store;
+use crate::store::alarm::Alarm;
 use crate::store::auth::Auth;
 use crate::store::command::Settings;
 use crate::store::key::Key;
@@ -66,6 +67,8 @@ pub(crate) enum Part {
     Claim(Key, ClaimId),
     /// [`Auth::bcrypt_cost`], if there is one. It precedes the claims.
     BcryptCost(u32),
+    /// In ascending order, between the quota and the keys.
+    Alarm(Alarm),
 }
 
 /// The last element visited, after which the sequence can be resumed.
@@ -74,6 +77,7 @@ pub(crate) enum Cursor {
     #[default]
     Start,
     Quota,
+    Alarm(Alarm),
     Key(Key),
     Change(Position),
     Lease(LeaseId),
@@ -109,8 +113,11 @@ impl Store {
         let quota = self.quota.filter(|_| *cursor == Cursor::Start);
         let quota = quota.map(|bytes| (Cursor::Quota, Some(Part::Quota(bytes))));
 
+        let passed = self.alarms().take_while(|it| Cursor::Alarm(*it) <= *cursor).count();
+        let alarms =
+            self.alarms().skip(passed).map(|it| (Cursor::Alarm(it), Some(Part::Alarm(it))));
         let keys = match cursor {
-            Cursor::Start | Cursor::Quota => Some(index.iter()),
+            Cursor::Start | Cursor::Quota | Cursor::Alarm(_) => Some(index.iter()),
             Cursor::Key(last) => Some(index.iter_after(Some(last))),
             _ => None,
         };
@@ -119,7 +126,7 @@ impl Store {
         });
 
         let changes = match cursor {
-            Cursor::Start | Cursor::Quota | Cursor::Key(_) => {
+            Cursor::Start | Cursor::Quota | Cursor::Alarm(_) | Cursor::Key(_) => {
                 Some(history.iter_from(&Position::start_of(compacted)))
             }
             Cursor::Change(last) => Some(history.iter_after(Some(last))),
@@ -158,7 +165,7 @@ impl Store {
             .claims
             .iter_after(last_claim)
             .map(|(key, id)| (Cursor::Claim(key.clone()), Some(Part::Claim(key.clone(), *id))));
-        let data = quota.into_iter().chain(keys).chain(changes).chain(leases);
+        let data = quota.into_iter().chain(alarms).chain(keys).chain(changes).chain(leases);
         data.chain(sessions).chain(auth).chain(cost).chain(claims)
     }
 
@@ -256,6 +263,7 @@ impl Builder {
     pub(crate) fn push(&mut self, part: Part) -> bool {
         let cursor = match &part {
             Part::Quota(_) => Cursor::Quota,
+            Part::Alarm(alarm) => Cursor::Alarm(*alarm),
             Part::Key(version) => Cursor::Key(version.key.clone()),
             Part::Change { new, .. } => Cursor::Change(new.position),
             Part::Lease(id, _) => Cursor::Lease(*id),
@@ -271,6 +279,7 @@ impl Builder {
         match part {
             Part::BcryptCost(cost) => self.store.auth.bcrypt_cost.replace(cost).is_none(),
             Part::Quota(bytes) => self.store.quota.replace(bytes).is_none(),
+            Part::Alarm(alarm) => self.store.raise(alarm).is_ok(),
             Part::Key(version) => self.push_base(version),
             Part::Change { new, time, base } => {
                 let is_after_base = new.position.revision > self.store.compact_revision();

@@ -410,3 +410,23 @@ fn only_the_same_write_counts_as_a_retry() {
         assert_eq!(second, if is_retry { first } else { (Index(2), Err(Error::SequencePassed)) });
     }
 }
+
+#[test]
+fn alarms_are_bounded_and_survive_a_snapshot_but_not_a_restore() {
+    let (mut it, kind) = (Fixture::default(), alarm::AlarmKind::NoSpace);
+    let raise = |node| Write::Raise(Alarm { kind, node: crate::id::NodeId(node) });
+    it.txn(put("a", "1")).unwrap();
+    for node in (0..alarm::ALARMS_MAX as u64).chain([0]) {
+        it.write(raise(node)).unwrap();
+    }
+    assert_eq!(it.write(raise(u64::MAX)).err(), Some(Error::Alarm { kind }));
+    let (mut copy, mut cursor) =
+        (state::Builder::new(it.store.header()).unwrap(), state::Cursor::Start);
+    while let Some((next, part)) = it.store.parts_after(&cursor).next() {
+        assert!(part.is_none_or(|part| copy.push(part)));
+        cursor = next;
+    }
+    let copy = copy.finish();
+    assert_eq!((copy.alarms().count(), copy.len()), (alarm::ALARMS_MAX, 1));
+    assert_eq!(copy.restored(0).unwrap().alarms().count(), 0);
+}

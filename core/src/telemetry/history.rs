@@ -125,6 +125,8 @@ pub enum Alarm {
     Quota,
     /// The node's state differs from the majority's.
     Diverged,
+    /// An administrator has stopped writes with one of the [store's alarms](crate::store::alarm).
+    Manual,
 }
 
 /// A node's load during one interval, and its state at the end.
@@ -171,7 +173,8 @@ pub struct Latency {
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 4] = [Self::DiskFull, Self::DiskHung, Self::Quota, Self::Diverged];
+    pub const ALL: [Self; 5] =
+        [Self::DiskFull, Self::DiskHung, Self::Quota, Self::Diverged, Self::Manual];
 
     /// The alarm's name in JSON and in metrics.
     pub fn code(self) -> &'static str {
@@ -180,6 +183,7 @@ impl Alarm {
             Self::DiskHung => "disk_hung",
             Self::Quota => "quota",
             Self::Diverged => "diverged",
+            Self::Manual => "manual",
         }
     }
 
@@ -190,6 +194,7 @@ impl Alarm {
             Self::DiskHung => status.disk == DiskHealth::Hung,
             Self::Quota => status.store.is_full(),
             Self::Diverged => status.not_ready.contains(&NotReady::Diverged),
+            Self::Manual => !status.alarms.is_empty(),
         }
     }
 }

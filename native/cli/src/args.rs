@@ -3,8 +3,8 @@
 use super::connect::ConnectArgs;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
-    auth, backup, bench, bundle, certs, doctor, events, import, lease, lock, member, top, txn,
-    watch,
+    alarm, auth, backup, bench, bundle, certs, doctor, events, import, lease, lock, member, top,
+    txn, watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
@@ -250,6 +250,9 @@ pub(super) enum Command {
     /// Check the cluster's health and setup, and say what to do about each problem
     #[command(after_help = doctor::EXAMPLES)]
     Doctor,
+    /// List or end the alarms that were raised through the etcd API to stop writes
+    #[command(subcommand, after_help = alarm::EXAMPLES)]
+    Alarm(alarm::Command),
     /// Show the users and addresses that cause the load
     #[command(after_help = top::EXAMPLES)]
     Top(top::TopArgs),

@@ -72,6 +72,7 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         | Error::ResultOmitted { .. }
         | Error::Overloaded { .. }
         | Error::QuotaExceeded { .. }
+        | Error::Alarm { .. }
         | Error::DiskFull => 8,
         Error::ClusterMismatch { .. }
         | Error::VersionMismatch { .. }

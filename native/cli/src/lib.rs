@@ -1,6 +1,7 @@
 //! The `raft-cli` command. Results go to standard output and everything else to standard error. The
 //! exit code identifies the kind of failure.
 
+mod alarm;
 mod args;
 mod auth;
 mod backup;
@@ -157,6 +158,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         Command::Status { verbose } => {
             status::run(&cli.cluster.0, &options, cli.timeout, verbose, output).await
         }
+        Command::Alarm(command) => alarm::run(command, &client, output).await,
         Command::Top(args) => top::run(&args, &cli.cluster.0, &options, cli.timeout, output).await,
         Command::Doctor => doctor::run(&cli.cluster.0, &options, cli.timeout, output).await,
         Command::Bundle { file } => {

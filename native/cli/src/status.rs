@@ -230,8 +230,11 @@ impl ClusterStatus {
         Some(format!("Leader {} is still loading its snapshot; requests wait", leader.node))
     }
 
-    /// Explains that the store has reached its quota, if it has.
+    /// Explains why the store rejects writes, if it has an alarm or has reached its quota.
     fn alarm(&self) -> Option<String> {
+        if let Some(alarm) = self.most_recent()?.alarms.first() {
+            return Some(format!("Alarm {alarm} stops writes; end it with raft-cli alarm disarm"));
+        }
         let store = self.most_recent()?.store;
         let (used, quota) = (store.used_bytes, store.quota_bytes.filter(|_| store.is_full())?);
         Some(format!(

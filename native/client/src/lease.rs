@@ -66,7 +66,7 @@ impl Client {
         self.call(Read::Lease { id, keys: true }).await
     }
 
-    /// Lists all leases in ID order.
+    /// Lists all leases in the order in which they expire.
     pub async fn leases(&self) -> Result<Vec<LeaseId>, ClientError> {
         Ok(self.call::<LeaseList>(Read::Leases).await?.ids)
     }

@@ -103,6 +103,7 @@ impl Reference {
         sometimes.hit_if(expected == Err(Error::SessionExpired), Point::SessionExpired);
         sometimes
             .hit_if(matches!(expected, Err(Error::QuotaExceeded { .. })), Point::QuotaExceeded);
+        sometimes.hit_if(matches!(expected, Err(Error::Alarm { .. })), Point::StoppedByAlarm);
         let property = match access::property_of(result.as_ref().err(), expected.as_ref().err()) {
             Property::Model if !is_executed => Property::ExactlyOnce,
             property => property,

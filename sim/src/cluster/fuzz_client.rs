@@ -4,7 +4,7 @@ use crate::checker::{Check, Report};
 use crate::cluster::Sim;
 use crate::model::validity::TTL_MAX;
 use crate::queue::Event;
-use crate::workload::fuzz_client::write;
+use crate::workload::fuzz_client::{disarm_all, write};
 use raft_core::fair::Flow;
 use raft_core::id::NodeId;
 use raft_core::replica::Input;
@@ -30,11 +30,14 @@ impl Sim {
             (Some(replica), _) if !self.is_recovering => {
                 (node.id, self.fuzz_client.requests(replica, replica.limits()))
             }
-            // The run ends only when no lease is left.
-            (_, Some(leader)) if self.is_recovering && !is_draining => {
-                let endless = self.checker.leases_with_ttl(TTL_MAX);
+            // The run ends only when no alarm and no lease is left.
+            (_, Some(leader)) if self.is_recovering => {
+                let endless = self.checker.leases_with_ttl(TTL_MAX).filter(|_| !is_draining);
                 let revoke = |id| (Caller::Node, write(None, Write::Revoke { id }));
-                (leader.raft().id(), endless.map(revoke).collect())
+                (
+                    leader.raft().id(),
+                    disarm_all(leader.store()).chain(endless.map(revoke)).collect(),
+                )
             }
             _ => return Ok(()),
         };

@@ -149,6 +149,7 @@ impl<'a> Review<'a> {
                 self.flaws.push(Flaw::LeaderOnly);
             }
             Write::Compact { .. } | Write::KeepAlive { .. } | Write::Revoke { .. } => {}
+            Write::Raise(_) | Write::Disarm(_) => {}
         }
     }
 

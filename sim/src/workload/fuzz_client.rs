@@ -12,6 +12,7 @@ use raft_core::raft::event::RoleName;
 use raft_core::replica::Replica;
 use raft_core::request::{Consistency, Request};
 use raft_core::store::Store;
+use raft_core::store::alarm::{Alarm, AlarmKind};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Session, Write};
 use raft_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
@@ -82,6 +83,13 @@ impl FuzzClient {
         for _ in 0..self.random.pick(&[1, 1, 1, 2, 8]) {
             self.last = Some((self.caller(replica.store()), self.request(replica, limits)));
             burst.extend(self.last.clone());
+        }
+        // An alarm stops the other clients too, so it is rare and ends with a later burst.
+        burst.extend(disarm_all(replica.store()));
+        if self.random.chance(20_000) {
+            let kind = self.random.pick(&[AlarmKind::Corrupt, AlarmKind::NoSpace]);
+            let raise = Write::Raise(Alarm { kind, node: replica.raft().id() });
+            burst.insert(0, (self.caller(replica.store()), write(None, raise)));
         }
         burst
     }
@@ -175,4 +183,9 @@ impl FuzzClient {
 
 pub(crate) fn write(session: Option<Session>, write: Write) -> Request {
     Request::Write { session, write, count_replicas: false }
+}
+
+/// The requests that end the alarms of `store`.
+pub(crate) fn disarm_all(store: &Store) -> impl Iterator<Item = (Caller, Request)> {
+    store.alarms().map(|alarm| (Caller::Node, write(None, Write::Disarm(alarm))))
 }

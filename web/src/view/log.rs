@@ -118,6 +118,8 @@ fn write_label(write: &Write) -> String {
         Write::Revoke { .. } => "revoke".to_owned(),
         Write::SetQuota { .. } => "quota".to_owned(),
         Write::Tick => "tick".to_owned(),
+        Write::Raise(alarm) => format!("raise {}", alarm.kind),
+        Write::Disarm(alarm) => format!("disarm {}", alarm.kind),
         Write::RenewAll => "renew all".to_owned(),
         Write::Configure(_) => "settings".to_owned(),
         Write::Auth(_) => "auth".to_owned(),

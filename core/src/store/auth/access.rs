@@ -155,6 +155,8 @@ impl Store {
             Write::Compact { .. }
             | Write::Tick
             | Write::RenewAll
+            | Write::Raise(_)
+            | Write::Disarm(_)
             | Write::Configure(_)
             | Write::SetQuota { .. }
             | Write::Auth(_) => Err(AuthError::PermissionDenied),

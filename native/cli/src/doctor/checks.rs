@@ -245,8 +245,12 @@ fn versions(cluster: &Cluster<'_>) -> Finding {
     ok(format!("{found}, at cluster version {}", cluster.most_recent.store.cluster_version))
 }
 
-/// The store's size against its quota.
+/// The store's size against its quota, and any alarm that stops writes before that is reached.
 fn quota(cluster: &Cluster<'_>) -> Finding {
+    if let Some(alarm) = cluster.most_recent.alarms.first() {
+        let advice = "once its cause is gone, run raft-cli alarm disarm";
+        return Level::Fail.because(format!("alarm {alarm} stops writes"), advice);
+    }
     let store = &cluster.most_recent.store;
     let Some((quota, used)) = store.quota_bytes.zip(quota_use(store)) else {
         return ok("no leader has set a quota yet".to_owned());

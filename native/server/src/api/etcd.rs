@@ -7,11 +7,13 @@
 //! |---|---|
 //! | `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`, `health` | One service each |
 //! | `lock`, `election` | Two services that share a `queue` of keys |
+//! | `alarms` | The alarms that `maintenance` and `health` report |
 //! | `gateway`, `json` | JSON over HTTP, under `/v3` |
 //! | `backend` | The services' access to the node |
 //! | `framing`, `items` | Measuring requests, and encoding large responses |
 //! | `convert`, `errors` | Translation of messages and of errors |
 
+mod alarms;
 mod auth;
 mod backend;
 mod cluster;

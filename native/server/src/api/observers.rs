@@ -127,6 +127,7 @@ mod tests {
             configuration_index: Index(1),
             not_ready: Vec::new(),
             state_check: Default::default(),
+            alarms: Vec::new(),
         };
         let (events, sent, tail) = (Vec::new(), Vec::new(), Vec::new());
         StatusReport { at, status, events, sent, tail, omitted: 0, missed: 0 }

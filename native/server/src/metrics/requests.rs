@@ -35,7 +35,9 @@ impl Outcome {
         match result {
             Ok(_) => Self::Ok,
             Err(Error::OutcomeUnknown | Error::Diverged) => Self::Failed,
-            Err(Error::DiskFull | Error::QuotaExceeded { .. }) => Self::Failed,
+            Err(Error::DiskFull | Error::QuotaExceeded { .. } | Error::Alarm { .. }) => {
+                Self::Failed
+            }
             Err(error) if error.is_retriable() => Self::Failed,
             Err(_) => Self::Rejected,
         }

@@ -54,7 +54,9 @@ pub(super) async fn load(client: Client, filter: LeaseFilter) -> Result<LeasePag
         LeaseFilter::Single(id) => (vec![id], SINGLE_KEYS_MAX),
         LeaseFilter::Page(index) => {
             let reply = client.read(Read::Leases).await?;
-            let Reply::Leases(list) = reply else { return Err(unexpected_reply()) };
+            let Reply::Leases(mut list) = reply else { return Err(unexpected_reply()) };
+            // In the order of expiry, every renewal would move a lease to another page.
+            list.ids.sort_unstable();
             page.pages = list.ids.len().div_ceil(PAGE_LEASES);
             page.index = index.min(page.pages.saturating_sub(1));
             let ids = list.ids.chunks(PAGE_LEASES).nth(page.index).unwrap_or_default();

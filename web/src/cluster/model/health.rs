@@ -154,6 +154,9 @@ fn alarm(status: &Status) -> Option<(Level, &'static str, &'static str)> {
     if status.state_check.result == StateCheckResult::NoMajority {
         let advice = "No majority agrees on the data. Stop the writers and run raft-cli doctor.";
         Some((Level::Danger, "Alarm: the nodes’ data differs", advice))
+    } else if !status.alarms.is_empty() {
+        let advice = "An administrator has raised an alarm. End it with raft-cli alarm disarm.";
+        Some((Level::Danger, "Alarm: writes are stopped", advice))
     } else if store.is_full() {
         let advice = "Writes that add data fail. Delete keys, or raise --quota on every node.";
         Some((Level::Danger, "Alarm: the quota is reached", advice))

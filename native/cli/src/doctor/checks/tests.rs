@@ -29,6 +29,7 @@ fn healthy(id: u64, size: u64) -> NodeReport {
         configuration_index: Index(1),
         not_ready: Vec::new(),
         state_check: Default::default(),
+        alarms: Vec::new(),
         resources: Default::default(),
     };
     let (name, expires_at) = ("node".to_owned(), UnixTime(90 * DAY_US));

@@ -1,6 +1,7 @@
 //! etcd's status codes and error texts. Clients match the texts, so they must be exact.
 
 use raft_core::error::{AuthError, ConfChangeError, Error};
+use raft_core::store::alarm::AlarmKind;
 use tonic::{Code, Status};
 
 /// An error with one of etcd's texts.
@@ -51,7 +52,10 @@ pub(super) fn status(error: Error) -> Status {
         | Error::SessionExpired
         | Error::SequencePassed => etcd(Code::Unavailable, "request timed out"),
         Error::Overloaded { .. } => etcd(Code::ResourceExhausted, "too many requests"),
-        Error::DiskFull | Error::QuotaExceeded { .. } => {
+        Error::Alarm { kind: AlarmKind::Corrupt } => etcd(Code::DataLoss, "corrupt cluster"),
+        Error::DiskFull
+        | Error::QuotaExceeded { .. }
+        | Error::Alarm { kind: AlarmKind::NoSpace } => {
             etcd(Code::ResourceExhausted, "mvcc: database space exceeded")
         }
         Error::Denied { .. } => etcd(Code::PermissionDenied, "permission denied"),

@@ -1,8 +1,8 @@
 //! The gRPC health service, and etcd's `/health` and `/version`.
 
+use super::alarms;
 use super::backend::{Answer, Backend};
 use super::gateway::json_response;
-use super::maintenance::lacks_space;
 use crate::api::Api;
 use crate::inbox::CallContext;
 use crate::net::presence::Presence;
@@ -11,6 +11,7 @@ use axum::http::{StatusCode, Uri};
 use axum::routing::get;
 use axum::{Extension, Router};
 use raft_core::request::{self, Consistency};
+use raft_core::store::alarm::AlarmKind;
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::range::{KeyRange, Range, RangeResult};
@@ -81,10 +82,13 @@ async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
     let has = |parameter| query.split('&').any(|it| it == parameter);
     let failed = |status: Status| format!("RANGE ERROR:{}", status.message());
     let status = backend.node_status().await.map_err(failed)?;
-    if lacks_space(&status) && !has("exclude=NOSPACE") {
+    let lacks_space = alarms::reported(&status).iter().any(|it| it.kind == AlarmKind::NoSpace);
+    if lacks_space && !has("exclude=NOSPACE") {
         return Err("ALARM NOSPACE".to_owned());
     }
-    if backend.api.node.diverged.initialized() {
+    // Another member's wrong state does not make this node unhealthy.
+    let is_raised = status.alarms.iter().any(|it| it.kind == AlarmKind::Corrupt);
+    if backend.api.node.diverged.initialized() || (is_raised && !has("exclude=CORRUPT")) {
         return Err("ALARM CORRUPT".to_owned());
     }
     let consistency = match status.leader {

@@ -1,52 +1,23 @@
 //! The Maintenance service.
 
 use super::backend::{Answer, Backend};
-use super::{convert, errors};
+use super::{alarms, convert, errors};
 use crate::api::backup::{BackupStream, STALL_TIMEOUT};
 use crate::backup::Format;
 use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::NodeId;
-use raft_core::raft::disk::DiskHealth;
 use raft_core::request::{self, Consistency, Reply};
 use raft_core::store::command::{Read, StoreHash};
-use raft_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_etcd_api::etcdserverpb::{self as pb, maintenance_server::Maintenance};
 use tokio::time::timeout;
 use tonic::codegen::BoxStream;
 use tonic::{Code, Request, Response, Status};
 
-/// Whether etcd's alarm `NOSPACE` applies: the store has reached its quota, or the disk is full.
-pub(super) fn lacks_space(status: &request::Status) -> bool {
-    status.store.is_full() || status.disk == DiskHealth::Full
-}
-
 #[tonic::async_trait]
 impl Maintenance for Backend {
-    /// Every alarm ends with its cause, so there is nothing to disarm.
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Answer<pb::AlarmResponse> {
-        let (request, status) = (request.into_inner(), self.node_status().await?);
-        // `etcdctl endpoint health` lists the alarms, so any user may.
-        if request.action() != AlarmAction::Get {
-            self.require_root().await?;
-        }
-        let mut alarms = Vec::new();
-        match request.action() {
-            AlarmAction::Get => {
-                if lacks_space(&status) && request.alarm() != pb::AlarmType::Corrupt {
-                    let alarm = pb::AlarmType::Nospace.into();
-                    alarms.push(pb::AlarmMember { member_id: status.node.0, alarm });
-                }
-                if request.alarm() != pb::AlarmType::Nospace {
-                    let (suspects, alarm) = (&status.state_check.suspects, pb::AlarmType::Corrupt);
-                    let corrupt =
-                        |node: &NodeId| pb::AlarmMember { member_id: node.0, alarm: alarm.into() };
-                    alarms.extend(suspects.iter().map(corrupt));
-                }
-            }
-            AlarmAction::Activate => return Err(errors::unimplemented()),
-            AlarmAction::Deactivate => {}
-        }
-        Ok(Response::new(pb::AlarmResponse { header: self.header(status.store.revision), alarms }))
+        let alarms = self.execute_alarm(request.into_inner()).await?;
+        Ok(Response::new(pb::AlarmResponse { header: self.current_header(), alarms }))
     }
 
     async fn status(&self, _: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
@@ -55,11 +26,9 @@ impl Maintenance for Backend {
         if status.leader.is_none() {
             problems.push(errors::no_leader().message().to_owned());
         }
-        if lacks_space(&status) {
-            problems.push(format!("memberID:{} alarm:NOSPACE", status.node));
-        }
-        let suspects = status.state_check.suspects.iter();
-        problems.extend(suspects.map(|node| format!("memberID:{node} alarm:CORRUPT")));
+        let alarms = alarms::reported(&status).into_iter();
+        problems.extend(alarms.map(|it| format!("memberID:{} alarm:{}", it.node, it.kind)));
+        let quota = status.store.quota_bytes.or(self.api.node.quota_bytes).unwrap_or(0);
         // Tools divide by the size.
         let size = status.store.bytes.max(1).cast_signed();
         Ok(Response::new(pb::StatusResponse {
@@ -72,6 +41,9 @@ impl Maintenance for Backend {
             raft_term: status.term.0,
             raft_applied_index: status.applied_index.0,
             errors: problems,
+            storage_version: self.api.etcd_cluster_version(),
+            db_size_quota: quota.try_into().unwrap_or(i64::MAX),
+            downgrade_info: Some(pb::DowngradeInfo::default()),
             is_learner: status.configuration.learners.contains_key(&status.node),
         }))
     }

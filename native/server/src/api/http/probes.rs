@@ -6,6 +6,7 @@ use axum::extract::State;
 use hyper::{StatusCode, Uri};
 use raft_core::raft::readiness::NotReady;
 use raft_core::request::{Consistency, Request, Status};
+use raft_core::store::alarm::AlarmKind;
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::txn::Txn;
@@ -51,7 +52,10 @@ pub(super) async fn single_check(State(api): State<Arc<Api>>, uri: Uri) -> HttpR
         "serializable_read" => read(&api, Consistency::Local).await,
         "linearizable_read" => read(&api, Consistency::Linearizable).await,
         "data_corruption" if api.node.diverged.initialized() => Err(NotReady::Diverged.to_string()),
-        "data_corruption" => Ok(()),
+        "data_corruption" => status(&api).await.and_then(|status| {
+            let alarm = status.alarms.iter().find(|alarm| alarm.kind == AlarmKind::Corrupt);
+            alarm.map_or(Ok(()), |alarm| Err(format!("alarm {alarm} is raised")))
+        }),
         "non_learner" => status(&api).await.and_then(|status| {
             let is_voter = status.configuration.is_voter(status.node);
             is_voter.then_some(()).ok_or_else(|| NotReady::NotPromoted.to_string())

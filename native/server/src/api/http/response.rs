@@ -61,7 +61,9 @@ pub(crate) fn rejection(error: &Error) -> HttpResponse {
         | Error::NotLeader { .. }
         | Error::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
         Error::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
-        Error::DiskFull | Error::QuotaExceeded { .. } => StatusCode::INSUFFICIENT_STORAGE,
+        Error::DiskFull | Error::QuotaExceeded { .. } | Error::Alarm { .. } => {
+            StatusCode::INSUFFICIENT_STORAGE
+        }
     };
     let mut response = error_response(status, error.code(), &error.to_string());
     if status == StatusCode::UNAUTHORIZED {

@@ -53,6 +53,8 @@ fn describe(request: &Request) -> Option<String> {
         Request::Write { write: Write::Compact { revision }, .. } => {
             format!("compact to revision {revision}")
         }
+        Request::Write { write: Write::Raise(alarm), .. } => format!("raise alarm {alarm}"),
+        Request::Write { write: Write::Disarm(alarm), .. } => format!("disarm alarm {alarm}"),
         Request::Change { change, dry_run: false } => match change {
             Change::Add { member, .. } if member.id.0 == 0 => {
                 format!("add a node at {}", member.address)

@@ -1,0 +1,78 @@
+//! Alarms that an administrator raises to stop writes, as in etcd.
+//!
+//! They are replicated, and last until they are disarmed. A full store and a diverged node need no
+//! alarm to protect the data, so the cluster never raises one by itself.
+
+use crate::id::NodeId;
+use crate::store::Store;
+use crate::store::command::Write;
+use crate::store::failure::Failure;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The most alarms of one kind. Every status lists them all.
+pub const ALARMS_MAX: usize = 32;
+
+/// Which writes an alarm stops. Reads, watches, renewals and the expiry of leases continue. Variant
+/// order is part of the log format: only append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AlarmKind {
+    /// Stops transactions, compactions, and the granting and revoking of leases.
+    Corrupt,
+    /// Stops transactions with a put in any branch, and the granting of leases.
+    NoSpace,
+}
+
+/// An alarm. It applies to the whole cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Alarm {
+    /// Which writes it stops.
+    pub kind: AlarmKind,
+    /// The node that it is about, which need not be a member.
+    pub node: NodeId,
+}
+
+impl fmt::Display for AlarmKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Corrupt => "CORRUPT",
+            Self::NoSpace => "NOSPACE",
+        })
+    }
+}
+
+impl fmt::Display for Alarm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} for node {}", self.kind, self.node)
+    }
+}
+
+impl Store {
+    /// The raised alarms, by kind and then by node.
+    pub fn alarms(&self) -> impl Iterator<Item = Alarm> {
+        self.alarms.iter().copied()
+    }
+
+    /// Fails if an alarm stops `write`.
+    pub(crate) fn check_alarms(&self, write: &Write) -> Result<(), Failure> {
+        let stops = |kind: &AlarmKind| match write {
+            Write::Txn(_) | Write::Compact { .. } | Write::Revoke { .. } => {
+                *kind == AlarmKind::Corrupt || write.can_put()
+            }
+            Write::Grant { .. } => true,
+            _ => false,
+        };
+        // The first alarm is of the strictest kind.
+        let kind = self.alarms.first().map(|alarm| alarm.kind).filter(stops);
+        kind.map_or(Ok(()), |kind| Err(Failure::Alarm(kind)))
+    }
+
+    pub(super) fn raise(&mut self, alarm: Alarm) -> Result<(), Failure> {
+        if self.alarms().filter(|it| it.kind == alarm.kind && *it != alarm).count() >= ALARMS_MAX {
+            return Err(Failure::Alarm(alarm.kind));
+        }
+        self.alarms.insert(alarm);
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! etcd's alarms: those that an administrator has raised, and those that a node's status implies.
+
+use super::backend::Backend;
+use raft_core::id::{NodeId, Revision};
+use raft_core::raft::disk::DiskHealth;
+use raft_core::request;
+use raft_core::store::alarm::{Alarm, AlarmKind};
+use raft_core::store::command::Write;
+use raft_core::store::txn::{Txn, TxnResult};
+use raft_etcd_api::etcdserverpb::alarm_request::AlarmAction;
+use raft_etcd_api::etcdserverpb::{self as pb, AlarmType};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::timeout;
+use tonic::Status;
+
+/// How long a call tries to catch up with the leader before it uses the node's own state.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// All alarms that a node reports. Those that nobody has raised end with their cause.
+pub(super) fn reported(status: &request::Status) -> BTreeSet<Alarm> {
+    let is_full = status.store.is_full() || status.disk == DiskHealth::Full;
+    let no_space = is_full.then_some(Alarm { kind: AlarmKind::NoSpace, node: status.node });
+    let suspects = status.state_check.suspects.iter();
+    let corrupt = suspects.map(|node| Alarm { kind: AlarmKind::Corrupt, node: *node });
+    status.alarms.iter().copied().chain(no_space).chain(corrupt).collect()
+}
+
+impl Backend {
+    /// Executes the Alarm call. Returns the alarms that it has listed, raised or disarmed.
+    pub(super) async fn execute_alarm(
+        &self,
+        request: pb::AlarmRequest,
+    ) -> Result<Vec<pb::AlarmMember>, Status> {
+        // `etcdctl endpoint health` lists the alarms, so any user may.
+        if request.action() != AlarmAction::Get {
+            self.require_root().await?;
+        }
+        // Operators need the list most when there is no quorum, so that is not an error.
+        let catching_up = timeout(CATCH_UP_TIMEOUT, self.call::<TxnResult>(Txn::default()));
+        let is_current = self.leader().is_some() && matches!(catching_up.await, Ok(Ok(_)));
+        let status = self.node_status().await?;
+        let kind = match request.alarm() {
+            AlarmType::None => None,
+            AlarmType::Nospace => Some(AlarmKind::NoSpace),
+            AlarmType::Corrupt => Some(AlarmKind::Corrupt),
+        };
+        let named = kind.map(|kind| Alarm { kind, node: NodeId(request.member_id) });
+        let (write, alarm) = match (request.action(), named) {
+            (AlarmAction::Get, _) => {
+                let is_wanted = |it: &Alarm| kind.is_none_or(|kind| it.kind == kind);
+                return Ok(reported(&status).into_iter().filter(is_wanted).map(member).collect());
+            }
+            (AlarmAction::Activate, Some(it)) => (Write::Raise(it), it),
+            (AlarmAction::Deactivate, Some(it)) if !is_current || status.alarms.contains(&it) => {
+                (Write::Disarm(it), it)
+            }
+            _ => return Ok(Vec::new()),
+        };
+        self.call::<Revision>(write).await?;
+        Ok(vec![member(alarm)])
+    }
+}
+
+fn member(Alarm { kind, node }: Alarm) -> pb::AlarmMember {
+    let alarm = match kind {
+        AlarmKind::NoSpace => AlarmType::Nospace,
+        AlarmKind::Corrupt => AlarmType::Corrupt,
+    };
+    pb::AlarmMember { member_id: node.0, alarm: alarm.into() }
+}
