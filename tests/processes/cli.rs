@@ -324,3 +324,21 @@ fn is_one_line_error(stderr: &str) -> bool {
     let line = stderr.strip_suffix('\n').unwrap_or_default();
     line.starts_with("error: ") && line.contains("; ") && !line.contains('\n')
 }
+
+#[test]
+fn deleting_every_key_needs_a_flag() {
+    let cluster = Cluster::start_with_size(1, 0);
+    assert_eq!(cluster.cli(["put", "a/1", "x"]).code, 0);
+    assert_eq!(cluster.cli(["delete", "--prefix", ""]).code, 2);
+    assert_eq!(cluster.cli(["delete", "--all", "--dry-run"]).stdout, "Would delete 1 key\n");
+    for command in ["get", "list"] {
+        assert_eq!(cluster.cli([command, "a/", "--prefix"]).stdout, "a/1\tx\n");
+    }
+    assert_eq!(cluster.cli(["delete", "--all"]).stdout, "OK (deleted 1 key)\n");
+}
+
+#[test]
+fn https_url_is_never_contacted_without_tls() {
+    let output = Cluster::prepare().cli(["--cluster", "https://localhost:1", "get", "a"]);
+    assert!(output.stderr.contains("needs the cluster's CA"), "{output:?}");
+}

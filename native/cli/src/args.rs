@@ -1,16 +1,15 @@
 //! Command-line definition and help texts of `raft-cli`.
 
-use super::connect::ConnectArgs;
+use super::connect::{ConnectArgs, Endpoints};
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
-    alarm, auth, backup, bench, bundle, certs, doctor, events, import, lease, lock, member, top,
-    txn, watch,
+    alarm, auth, backup, bench, bundle, certs, doctor, etcdctl, events, import, lease, lock,
+    member, top, txn, watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_core::id::{LeaseId, NodeId, Revision};
-use raft_net::address::Addresses;
 use raft_server::StartupError;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -64,7 +63,8 @@ Examples:
 const DELETE_EXAMPLES: &str = "\
 Examples:
   raft-cli delete name
-  raft-cli delete user/ --prefix      all keys that start with user/, in one revision";
+  raft-cli delete user/ --prefix      all keys that start with user/, in one revision
+  raft-cli delete --all --dry-run     count every key, and delete none";
 
 const HISTORY_EXAMPLES: &str = "\
 Examples:
@@ -115,11 +115,11 @@ const GLOBAL: &str = "Global options";
 #[command(name = "raft-cli", version, propagate_version = true)]
 #[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub struct Cli {
-    /// Addresses of some or all nodes; the first reachable one is used
+    /// Addresses or URLs of some or all nodes; the first reachable one is used
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "HOST:PORT,...")]
     #[arg(env = "RAFT_CLUSTER", hide_env_values = true)]
     #[arg(default_value = "localhost:8001,localhost:8002,localhost:8003")]
-    pub(super) cluster: Addresses,
+    pub(super) cluster: Endpoints,
 
     /// Request timeout, including retries; `status` waits at most 2 seconds per node
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "SECS")]
@@ -144,7 +144,7 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Set the value of a key
-    #[command(after_help = SET_EXAMPLES)]
+    #[command(after_help = SET_EXAMPLES, alias = "put")]
     Set {
         /// The key
         key: OsString,
@@ -168,21 +168,38 @@ pub(super) enum Command {
     Get {
         /// The key
         key: OsString,
+        /// Print all keys that start with KEY, as `list` does
+        #[arg(long)]
+        prefix: bool,
+        /// With --prefix: print at most this many keys
+        #[arg(long, requires = "prefix", value_name = "N")]
+        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        limit: Option<u64>,
+        /// With --prefix: omit the values
+        #[arg(long, requires = "prefix")]
+        keys_only: bool,
         /// Read the store as it was at this revision
-        #[arg(long, value_name = "R", value_parser = revision)]
+        #[arg(long, alias = "rev", value_name = "R", value_parser = revision)]
         revision: Option<Revision>,
         /// Read the contacted node's local state, which may be stale; works without a quorum
         #[arg(long)]
         local: bool,
     },
     /// Delete a key; succeeds even if the key does not exist
-    #[command(after_help = DELETE_EXAMPLES)]
+    #[command(after_help = DELETE_EXAMPLES, alias = "del")]
     Delete {
         /// The key
-        key: OsString,
-        /// Delete all keys that start with KEY
+        #[arg(required_unless_present = "all")]
+        key: Option<OsString>,
+        /// Delete all keys that start with KEY, which must not be empty
         #[arg(long)]
         prefix: bool,
+        /// Delete every key in the store
+        #[arg(long, conflicts_with_all = ["key", "prefix"])]
+        all: bool,
+        /// Only count the keys that would be deleted
+        #[arg(long)]
+        dry_run: bool,
     },
     /// List keys and their values in key order
     #[command(after_help = LIST_EXAMPLES)]
@@ -190,6 +207,9 @@ pub(super) enum Command {
         /// List only keys with this prefix
         #[arg(default_value = "", hide_default_value = true)]
         prefix: OsString,
+        /// Has no effect; `get`, `delete` and `watch` need it for a prefix
+        #[arg(long = "prefix", hide = true)]
+        _is_prefix: bool,
         /// Print at most this many keys
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         limit: Option<u64>,
@@ -197,7 +217,7 @@ pub(super) enum Command {
         #[arg(long)]
         keys_only: bool,
         /// Read the store as it was at this revision
-        #[arg(long, value_name = "R", value_parser = revision)]
+        #[arg(long, alias = "rev", value_name = "R", value_parser = revision)]
         revision: Option<Revision>,
         /// Read the contacted node's local state, which may be stale; works without a quorum
         #[arg(long)]
@@ -211,7 +231,11 @@ pub(super) enum Command {
     },
     /// Execute a transaction, given as JSON on standard input
     #[command(after_help = txn::EXAMPLES)]
-    Txn,
+    Txn {
+        /// Permit a delete whose range covers every key
+        #[arg(long)]
+        allow_delete_all: bool,
+    },
     /// Print the changes to keys as they happen, or run a command for each
     #[command(after_help = watch::EXAMPLES)]
     Watch(watch::WatchArgs),
@@ -225,7 +249,7 @@ pub(super) enum Command {
     #[command(after_help = lock::ELECT_EXAMPLES)]
     Elect(lock::ElectArgs),
     /// Discard the history before a revision
-    #[command(after_help = COMPACT_EXAMPLES)]
+    #[command(after_help = COMPACT_EXAMPLES, alias = "compaction")]
     Compact {
         /// The oldest revision that stays readable [default: the current revision]
         #[arg(value_parser = revision)]
@@ -243,7 +267,7 @@ pub(super) enum Command {
     /// Show the status of every node
     #[command(after_help = STATUS_EXAMPLES)]
     Status {
-        /// Also show each node's lag, size and version
+        /// Also show each node's address, version, term, lag and size
         #[arg(long, short)]
         verbose: bool,
     },
@@ -330,13 +354,18 @@ pub enum Parsed {
 /// # Errors
 /// A usage error, condensed from clap's output to one line.
 pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed, StartupError> {
-    match Cli::try_parse_from(command_line) {
+    let command_line: Vec<OsString> = command_line.into_iter().collect();
+    match Cli::try_parse_from(&command_line) {
         Ok(cli) => Ok(Parsed::Command(Box::new(cli))),
         Err(error) => match error.kind() {
             ErrorKind::DisplayHelp
             | ErrorKind::DisplayVersion
             | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Ok(Parsed::Print(error)),
-            _ => Err(StartupError::from_clap(&error, "raft-cli")),
+            _ => match (etcdctl::rename(&error, command_line), etcdctl::explain(&error)) {
+                (Some(renamed), _) => parse(renamed),
+                (None, Some(message)) => Err(StartupError::usage(message)),
+                (None, None) => Err(StartupError::from_clap(&error, "raft-cli")),
+            },
         },
     }
 }

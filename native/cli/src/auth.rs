@@ -115,6 +115,7 @@ pub(super) enum UserCommand {
         role: String,
     },
     /// List a user's roles
+    #[command(alias = "get")]
     Show {
         /// The user
         name: String,
@@ -163,6 +164,7 @@ pub(super) enum RoleCommand {
         keys: Keys,
     },
     /// List a role's permissions
+    #[command(alias = "get")]
     Show {
         /// The role
         role: String,

@@ -4,10 +4,33 @@ use super::auth::UserArg;
 use super::error::CliError;
 use clap::Args;
 use raft_client::{CertificatePaths, ConnectOptions, Login};
+use raft_net::address::Addresses;
 use raft_net::tls::TlsError;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 const HEADING: &str = "Connection options";
+
+/// The value of `--cluster`: a list of `host:port`, or of URLs as etcdctl takes them.
+#[derive(Clone, Debug)]
+pub(super) struct Endpoints {
+    pub(super) addresses: Vec<String>,
+    /// Whether any of them is an `https` URL.
+    requires_tls: bool,
+}
+
+impl FromStr for Endpoints {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let bare = text.split(',').map(|it| match it.trim().split_once("://") {
+            Some(("http" | "https", address)) => address.trim_end_matches('/'),
+            _ => it,
+        });
+        let Addresses(addresses) = bare.collect::<Vec<_>>().join(",").parse()?;
+        Ok(Self { addresses, requires_tls: text.contains("https://") })
+    }
+}
 
 #[derive(Args, Debug)]
 pub(super) struct ConnectArgs {
@@ -44,7 +67,7 @@ impl ConnectArgs {
     }
 
     /// Reads the files that the flags name.
-    pub(super) fn options(&self) -> Result<ConnectOptions, TlsError> {
+    pub(super) fn options(&self, cluster: &Endpoints) -> Result<ConnectOptions, TlsError> {
         if self.cert_file.is_some() != self.key_file.is_some() {
             let message = "--cert-file and --key-file belong together; give both";
             return Err(TlsError(message.to_owned()));
@@ -55,6 +78,10 @@ impl ConnectArgs {
             own: self.cert_file.clone().zip(self.key_file.clone()),
         };
         if paths == CertificatePaths::default() {
+            if cluster.requires_tls {
+                let message = "an https URL needs the cluster's CA; add --ca-file or --certs-dir";
+                return Err(TlsError(message.to_owned()));
+            }
             return Ok(ConnectOptions::default());
         }
         ConnectOptions::with_tls(&paths)

@@ -8,7 +8,7 @@ use raft_core::error::Error;
 use raft_core::id::Revision;
 use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::command::{Condition, Write};
-use raft_core::store::range::KeyRange;
+use raft_core::store::range::{KeyRange, Range};
 use raft_core::store::txn::Put;
 use serde_json::json;
 
@@ -67,13 +67,23 @@ pub(super) async fn get(
     Ok(output.item(&item, client.served_by())?)
 }
 
-pub(super) async fn delete_prefix(
+pub(super) async fn delete(
     client: &Client,
-    prefix: Bytes,
+    keys: KeyRange,
+    dry_run: bool,
     output: &Output,
 ) -> Result<(), CliError> {
-    let Deleted { revision, count } = client.delete(KeyRange::Prefix(prefix)).await?;
-    let text = format!("OK (deleted {count} {})", if count == 1 { "key" } else { "keys" });
+    let describe = |count: u64| format!("{count} {}", if count == 1 { "key" } else { "keys" });
+    if dry_run {
+        let found = client.range(Range { count_only: true, ..Range::new(keys) }).await?;
+        let value = json!({ "revision": found.revision, "would_delete": found.count });
+        return Ok(output.line(&value, &format!("Would delete {}", describe(found.count)))?);
+    }
+    if let KeyRange::Key(key) = keys {
+        return write(client, Write::delete(key, Condition::Any), output).await;
+    }
+    let Deleted { revision, count } = client.delete(keys).await?;
+    let text = format!("OK (deleted {})", describe(count));
     Ok(output.line(&json!({ "revision": revision, "deleted": count }), &text)?)
 }
 

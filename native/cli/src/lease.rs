@@ -41,6 +41,7 @@ pub(super) enum Command {
         id: LeaseId,
     },
     /// Show a lease's remaining time and its keys
+    #[command(alias = "timetolive")]
     Show {
         /// The lease
         #[arg(value_parser = lease_id)]

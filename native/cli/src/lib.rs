@@ -12,6 +12,7 @@ mod child;
 mod connect;
 mod doctor;
 mod error;
+mod etcdctl;
 mod events;
 mod import;
 mod keys;
@@ -109,9 +110,10 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         Command::Certs(_) | Command::Completions { .. } | Command::ImportEtcd(_) => {
             ConnectOptions::default()
         }
-        _ => ConnectOptions { login: cli.connect.login()?, ..cli.connect.options()? },
+        _ => ConnectOptions { login: cli.connect.login()?, ..cli.connect.options(&cli.cluster)? },
     };
-    let client = Client::new(cli.cluster.0.clone(), cli.timeout).with_options(options.clone());
+    let client =
+        Client::new(cli.cluster.addresses.clone(), cli.timeout).with_options(options.clone());
     match cli.command {
         Command::Set { key, value, stdin, ttl, lease, condition } => {
             let (key, condition) = (bytes(key), condition.into_condition());
@@ -125,17 +127,24 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
             let put = Put { lease, ..Put::new(key, value) };
             keys::set_with_lease(&client, put, ttl, condition, output).await
         }
-        Command::Get { key, revision, local } => {
+        Command::Get { key, prefix: false, revision, local, .. } => {
             keys::get(&client, bytes(key), revision, consistency(local), output).await
         }
-        Command::Delete { key, prefix: true } => {
-            keys::delete_prefix(&client, bytes(key), output).await
+        Command::Delete { key, prefix, all, dry_run } => {
+            let key = bytes(key.unwrap_or_default());
+            if prefix && key.is_empty() {
+                let message = "an empty prefix matches every key; to delete them, use delete --all";
+                return Err(CliError::Other {
+                    code: "invalid",
+                    message: message.to_owned(),
+                    exit_code: EXIT_USAGE,
+                });
+            }
+            let range = if prefix || all { KeyRange::Prefix(key) } else { KeyRange::Key(key) };
+            keys::delete(&client, range, dry_run, output).await
         }
-        Command::Delete { key, prefix: false } => {
-            let condition = Condition::Any;
-            keys::write(&client, Write::delete(bytes(key), condition), output).await
-        }
-        Command::List { prefix, limit, keys_only, revision, local } => {
+        Command::Get { key: prefix, prefix: true, limit, keys_only, revision, local }
+        | Command::List { prefix, limit, keys_only, revision, local, .. } => {
             let mut scan = Scan::new(KeyRange::Prefix(bytes(prefix)));
             (scan.limit, scan.keys_only) = (limit.unwrap_or(u64::MAX), keys_only);
             (scan.revision, scan.consistency) = (revision, consistency(local));
@@ -150,31 +159,33 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         Command::ImportEtcd(args) => {
             import::run(args, cli.connect.login()?, cli.timeout, output).await
         }
-        Command::Txn => txn::run(&client, output).await,
+        Command::Txn { allow_delete_all } => txn::run(&client, allow_delete_all, output).await,
         Command::Watch(args) => watch::run(args, &client, output).await,
         Command::Lease(command) => lease::run(command, &client, output).await,
         Command::Lock(args) => lock::lock(args, &client, output).await,
         Command::Elect(args) => lock::elect(args, &client, output).await,
         Command::Status { verbose } => {
-            status::run(&cli.cluster.0, &options, cli.timeout, verbose, output).await
+            status::run(&cli.cluster.addresses, &options, cli.timeout, verbose, output).await
         }
         Command::Alarm(command) => alarm::run(command, &client, output).await,
-        Command::Top(args) => top::run(&args, &cli.cluster.0, &options, cli.timeout, output).await,
-        Command::Doctor => doctor::run(&cli.cluster.0, &options, cli.timeout, output).await,
+        Command::Top(args) => {
+            top::run(&args, &cli.cluster.addresses, &options, cli.timeout, output).await
+        }
+        Command::Doctor => doctor::run(&cli.cluster.addresses, &options, cli.timeout, output).await,
         Command::Bundle { file } => {
-            bundle::run(&file, &cli.cluster.0, &options, cli.timeout, output).await
+            bundle::run(&file, &cli.cluster.addresses, &options, cli.timeout, output).await
         }
         Command::Member(command) => {
-            member::run(command, &cli.cluster.0, &client, cli.timeout, output).await
+            member::run(command, &cli.cluster.addresses, &client, cli.timeout, output).await
         }
         Command::Transfer { id } => member::transfer(id, &client, output).await,
-        Command::Events { all } => events::run(&cli.cluster.0, &options, all, output).await,
+        Command::Events { all } => events::run(&cli.cluster.addresses, &options, all, output).await,
         Command::User(command) => auth::user(command, &client, output).await,
         Command::Role(command) => auth::role(command, &client, output).await,
         Command::Auth(command) => auth::auth(command, &client, output).await,
         Command::Certs(command) => certs::run(command, output),
         Command::Bench(load) => {
-            bench::run(load, &cli.cluster.0, &options, cli.timeout, output).await
+            bench::run(load, &cli.cluster.addresses, &options, cli.timeout, output).await
         }
         Command::Completions { shell } => {
             let mut script = Vec::new();

@@ -5,7 +5,7 @@ use super::output::{Output, escape, print};
 use super::values::read_stdin;
 use raft_client::Client;
 use raft_core::store::range::Item;
-use raft_core::store::txn::{OpResult, Txn, TxnResult};
+use raft_core::store::txn::{Op, OpResult, Txn, TxnResult};
 use raft_core::wire::CLIENT_FRAME_BYTES_CEILING;
 use raft_server::EXIT_USAGE;
 use serde_json::{Value, json};
@@ -28,7 +28,20 @@ Executes "success" if all comparisons hold. Otherwise executes "failure" and exi
   range       keys, and optionally "revision", "limit", "keys_only" and "count_only"
   txn         a nested transaction"#;
 
-pub(super) async fn run(client: &Client, output: &Output) -> Result<(), CliError> {
+/// Whether any branch has a delete from the lowest possible key on, without an end.
+fn deletes_all(txn: &Txn) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|op| match op {
+        Op::Delete(delete) => delete.keys.contains(&[0]) && delete.keys.end().is_none(),
+        Op::Txn(nested) => deletes_all(nested),
+        _ => false,
+    })
+}
+
+pub(super) async fn run(
+    client: &Client,
+    allow_delete_all: bool,
+    output: &Output,
+) -> Result<(), CliError> {
     let input = read_stdin(CLIENT_FRAME_BYTES_CEILING)?;
     if input.len() > CLIENT_FRAME_BYTES_CEILING {
         let message =
@@ -40,6 +53,10 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), CliError
         let message = format!("invalid transaction ({problem}); see raft-cli txn --help");
         CliError::Other { code: "invalid", message, exit_code: EXIT_USAGE }
     })?;
+    if deletes_all(&txn) && !allow_delete_all {
+        let message = "the transaction can delete every key; add --allow-delete-all".to_owned();
+        return Err(CliError::Other { code: "invalid", message, exit_code: EXIT_USAGE });
+    }
     let result = client.txn(txn).await?;
     let printed = if output.json {
         output.json(&without_receipts(json!(result)))

@@ -9,10 +9,15 @@ use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::time::Duration;
 
-/// Parses a duration in seconds, from 1 ms to 1 day.
+/// Parses a number of seconds, or a duration with units such as `1m30s`, into seconds.
+fn parse_seconds(text: &str) -> Option<f64> {
+    text.parse().ok().or_else(|| Some(humantime::parse_duration(text).ok()?.as_secs_f64()))
+}
+
+/// Parses a duration from 1 ms to 1 day.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 =
-        text.parse().map_err(|_| "expected a number of seconds, such as 5 or 0.5".to_owned())?;
+    let seconds =
+        parse_seconds(text).ok_or("expected a number of seconds, such as 5, 0.5 or 2m")?;
     match seconds {
         0.001..=86_400.0 => Ok(Duration::from_secs_f64(seconds)),
         _ => Err("expected a number of seconds from 0.001 to 86400".to_owned()),
@@ -37,8 +42,8 @@ pub(super) fn revision(text: &str) -> Result<Revision, String> {
 
 /// Parses a time to live in whole seconds.
 pub(super) fn ttl(text: &str) -> Result<u64, String> {
-    match text.parse() {
-        Ok(ttl @ 1..=TTL_MAX) => Ok(ttl),
+    match parse_seconds(text).filter(|it| it.fract() == 0.0).map(|it| it as u64) {
+        Some(ttl @ 1..=TTL_MAX) => Ok(ttl),
         _ => Err(format!("expected a whole number of seconds from 1 to {TTL_MAX}")),
     }
 }

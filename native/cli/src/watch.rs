@@ -39,7 +39,7 @@ pub(super) struct WatchArgs {
     #[arg(long)]
     prefix: bool,
     /// Start with the changes of this revision [default: the next revision]
-    #[arg(long, value_name = "R", value_parser = revision)]
+    #[arg(long, alias = "rev", value_name = "R", value_parser = revision)]
     from_revision: Option<Revision>,
     /// Run this command for each change, instead of printing it
     #[arg(last = true)]

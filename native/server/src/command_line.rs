@@ -92,8 +92,8 @@ struct Args {
     #[arg(long, value_name = "HOST:PORT,...", requires = "listen")]
     join: Option<Addresses>,
 
-    /// With --join: the address at which other nodes reach this one
-    #[arg(long, value_name = "HOST:PORT", requires = "join")]
+    /// The address of a one-node cluster or, with --join, at which other nodes reach this one
+    #[arg(long, value_name = "HOST:PORT")]
     listen: Option<Address>,
 
     /// Never create a new cluster: with an empty data directory, wait to be refilled by the
@@ -340,7 +340,10 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         {
             return Ok(Parsed::Print(error));
         }
-        Err(error) => return Err(StartupError::from_clap(&error, "raft-kv")),
+        Err(error) => {
+            etcd::refuse_flag(&error)?;
+            return Err(StartupError::from_clap(&error, "raft-kv"));
+        }
     };
     if let Some(command) = args.command {
         return Ok(Parsed::Task(Task(command)));
@@ -353,10 +356,11 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     let Args { id, cluster, join, listen, no_bootstrap, data_dir, .. } = args;
     let id = id.unwrap_or(1);
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
-    let default = match (cluster, join.zip(listen)) {
+    let own = listen.map_or(DEFAULT_ADDRESS.to_owned(), |address| address.0);
+    let default = match (cluster, join) {
         (Some(Addresses(cluster)), _) => NodeOptions::initial_member(id, &cluster, data_dir),
-        (None, Some((join, own))) => NodeOptions::joining(id, &own.0, &join.0, data_dir),
-        (None, None) => NodeOptions::initial_member(id, &[DEFAULT_ADDRESS], data_dir),
+        (None, Some(join)) => NodeOptions::joining(id, &own, &join.0, data_dir),
+        (None, None) => NodeOptions::initial_member(id, &[own], data_dir),
     };
     let mut options = NodeOptions {
         ports: args.ports.ports(&default.address),
@@ -420,6 +424,7 @@ mod tests {
 
     #[test]
     fn no_flags_mean_a_one_node_cluster() {
+        assert_eq!(options(&["--listen", "a:1"]), options(&["--id", "1", "--cluster", "a:1"]));
         assert_eq!(options(&[]), options(&["--id", "1", "--cluster", ONE]));
         assert_eq!(options(&[]), NodeOptions::initial_member(1, &[ONE], "raft-data/node-1"));
     }
@@ -514,6 +519,15 @@ mod tests {
             assert!(error.message.contains("; "), "{error}");
             assert!(!error.message.starts_with("error"), "{error}");
         }
+    }
+
+    #[test]
+    fn flag_of_etcd_is_refused_with_the_command_that_takes_it() {
+        let names_etcd = |flag| parse_args(&[flag]).unwrap_err().message.contains("raft-kv etcd");
+        assert_eq!(
+            ["--listen-peer-urls=x", "--data-dir", "--x"].map(names_etcd),
+            [true, false, false]
+        );
     }
 
     #[test]

@@ -59,7 +59,7 @@ use tokio::runtime;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use tracing::warn;
+use tracing::{info, warn};
 
 /// The reason why an incarnation stopped running.
 enum Exit {
@@ -202,6 +202,10 @@ async fn run_incarnation(
         warn!("{warning}");
     }
     if data_loss.is_none() {
+        if !api.page.0.is_empty() {
+            let scheme = if options.tls.is_some() { "https" } else { "http" };
+            info!("the web page is at {scheme}://{}/", options.client_address());
+        }
         warn_if_unreachable(options, listener);
         warn_if_overcommitted(options, plan, &api);
     }

@@ -16,6 +16,7 @@ use crate::options::{
     BootstrapMode, ETCD_VERSION, InitialCluster, NodeOptions, Port, Profile, Traffic,
 };
 use crate::storage::capacity::memory_bytes;
+use clap::error::{ContextKind, ErrorKind};
 use members::{DEFAULT_TOKEN, Members, PeerUrl};
 use raft_core::config::{Retention, Timing};
 use raft_net::address::Url;
@@ -64,6 +65,19 @@ pub(super) fn refuse_variables(environment: &[(OsString, OsString)]) -> Result<(
                 name.display()
             )));
         }
+    }
+    Ok(())
+}
+
+/// Fails with better advice than clap's if `error` is about a flag that only etcd has.
+pub(super) fn refuse_flag(error: &clap::Error) -> Result<(), StartupError> {
+    let flag = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    if error.kind() == ErrorKind::UnknownArgument
+        && flag.strip_prefix("--").and_then(flags::find).is_some()
+    {
+        return Err(StartupError::usage(format!(
+            "{flag} is a flag of etcd; run raft-kv etcd with etcd's flags, or see raft-kv --help"
+        )));
     }
     Ok(())
 }
