@@ -164,7 +164,6 @@ fn chunk_within_a_large_value_copies_only_itself() {
     let value: Vec<u8> = (0..25_000_u32).flat_map(u32::to_le_bytes).collect();
     apply(&mut store, 1, &Command::new(None, Write::set("k".into(), value.into(), Condition::Any)));
     let (whole, mut encoder) = (encode(&meta(), &store), encoder(&store, LIMIT));
-    encoder.chunk(0);
     for offset in [0, 3, LIMIT, 90_000] {
         let (chunk, peak) = peak_of(|| encoder.chunk(offset as u64));
         assert_eq!(chunk, Some((whole[offset..][..LIMIT].to_vec(), false)));

@@ -71,6 +71,21 @@ pub(crate) enum Part {
     Alarm(Alarm),
 }
 
+impl Part {
+    /// The total length of the part's keys and values in bytes.
+    pub(crate) fn data_bytes(&self) -> usize {
+        let bytes = |it: &Version| {
+            it.key.as_bytes().len() + it.value.as_ref().map_or(0, |value| value.len())
+        };
+        match self {
+            Self::Key(version) => bytes(version),
+            Self::Change { new, base, .. } => bytes(new) + base.as_deref().map_or(0, bytes),
+            Self::Claim(key, _) => key.as_bytes().len(),
+            _ => 0,
+        }
+    }
+}
+
 /// The last element visited, after which the sequence can be resumed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cursor {

@@ -46,8 +46,12 @@ pub const HEADER_BYTES_MAX: usize = 14;
 /// The smallest fragment size for which header bytes are [refunded](refund).
 const FRAGMENT_BYTES_MIN: usize = 125;
 
-/// The size of the fragments that [`feed_in_fragments`] makes.
-const FRAGMENT_BYTES: usize = 2 << 20;
+/// A longer message takes too long to handle in one step. Between peers, only a raised limit on
+/// requests leads to one.
+pub const WHOLE_MESSAGE_BYTES_MAX: usize = 2 << 20;
+
+/// The size of the fragments that [`feed_in_fragments`] makes of such a message.
+const FRAGMENT_BYTES: usize = 256 << 10;
 
 /// A close frame holds 125 bytes, of which 2 are the status code.
 const CLOSE_REASON_BYTES_MAX: usize = 123;
@@ -162,7 +166,7 @@ pub async fn feed_in_fragments(
     message: Message,
     limit: Duration,
 ) -> Result<(), ConnectionError> {
-    if !message.is_binary() || message.len() <= FRAGMENT_BYTES {
+    if !message.is_binary() || message.len() <= WHOLE_MESSAGE_BYTES_MAX {
         return with_send_timeout(limit, socket.feed(message)).await;
     }
     let (mut rest, mut kind) = (message.into_data(), Data::Binary);

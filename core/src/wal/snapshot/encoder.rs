@@ -8,6 +8,7 @@ use crate::wal::Snapshot;
 use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, MAGIC, NO_MORE_PARTS, VERSION};
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
+use std::ops::Range;
 
 /// The encoder works in blocks, which end after this many bytes or [`BLOCK_PARTS`] parts. A block
 /// that spans two chunks is encoded twice, which is cheap at this size. Each block costs one
@@ -60,105 +61,93 @@ impl Encoder {
     /// call again. That happens when a leader resumes a transfer begun by another leader, or when
     /// many keys in a row have no part, and never at offset 0.
     pub fn chunk(&mut self, offset: u64) -> Option<(Vec<u8>, bool)> {
-        let end = offset.saturating_add(self.limit as u64);
         let mut block =
             self.checkpoints.partition_point(|checkpoint| checkpoint.offset <= offset) - 1;
-        if self.checkpoints.get(block + 1).is_some_and(|next| end <= next.offset) {
-            return Some((self.chunk_within(&self.checkpoints[block], offset), false));
-        }
-        let start = self.checkpoints[block].offset;
         // A snapshot that has filled one chunk will probably fill the next, so preallocate.
-        let capacity =
-            if start < self.limit as u64 { 0 } else { self.limit + 2 * self.block_bytes() };
-        let (mut bytes, mut reached_end) = (Vec::with_capacity(capacity), false);
+        let capacity = if offset < self.limit as u64 { 0 } else { self.limit };
+        let mut window = Window {
+            range: offset..offset.saturating_add(self.limit as u64),
+            position: self.checkpoints[block].offset,
+            crc: None,
+            bytes: Vec::with_capacity(capacity),
+        };
+        let mut buffer = Vec::new();
         for _ in 0..(self.limit / self.block_bytes()).saturating_add(2) {
-            if reached_end || start + bytes.len() as u64 >= end {
+            let checkpoint = &self.checkpoints[block];
+            block += 1;
+            // Checksumming a large value again for each of its chunks would take quadratic time.
+            window.crc = (block == self.checkpoints.len()).then_some(checkpoint.crc);
+            let Some(cursor) = self.write_block(checkpoint, &mut buffer, &mut window) else {
+                window.write(&window.crc.expect("no checkpoint follows the end").to_le_bytes());
+                return Some((window.bytes, window.position <= window.range.end));
+            };
+            let offset = window.position;
+            self.checkpoints.extend(window.crc.map(|crc| Checkpoint { offset, crc, cursor }));
+            if window.position >= window.range.end {
                 break;
             }
-            let next = self.append_block(&self.checkpoints[block], &mut bytes);
-            reached_end = next.is_none();
-            block += 1;
-            if block == self.checkpoints.len() {
-                self.checkpoints.extend(next);
-            }
         }
-        let before = usize::try_from(offset - start).unwrap_or(usize::MAX).min(bytes.len());
-        bytes.drain(..before);
-        if bytes.is_empty() && !reached_end {
-            return None;
-        }
-        let is_last = reached_end && bytes.len() <= self.limit;
-        bytes.truncate(self.limit);
-        bytes.shrink_to(self.limit.saturating_mul(2));
-        Some((bytes, is_last))
-    }
-
-    /// Encodes a chunk that lies within the block at `checkpoint`, and copies nothing else. A large
-    /// value spans many chunks, so encoding its whole block for each would take quadratic time.
-    fn chunk_within(&self, checkpoint: &Checkpoint, offset: u64) -> Vec<u8> {
-        let skip = (offset - checkpoint.offset) as usize;
-        let mut window = Window { skip, limit: self.limit, bytes: Vec::with_capacity(self.limit) };
-        if checkpoint.offset == 0 {
-            window.extend(&self.preamble());
-        }
-        let mut parts = self.snapshot.store.parts_after(&checkpoint.cursor).filter_map(|it| it.1);
-        while window.bytes.len() < self.limit
-            && let Some(part) = parts.next()
-        {
-            window.extend(&(binary::length(&part) as u32).to_le_bytes());
-            postcard::serialize_with_flavor(&part, &mut window).expect("encoding is infallible");
-        }
-        window.bytes
-    }
-
-    /// The bytes before the store's parts.
-    fn preamble(&self) -> Vec<u8> {
-        let Snapshot { meta, store } = &self.snapshot;
-        let mut bytes = [&MAGIC[..], &[VERSION]].concat();
-        append_part(&FirstPart { meta: meta.clone(), header: store.header() }, &mut bytes);
-        bytes
+        (!window.bytes.is_empty()).then_some((window.bytes, false))
     }
 
     fn block_bytes(&self) -> usize {
         self.limit.min(BLOCK_BYTES)
     }
 
-    /// Encodes the block at `checkpoint`. Returns the next checkpoint, or `None` after the last
-    /// block.
-    fn append_block(&self, checkpoint: &Checkpoint, bytes: &mut Vec<u8>) -> Option<Checkpoint> {
-        let (start, store) = (bytes.len(), &self.snapshot.store);
+    /// Encodes the block at `checkpoint`. Returns where the next begins, or `None` after the last.
+    /// Small parts are collected in `buffer`, because short inputs would make the CRC slow.
+    fn write_block(
+        &self,
+        checkpoint: &Checkpoint,
+        buffer: &mut Vec<u8>,
+        window: &mut Window,
+    ) -> Option<Cursor> {
+        let Snapshot { meta, store } = &self.snapshot;
+        buffer.clear();
         if checkpoint.offset == 0 {
-            bytes.extend(self.preamble());
+            buffer.extend_from_slice(MAGIC);
+            buffer.push(VERSION);
+            append_part(&FirstPart { meta: meta.clone(), header: store.header() }, buffer);
         }
         for (count, (cursor, part)) in (1..).zip(store.parts_after(&checkpoint.cursor)) {
-            if let Some(part) = part {
-                append_part(&part, bytes);
+            match part {
+                Some(part) if part.data_bytes() >= self.block_bytes() => {
+                    buffer.extend((binary::length(&part) as u32).to_le_bytes());
+                    window.write(buffer);
+                    postcard::serialize_with_flavor(&part, window).expect("encoding is infallible");
+                    return Some(cursor);
+                }
+                Some(part) => append_part(&part, buffer),
+                None => {}
             }
-            let length = bytes.len() - start;
-            if length >= self.block_bytes() || count == BLOCK_PARTS {
-                let crc = crc32(checkpoint.crc, &bytes[start..]);
-                return Some(Checkpoint { offset: checkpoint.offset + length as u64, crc, cursor });
+            if buffer.len() >= self.block_bytes() || count == BLOCK_PARTS {
+                window.write(buffer);
+                return Some(cursor);
             }
         }
-        bytes.extend_from_slice(&NO_MORE_PARTS);
-        let crc = crc32(checkpoint.crc, &bytes[start..]);
-        bytes.extend_from_slice(&crc.to_le_bytes());
+        buffer.extend_from_slice(&NO_MORE_PARTS);
+        window.write(buffer);
         None
     }
 }
 
-/// A postcard output that drops the first `skip` bytes, and keeps at most `limit`.
+/// An output that keeps only one range of the snapshot, so that a large value is never copied
+/// whole.
 struct Window {
-    skip: usize,
-    limit: usize,
+    range: Range<u64>,
+    /// The offset of the next byte in the snapshot.
+    position: u64,
+    /// The checksum of all bytes before `position`, if it is needed.
+    crc: Option<u32>,
     bytes: Vec<u8>,
 }
 
 impl Window {
-    fn extend(&mut self, bytes: &[u8]) {
-        let (skipped, rest) = bytes.split_at(self.skip.min(bytes.len()));
-        self.skip -= skipped.len();
-        self.bytes.extend_from_slice(&rest[..rest.len().min(self.limit - self.bytes.len())]);
+    fn write(&mut self, bytes: &[u8]) {
+        let index = |at: u64| at.saturating_sub(self.position).min(bytes.len() as u64) as usize;
+        self.bytes.extend_from_slice(&bytes[index(self.range.start)..index(self.range.end)]);
+        self.crc = self.crc.map(|crc| crc32(crc, bytes));
+        self.position += bytes.len() as u64;
     }
 }
 
@@ -170,7 +159,7 @@ impl Flavor for &mut Window {
     }
 
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.extend(bytes);
+        self.write(bytes);
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use raft_net::websocket::{self, ConnectionError, Encoding, Socket, invalid};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
-use tokio::task::yield_now;
+use tokio::task::{spawn_blocking, yield_now};
 use tracing::debug;
 
 /// The read buffer size of an inbound peer connection. It is large enough to read a batch of
@@ -142,7 +142,13 @@ async fn receive_batches(
         last_received = Instant::now();
         let bytes = if let Some(Ok(message)) = &received { message.len() } else { 0 };
         traffic.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        let envelopes = match websocket::decode(received) {
+        let decoded = if bytes > websocket::WHOLE_MESSAGE_BYTES_MAX {
+            let decoding = spawn_blocking(|| websocket::decode(received));
+            decoding.await.unwrap_or_else(|error| Err(ConnectionError::Closed(error.to_string())))
+        } else {
+            websocket::decode(received)
+        };
+        let envelopes = match decoded {
             Ok(Some((frame, _))) if frame.version() > version => {
                 let mismatch = Error::VersionMismatch { have: version, want: frame.version() };
                 return ConnectionError::Protocol(mismatch);

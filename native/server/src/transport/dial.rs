@@ -7,7 +7,7 @@ use futures_util::{SinkExt, StreamExt};
 use raft_client::{ClientError, ConnectOptions, open_websocket};
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Process};
-use raft_core::raft::message::Body;
+use raft_core::raft::message::{Body, Entry};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
 use raft_core::wire::{Frame, Hello, PEER_FRAME_BYTES_MAX, VERSION, Welcome, negotiate};
@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{mpsc, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::{interval_at, timeout};
 use tokio_tungstenite::tungstenite::{self, Message};
 use tracing::{info, warn};
@@ -172,7 +173,7 @@ pub(crate) async fn run_bulk(
             continue;
         };
         let mut messages = Vec::new();
-        encode_batch(first, stale_at, &mut messages);
+        encode(first, stale_at, &mut messages).await;
         if send_all(&mut socket, messages, &traffic).await.is_ok() {
             send_batches(&mut socket, version, &mut queue, Some(BULK_IDLE_TIMEOUT), None, &traffic)
                 .await;
@@ -382,7 +383,7 @@ async fn send_batches(
                 for (mut batch, stale_at) in batches.drain(..) {
                     // An older peer would close the connection on a message that it does not know.
                     batch.retain(|envelope| envelope.body.version() <= version);
-                    encode_batch(batch, stale_at, &mut messages);
+                    encode(batch, stale_at, &mut messages).await;
                 }
             }
         }
@@ -410,6 +411,34 @@ async fn send_all(
         }
     }
     Ok(with_send_timeout(SEND_TIMEOUT, socket.flush()).await?)
+}
+
+/// Calls [`encode_batch`], on another thread if copying an envelope would delay heartbeats.
+async fn encode(batch: Vec<Envelope>, stale_at: Instant, messages: &mut Vec<Outgoing>) {
+    if batch.iter().all(|it| write_bytes(it) <= websocket::WHOLE_MESSAGE_BYTES_MAX) {
+        return encode_batch(batch, stale_at, messages);
+    }
+    let encoding = spawn_blocking(move || {
+        let mut encoded = Vec::new();
+        encode_batch(batch, stale_at, &mut encoded);
+        encoded
+    });
+    messages.extend(encoding.await.unwrap_or_default());
+}
+
+/// The size of an envelope's forwarded write, or of its first entry. A large entry is sent alone.
+fn write_bytes(envelope: &Envelope) -> usize {
+    match &envelope.body {
+        PeerBody::Raft(message) => match &message.body {
+            Body::AppendEntries { entries, .. } => entries.first().map_or(0, Entry::size),
+            _ => 0,
+        },
+        PeerBody::Forward { request, .. } => match &**request {
+            Request::Write { write, .. } => write.size(),
+            _ => 0,
+        },
+        _ => 0,
+    }
 }
 
 /// Encodes a batch as one or more frames.
@@ -448,10 +477,7 @@ fn encode_batch(mut batch: Vec<Envelope>, stale_at: Instant, messages: &mut Vec<
 pub(super) fn is_bulk(envelope: &Envelope) -> bool {
     match &envelope.body {
         PeerBody::Raft(message) => matches!(message.body, Body::InstallSnapshot { .. }),
-        PeerBody::Forward { request, .. } => match &**request {
-            Request::Write { write, .. } => write.size() > BULK_VALUE_BYTES,
-            _ => false,
-        },
+        PeerBody::Forward { .. } => write_bytes(envelope) > BULK_VALUE_BYTES,
         PeerBody::Forwarded { .. }
         | PeerBody::Subscribe
         | PeerBody::Profile(_)
