@@ -80,7 +80,7 @@ def expectations(store, suites, tests):
     """{test: outcome} for the entries of expected.toml that apply to the store."""
     expected = {}
     for entry in tomllib.loads((ADAPTER / "expected.toml").read_text())["entry"]:
-        assert entry["reason"] and entry["outcome"] in ("fail", "skip", "either", "excluded"), entry
+        assert entry["reason"] and re.fullmatch("(pass or )?(fail|skip)|excluded", entry["outcome"]), entry
         for pattern in entry["tests"]:
             found, suite = [test for test in tests if fnmatchcase(test, pattern)], pattern.rpartition("/")[0]
             if not found and (suite in suites or suite not in SUITES):
@@ -151,13 +151,13 @@ def main():
     def is_as_expected(test):
         want, start, is_repeat = expected.get(test, "pass"), time.monotonic(), test in results
         got = want if want == "excluded" else runner.run(test)
-        is_ok = want in (got, "either")
+        is_ok = got in want.split(" or ")
         if not is_ok:
             results[test] = f"{got} instead of {want}"
         elif got == "pass" and not runner.log(test, "store.log").exists():
             results[test] = "pass without a store"
         else:
-            results[test] = got + " as listed" * (want != "pass") + " on a repeat" * is_repeat
+            results[test] = got + " as listed" * (got != "pass") + " on a repeat" * is_repeat
         print(f"{'ok' if is_ok else '?':5} {test}: {results[test]} ({time.monotonic() - start:.1f} s)")
         return is_ok
 

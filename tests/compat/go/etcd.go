@@ -191,6 +191,8 @@ func (m *member) flags(peerAddress string) process.Flags {
 }
 
 func (m *member) Launch() (err error) {
+	// One test adds a member at a URL on which it does not listen. raft-kv would refuse to start.
+	m.PeerURLs = m.InitialPeerURLsMap[m.Name]
 	s := &server{EtcdServer: &etcdserver.EtcdServer{Cfg: m.ServerConfig}, member: m}
 	clientAddress, peerAddress := m.ClientURLs[0].Host, process.FreeAddress()
 	if s.child, err = process.Start(m.flags(peerAddress)); err != nil {

@@ -136,5 +136,5 @@ func (p *Process) Is(gauge string) bool {
 
 // IsHealthy reports whether the member serves a linearizable read.
 func (p *Process) IsHealthy() bool {
-	return p.Get("/health?exclude=NOSPACE") != ""
+	return p.Get("/readyz/linearizable_read") != ""
 }
