@@ -179,7 +179,7 @@ pub(crate) fn etcdctl() -> Result<PathBuf> {
 }
 
 pub(crate) fn etcdutl() -> Result<PathBuf> {
-    etcd_program("ETCDUTL", "etcdutl", "version", "etcd-client")
+    etcd_program("ETCDUTL", "etcdutl", "version", "etcd-server")
 }
 
 /// Finds a recent enough program of etcd, or unpacks it from the system's package, or else from that
