@@ -100,7 +100,7 @@ async fn channel(cluster: &Cluster) -> Channel {
     endpoint.connect().await.unwrap()
 }
 
-async fn maintenance(cluster: &Cluster) -> MaintenanceClient<Channel> {
+pub(crate) async fn maintenance(cluster: &Cluster) -> MaintenanceClient<Channel> {
     MaintenanceClient::new(channel(cluster).await)
 }
 

@@ -1,5 +1,6 @@
 //! A store at its default quota fits into its node's memory, whatever happens to the cluster.
 
+use crate::backup::maintenance;
 use crate::harness::{Cluster, WAIT_TIMEOUT, binary, wait_until};
 use crate::limits::start_with_memory;
 use crate::load::block_on;
@@ -8,6 +9,7 @@ use raft_client::{Client, ClientError};
 use raft_core::error::Error;
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::{Op, Put, Txn};
+use raft_etcd_api::etcdserverpb::SnapshotRequest;
 use std::fs;
 use std::io::Write as _;
 use std::process::Command;
@@ -99,6 +101,29 @@ fn survives_overwrites_a_slow_backup_refills_and_a_restart() {
         let report = cluster.report();
         (0..3).all(|node| report["nodes"][node]["status"]["state_check"]["result"] == "verified")
     });
+}
+
+#[test]
+#[ignore = "takes minutes; `cargo xtask verify full-store` runs it"]
+fn survives_overwrites_during_a_slow_snapshot_for_etcd() {
+    // The smallest keys take the most memory to sort.
+    for value_bytes in [VALUE_BYTES, 1] {
+        let mut cluster = Cluster::with_size(1, 0);
+        start_all(&mut cluster);
+        let (client, snapshot) = (connect(&cluster), cluster.dir().join("snapshot"));
+        block_on(async {
+            fill(&client, 0, value_bytes).await;
+            let response = maintenance(&cluster).await.snapshot(SnapshotRequest {}).await;
+            let mut chunks = response.unwrap().into_inner();
+            let (mut file, mut groups) = (fs::File::create(&snapshot).unwrap(), 0..GROUPS);
+            while let Some(chunk) = chunks.message().await.unwrap() {
+                file.write_all(&chunk.blob).unwrap();
+                put_groups(&client, groups.by_ref().take(5), value_bytes).await.unwrap();
+            }
+        });
+        let inspect = Command::new(binary("raft-kv")).arg("inspect").arg(&snapshot).status();
+        assert!(inspect.unwrap().success());
+    }
 }
 
 #[test]
