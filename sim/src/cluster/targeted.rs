@@ -106,9 +106,11 @@ impl Sim {
     /// snapshot becomes durable.
     fn crash_around_snapshot(&mut self, node: NodeId) {
         let Targeted { random, conflicting } = &mut self.targeted;
-        if conflicting.remove(&node).is_some() && random.chance(750_000) {
-            // The last chunk may wait for the sync of the others.
-            let crash = self.now + random.duration(Duration::ZERO, self.options.disk.sync_max * 2);
+        if conflicting.remove(&node).is_some() && random.chance(900_000) {
+            // The last chunk may wait for the sync of the others, but most syncs are short.
+            let sync_max = self.options.disk.sync_max;
+            let delay_max = random.pick(&[sync_max / 4, sync_max * 2, sync_max * 2]);
+            let crash = self.now + random.duration(Duration::ZERO, delay_max);
             let downtime = random.duration(Duration::ZERO, self.options.timing.heartbeat_interval);
             let restart = (crash + downtime, Command::Restart(node));
             self.schedule_faults([(crash, Command::Crash(node)), restart]);
