@@ -105,7 +105,7 @@ fn unsorted_or_duplicate_keys_in_sets_and_maps_are_rejected() {
     };
     for field in 0..4 {
         for (first, second) in [(1, 2), (2, 1), (1, 1)] {
-            let mut fields = vec![vec![0]; 6];
+            let mut fields = vec![vec![0]; 8];
             fields[field] = [vec![2], element(field, first), element(field, second)].concat();
             let decoded = postcard::from_bytes::<Configuration>(&fields.concat());
             assert_eq!(decoded.is_ok(), first < second, "field {field}: {first}, {second}");

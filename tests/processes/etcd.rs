@@ -322,13 +322,16 @@ fn a_follower_adds_a_member_before_it_starts_and_moves_the_leader() {
         serde_json::from_str(&post(cluster.address(follower), path, body).1).unwrap()
     };
     let added = call(&cluster, "cluster/member/add", &add);
-    assert_eq!(added["member"], json!({ "ID": "4", "peerURLs": [url], "isLearner": true }));
+    assert_eq!(added["member"], json!({ "ID": "4", "peerURLs": [url] }));
     let again = call(&cluster, "cluster/member/add", &add);
     assert_eq!(again["message"], "etcdserver: Peer URLs already exists");
 
     cluster.start_node(4);
     let voter = json!({ "ID": "4", "name": "node-4", "peerURLs": [url], "clientURLs": [url] });
-    wait_until("node 4 votes", || call(&cluster, "cluster/member/list", "")["members"][3] == voter);
+    cluster.wait_until_ready();
+    wait_until("node 4 has started", || {
+        call(&cluster, "cluster/member/list", "")["members"][3] == voter
+    });
     block_on(async {
         let channel = connect(&cluster, follower).await;
         let mut maintenance = MaintenanceClient::new(channel);

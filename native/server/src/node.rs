@@ -154,11 +154,12 @@ async fn run_incarnation(
     let is_marked = bootstrap_marker::exists(&options.data_dir);
     let connect = tls.connect_options();
     let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
-    let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = tokio::select! {
+    let bootstrapped = tokio::select! {
         biased;
         () = control.stop.wait() => return Ok(Exit::Stopped),
         bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
     };
+    let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = bootstrapped;
     if is_by_address {
         etcd_directory::keep_etcd_out(&options.data_dir);
     }
@@ -337,8 +338,8 @@ fn warn_if_moved(options: &NodeOptions, configuration: &Configuration) {
         && member.address != *address
     {
         warn!(
-            "the last known configuration lists node {id} at {}, not at {address}; listen there, or \
-             run raft-cli member update {id} {address}",
+            "the last known configuration lists node {id} at {}, not at {address}; listen there, \
+             or run raft-cli member update {id} {address}",
             member.address
         );
     }

@@ -2,6 +2,8 @@
 
 use super::backend::{Answer, Backend};
 use super::errors;
+use raft_core::error::ConfChangeError::{LastVoter, LosesQuorum};
+use raft_core::error::Error;
 use raft_core::id::{Incarnation, Index, NodeId, Revision};
 use raft_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
 use raft_core::request::{self, Changed};
@@ -10,11 +12,14 @@ use raft_core::store::txn::Txn;
 use raft_etcd_api::etcdserverpb::{self as pb, cluster_server::Cluster};
 use raft_net::address::{Address, Url};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
 
 /// How long MemberAdd waits for the new node, and MemberList for a quorum, before they go on.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a change waits for a new voter.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often MemberList looks for the profile of a member that has just started.
 const PROFILE_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -48,6 +53,7 @@ impl Cluster for Backend {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Answer<pb::MemberUpdateResponse> {
+        self.require_root().await?;
         let request = request.into_inner();
         let (node, address) = (NodeId(request.id), self.peer_address(&request.peer_ur_ls)?);
         let members = self.change(Change::Update { node, address }).await?;
@@ -110,9 +116,22 @@ impl Backend {
     }
 
     /// Commits a membership change, and returns the resulting members.
+    ///
+    /// A script may remove a member as soon as its replacement serves, which is shortly before that
+    /// one votes. A change that lacks voters is therefore tried again for a while.
     async fn change(&self, change: Change) -> Result<Vec<pb::Member>, Status> {
         let request = request::Request::Change { change, dry_run: false };
-        let changed = self.call_leader(request).await.and_then(Changed::try_from);
+        let deadline = Instant::now() + PROMOTION_TIMEOUT;
+        let changed = loop {
+            match self.call_leader(request.clone()).await {
+                Err(Error::Refused { reason: LosesQuorum { .. } | LastVoter })
+                    if Instant::now() < deadline =>
+                {
+                    sleep(PROMOTION_TIMEOUT / 10).await
+                }
+                response => break response.and_then(Changed::try_from),
+            }
+        };
         Ok(self.members(&changed.map_err(errors::status)?.after))
     }
 

@@ -13,10 +13,12 @@ use raft_core::store::txn::Txn;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The timeout of a health check. Orchestrators probe about once per second.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+const ADMISSION_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// `/livez`: whether the driver loop responds.
 pub(super) async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
@@ -37,6 +39,9 @@ pub(super) async fn readiness(State(api): State<Arc<Api>>, uri: Uri) -> HttpResp
         return report(read(&api, Consistency::Local).await, &[]);
     }
     let read = read(&api, Consistency::Linearizable).await;
+    if read.is_ok() {
+        let _ = timeout(PROBE_TIMEOUT / 2, admission(&api)).await;
+    }
     match status(&api).await {
         Ok(Status { not_ready, .. }) if !not_ready.is_empty() => {
             let reasons: Vec<String> = not_ready.iter().map(ToString::to_string).collect();
@@ -67,6 +72,14 @@ pub(super) async fn single_check(State(api): State<Arc<Api>>, uri: Uri) -> HttpR
         }
     };
     report(result, &[])
+}
+
+/// A new cluster serves a heartbeat before it records its members. A script that has seen it serve
+/// expects it to be ready.
+async fn admission(api: &Api) {
+    while status(api).await.is_ok_and(|status| status.not_ready == [NotReady::NotAdmitted]) {
+        sleep(ADMISSION_POLL_INTERVAL).await;
+    }
 }
 
 async fn status(api: &Api) -> Result<Status, String> {
