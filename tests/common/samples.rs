@@ -112,6 +112,7 @@ fn auth_frames() -> Vec<(String, Frame)> {
         AuthChange::DeleteRole { role: role() },
         AuthChange::GrantPermission { role: role(), permission: permission.clone() },
         AuthChange::RevokePermission { role: role(), keys },
+        AuthChange::SupplyTokenKey { token_key: Secret::new("key") },
     ];
     let changes = changes.map(|change| {
         let write = Write::Auth(change);

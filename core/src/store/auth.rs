@@ -183,6 +183,12 @@ pub enum AuthChange {
         /// The range, as it was granted.
         keys: KeyRange,
     },
+    /// Gives a restored cluster its key for tokens. Does nothing if it has one, or if
+    /// authentication is off.
+    SupplyTokenKey {
+        /// The key.
+        token_key: Secret,
+    },
 }
 
 impl AuthChange {
@@ -205,7 +211,9 @@ impl AuthChange {
 
     fn field_lengths(&self) -> [usize; 2] {
         match self {
-            Self::Enable { token_key } => [token_key.0.len(), 0],
+            Self::Enable { token_key } | Self::SupplyTokenKey { token_key } => {
+                [token_key.0.len(), 0]
+            }
             Self::Disable => [0, 0],
             Self::AddUser { user, password_hash } | Self::SetPassword { user, password_hash } => {
                 [user.len(), password_hash.as_ref().map_or(0, |hash| hash.0.len())]
@@ -227,6 +235,7 @@ impl fmt::Display for AuthChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Enable { .. } => write!(f, "enable authentication"),
+            Self::SupplyTokenKey { .. } => write!(f, "choose the key for tokens"),
             Self::Disable => write!(f, "disable authentication"),
             Self::AddUser { user, .. } => write!(f, "add user {user:?}"),
             Self::DeleteUser { user } => write!(f, "delete user {user:?}"),
@@ -295,7 +304,7 @@ pub struct User {
 /// All users and roles. Cloning takes constant time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Auth {
-    /// Present exactly while authentication is on.
+    /// Present exactly while authentication is on. Empty after a restore.
     token_key: Option<Secret>,
     /// The auth revision, less one.
     changes: u64,
@@ -312,9 +321,21 @@ impl Auth {
         self.token_key.is_some()
     }
 
-    /// The key that signs tokens, or `None` while authentication is off.
+    /// The key that signs tokens, or `None` if authentication is off or [lacks](Self::lacks_key)
+    /// it.
     pub fn token_key(&self) -> Option<&Secret> {
-        self.token_key.as_ref()
+        self.token_key.as_ref().filter(|key| !key.0.is_empty())
+    }
+
+    /// Whether tokens must wait for [`AuthChange::SupplyTokenKey`].
+    pub fn lacks_key(&self) -> bool {
+        self.is_enabled() && self.token_key().is_none()
+    }
+
+    /// Nodes are restored separately, so any key that they could agree on would follow from the
+    /// backup. That would let its readers forge tokens.
+    pub(super) fn discard_token_key(&mut self) {
+        self.token_key = self.is_enabled().then(Secret::default);
     }
 
     /// A number that starts at 0 and grows with every change, including `Enable`.
@@ -341,6 +362,7 @@ impl Auth {
         let mut next = Self { changes: self.changes.saturating_add(1), ..self.clone() };
         match change {
             AuthChange::Enable { token_key } => return self.enable(token_key),
+            AuthChange::SupplyTokenKey { .. } if !self.lacks_key() => return Ok(()),
             AuthChange::Disable if !self.is_enabled() => return Ok(()),
             AuthChange::GrantRole { user, role }
                 if self.user(user).is_some_and(|user| user.roles.contains(role)) =>
@@ -370,6 +392,7 @@ impl Auth {
         let is_protected = |name: &str| is_enabled && name == ROOT;
         match change {
             AuthChange::Enable { .. } => unreachable!("handled by apply"),
+            AuthChange::SupplyTokenKey { token_key } => self.token_key = Some(token_key.clone()),
             AuthChange::Disable => {
                 self.token_key = None;
                 for user in Arc::make_mut(&mut self.users).values_mut() {

@@ -35,6 +35,7 @@ impl Store {
             self.mvcc.skip_to(Revision(revision));
         }
         self.leases.renew_all();
+        self.auth.discard_token_key();
         self.alarms.clear();
         Some(self)
     }

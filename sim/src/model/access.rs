@@ -135,7 +135,8 @@ impl Rules {
                 next.is_enabled = false;
                 next.users.values_mut().for_each(|user| user.password_revision = password_revision);
             }
-            AuthChange::Disable => next.changes = self.changes,
+            // A simulated cluster is never restored, so it never lacks a key.
+            AuthChange::Disable | AuthChange::SupplyTokenKey { .. } => next.changes = self.changes,
             AuthChange::AddUser { user, .. } => {
                 require(!user.is_empty(), AuthError::EmptyUserName)?;
                 require(!self.users.contains_key(user), AuthError::UserExists)?;

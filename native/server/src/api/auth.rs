@@ -19,8 +19,8 @@ use hyper::http::Extensions;
 use passwords::Passwords;
 use raft_core::error::{AuthError, Error};
 use raft_core::request::{Consistency, Request};
-use raft_core::store::auth::{Auth, AuthQuery, Caller, NAME_BYTES_MAX, Name, Secret};
-use raft_core::store::command::Read;
+use raft_core::store::auth::{Auth, AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, Secret};
+use raft_core::store::command::{Read, Write};
 use raft_core::wire::Credentials;
 use rounds::Rounds;
 use std::net::{IpAddr, Ipv4Addr};
@@ -192,7 +192,7 @@ impl Authenticator {
             }
             Credentials::Password { user, password } => {
                 let caller = self.verify_password(remote.ip, user, password).await?;
-                let token = self.token_for(&caller);
+                let token = self.token_for(&caller).await?;
                 Ok((caller, token))
             }
         }
@@ -205,7 +205,7 @@ impl Authenticator {
         password: &Secret,
     ) -> Result<Caller, Error> {
         let (users, is_current) = self.latest_users().await?;
-        if users.token_key().is_none() {
+        if !users.is_enabled() {
             return Err(unless_starting(&self.node, AuthError::NotEnabled));
         }
         match self.passwords.verify(&users, ip, user, password).await {
@@ -217,7 +217,20 @@ impl Authenticator {
 
     /// A token with which this node can act as `caller` at another node. Unless the caller is a
     /// user and authentication is on, the token is empty and proves nothing.
-    pub fn token_for(&self, caller: &Caller) -> Secret {
+    ///
+    /// # Errors
+    /// [`Error::NoQuorum`] if a restored cluster cannot commit its first key.
+    pub async fn token_for(&self, caller: &Caller) -> Result<Secret, Error> {
+        if self.users().lacks_key() {
+            let token_key = Secret::new(raft_net::password::random_bytes::<32>());
+            let write = Write::Auth(AuthChange::SupplyTokenKey { token_key });
+            let retried = |sender| Responder::Call(sender, None);
+            let _ = self.node.inbox.submit(Caller::Node, write.into(), retried).await;
+        }
+        if self.users().lacks_key() { Err(Error::NoQuorum) } else { Ok(self.sign(caller)) }
+    }
+
+    fn sign(&self, caller: &Caller) -> Secret {
         let users = self.users();
         let (Caller::User { name, password_revision }, Some(key)) = (caller, users.token_key())
         else {

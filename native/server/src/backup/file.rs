@@ -140,8 +140,6 @@ pub(crate) struct Checked {
     format: Format,
     /// The length without the checksum.
     content_bytes: u64,
-    /// The state of the hash after the content.
-    hash: Context,
 }
 
 /// Checks the length and the checksum of a file of any format and version, in constant memory.
@@ -174,7 +172,7 @@ pub(crate) fn verify(
         hash.update(chunk);
         Ok(())
     })?;
-    let checksum = Checksum(hash.clone().finish().as_ref().try_into().expect("32 bytes"));
+    let checksum = Checksum(hash.finish().as_ref().try_into().expect("32 bytes"));
     if has_checksum {
         let mut stored = [0; CHECKSUM_BYTES];
         file.read_exact(&mut stored)?;
@@ -182,7 +180,7 @@ pub(crate) fn verify(
             return Err(FormatError::Checksum);
         }
     }
-    Ok(Checked { checksum, format, content_bytes, hash })
+    Ok(Checked { checksum, format, content_bytes })
 }
 
 /// Verifies and decodes a file of either format. Memory use is proportional to its state.
@@ -197,7 +195,7 @@ pub fn decode(
     let checked = verify(file, allows_no_checksum, progress)?;
     let backup = match checked.format {
         Format::RaftKv => format::decode(file, progress)?,
-        Format::Etcd => etcd::decode(file, checked.content_bytes, checked.hash, progress)?,
+        Format::Etcd => etcd::decode(file, checked.content_bytes, progress)?,
     };
     Ok((backup, checked.checksum))
 }

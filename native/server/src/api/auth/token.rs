@@ -60,7 +60,7 @@ impl Claims {
 /// Signs and verifies the tokens of one cluster.
 #[derive(Debug)]
 pub(super) struct Tokens {
-    /// Signed too, because a cluster that was restored from a backup has the same key.
+    /// Signed too, so that a token never passes in another cluster.
     cluster: ClusterId,
     /// For how many seconds each use extends a token at this node.
     idle_secs: u64,
@@ -157,6 +157,10 @@ pub(super) mod tests {
 
     /// Enabled authentication with only the user root.
     pub(in crate::api::auth) fn users(password_hash: Option<Secret>) -> Auth {
+        store(password_hash).auth().clone()
+    }
+
+    fn store(password_hash: Option<Secret>) -> Store {
         let mut store = Store::default();
         for change in [
             AuthChange::AddUser { user: ROOT.into(), password_hash },
@@ -166,7 +170,7 @@ pub(super) mod tests {
             let command = Command::new(None, Write::Auth(change));
             store.apply(Index(1), ClusterTime(0), &command).1.unwrap();
         }
-        store.auth().clone()
+        store
     }
 
     fn sign(tokens: &Tokens, users: &Auth) -> Secret {
@@ -192,6 +196,30 @@ pub(super) mod tests {
                 assert_eq!(tokens.verify(&users, &Secret::new(forged), 0).0, Caller::Unverified);
             }
         }
+    }
+
+    #[test]
+    fn restored_cluster_accepts_only_the_first_key_that_it_is_supplied() {
+        let (tokens, mut store) =
+            (Tokens::new(ClusterId(1), IDLE_SECS), store(None).restored(0).unwrap());
+        let claims = Claims::new(ROOT.into(), 2, 0, LIFETIME_SECS);
+        let accepted = |store: &Store| {
+            ["key", "", "first", "second"].map(|key| {
+                tokens
+                    .verify(store.auth(), &tokens.sign(&Secret::new(key), &claims), 0)
+                    .0
+                    .name()
+                    .is_some()
+            })
+        };
+        assert!(store.auth().is_enabled());
+        assert_eq!(accepted(&store), [false; 4]);
+        for token_key in ["first", "second"].map(Secret::new) {
+            let write = Write::Auth(AuthChange::SupplyTokenKey { token_key });
+            let command = Command { session: None, write, caller: Caller::Node };
+            store.apply(Index(2), ClusterTime(0), &command).1.unwrap();
+        }
+        assert_eq!(accepted(&store), [false, false, true, false]);
     }
 
     #[test]

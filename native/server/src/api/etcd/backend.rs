@@ -177,7 +177,7 @@ impl Backend {
         let addresses = members.into_iter().map(|member| member.address).collect();
         let client = Client::new(addresses, inbox.timing().request_timeout);
         // Without a log-in, the leader would take this node's certificate for the caller's.
-        let login = Some(Login::with_token(self.api.auth.token_for(&self.context.caller)));
+        let login = Some(Login::with_token(self.api.auth.token_for(&self.context.caller).await?));
         let options = ConnectOptions { login, ..self.api.node.tls.connect_options() };
         match client.with_options(options).request(request).await {
             Ok(reply) => Ok(reply),

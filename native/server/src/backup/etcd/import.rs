@@ -29,7 +29,6 @@ use raft_core::wal::Snapshot;
 use raft_etcd_api::etcdserverpb::{AlarmMember, AlarmType};
 use raft_etcd_api::mvccpb::KeyValue;
 use raft_net::password::{self, BCRYPT_COST_DEFAULT, BCRYPT_COSTS};
-use ring::digest::Context;
 use std::io::{Read, Seek};
 
 /// The known values of `storageVersion`, which etcd writes from 3.6 on. They have the same records.
@@ -38,18 +37,17 @@ const STORAGE_VERSIONS: [&[u8]; 4] = [b"", b"3.5.0", b"3.6.0", b"3.7.0"];
 /// How much of a name or key a message shows.
 const SHOWN_BYTES_MAX: usize = 100;
 
-/// Decodes the database in the first `length` bytes of `file`. `hash` has consumed these bytes.
+/// Decodes the database in the first `length` bytes of `file`.
 pub(crate) fn decode(
     file: impl Read + Seek,
     length: u64,
-    hash: Context,
     progress: &Progress,
 ) -> Result<Backup, FormatError> {
     let mut decoder =
         Decoder { reader: Reader::open(file, length, progress)?, warnings: Vec::new() };
     let (compacted, extension) = decoder.meta()?;
     decoder.alarms()?;
-    let auth = decoder.auth(extension, hash)?;
+    let auth = decoder.auth(extension)?;
     let store = decoder.keys_and_leases(compacted)?.finish(auth);
     let (last, time) = (EntryId::new(1, 1), store.last_command_time());
     let meta = SnapshotMeta { last, time, configuration: Configuration::default() };
@@ -148,19 +146,12 @@ impl<F: Read + Seek> Decoder<'_, F> {
         Ok(import)
     }
 
-    fn auth(
-        &mut self,
-        extension: Option<Extension>,
-        mut hash: Context,
-    ) -> Result<Auth, FormatError> {
-        // etcd stores no key for tokens, and nodes that are restored separately need the same one.
-        // Computing this one takes the file; its checksum, which is printed, is not enough.
-        hash.update(b"key for tokens");
-        let (token_key, mut tables) = (Secret::new(hash.finish()), AuthTables::default());
+    fn auth(&mut self, extension: Option<Extension>) -> Result<Auth, FormatError> {
+        let mut tables = AuthTables::default();
         self.reader.scan(bucket::AUTH, |key, value| {
             match (&key[..], &value[..], value[..].try_into()) {
                 (AUTH_ENABLED, [0], _) => {}
-                (AUTH_ENABLED, [1], _) => tables.token_key = Some(token_key.clone()),
+                (AUTH_ENABLED, [1], _) => tables.token_key = Some(Secret::default()),
                 (AUTH_REVISION, _, Ok(revision)) => tables.revision = u64::from_be_bytes(revision),
                 // To ignore a damaged record could turn authentication off.
                 _ => return Err(invalid(bucket::AUTH)),
@@ -171,12 +162,6 @@ impl<F: Read + Seek> Decoder<'_, F> {
         self.users(&mut tables)?;
 
         let hashes = || tables.users.values().flat_map(|user| &user.password_hash);
-        if tables.token_key.is_some() && extension.is_none() && hashes().next().is_none() {
-            let warning = "the key for tokens is derived from the snapshot, which has no password \
-                and so no random salt; for a random key, run raft-cli auth disable and auth enable \
-                before clients connect";
-            self.warnings.push(warning.to_owned());
-        }
         let costs = hashes().filter_map(password::bcrypt_cost_of);
         let cost = costs.filter(|it| BCRYPT_COSTS.contains(it)).fold(BCRYPT_COST_DEFAULT, u32::max);
         tables.bcrypt_cost = extension.map_or(Some(cost), |it| it.bcrypt_cost);

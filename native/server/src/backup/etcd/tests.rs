@@ -74,7 +74,7 @@ fn real_snapshots_keep_history_leases_and_access() {
         assert!(store.granted_leases().eq([(store.get(b"leased").unwrap().lease.unwrap(), 9000)]));
 
         let AuthTables { token_key, bcrypt_cost, users, .. } = store.auth().to_tables();
-        assert!(!bytes.ends_with(token_key.unwrap().expose()));
+        assert!(token_key.unwrap().expose().is_empty());
         assert_eq!((bcrypt_cost, &users["robot"].password_hash), (Some(10), &None));
         assert!(password::verify(
             &Secret::new("ann-pw"),
