@@ -117,6 +117,12 @@ fn restored_members_refill_one_that_was_not_restored() {
     members.wait_until_ready();
     let at_third = ["--cluster", members.cluster.address(3), "get", "a"];
     assert_eq!(members.cluster.cli(at_third).stdout, "1\n");
+
+    // kubeadm's first member lists only itself.
+    members.cluster.kill(1);
+    fs::remove_dir_all(members.cluster.data_dir(1)).unwrap();
+    let alone = CommandOutput::run(members.command(1, &[1], "new").arg("--election-timeout=30000"));
+    assert!(alone.code == 9 && alone.stderr.contains("a running cluster"), "{alone:?}");
 }
 
 #[test]

@@ -182,8 +182,8 @@ pub(crate) fn etcdutl() -> Result<PathBuf> {
     etcd_program("ETCDUTL", "etcdutl", "version", "etcd-server")
 }
 
-/// Finds a recent enough program of etcd, or unpacks it from the system's package, or else from that
-/// of Debian unstable.
+/// Finds a recent enough program of etcd, or unpacks it from the system's package, or else from
+/// that of Debian unstable.
 fn etcd_program(variable: &str, name: &str, version_flag: &str, package: &str) -> Result<PathBuf> {
     let prints_recent = |command: &mut Command| output(command).is_some_and(|o| is_recent_etcd(&o));
     let is_usable = |program: &PathBuf| prints_recent(Command::new(program).arg(version_flag));
@@ -219,8 +219,8 @@ fn is_recent_etcd(text: &str) -> bool {
     numbers.collect::<Vec<u32>>().as_slice() >= ETCD_VERSION_MIN.as_slice()
 }
 
-/// Returns a directory with Go, and with the sources of etcd, of Kubernetes' API server and of their
-/// dependencies. Debian's packages include the tests and their certificates.
+/// Returns a directory with Go, and with the sources of etcd, of Kubernetes' API server and of
+/// their dependencies. Debian's packages include the tests and their certificates.
 pub(crate) fn go_packages() -> Result<PathBuf> {
     if let Some(dir) = env::var_os("GO_PACKAGES") {
         return Ok(dir.into());

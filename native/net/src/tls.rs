@@ -18,7 +18,7 @@ mod stream;
 pub use certificate::{RemoteCertificate, Validity};
 pub use connector::Connector;
 pub use error::{TlsError, explain};
-pub use node::{Expiry, NodeTls};
+pub use node::{Audience, Expiry, NodeTls};
 pub use pem::{KeyPairPem, NodeFiles, Pem, PemFiles};
 pub use policy::{Policy, Version};
 pub use stream::Stream;

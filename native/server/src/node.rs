@@ -245,6 +245,9 @@ async fn run_incarnation(
         }
         by = node.superseded_by.wait() => return Err(superseded::mark(&options.data_dir, *by)),
         error = by_address::removed(&node), if is_by_address => return Err(error),
+        error = by_address::expected_elsewhere(&node, options), if is_by_address => {
+            return Err(error);
+        }
         () = init::requested(options, &node, is_marked) => return Ok(Exit::Init),
         never = systemd::report(&node), if notifies_systemd => match never {},
         _ = control.fatal.wait() => return Ok(Exit::Stopped),

@@ -119,6 +119,8 @@ pub struct InitialCluster {
     pub addresses: Vec<String>,
     /// Whether these members bootstrap the cluster. Otherwise it must have added this node.
     pub is_new: bool,
+    /// If not, [`NodeOptions::address`] is only a default, which the data directory overrides.
+    pub is_address_given: bool,
 }
 
 impl NodeOptions {

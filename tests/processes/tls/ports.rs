@@ -65,7 +65,7 @@ fn each_port_serves_only_its_own_traffic() {
     let stranger = presenting(&cluster, Some(&named(&authority(&cluster), "worker", 2)));
     let welcomed = [&as_member, &stranger, &as_root(&cluster)].map(|tls| is_welcome(&peer, tls));
     assert_eq!(welcomed, [true, false, false]);
-    let options: ConnectOptions = Some(as_member.clone()).into();
+    let options: ConnectOptions = Some(as_member).into();
     let refusal = block_on(raft_client::diagnostics(&peer, &options, WAIT_TIMEOUT)).unwrap_err();
     assert!(refusal.to_string().contains("only peers"), "{refusal}");
 
@@ -76,7 +76,7 @@ fn each_port_serves_only_its_own_traffic() {
         wait_until(path, || get(&metrics, None, path).starts_with("HTTP/1.1 200 "));
     }
     // The common name of a peer is no user.
-    let at_peer_port = Client::new(vec![peer.clone()], WAIT_TIMEOUT).with_options(options);
+    let at_peer_port = Client::new(vec![peer], WAIT_TIMEOUT).with_options(options);
     let refusal = block_on(at_peer_port.request(Request::Transfer { to: None })).unwrap_err();
     assert!(refusal.to_string().contains("log in"), "{refusal}");
     // A client that knows only a follower finds the leader's port for clients.
@@ -114,4 +114,32 @@ fn clients_of_another_ca_are_served_until_they_are_revoked() {
     wait_until("the node serves", || runtime.block_on(range(&channel)).is_ok());
     revoke(&dir.join("crl"), 2);
     wait_until("the open connection fails", || runtime.block_on(range(&channel)).is_err());
+}
+
+#[test]
+fn peers_dial_without_hosts_and_restart_without_their_urls() {
+    let mut cluster = Cluster::with_size(2, 0);
+    cluster.use_tls();
+    let (dir, ports) = (cluster.certs_dir(), [(); 2].map(|()| Port::claim()));
+    let urls = ports.each_ref().map(|port| format!("https://{}", port.address()));
+    for (is_first_start, dialing) in [(true, "client.root"), (false, "node")] {
+        for (id, url) in (1..).zip(&urls) {
+            let mut command = Command::new(binary("raft-kv"));
+            command.current_dir(&dir).args(["etcd", "--name", &id.to_string()]);
+            for file in ["cert-file=node.crt", "key-file=node.key", "trusted-ca-file=ca.crt"] {
+                command.args([format!("--{file}"), format!("--peer-{file}")]);
+            }
+            command.arg(format!("--peer-client-cert-file={dialing}.crt"));
+            command.arg(format!("--peer-client-key-file={dialing}.key"));
+            command.arg(format!("--listen-client-urls=https://{}", cluster.address(id)));
+            command.args(["--listen-peer-urls", url, "--log-format=console"]);
+            if is_first_start {
+                command.arg(format!("--initial-cluster=1={},2={}", urls[0], urls[1]));
+                command.args(["--initial-advertise-peer-urls", url]);
+            }
+            cluster.start_as(id, command);
+        }
+        cluster.wait_until_ready();
+        [1, 2].into_iter().for_each(|id| cluster.kill(id));
+    }
 }

@@ -20,6 +20,8 @@ pub struct RemoteCertificate {
     /// `None` if the certificate lists no extended key usages.
     has_server_usage: Option<bool>,
     has_node_unit: bool,
+    /// Whether it has subject alternative names.
+    pub(super) has_hosts: bool,
     der: Arc<CertificateDer<'static>>,
 }
 
@@ -37,6 +39,7 @@ impl RemoteCertificate {
             name: name.map(Arc::from),
             has_server_usage: usage.map(|usage| usage.value.server_auth),
             has_node_unit,
+            has_hosts: !matches!(parsed.subject_alternative_name(), Ok(None)),
             der: Arc::new(der.clone().into_owned()),
         })
     }

@@ -6,10 +6,9 @@ use super::error::{TlsError, certificate_problem};
 use super::pem::{Dated, KeyPairPem, NodeFiles, PemFiles, provider};
 use super::policy::{Policy, Trust, revoked_serials};
 use super::stream::{ALPN_HTTP1, ALPN_HTTP2, Stream};
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::UnixTime;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, Error, ServerConfig};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -28,11 +27,19 @@ const ALERT_DRAIN_BYTES_MAX: u64 = 64 << 10;
 
 /// The certificate, key and trusted CAs of a node, for inbound and outbound connections.
 pub struct NodeTls {
-    /// The `host:port` at which peers reach the node, unless these settings are only for clients.
-    peer_address: Option<String>,
+    audience: Audience,
     current: RwLock<Arc<Loaded>>,
     removals: watch::Sender<Arc<Trust>>,
     runtime: runtime::Handle,
+}
+
+/// Whom a node's settings are for.
+#[derive(Clone, Debug)]
+pub enum Audience {
+    /// Only clients.
+    Clients,
+    /// Peers, and perhaps clients. They reach the node at this `host:port`, if it is known.
+    Peers(Option<String>),
 }
 
 /// When the certificates that a node uses expire.
@@ -54,8 +61,8 @@ struct Loaded {
 }
 
 impl NodeTls {
-    /// Creates a node's settings. They are for its peers too if `peer_address` is its `host:port`.
-    /// Outbound handshakes run on `runtime`, so that their signatures do not delay the driver.
+    /// Creates a node's settings. Outbound handshakes run on `runtime`, so that their signatures do
+    /// not delay the driver.
     ///
     /// # Errors
     /// A file is malformed, or the certificate has expired, or peers would reject it: it is from
@@ -63,12 +70,12 @@ impl NodeTls {
     pub fn new(
         files: &NodeFiles,
         policy: &Policy,
-        peer_address: Option<&str>,
+        audience: Audience,
         runtime: runtime::Handle,
     ) -> Result<Self, TlsError> {
-        let loaded = Loaded::new(files, policy, peer_address)?;
+        let loaded = Loaded::new(files, policy, &audience)?;
         Ok(Self {
-            peer_address: peer_address.map(str::to_owned),
+            audience,
             removals: watch::Sender::new(loaded.trust.clone()),
             current: RwLock::new(Arc::new(loaded)),
             runtime,
@@ -82,7 +89,7 @@ impl NodeTls {
     /// As for [`NodeTls::new`]. The previous settings then stay in use.
     pub fn replace(&self, files: &NodeFiles) -> Result<(), TlsError> {
         let old = self.current();
-        let new = Arc::new(Loaded::new(files, &old.trust.policy, self.peer_address.as_deref())?);
+        let new = Arc::new(Loaded::new(files, &old.trust.policy, &self.audience)?);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = new.clone();
         // A connection subscribes before it reads `current`, so none can miss the removal.
         if old.authorities.iter().any(|authority| !new.authorities.contains(authority))
@@ -109,6 +116,12 @@ impl NodeTls {
     /// Whether `certificate` has the extended key usages of a peer.
     pub fn may_be_peer(&self, certificate: &RemoteCertificate) -> bool {
         self.current().dialer.as_ref().is_some_and(|(_, own)| certificate.has_usages_of_peer(own))
+    }
+
+    /// Whether `certificate` names no host, like the one with which this node dials. The hosts of
+    /// peers cannot be checked then. cfssl's profile for clients issues such certificates.
+    pub fn is_peer_without_host(&self, certificate: &RemoteCertificate) -> bool {
+        !certificate.has_hosts && self.current().dialer.as_ref().is_some_and(|it| !it.1.has_hosts)
     }
 
     /// Performs the handshake of an inbound connection. The caller must set a timeout. If the
@@ -149,11 +162,7 @@ impl NodeTls {
 }
 
 impl Loaded {
-    fn new(
-        files: &NodeFiles,
-        policy: &Policy,
-        peer_address: Option<&str>,
-    ) -> Result<Self, TlsError> {
+    fn new(files: &NodeFiles, policy: &Policy, audience: &Audience) -> Result<Self, TlsError> {
         let (authorities, verifier) = match &files.ca {
             Some(ca) => {
                 let (authorities, roots) = ca.authorities()?;
@@ -168,7 +177,10 @@ impl Loaded {
         };
         let revoked = files.crl.as_ref().map(revoked_serials).transpose()?.unwrap_or_default();
         let trust = Arc::new(Trust { verifier, revoked, policy: policy.clone() });
-        let dialer = peer_address.map(|address| dialer(files, &trust, address)).transpose()?;
+        let dialer = match audience {
+            Audience::Clients => None,
+            Audience::Peers(address) => Some(dialer(files, &trust, address.as_deref())?),
+        };
 
         let mut chains = files.own.certificate.certificates()?;
         if chains[0].1.remaining_seconds() < 0 {
@@ -198,15 +210,17 @@ impl Loaded {
 fn dialer(
     files: &NodeFiles,
     trust: &Trust,
-    address: &str,
+    address: Option<&str>,
 ) -> Result<(Connector, RemoteCertificate), TlsError> {
     let ca = files.ca.clone().ok_or_else(TlsError::no_ca)?;
     let (chain, now) = (&files.own.certified_key()?.cert, UnixTime::now());
-    WebPkiServerVerifier::builder_with_provider(ca.authorities()?.1, provider())
-        .build()
-        .expect("there is at least one CA")
-        .verify_server_cert(&chain[0], &chain[1..], &server_name(address)?, &[], now)
-        .map_err(|error| unusable(&files.own, &error))?;
+    let (roots, name) = (ca.authorities()?.1, address.map(server_name).transpose()?);
+    let algorithms = provider().signature_verification_algorithms.all;
+    let verified = ParsedCertificate::try_from(&chain[0]).and_then(|leaf| {
+        verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &chain[1..], now, algorithms)?;
+        name.map_or(Ok(()), |name| verify_server_name(&leaf, &name))
+    });
+    verified.map_err(|error| unusable(&files.own, &error))?;
 
     let own = files.dialing.as_ref().unwrap_or(&files.own);
     let chain = &own.certified_key()?.cert;

@@ -140,8 +140,10 @@ fn translate(mut settings: Settings) -> Result<(NodeOptions, Logging), String> {
 fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
     let name = settings.take("name")?.unwrap_or_else(|| "default".to_owned());
     let data_dir = settings.take("data-dir")?.unwrap_or_else(|| format!("{name}.etcd").into());
-    let own: PeerUrl =
-        settings.take("initial-advertise-peer-urls")?.unwrap_or(DEFAULT_PEER_URL.parse()?);
+    let ports = ports(settings)?;
+    let has_tls = ports.iter().any(|port| port.traffic == Traffic::Peers && !port.is_plain);
+    let given: Option<PeerUrl> = settings.take("initial-advertise-peer-urls")?;
+    let own = given.clone().unwrap_or(PeerUrl(Url { has_tls, ..DEFAULT_PEER_URL.parse()? }));
     // As in etcd, the default list stands for this member alone, even if it is spelled out.
     let default: Members = format!("default={DEFAULT_PEER_URL}").parse()?;
     let members = settings.take("initial-cluster")?.filter(|members| *members != default);
@@ -150,7 +152,7 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
         "new" | "existing" => Ok(text == "new"),
         _ => Err("unknown state; give new or existing"),
     })?;
-    let (ports, PeerUrl(own)) = (ports(settings)?, own);
+    let PeerUrl(own) = own;
     if ports.iter().any(|port| port.traffic == Traffic::Peers && port.is_plain == own.has_tls)
         || members.0.iter().any(|(_, PeerUrl(url))| url.has_tls != own.has_tls)
     {
@@ -159,7 +161,11 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
             .to_owned());
     }
     let client_urls = urls(settings, "advertise-client-urls", DEFAULT_CLIENT_URL)?;
-    let cluster = InitialCluster { addresses: members.addresses(), is_new: is_new != Some(false) };
+    let cluster = InitialCluster {
+        addresses: members.addresses(),
+        is_new: is_new != Some(false),
+        is_address_given: given.is_some(),
+    };
     Ok(NodeOptions {
         profile: Profile { name, client_urls: client_urls.iter().map(Url::to_string).collect() },
         ports,
@@ -184,7 +190,7 @@ fn ports(settings: &mut Settings) -> Result<Vec<Port>, String> {
         (Traffic::Metrics, settings.list("listen-metrics-urls")?),
     ] {
         for Url { has_tls, address } in urls {
-            let port = Port { address, traffic, is_plain: !has_tls };
+            let port = Port { address, traffic, is_plain: !has_tls, is_dual_stack: true };
             if !ports.contains(&port) {
                 ports.push(port);
             }

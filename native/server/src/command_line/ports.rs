@@ -35,7 +35,7 @@ impl PortArgs {
     pub(super) fn ports(&self, address: &str) -> Vec<Port> {
         let traffic = if self.peer_listen.is_some() { Traffic::Clients } else { Traffic::All };
         let bind = if self.bind.is_empty() { vec![address.to_owned()] } else { self.bind.clone() };
-        let metrics = |address| Port { address, traffic: Traffic::Metrics, is_plain: true };
+        let metrics = |address| Port { is_plain: true, ..Port::new(address, Traffic::Metrics) };
         (bind.into_iter().map(|address| Port::new(address, traffic)))
             .chain(self.peer_listen.clone().map(|address| Port::new(address, Traffic::Peers)))
             .chain(self.metrics_listen.clone().map(metrics))

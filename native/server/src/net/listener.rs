@@ -6,7 +6,7 @@ use crate::net::limits::{ConnectionLimits, ConnectionPermit};
 use crate::options::Port;
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
@@ -49,8 +49,13 @@ impl Sockets {
         })?;
         let (mut bound, mut failure) = (Vec::new(), None);
         // The resolver may return an address twice.
-        for resolved in resolved.collect::<BTreeSet<SocketAddr>>() {
-            match bind(resolved) {
+        let mut resolved: BTreeSet<SocketAddr> = resolved.collect();
+        let wildcard =
+            resolved.first().filter(|it| port.is_dual_stack && it.ip() == Ipv4Addr::UNSPECIFIED);
+        let twin = wildcard.map(|it| SocketAddr::from((Ipv6Addr::UNSPECIFIED, it.port())));
+        resolved.extend(twin);
+        for resolved in resolved {
+            match bind(resolved, Some(resolved) == twin) {
                 Ok(socket) => bound.push(socket),
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
                     return Err(port_in_use(address));
@@ -130,10 +135,13 @@ impl Listener {
     }
 }
 
-fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
+fn bind(address: SocketAddr, is_v6_only: bool) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // Connections of the previous process may still be in TIME_WAIT.
     socket.set_reuseaddr(true)?;
+    if is_v6_only {
+        socket2::SockRef::from(&socket).set_only_v6(true)?;
+    }
     socket.bind(address)?;
     Ok(socket)
 }

@@ -14,10 +14,12 @@ use crate::storage::recovery::{Content, Inspected};
 use crate::transport::LocalNode;
 use futures_util::future::join_all;
 use raft_client::ConnectOptions;
-use raft_core::id::NodeId;
+use raft_core::id::{ClusterId, NodeId};
 use raft_core::request::{Reply, Request, Status};
 use raft_core::store::auth::Caller;
 use std::collections::BTreeSet;
+use std::future::pending;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -33,14 +35,20 @@ pub(super) async fn resolve(
     connect: &ConnectOptions,
     inspected: &Inspected,
 ) -> Result<NodeOptions, StartupError> {
-    let BootstrapMode::ByAddress(InitialCluster { addresses, is_new }) = &options.mode else {
+    let BootstrapMode::ByAddress(InitialCluster { addresses, is_new, is_address_given }) =
+        &options.mode
+    else {
         return Ok(options.clone());
     };
     let own = &options.address;
     let others: Vec<&String> = addresses.iter().filter(|address| *address != own).collect();
+    let mut address = own;
     let (id, mode) = match &inspected.content {
         Content::Intact(recovered) if !inspected.has_no_log() => {
-            (recovered.identity.node, BootstrapMode::Join(Vec::new()))
+            let id = recovered.identity.node;
+            let stored = recovered.configuration().and_then(|it| it.members.get(&id));
+            address = stored.filter(|_| !is_address_given).map_or(own, |member| &member.address);
+            (id, BootstrapMode::Join(Vec::new()))
         }
         Content::Corrupt { reason, .. } if others.is_empty() => {
             return Err(inspected.sole_member_error(reason));
@@ -57,7 +65,13 @@ pub(super) async fn resolve(
         }
         _ => find_member(own, &others, connect).await?,
     };
-    Ok(NodeOptions { id, mode, ..options.clone() })
+    if inspected.has_no_log() && inspected.check_owner(id, None).is_err() {
+        return Err(StartupError::identity(format!(
+            "data directory {} is left from a start as another member, and has no data; empty it",
+            options.data_dir.display()
+        )));
+    }
+    Ok(NodeOptions { id, mode, address: address.clone(), ..options.clone() })
 }
 
 /// Asks the `others` for the id of the member at `own`. The most recent configuration decides.
@@ -84,6 +98,28 @@ async fn find_member(
         ))
     })?;
     Ok((member.id, BootstrapMode::Join(vec![at.clone()])))
+}
+
+/// Resolves if another cluster dials a node that is about to bootstrap one alone.
+///
+/// kubeadm's first member lists only itself, however the cluster has grown or been restored since.
+/// With a lost disk, it would serve an empty store. `options` are the resolved ones.
+pub(super) async fn expected_elsewhere(node: &LocalNode, options: &NodeOptions) -> StartupError {
+    if matches!(&options.mode, BootstrapMode::InitialMember(all) if all.len() == 1) {
+        let is_other = |it: &ClusterId| {
+            *it != ClusterId::default() && !it.has_same_addresses(node.identity.cluster)
+        };
+        let _ = node.rejected_cluster.subscribe().wait_for(is_other).await;
+        if node.known_commit.load(Ordering::Relaxed) == 0 {
+            return StartupError::identity(
+                "a running cluster has a member at this address, so no new one was created; to \
+                 rejoin it, empty the data directory, list all members in --initial-cluster and \
+                 set --initial-cluster-state=existing"
+                    .to_owned(),
+            );
+        }
+    }
+    pending().await
 }
 
 /// Resolves once the cluster has removed this node. Its id is never used again, so it must stop.

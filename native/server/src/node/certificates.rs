@@ -2,11 +2,11 @@
 
 use crate::error::StartupError;
 use crate::node::control::BLOCKING_TIMEOUT;
-use crate::options::NodeOptions;
+use crate::options::{BootstrapMode, NodeOptions};
 use crate::transport::Tls;
 use futures_util::future::join_all;
 use raft_net::certificates::TlsOptions;
-use raft_net::tls::{Expiry, NodeFiles, NodeTls, TlsError};
+use raft_net::tls::{Audience, Expiry, NodeFiles, NodeTls, TlsError};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -44,20 +44,22 @@ impl Certificates {
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(StartupError::cannot_start)?;
         let mut reloaders = Vec::new();
-        let mut load = |options: &Option<TlsOptions>, peer_address| {
+        let mut load = |options: &Option<TlsOptions>, audience| {
             let Some(options) = options.clone() else { return Ok(None) };
             let (files, runtime) = (options.read()?, runtime.handle().clone());
-            let tls = Arc::new(NodeTls::new(&files, &options.policy, peer_address, runtime)?);
+            let tls = Arc::new(NodeTls::new(&files, &options.policy, audience, runtime)?);
             let (logged, warned_at) = (None, None);
             reloaders.push(Reloader { options, tls: tls.clone(), files, logged, warned_at });
             Ok(Some(tls))
         };
-        let address = Some(options.address.as_str());
+        let is_guessed =
+            matches!(&options.mode, BootstrapMode::ByAddress(it) if !it.is_address_given);
+        let peers = Audience::Peers((!is_guessed).then(|| options.address.clone()));
         let tls = if options.has_peer_port() {
-            let clients = load(&options.tls, None).map_err(unusable)?;
-            Tls { clients, peers: load(&options.peer_tls, address).map_err(unusable)? }
+            let clients = load(&options.tls, Audience::Clients).map_err(unusable)?;
+            Tls { clients, peers: load(&options.peer_tls, peers).map_err(unusable)? }
         } else {
-            let shared = load(&options.tls, address).map_err(unusable)?;
+            let shared = load(&options.tls, peers).map_err(unusable)?;
             Tls { clients: shared.clone(), peers: shared }
         };
         let task = runtime.spawn(async move {

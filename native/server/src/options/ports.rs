@@ -11,12 +11,14 @@ pub struct Port {
     pub traffic: Traffic,
     /// Whether the port does without TLS even if the node has certificates.
     pub is_plain: bool,
+    /// Whether `0.0.0.0` includes IPv6, as it does in Go.
+    pub is_dual_stack: bool,
 }
 
 impl Port {
     /// A port that uses TLS if the node has certificates.
     pub fn new(address: String, traffic: Traffic) -> Self {
-        Self { address, traffic, is_plain: false }
+        Self { address, traffic, is_plain: false, is_dual_stack: false }
     }
 }
 

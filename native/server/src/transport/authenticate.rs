@@ -32,7 +32,10 @@ pub(crate) async fn check_peer(
     peer: &PeerId,
     certificate: Option<RemoteCertificate>,
 ) -> Result<(), Error> {
-    if node.tls.peers.is_none() || !node.admission.checks_peer_hosts {
+    let Some(tls) = &node.tls.peers else { return Ok(()) };
+    if !node.admission.checks_peer_hosts
+        || certificate.as_ref().is_some_and(|it| tls.is_peer_without_host(it))
+    {
         return Ok(());
     }
     let PeerId { node: id, address, .. } = peer;

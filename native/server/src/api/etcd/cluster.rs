@@ -127,7 +127,7 @@ impl Backend {
                 Err(Error::Refused { reason: LosesQuorum { .. } | LastVoter })
                     if Instant::now() < deadline =>
                 {
-                    sleep(PROMOTION_TIMEOUT / 10).await
+                    sleep(PROMOTION_TIMEOUT / 10).await;
                 }
                 response => break response.and_then(Changed::try_from),
             }

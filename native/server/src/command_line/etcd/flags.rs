@@ -64,7 +64,7 @@ pub(super) static TABLE: &[Row] = &[
         flags: "listen-client-urls= listen-client-http-urls= listen-peer-urls= \
                 listen-metrics-urls= advertise-client-urls=",
         treatment: Applied,
-        note: "No Unix sockets. 0.0.0.0 covers only IPv4, so use [::] for both",
+        note: "As in etcd, but without Unix sockets",
     },
     Row {
         flags: "initial-cluster= initial-advertise-peer-urls= initial-cluster-state= \

@@ -5,6 +5,7 @@ use crate::options::{Admission, NodeOptions, Port, Traffic};
 use raft_net::certificates::{CertificatePaths, TlsOptions};
 use raft_net::password::BCRYPT_COST_DEFAULT;
 use raft_net::tls::{Policy, Version};
+use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -50,6 +51,7 @@ pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Resul
 
     let hosts: Vec<String> = settings.list("host-whitelist")?;
     for host in hosts.iter().filter(|host| *host != "*") {
+        let host = host.parse::<Ipv6Addr>().map_or_else(|_| host.clone(), |ip| format!("[{ip}]"));
         let pattern = host.parse().map_err(|error| format!("{host:?} is {error}"))?;
         options.allowed_hosts.push(pattern);
     }
@@ -72,6 +74,12 @@ pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Resul
         token_lifetime,
         token_idle_time,
     };
+    // Without the gateway, etcd has no data on a port for HTTP, so our own APIs must not either.
+    for port in &mut options.ports {
+        if port.traffic == Traffic::Http && !options.admission.has_gateway {
+            port.traffic = Traffic::Metrics;
+        }
+    }
     options.bcrypt_cost = Some(settings.take("bcrypt-cost")?.unwrap_or(BCRYPT_COST_DEFAULT));
     Ok(())
 }

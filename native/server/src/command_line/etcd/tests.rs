@@ -76,6 +76,13 @@ fn a_ca_requires_certificates_but_only_the_flag_makes_them_users() {
 }
 
 #[test]
+fn a_port_for_http_has_no_data_without_the_gateway() {
+    let options = options("etcd --listen-client-http-urls=http://a:1 --enable-grpc-gateway=false");
+    let traffic: Vec<Traffic> = options.ports.iter().map(|port| port.traffic).collect();
+    assert_eq!(traffic, [Traffic::Grpc, Traffic::Metrics, Traffic::Peers]);
+}
+
+#[test]
 fn a_restriction_that_cannot_take_effect_is_refused() {
     let (_dir, file) = temporary("peer-transport-security: {ca-file: ca}");
     for flags in [
