@@ -141,7 +141,7 @@ struct Args {
     max_connections: Option<u32>,
 
     /// The size of the keys and values in one request of this node's clients, up to 64MiB. The node
-    /// needs about 60 times as much memory [default: 1536KiB]
+    /// needs about 90 times as much memory [default: 1536KiB]
     #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
     max_request_bytes: Option<u64>,
 

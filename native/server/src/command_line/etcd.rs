@@ -11,7 +11,7 @@ mod tests;
 
 use super::{LogFormat, Logging, Parsed};
 use crate::error::StartupError;
-use crate::node::resources::MemoryPlan;
+use crate::node::resources::{MemoryPlan, replication_bytes};
 use crate::options::{
     BootstrapMode, ETCD_VERSION, InitialCluster, NodeOptions, Port, Profile, Traffic,
 };
@@ -209,9 +209,9 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     options.timing = Timing { state_check_interval, ..Timing::new(election, heartbeat) };
     options.history_retention =
         Retention { age: history_age(settings)?, bytes: None, age_min: None };
-    options.quota_bytes = quota(settings)?;
     override_with(&mut options.txn_ops_max, settings.take("max-txn-ops")?);
     override_with(&mut options.request_bytes_max, settings.take("max-request-bytes")?);
+    options.quota_bytes = quota(settings, options.request_bytes_max)?;
     override_with(&mut options.etcd_version, settings.take("etcd-version")?);
     let progress = settings.duration("watch-progress-notify-interval")?;
     override_with(&mut options.watch_progress_interval, progress.map(|it| it.max(millis(100))));
@@ -246,9 +246,10 @@ fn history_age(settings: &mut Settings) -> Result<Option<Duration>, String> {
 }
 
 /// etcd's quota is for a disk, and ours must fit into memory.
-fn quota(settings: &mut Settings) -> Result<Option<u64>, String> {
+fn quota(settings: &mut Settings, request_bytes_max: usize) -> Result<Option<u64>, String> {
     let Some(bytes @ 1..) = settings.take::<i64>("quota-backend-bytes")? else { return Ok(None) };
-    let (bytes, fitting) = (bytes.unsigned_abs(), MemoryPlan::new(memory_bytes()).quota_bytes());
+    let memory = memory_bytes().saturating_sub(replication_bytes(request_bytes_max));
+    let (bytes, fitting) = (bytes.unsigned_abs(), MemoryPlan::new(memory).quota_bytes());
     if bytes > fitting {
         settings.notices.push(format!(
             "lowering --quota-backend-bytes to {fitting}, because the store is kept in memory; for \

@@ -3,12 +3,17 @@
 use crate::api::Capacity;
 use crate::budget::{ELEMENT_BYTES, REQUEST_BYTES, REQUEST_COPIES};
 use crate::error::StartupError;
-use raft_core::config::Limits;
+use raft_core::config::{Limits, REQUEST_BYTES_DEFAULT};
 use raft_core::fair::share_max;
 
 /// The memory of an empty node in bytes: threads, the allocator's caches, buffers for peers and the
 /// disk, a password hash, and sessions.
 const BASE_BYTES: u64 = 96 << 20;
+
+/// How many copies of the largest request the buffers for peers and the disk may take. Each window
+/// and each queue admits one entry beyond its limit, and the allocator reuses large blocks poorly.
+/// [`BASE_BYTES`] covers that for the default limit.
+const REPLICATION_COPIES: u64 = 32;
 
 /// The least memory that is divided, in bytes. With less, a request of 1.5 MiB would not fit.
 const DIVIDED_BYTES_MIN: u64 = 128 << 20;
@@ -24,6 +29,11 @@ const CONNECTION_BYTES: usize = 48 << 10;
 
 /// The largest budget for clients, in bytes. More would only let queues grow.
 const BUDGET_BYTES_MAX: usize = u32::MAX as usize;
+
+/// The memory that is set aside for replicating requests of `bytes_max`.
+pub(crate) fn replication_bytes(bytes_max: usize) -> u64 {
+    REPLICATION_COPIES.saturating_mul(bytes_max.saturating_sub(REQUEST_BYTES_DEFAULT) as u64)
+}
 
 /// The memory that a node divides between the store, the log and its connections.
 ///
@@ -47,6 +57,7 @@ impl MemoryPlan {
     }
 
     /// Like [`MemoryPlan::new`], for a node that admits requests of `bytes_max` and `ops_max`.
+    /// The memory for replicating them is set aside first.
     ///
     /// # Errors
     /// The budget could never grant the memory for such a request.
@@ -57,18 +68,20 @@ impl MemoryPlan {
     ) -> Result<Self, StartupError> {
         // A transaction has three lists.
         let needed = REQUEST_COPIES * bytes_max + 3 * ops_max * ELEMENT_BYTES;
-        let granted = |memory| share_max(Self::new(memory).capacity(None).budget_bytes);
-        if needed <= granted(memory_bytes) {
-            return Ok(Self::new(memory_bytes));
+        let reserved = replication_bytes(bytes_max);
+        let plan = |memory: u64| Self::new(memory.saturating_sub(reserved));
+        let suffices = |memory| {
+            (reserved == 0 || memory >= reserved + BASE_BYTES + DIVIDED_BYTES_MIN)
+                && needed <= share_max(plan(memory).capacity(None).budget_bytes)
+        };
+        if suffices(memory_bytes) {
+            return Ok(plan(memory_bytes));
         }
-        let enough_mib = (0..1 << 16).find(|mib| needed <= granted(mib << 20));
+        let enough_mib = (0..1 << 16).find(|mib| suffices(mib << 20));
         Err(StartupError::usage(format!(
-            "a request of {bytes_max} bytes and {ops_max} operations takes {} MiB, but {} MiB of \
-             memory allow {} MiB for one request; give the node {} MiB, or lower \
-             --max-request-bytes or --max-txn-ops",
-            needed.div_ceil(1 << 20),
+            "requests of {bytes_max} bytes and {ops_max} operations need more than {} MiB of \
+             memory; give the node {} MiB, or lower --max-request-bytes or --max-txn-ops",
             memory_bytes >> 20,
-            granted(memory_bytes) >> 20,
             enough_mib.expect("64 GiB suffice for the ceilings"),
         )))
     }
@@ -133,8 +146,8 @@ mod tests {
     #[test]
     fn refusal_of_a_limit_names_the_least_memory_that_affords_it() {
         let plan = |mib: u64| MemoryPlan::for_requests(mib << 20, 32 << 20, 10_000);
-        assert!(plan(2_286).unwrap_err().message.contains("give the node 2287 MiB"));
-        assert!(plan(2_287).is_ok());
+        assert!(plan(3_262).unwrap_err().message.contains("give the node 3263 MiB"));
+        assert_eq!(plan(3_263), Ok(MemoryPlan::new(2_287 << 20)));
         let Limits { request_bytes_max, txn_ops_max, .. } = Limits::default();
         assert!(MemoryPlan::for_requests(0, request_bytes_max, txn_ops_max).is_ok());
     }
