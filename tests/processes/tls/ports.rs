@@ -65,7 +65,7 @@ fn each_port_serves_only_its_own_traffic() {
     let stranger = presenting(&cluster, Some(&named(&authority(&cluster), "worker", 2)));
     let welcomed = [&as_member, &stranger, &as_root(&cluster)].map(|tls| is_welcome(&peer, tls));
     assert_eq!(welcomed, [true, false, false]);
-    let options: ConnectOptions = Some(as_member).into();
+    let options: ConnectOptions = Some(presenting(&cluster, Some(&member))).into();
     let refusal = block_on(raft_client::diagnostics(&peer, &options, WAIT_TIMEOUT)).unwrap_err();
     assert!(refusal.to_string().contains("only peers"), "{refusal}");
 
