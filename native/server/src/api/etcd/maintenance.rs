@@ -70,7 +70,8 @@ impl Maintenance for Backend {
         let compacted = hash.compact_revision.0.cast_signed();
         Ok(Response::new(pb::HashKvResponse {
             header: self.header(hash.revision),
-            hash: hash.hash,
+            // The CRC of an empty store is 0, which clients take for a missing field.
+            hash: !hash.hash,
             compact_revision: if compacted == 0 { -1 } else { compacted },
             hash_revision: hash.hashed_revision.0.cast_signed(),
         }))
