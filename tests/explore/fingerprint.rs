@@ -17,6 +17,7 @@
 //! - **Random timeouts** have no effect, because the minimum and maximum timeouts are equal.
 //! - **The time of the last leader contact** is ignored unless read leases are enabled.
 //! - **Addresses** are ignored, because they follow from node ids.
+//! - **The highest id** is ignored, because no exploration lets the cluster choose an id.
 //! - **Node ids** are symmetric in Raft, so permuting them gives an equivalent state. A state is
 //!   hashed under every permutation, and the minimum represents them all (symmetry reduction).
 //!   Anything in braces is hashed without order, because maps are sorted by node id. So are the
@@ -79,7 +80,8 @@ pub(crate) fn mix(mut x: u64) -> u64 {
 }
 
 /// Ignored fields. These constants must follow the field names in the core.
-const IGNORED: [&[u8]; 5] = [b"config", b"address", b"events", b"latency", b"commit_latency"];
+const IGNORED: [&[u8]; 6] =
+    [b"highest_id", b"config", b"address", b"events", b"latency", b"commit_latency"];
 
 /// A field that is ignored unless read leases are enabled.
 const IGNORED_WITHOUT_LEASES: &[u8] = b"leader_heard_at";
