@@ -148,7 +148,7 @@ async fn run_incarnation(
     data_loss: Option<&DataLoss>,
     threads: &mut Threads,
 ) -> Result<Exit, StartupError> {
-    let memory = options.memory_bytes.unwrap_or_else(memory_bytes);
+    let memory = options.memory_bytes.unwrap_or_else(|| memory_bytes(options.request_bytes_max));
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
     let is_marked = bootstrap_marker::exists(&options.data_dir);

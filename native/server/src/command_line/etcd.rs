@@ -248,7 +248,8 @@ fn history_age(settings: &mut Settings) -> Result<Option<Duration>, String> {
 /// etcd's quota is for a disk, and ours must fit into memory.
 fn quota(settings: &mut Settings, request_bytes_max: usize) -> Result<Option<u64>, String> {
     let Some(bytes @ 1..) = settings.take::<i64>("quota-backend-bytes")? else { return Ok(None) };
-    let memory = memory_bytes().saturating_sub(replication_bytes(request_bytes_max));
+    let memory =
+        memory_bytes(request_bytes_max).saturating_sub(replication_bytes(request_bytes_max));
     let (bytes, fitting) = (bytes.unsigned_abs(), MemoryPlan::new(memory).quota_bytes());
     if bytes > fitting {
         settings.notices.push(format!(

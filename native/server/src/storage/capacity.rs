@@ -1,6 +1,7 @@
 //! How much memory the process may use, and how much disk space is free.
 
 use crate::storage::name::Name;
+use raft_core::config::REQUEST_BYTES_DEFAULT;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
 use std::os::unix::fs::MetadataExt;
@@ -11,14 +12,16 @@ use std::{fs, io};
 const MEMORY_BYTES_DEFAULT: u64 = 8 << 30;
 
 /// The memory that the process may use, in bytes: the least of the physical memory, the limits of
-/// its control groups and its resource limits.
-pub(crate) fn memory_bytes() -> u64 {
+/// its control groups and its resource limits. The node admits requests of `request_bytes_max`.
+pub(crate) fn memory_bytes(request_bytes_max: usize) -> u64 {
     let read = |path: &Path| fs::read_to_string(path).ok();
     // Thread stacks and allocators reserve much more address space than they use.
     let address_space = getrlimit(Resource::As).current.map(|bytes| bytes / 2);
     let physical = physical_bytes(read).unwrap_or(MEMORY_BYTES_DEFAULT);
-    let limits = [cgroup_bytes(read), getrlimit(Resource::Data).current, address_space];
-    limits.into_iter().flatten().fold(physical, u64::min)
+    // Resource limits count mappings, and the allocator maps up to twice the size of a huge value.
+    let divisor = if request_bytes_max > REQUEST_BYTES_DEFAULT { 2 } else { 1 };
+    let mapped = getrlimit(Resource::Data).current.into_iter().chain(address_space);
+    mapped.map(|bytes| bytes / divisor).chain(cgroup_bytes(read)).fold(physical, u64::min)
 }
 
 /// The space on the file system of a data directory, in bytes.
