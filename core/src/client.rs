@@ -10,12 +10,14 @@
 //! | [`WatchCursor`], [`Probe`] | Which changes to deliver, where to resume, and when to move on |
 //! | [`Pages`] | Which reads make up a large range |
 //! | [`LeaseTimer`] | When to renew a lease, and when it counts as lost |
+//! | [`revert`] | What differs from an earlier state, and which transactions put it back |
 //! | [`lock`] | Who holds a lock or leads an election |
 
 mod call;
 mod lease;
 pub mod lock;
 mod pages;
+pub mod revert;
 mod watch;
 
 pub use call::{Backoff, Call, Next, SessionPool};

@@ -279,7 +279,7 @@ impl fmt::Display for Error {
             Self::QuotaExceeded { quota } => write!(
                 f,
                 "quota exceeded: the store has reached its {quota} bytes, and nothing was written; \
-                 delete keys, or raise --quota on every node"
+                 find the cause with raft-cli usage and delete keys, or raise --quota on every node"
             ),
             Self::Refused { reason } => write!(f, "rejected: {reason}"),
             Self::NodeTaken { node } => {

@@ -37,6 +37,8 @@
 //! 7. Deliver the `watch` responses of each stream in order, and acknowledge them. Run the `jobs`
 //!    on any thread. Give each request its [`Flow`](fair::Flow), and reserve its memory first.
 //! 8. Act on the node's [`availability`](replica::Replica::availability).
+//! 9. Report the wall clock with [`set_wall_clock`](replica::Replica::set_wall_clock). Without it,
+//!    revisions have no times.
 //!
 //! The core, not the driver, ensures that no message promises more than is on disk. A message is
 //! released only after its term and the vote cast in that term are durable, and an acknowledgement
@@ -44,6 +46,7 @@
 
 #![warn(missing_docs)]
 
+pub mod archive;
 mod binary;
 pub mod bytes;
 mod checksum;

@@ -11,6 +11,7 @@ mod availability;
 mod calls;
 mod garbage;
 mod jobs;
+mod log_reads;
 mod maintenance;
 mod pending;
 mod profile;
@@ -28,6 +29,7 @@ pub use jobs::{Job, JobResult};
 pub use quota::QuotaMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 
+use crate::archive::Lineage;
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::{Config, Limits};
 use crate::error::Error;
@@ -42,6 +44,7 @@ use crate::raft::{Output, Raft};
 use crate::replica::availability::Monitor;
 use crate::replica::calls::Calls;
 use crate::replica::garbage::Garbage;
+use crate::replica::log_reads::PageEnds;
 use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
 use crate::replica::pending::{Origin, Pending};
 use crate::replica::profile::Publisher;
@@ -52,11 +55,13 @@ use crate::replica::state_check::StateChecks;
 use crate::replica::ticks::Ticks;
 use crate::replica::version::Versions;
 use crate::replica::writes::Writes;
-use crate::request::{Applied, FollowerStatus, Request, Resources, Response, Status, StoreStatus};
-use crate::store::Store;
+use crate::request::{
+    Applied, FollowerStatus, Request, Resources, Response, Status, StoreStatus, TxnLimits,
+};
 use crate::store::auth::Caller;
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
-use crate::time::Instant;
+use crate::store::{Store, write_bytes_max};
+use crate::time::{ClusterTime, Instant, UnixTime};
 use crate::wal::{Snapshot, Write};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -222,6 +227,8 @@ pub enum Dropped {
 pub struct Replica {
     config: Config,
     now: Instant,
+    /// The driver's latest reading of the wall clock.
+    wall_clock: UnixTime,
     raft: Raft,
     store: Store,
     applied: EntryId,
@@ -244,6 +251,7 @@ pub struct Replica {
     garbage: Garbage,
     ticks: Ticks,
     snapshots: Snapshots,
+    page_ends: PageEnds,
     pending: Pending,
     effects: Effects,
 }
@@ -261,6 +269,7 @@ impl Replica {
             raft,
             config,
             now,
+            wall_clock: UnixTime(0),
             store: Store::default(),
             applied,
             applying: None,
@@ -276,6 +285,7 @@ impl Replica {
             publisher: Publisher::default(),
             garbage: Garbage::default(),
             snapshots: Snapshots::default(),
+            page_ends: PageEnds::default(),
             pending: Pending::new(Ticket(rng.next_u64() >> 1)),
             calls: Calls::new(rng.next_u64()),
             effects: Effects::default(),
@@ -285,6 +295,12 @@ impl Replica {
     /// See [`Raft::delay_bootstrap`]. Call it before the first step.
     pub fn delay_bootstrap(&mut self, redial_delay: Duration) {
         self.raft.delay_bootstrap(redial_delay);
+    }
+
+    /// Sets the time that this node, as leader, records in the commands that it proposes from now
+    /// on. It may jump in either direction, and affects nothing else.
+    pub fn set_wall_clock(&mut self, time: UnixTime) {
+        self.wall_clock = time;
     }
 
     /// Processes one input. The results appear in the next [`Replica::effects`].
@@ -536,6 +552,14 @@ impl Replica {
             not_ready: raft.not_ready(self.applied.index),
             state_check: self.state_check_status(),
             alarms: self.store.alarms().collect(),
+            backups: self.store.backups(),
+            founder: Lineage::of(raft.configuration(), &self.store).founder,
+            wall_time_lead_seconds: self.store.wall_time_lead().as_secs(),
+            txn_limits: TxnLimits {
+                operations_max: self.config.limits.txn_ops_max as u64,
+                bytes_max: write_bytes_max(self.store.quota())
+                    .min(self.config.limits.request_bytes_max) as u64,
+            },
         }
     }
 
@@ -563,9 +587,15 @@ impl Replica {
     /// The applied state with the latest configuration, for a backup. Takes constant time. Returns
     /// `None` while the state is being loaded.
     pub fn clone_state(&self) -> Option<Snapshot> {
-        let (time, configuration) = (self.store.last_command_time(), self.raft.configuration());
+        let (time, configuration) = (self.applied_time(), self.raft.configuration());
         let meta = SnapshotMeta { last: self.applied, time, configuration: configuration.clone() };
         (!self.raft.is_loading()).then(|| Snapshot { meta, store: self.store.clone() })
+    }
+
+    /// The timestamp of the last applied entry.
+    fn applied_time(&self) -> ClusterTime {
+        let entry = self.raft.log().entry(self.applied.index).map(|entry| entry.time);
+        entry.or(self.raft.snapshot().map(|meta| meta.time)).unwrap_or_default()
     }
 
     /// The Raft state.

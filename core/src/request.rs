@@ -5,10 +5,11 @@ mod size;
 
 pub use size::ReplySize;
 
+use crate::archive::LogPage;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::fair::Purpose;
-use crate::id::{Index, NodeId, Revision, Term};
+use crate::id::{Incarnation, Index, NodeId, Revision, Term};
 use crate::raft::change::ChangePreview;
 use crate::raft::disk::DiskHealth;
 use crate::raft::event::RoleName;
@@ -16,10 +17,13 @@ use crate::raft::membership::{Change, Configuration, Member};
 use crate::raft::readiness::NotReady;
 use crate::store::alarm::Alarm;
 use crate::store::auth::AuthInfo;
+use crate::store::backups::Backups;
+use crate::store::changes::ChangePage;
 use crate::store::command::{History, LeaseList, Outcome, Read, Session, StoreHash, Write};
 use crate::store::lease::LeaseInfo;
 use crate::store::range::RangeResult;
 use crate::store::txn::{Receipt, ReplicaCount, Txn, TxnResult};
+use crate::store::usage::Usage;
 use crate::store::{Budget, ReadError, Store};
 use serde::{Deserialize, Serialize};
 
@@ -116,6 +120,12 @@ pub enum Reply {
     },
     /// The result of [`Read::Auth`].
     Auth(AuthInfo),
+    /// The result of [`Read::Changes`].
+    Changes(Box<ChangePage>),
+    /// The result of [`Read::Usage`].
+    Usage(Box<Usage>),
+    /// The result of [`Read::Log`].
+    Log(Box<LogPage>),
 }
 
 /// The result or preview of a membership change.
@@ -186,6 +196,27 @@ pub struct Status {
     /// The alarms that an administrator has raised.
     #[serde(default)]
     pub alarms: Vec<Alarm>,
+    /// The latest backups that clients have reported.
+    #[serde(default)]
+    pub backups: Backups,
+    /// The largest transaction that this node admits.
+    #[serde(default)]
+    pub txn_limits: TxnLimits,
+    /// The [founder](crate::archive::Lineage::founder) of its cluster.
+    #[serde(default)]
+    pub founder: Incarnation,
+    /// [`Store::wall_time_lead`], in whole seconds.
+    #[serde(default)]
+    pub wall_time_lead_seconds: u64,
+}
+
+/// The limits on one transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxnLimits {
+    /// The limit on its [length](Txn::length).
+    pub operations_max: u64,
+    /// The limit on its [size](Txn::size) in bytes.
+    pub bytes_max: u64,
 }
 
 /// What a node has learned from comparing the hash of its store with the other members'.
@@ -378,6 +409,9 @@ typed_replies! {
     LeaseList: Reply::Leases(leases) => leases,
     StoreHash: Reply::Hash(hash) => hash,
     AuthInfo: Reply::Auth(info) => info,
+    ChangePage: Reply::Changes(page) => *page,
+    Usage: Reply::Usage(usage) => *usage,
+    LogPage: Reply::Log(page) => *page,
     Status: Reply::Status(status) => *status,
     Changed: Reply::Changed(changed) => *changed,
     NodeId: Reply::Transferred { leader } => leader,
@@ -409,6 +443,14 @@ impl Store {
                 Reply::Hash(self.checksum(revision.unwrap_or(self.revision()), budget)?)
             }
             Read::Auth(query) => Reply::Auth(self.auth().query(query).map_err(Error::from)?),
+            Read::Changes(query) => Reply::Changes(Box::new(self.changes(query, limits, budget)?)),
+            Read::Usage { prefix, since } => {
+                Reply::Usage(Box::new(self.usage(prefix, *since, limits, budget)?))
+            }
+            Read::Log { .. } => {
+                let reason = "a store has no log; send the read to a node".to_owned();
+                return Err(Error::Invalid { reason }.into());
+            }
         })
     }
 }

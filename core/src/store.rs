@@ -7,6 +7,8 @@
 //! |---|---|
 //! | [`command`] | The writes and reads, and their results |
 //! | [`range`], [`txn`] | Range reads and transactions |
+//! | [`stamp`], [`changes`] | Who made each revision and when; what has changed since a moment |
+//! | [`usage`] | What the keys under a prefix take |
 //! | [`lease`] | Leases and their clock |
 //! | [`watch`] | Streams of changes, which are local to a node and not replicated |
 //! | [`auth`] | Users, roles and permissions |
@@ -16,12 +18,15 @@
 //! | [`alarm`] | Alarms with which an administrator stops writes |
 //! | `history` | How much history is kept |
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
+//! | [`backups`] | The backups that clients have reported |
 //! | `mvcc` | The versions of keys, and compaction |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
 pub mod alarm;
 pub mod auth;
+pub mod backups;
 mod budget;
+pub mod changes;
 pub mod command;
 mod digest;
 mod failure;
@@ -34,8 +39,10 @@ pub mod range;
 mod read;
 pub mod restore;
 pub mod session;
+pub mod stamp;
 pub(crate) mod state;
 pub mod txn;
+pub mod usage;
 mod value;
 pub mod watch;
 
@@ -46,10 +53,11 @@ pub use quota::write_bytes_max;
 use crate::collections::cow_map::CowMap;
 use crate::config::Limits;
 use crate::error::Error;
-use crate::id::{ClaimId, Index, LeaseId, Revision};
+use crate::id::{ClaimId, Incarnation, Index, LeaseId, Revision};
 use crate::time::ClusterTime;
 use alarm::Alarm;
 use auth::Auth;
+use backups::Backups;
 use command::{Command, Outcome, Settings, Write};
 use digest::Digest;
 use failure::Failure;
@@ -57,6 +65,7 @@ use key::Key;
 use lease::{Leases, TTL_MIN};
 use mvcc::Mvcc;
 use session::{CachedResponse, Sessions};
+use stamp::Stamps;
 use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -86,6 +95,9 @@ pub struct Store {
     auth: Auth,
     quota: Option<u64>,
     alarms: BTreeSet<Alarm>,
+    stamps: Stamps,
+    backups: Backups,
+    ancestor: Option<Incarnation>,
     /// Local to this node, like garbage.
     history_notes: history::Notes,
 }
@@ -103,7 +115,8 @@ impl Store {
         command: &Command,
     ) -> (Index, Result<Outcome, Error>) {
         self.leases.clock = self.leases.clock.advanced_to(time);
-        let Command { session, write, caller } = command;
+        self.stamps.begin(command);
+        let Command { session, write, caller, .. } = command;
         let permitted = self.authorize_write(caller, write).map_err(Failure::Auth);
         let Some(session) = session else {
             return (
@@ -143,6 +156,31 @@ impl Store {
         let (index, result) =
             self.sessions.cached(session, caller.name(), Digest::of(write), Index(0))?;
         Some((index, result.ok()?))
+    }
+
+    /// Handles a tick that would take the store beyond `revision_max`, for a restore to that
+    /// revision: each lease that ends makes a revision of its own, so it ends only the first ones.
+    /// Returns `false`, and changes nothing, if the whole tick fits.
+    pub(crate) fn cut_tick(
+        &mut self,
+        time: ClusterTime,
+        tick: &Command,
+        revision_max: Revision,
+    ) -> bool {
+        let clock = self.leases.clock.advanced_to(time);
+        let expired = self.leases.expired(clock).take(EXPIRIES_MAX);
+        let mut ending: Vec<_> = expired.filter(|id| self.leases.keys(*id).any(|_| true)).collect();
+        let room = revision_max.0.saturating_sub(self.revision().0);
+        if ending.len() as u64 <= room {
+            return false;
+        }
+        ending.truncate(room as usize);
+        for id in ending {
+            self.leases.clock = clock;
+            self.stamps.begin(tick);
+            self.revoke(id);
+        }
+        true
     }
 
     /// Charges `budget` for the keys that applying `write` at `time` can visit.
@@ -210,13 +248,15 @@ impl Store {
             Write::SetQuota { bytes } => self.quota = Some(*bytes),
             Write::Raise(alarm) => self.raise(*alarm)?,
             Write::Disarm(alarm) => _ = self.alarms.remove(alarm),
+            Write::RecordBackup(record) => self.backups.record(*record),
         }
         Ok(Outcome::Done { revision: self.revision() })
     }
 
     /// Puts or deletes one key and updates its lease. Returns whether the key existed.
     fn write_key(&mut self, key: Key, value: Option<Value>, lease: LeaseId) -> bool {
-        let (key, replaced) = self.mvcc.write(key, value, lease, self.leases.clock.last_command);
+        let (stamp, time) = (self.stamps.current.clone(), self.leases.clock.last_command);
+        let (key, replaced) = self.mvcc.write(key, value, lease, stamp, time);
         self.leases.move_key(&key, replaced.as_ref().map_or(LeaseId::NONE, |old| old.lease), lease);
         self.end_claim(&key);
         replaced.is_some()
@@ -277,6 +317,7 @@ impl Store {
             auth: self.auth.clone(),
             quota: self.quota,
             alarms: self.alarms.clone(),
+            backups: self.backups,
             ..Self::default()
         };
         std::mem::replace(self, placeholder)

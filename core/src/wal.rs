@@ -33,6 +33,7 @@ pub mod snapshot;
 mod writer;
 
 pub use rebuild::Rebuild;
+pub(crate) use rebuild::command_of;
 pub use replay::{Replay, ReplayError, Replayed, Tail, replay};
 pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 pub use writer::Wal;

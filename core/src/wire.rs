@@ -8,10 +8,11 @@
 //! sends [`Frame::Request`]s, which may be pipelined, and receives [`Frame::Response`]s in any
 //! order. After [`Frame::Observe`], it also receives periodic [`Frame::StatusReport`]s.
 
+use crate::archive::{Lineage, Point};
 use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
-use crate::id::{ClusterId, Incarnation, Index, NodeId, Revision, StartId, Term};
+use crate::id::{ClusterId, Incarnation, Index, NodeId, StartId, Term};
 use crate::replica::{Envelope, PeerBody};
 use crate::request::{Request, Response};
 use crate::store::auth::{Name, Secret};
@@ -123,8 +124,10 @@ pub enum Frame {
     Backup,
     /// The next piece of a backup file.
     BackupChunk {
-        /// The revision of the backup.
-        revision: Revision,
+        /// The state in the backup.
+        point: Point,
+        /// The cluster that it comes from.
+        lineage: Lineage,
         /// How many bytes follow. 0 in the last chunk.
         remaining_bytes: u64,
         /// The bytes.

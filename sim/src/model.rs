@@ -6,6 +6,7 @@
 
 mod access;
 mod keys;
+mod past;
 mod sessions;
 pub(crate) mod validity;
 
@@ -24,9 +25,10 @@ use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, History, LeaseList, Read, StoreHash, Write};
 use raft_core::store::lease::LeaseInfo;
 use raft_core::store::range::{Item, KeyRange};
+use raft_core::store::stamp::{Author, Stamp};
 use raft_core::store::txn::{Op, OpResult, Receipt, Target, Txn, TxnResult};
 use raft_core::store::watch::KeyChange;
-use raft_core::time::ClusterTime;
+use raft_core::time::{ClusterTime, UnixTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -52,13 +54,16 @@ const CLAIM_BYTES: usize = 64;
 const CHANGE_BYTES: usize = 80;
 const VERSION_BYTES: usize = 160;
 
+/// The keys at a revision, the changes that led to them, and who made those.
+type Content = (Keys, Box<[KeyChange]>, Stamp);
+
 /// Every state that the committed log has passed through.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
     /// The model uses only the limits on results, which are equal on all nodes.
     pub(crate) limits: Limits,
-    /// The keys at each revision, and the changes that led to them. Revision 0 is a placeholder.
-    revisions: ChunkedVec<Arc<(Keys, Box<[KeyChange]>)>>,
+    /// Revision 0 is a placeholder.
+    revisions: ChunkedVec<Arc<Content>>,
     /// The state after each entry, by log index.
     states: ChunkedVec<State>,
     sessions: Sessions,
@@ -70,6 +75,8 @@ pub(crate) struct Model {
 pub(crate) struct State {
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
+    /// The latest time of any command, and the author of the last one.
+    stamp: Stamp,
     quota: Option<u64>,
     alarms: BTreeSet<Alarm>,
     claims: Arc<Claims>,
@@ -116,6 +123,10 @@ impl Model {
         &self.revisions[revision.0 as usize].1
     }
 
+    fn stamp(&self, revision: Revision) -> &Stamp {
+        &self.revisions[revision.0 as usize].2
+    }
+
     pub(crate) fn session_count(&self) -> usize {
         self.sessions.len()
     }
@@ -143,7 +154,11 @@ impl Model {
                 lease.left_us -= elapsed.cast_signed();
             }
         }
-        let Command { session, write, caller } = command;
+        let Command { session, write, caller, time: wall_time } = command;
+        let user = caller.name().cloned().map(Author::User);
+        let author = if *write == Write::Tick { Some(Author::LeaseExpiry) } else { user };
+        let time = UnixTime::max(state.stamp.time, *wall_time);
+        state.stamp = Stamp { time, author: author.map(Arc::new) };
         let verdict = state.rules.may_write(caller, write, self.keys(state.revision));
         let known = session.and_then(|it| self.sessions.known_response(it, write, caller.name()));
         let is_executed = known.is_none();
@@ -223,6 +238,7 @@ impl Model {
             Write::Compact { revision } => state.compacted = state.readable(*revision)?,
             Write::Raise(alarm) => _ = state.alarms.insert(*alarm),
             Write::Disarm(alarm) => _ = state.alarms.remove(alarm),
+            Write::RecordBackup(_) => {}
             Write::SetQuota { bytes } => state.quota = Some(*bytes),
             Write::Configure(settings) => self.sessions.limit = settings.sessions_max as usize,
             Write::Auth(change) => state.rules = Arc::new(state.rules.after(change)?),
@@ -246,7 +262,7 @@ impl Model {
         state.revision = draft.revision();
         state.claims = draft.claims;
         if !draft.changes.is_empty() {
-            self.revisions.push(Arc::new((draft.keys, draft.changes.into())));
+            self.revisions.push(Arc::new((draft.keys, draft.changes.into(), state.stamp.clone())));
         }
     }
 
@@ -413,7 +429,8 @@ impl Model {
                 let length = self.page_length(&items);
                 let next = (length < items.len()).then(|| items[length - 1].mod_revision);
                 items.truncate(length);
-                Reply::History(History { items, next, compact_revision: state.compacted })
+                let stamps = items.iter().map(|it| self.stamp(it.mod_revision).clone()).collect();
+                Reply::History(History { items, stamps, next, compact_revision: state.compacted })
             }
             Read::Lease { id, keys } => {
                 let Lease { ttl, left_us } = state.lease(*id)?;
@@ -428,6 +445,12 @@ impl Model {
                 ids.sort_by_key(|id| state.leases[id].left_us);
                 Reply::Leases(LeaseList { revision, ids })
             }
+            Read::Changes(query) => Reply::Changes(Box::new(self.change_page(state, query)?)),
+            Read::Usage { prefix, since } => {
+                Reply::Usage(Box::new(self.usage(state, prefix, *since)))
+            }
+            // A node may end a page anywhere, so `Model::allows_log_page` judges it.
+            Read::Log { .. } => Reply::Done { revision },
             Read::Auth(query) => Reply::Auth(state.rules.describe(query)?),
             Read::Hash { revision: at } => Reply::Hash(StoreHash {
                 revision,

@@ -45,6 +45,8 @@ pub struct Options {
     pub reports_crashes: bool,
     /// Whether nodes publish a profile, which changes at every other restart.
     pub has_profiles: bool,
+    /// Whether nodes have wall clocks, which differ and jump in both directions.
+    pub has_wall_clocks: bool,
     /// Maximum time that a starting node takes to load its snapshot. It takes part in Raft
     /// meanwhile.
     pub load_max: Duration,
@@ -334,6 +336,7 @@ impl Options {
             native_fast_paths: false,
             reports_crashes: false,
             has_profiles: false,
+            has_wall_clocks: false,
             load_max: Duration::ZERO,
             clock_skew_ppm: 0,
             requires_read_confirmation: false,
@@ -385,6 +388,7 @@ impl Options {
             network,
             reports_crashes: mix(seed).is_multiple_of(2),
             has_profiles: mix(seed).is_multiple_of(7),
+            has_wall_clocks: !mix(seed).is_multiple_of(3),
             native_fast_paths: random.chance(500_000),
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,

@@ -266,6 +266,8 @@ points! {
     ReplyAwaitedMemory: "a reply waited for memory",
     ChangesAwaitedMemory: "a watch waited for memory",
     HistoryPaged: "the versions of a key did not fit into one page",
+    ChangesPaged: "the changes to a range did not fit into one page",
+    LogPaged: "a page of the log ended before the last applied entry",
     ResultOmitted: "the result of a transaction was omitted because of its size",
     ReplyTooLarge: "a read failed because its reply was too large",
     HashesCompared: "the hash of the same history was read twice",

@@ -1,5 +1,6 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
+use raft_core::archive::{Lineage, LogPage, Point, Segment};
 use raft_core::error::{AuthError, Error};
 use raft_core::fair::Flow;
 use raft_core::id::{
@@ -14,28 +15,33 @@ use raft_core::raft::message::{
 };
 use raft_core::raft::readiness::NotReady;
 use raft_core::replica::{Envelope, PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
+use raft_core::request::TxnLimits;
 use raft_core::request::{
     Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,
     StateCheckResult, StateCheckStatus, Status, StoreStatus,
 };
 use raft_core::store::alarm::{self, AlarmKind};
 use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Caller, Permission, Secret};
+use raft_core::store::backups::{BackupRecord, Backups};
+use raft_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 use raft_core::store::command::{
     Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
 };
 use raft_core::store::lease::LeaseInfo;
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
+use raft_core::store::stamp::{Author, Stamp};
 use raft_core::store::txn::{
     Compare, Delete, Op, OpResult, Put, Receipt, Relation, ReplicaCount, Target, Txn, TxnOutcome,
     TxnResult,
 };
+use raft_core::store::usage::{PrefixUsage, Usage};
 use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest, WatchResponse};
 use raft_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
 use raft_core::telemetry::history::{
-    Alarm, Cursor, HistoryEvent, Latency, NodeHistory, Record, Sample, UnixTime,
+    Alarm, Cursor, HistoryEvent, Latency, NodeHistory, Record, Sample,
 };
 use raft_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
-use raft_core::time::{ClusterTime, Instant};
+use raft_core::time::{ClusterTime, Instant, UnixTime};
 use raft_core::wire::{Credentials, Frame, Hello, PeerId, VERSION, Welcome};
 
 const ALARM: alarm::Alarm = alarm::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
@@ -62,8 +68,8 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     }
     frames.push(("observe".to_owned(), Frame::Observe));
     frames.push(("backup".to_owned(), Frame::Backup));
-    let (revision, data) = (Revision(701), vec![0, 255].into());
-    let chunk = Frame::BackupChunk { revision, remaining_bytes: 300, data };
+    let (point, lineage, data) = (POINT, LINEAGE, vec![0, 255].into());
+    let chunk = Frame::BackupChunk { point, lineage, remaining_bytes: 300, data };
     frames.push(("backup chunk".to_owned(), chunk));
     frames.push(("status report".to_owned(), Frame::StatusReport(Box::new(status_report()))));
     for (name, request) in watch_requests() {
@@ -487,6 +493,74 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("lease", read(Read::Lease { id: LEASE, keys: true })),
         ("leases", read(Read::Leases)),
         ("hash", read(Read::Hash { revision: Some(Revision(600)) })),
+        ("record backup", write(Write::RecordBackup(BACKUP), None)),
+        ("changes", read(Read::Changes(changes(Moment::Revision(Revision(600)))))),
+        ("changes since a time", read(Read::Changes(changes(Moment::Time(POINT.time))))),
+        ("usage", read(Read::Usage { prefix: "n".into(), since: POINT.time })),
+        ("log", read(Read::Log { after: Some(Index(900)) })),
+    ]
+}
+
+const POINT: Point = Point {
+    index: Index(901),
+    revision: Revision(701),
+    time: UnixTime(1_800_000_000_000_000),
+    mark: 7,
+};
+
+const LINEAGE: Lineage = Lineage { cluster: Incarnation(0xb), founder: Incarnation(0xa) };
+
+const BACKUP: BackupRecord = BackupRecord {
+    index: POINT.index,
+    revision: POINT.revision,
+    time: POINT.time,
+    is_continuous: true,
+};
+
+fn changes(since: Moment) -> ChangeQuery {
+    let query = ChangeQuery::new(KeyRange::Prefix("n".into()), Some(since));
+    ChangeQuery { skip: 2, until: Some(Revision(701)), previous: true, ..query }
+}
+
+fn stamp(author: Author) -> Stamp {
+    Stamp { time: POINT.time, author: Some(author.into()) }
+}
+
+/// The replies to reads of the past.
+fn past_replies() -> [(&'static str, Response); 3] {
+    let Point { revision, time, .. } = POINT;
+    let (previous, stamp) = (Some(item(Some("Bob"))), stamp(Author::LeaseExpiry));
+    let changes = ChangePage {
+        since: Revision(600),
+        since_time: UnixTime(1),
+        replaced_at: time,
+        until: revision,
+        changes: vec![StampedChange { item: item(None), previous, stamp }],
+        next: Some((Revision(700), 1)),
+    };
+    let total = PrefixUsage {
+        prefix: "n".into(),
+        keys: 1,
+        bytes: 2,
+        quota_bytes: 3,
+        writes: 4,
+        written_bytes: 5,
+    };
+    let usage = Usage { revision, since: time, parts: vec![total.clone()], total, count: 1 };
+    let command = Command { time, ..Command::new(None, Write::Tick) };
+    let entry =
+        Entry { term: Term(3), time: ClusterTime(9), payload: Payload::Command(command.encode()) };
+    let log = LogPage {
+        lineage: LINEAGE,
+        head: POINT,
+        segment: Some(Segment { entries: vec![entry], end: POINT }),
+        previous_mark: Some(6),
+        hash: Some((Index(890), 0xc0ffee)),
+    };
+    [
+        ("changes", Ok(Reply::Changes(Box::new(changes)))),
+        ("usage", Ok(Reply::Usage(Box::new(usage)))),
+        ("log", Ok(Reply::Log(Box::new(log)))),
     ]
 }
 
@@ -576,7 +650,8 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
     ];
     let replicas = Some(ReplicaCount { durable: 2, voters: 3 });
     let receipt = Some(Receipt { index, replicas, replaced: 2, conflict: None });
-    vec![
+    let stamps = vec![stamp(Author::User("ann".into()))];
+    let mut responses = vec![
         ("status", Ok(Reply::Status(Box::new(status())))),
         ("changed", Ok(Reply::Changed(Box::new(changed(Some(Index(904))))))),
         ("changed, dry run", Ok(Reply::Changed(Box::new(changed(None))))),
@@ -584,7 +659,10 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
         ("error", Err(Error::NotFound)),
         ("txn", Ok(Reply::Txn(TxnResult { revision, succeeded: true, results, receipt }))),
         ("range", Ok(Reply::Range(range))),
-        ("history", Ok(Reply::History(History { items, next: Some(revision), compact_revision }))),
+        (
+            "history",
+            Ok(Reply::History(History { items, stamps, next: Some(revision), compact_revision })),
+        ),
         (
             "lease",
             Ok(Reply::Lease(LeaseInfo {
@@ -606,7 +684,9 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
             })),
         ),
         ("done", Ok(Reply::Done { revision })),
-    ]
+    ];
+    responses.extend(past_replies());
+    responses
 }
 
 fn changed(index: Option<Index>) -> Changed {
@@ -756,6 +836,10 @@ fn status() -> Status {
         configuration_index: Index(1),
         not_ready: vec![NotReady::CatchingUp],
         alarms: vec![ALARM],
+        backups: Backups { single: None, continuous: Some(BACKUP) },
+        txn_limits: TxnLimits { operations_max: 128, bytes_max: 4_096 },
+        founder: LINEAGE.founder,
+        wall_time_lead_seconds: 3,
         state_check: StateCheckStatus {
             result: StateCheckResult::Verified,
             verified_index: Index(880),

@@ -262,7 +262,7 @@ impl Node {
             }
             Input::Snapshot => {
                 if let Some(meta) =
-                    self.raft.compact(now, self.raft.commit_index(), usize::MAX, false)
+                    self.raft.compact(now, self.raft.commit_index(), usize::MAX, false, None)
                 {
                     self.raft.save_snapshot();
                     let chain =

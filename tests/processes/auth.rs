@@ -24,18 +24,18 @@ use tokio_tungstenite::tungstenite::Message;
 use tonic::transport::Channel;
 
 /// Every user's password, and the Basic credentials of ann with it.
-const PASSWORD: &str = "sesame-7f3a";
+pub(crate) const PASSWORD: &str = "sesame-7f3a";
 const ANN_BASIC: &str = "Basic YW5uOnNlc2FtZS03ZjNh";
 
 /// Runs a command of `raft-cli` that must succeed, and returns its output.
 #[track_caller]
-fn ok(cluster: &Cluster, line: &str) -> String {
+pub(crate) fn ok(cluster: &Cluster, line: &str) -> String {
     let output = cli(cluster, line);
     assert_eq!(output.code, 0, "{line}: {output:?}");
     output.stdout
 }
 
-fn cli(cluster: &Cluster, line: &str) -> CommandOutput {
+pub(crate) fn cli(cluster: &Cluster, line: &str) -> CommandOutput {
     cluster.cli(["--timeout", "50"].into_iter().chain(line.split(' ')))
 }
 
@@ -47,7 +47,7 @@ fn bare_cli(cluster: &Cluster, line: &str) -> CommandOutput {
 }
 
 /// Adds root and ann, who may read and write below `ann/`, and enables authentication.
-fn enable(cluster: &mut Cluster) {
+pub(crate) fn enable(cluster: &mut Cluster) {
     for user in ["root", "ann"] {
         let mut command = cli_command();
         command.envs(cluster.environment()).args(["--timeout", "50", "user", "add", user]);

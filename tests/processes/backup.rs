@@ -19,33 +19,33 @@ use tonic::transport::Channel;
 const ETCD_SNAPSHOT: &[u8] =
     include_bytes!("../../native/server/src/backup/etcd/fixtures/etcd-3.5.db");
 
-fn text(path: &Path) -> &str {
+pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-fn offline(arguments: &[&str]) -> CommandOutput {
+pub(crate) fn offline(arguments: &[&str]) -> CommandOutput {
     CommandOutput::run(Command::new(binary("raft-kv")).args(arguments))
 }
 
 #[track_caller]
-fn parse(output: &CommandOutput) -> Value {
+pub(crate) fn parse(output: &CommandOutput) -> Value {
     assert_eq!(output.code, 0, "{output:?}");
     serde_json::from_str(&output.stdout).unwrap()
 }
 
 #[track_caller]
-fn assert_fails(output: &CommandOutput, code: i32, reason: &str) {
+pub(crate) fn assert_fails(output: &CommandOutput, code: i32, reason: &str) {
     assert_eq!((output.code, output.stderr.lines().count()), (code, 1), "{output:?}");
     assert!(output.stderr.contains(reason) && output.stderr.contains("; "), "{output:?}");
 }
 
 /// Runs `raft-cli --json`, with a timeout that outlasts elections on a busy machine.
-fn cli(cluster: &Cluster, arguments: &[&str]) -> CommandOutput {
+pub(crate) fn cli(cluster: &Cluster, arguments: &[&str]) -> CommandOutput {
     cluster.cli([&["--json", "--timeout", "50"], arguments].concat())
 }
 
 /// All keys with their values, revisions, versions and leases.
-fn items(cluster: &Cluster) -> String {
+pub(crate) fn items(cluster: &Cluster) -> String {
     let list = cli(cluster, &["list"]);
     assert_eq!(list.code, 0, "{list:?}");
     list.stdout
@@ -75,9 +75,14 @@ fn back_up(cluster: &Cluster, name: &str) -> PathBuf {
 }
 
 fn restore(cluster: &Cluster, id: u64, file: &Path) -> CommandOutput {
+    restore_from(cluster, id, &[text(file)])
+}
+
+/// Restores node `id` from the `source`, which may be followed by flags.
+pub(crate) fn restore_from(cluster: &Cluster, id: u64, source: &[&str]) -> CommandOutput {
     let (dir, id, list) = (cluster.data_dir(id), id.to_string(), cluster.list());
     let node = ["--id", &id, "--cluster", &list, "--data-dir", text(&dir)];
-    offline(&[&["restore", text(file), "--json"], &node[..]].concat())
+    offline(&[&["restore", "--json"], source, &node[..]].concat())
 }
 
 fn restored(nodes: u64, file: &Path) -> Cluster {

@@ -69,10 +69,17 @@ fn history_is_readable_until_it_is_compacted() {
     assert_eq!(ok(&cluster, &["get", "a/1", "--revision", "2"]), "x\n");
     assert_eq!(cluster.cli(["get", "a/2", "--revision", "2"]).code, 3);
     let recent = "3\tPUT\ta/1\ty\n6\tDELETE\ta/1\n";
-    assert_eq!(ok(&cluster, &["history", "a/1"]), format!("2\tPUT\ta/1\tx\n{recent}"));
+    let without_stamps = || {
+        let line = |line: &str| {
+            let fields: Vec<&str> = line.split('\t').collect();
+            [&fields[..1], &fields[3..]].concat().join("\t") + "\n"
+        };
+        ok(&cluster, &["history", "a/1"]).lines().map(line).collect::<String>()
+    };
+    assert_eq!(without_stamps(), format!("2\tPUT\ta/1\tx\n{recent}"));
 
     assert_eq!(ok(&cluster, &["compact", "4"]), "OK (history starts at revision 4)\n");
-    assert_eq!(ok(&cluster, &["history", "a/1"]), recent);
+    assert_eq!(without_stamps(), recent);
     for read in [["get", "a/1", "--revision", "3"], ["watch", "a/1", "--from-revision", "3"]] {
         let output = cluster.cli(["--json"].iter().chain(&read));
         let error: Value = serde_json::from_str(&output.stderr).unwrap();

@@ -1,5 +1,6 @@
 //! Integration tests with real `raft-kv` and `raft-cli` processes, sockets and files.
 
+mod archive;
 mod as_etcd;
 mod auth;
 mod backup;
@@ -36,6 +37,7 @@ mod startup;
 #[cfg(target_os = "linux")]
 mod terminal;
 mod tls;
+mod undo;
 mod versions;
 mod watches;
 

@@ -23,7 +23,8 @@ const PRELUDE: &str = r#"
 set -euo pipefail
 trap 'kill -KILL 0' EXIT PIPE
 export RAFT_KV_ELECTION_TIMEOUT=1000
-raft-cli() { command raft-cli --timeout 50 "$@"; }
+shopt -s expand_aliases
+alias raft-cli='raft-cli --timeout 50'
 "#;
 
 #[test]

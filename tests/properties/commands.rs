@@ -7,11 +7,12 @@ use crate::tape::Tape;
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use raft_core::store::changes::{ChangeQuery, Moment};
 use raft_core::store::command::{Command, Condition, Outcome, Read, Session, Settings, Write};
 use raft_core::store::range::{KeyRange, Range, SortBy};
 use raft_core::store::txn::{Compare, DEPTH_MAX, Delete, Op, Put, Relation, Target, Txn};
 use raft_core::store::{Budget, Store};
-use raft_core::time::ClusterTime;
+use raft_core::time::{ClusterTime, UnixTime};
 use raft_core::wal::snapshot::{decode, encode};
 
 /// The most commands in one check, because each is followed by work on the whole store.
@@ -171,7 +172,16 @@ fn put(tape: &mut Tape) -> Put {
 
 fn read(tape: &mut Tape) -> Read {
     let revision = (tape.below(2) == 0).then(|| revision(tape));
-    match tape.below(7) {
+    let time = UnixTime(*tape.pick(&[0, 1, u64::MAX]));
+    match tape.below(9) {
+        7 => Read::Usage { prefix: key(tape), since: time },
+        8 => Read::Changes(ChangeQuery {
+            keys: keys(tape),
+            since: *tape.pick(&[None, revision.map(Moment::Revision), Some(Moment::Time(time))]),
+            skip: *tape.pick(&[0, 1, u64::MAX]),
+            until: revision,
+            previous: true,
+        }),
         0 => Read::History { key: key(tape), before: revision },
         1 => Read::Lease { id: lease(tape), keys: true },
         2 => Read::Hash { revision },

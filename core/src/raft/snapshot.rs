@@ -58,13 +58,15 @@ impl Raft {
     /// snapshot can be taken at that index, for example because the latest one already covers it.
     ///
     /// At most `keep_bytes_max` bytes of the entries that it covers are retained. With
-    /// `keeps_for_all`, that includes what any follower lacks, even one that is down.
+    /// `keeps_for_all`, that includes what any follower lacks, even one that is down. It always
+    /// includes the entries after `read`, up to which a reader other than a follower has come.
     pub fn compact(
         &mut self,
         now: Instant,
         applied: Index,
         keep_bytes_max: usize,
         keeps_for_all: bool,
+        read: Option<Index>,
     ) -> Option<SnapshotMeta> {
         let before = self.begin_step(now);
         if applied <= self.snapshot_last().index || applied > self.commit {
@@ -80,8 +82,8 @@ impl Raft {
         let last = EntryId { term: *term, index: applied };
         let meta = SnapshotMeta { last, time: *time, configuration: configuration.clone() };
         self.snapshot = Some(meta.clone());
-        let compacted =
-            self.log.compact(self.compaction_index(applied, keep_bytes_max, keeps_for_all));
+        let index = self.compaction_index(applied, keep_bytes_max, keeps_for_all, read);
+        let compacted = self.log.compact(index);
         self.output.compacted.push(compacted);
         self.configurations.0 = self.configurations.since(self.log.base().index).to_vec();
         before.check(self);
@@ -99,7 +101,13 @@ impl Raft {
     /// A tail of recent entries is retained for followers that are slightly behind. More is
     /// retained for a follower that is catching up after a snapshot: under constant writes it would
     /// otherwise need one snapshot after another and never finish.
-    fn compaction_index(&self, applied: Index, bytes_max: usize, keeps_for_all: bool) -> Index {
+    fn compaction_index(
+        &self,
+        applied: Index,
+        bytes_max: usize,
+        keeps_for_all: bool,
+        read: Option<Index>,
+    ) -> Index {
         let limits = &self.config.limits;
         let is_catching_up = |&(node, p): &(&NodeId, &Progress)| {
             p.snapshot_bytes.is_some() && !p.is_in_snapshot() && !p.is_full && self.is_up(*node)
@@ -108,12 +116,16 @@ impl Raft {
             is_catching_up(it) || (keeps_for_all && it.1.match_index >= self.log.base().index)
         });
         let slowest = catching_up.map(|(_, progress)| progress.match_index).min();
+        let read = read.filter(|read| *read >= self.log.base().index);
         let (mut index, mut entries, mut bytes) = (applied, 0, 0);
         while let Some(entry) = self.log.entry(index) {
             (entries, bytes) = (entries + 1, bytes + entry.size());
             let is_recent = entries <= limits.log_keep_entries && bytes <= limits.log_keep_bytes;
             let is_needed = slowest.is_some_and(|matched| index > matched);
-            let is_kept = is_recent || (is_needed && !self.exceeds_retention_limit(entries, bytes));
+            let is_unread = read.is_some_and(|read| index > read);
+            let is_kept = is_recent
+                || is_unread
+                || (is_needed && !self.exceeds_retention_limit(entries, bytes));
             if !is_kept || bytes > bytes_max {
                 break;
             }

@@ -7,7 +7,7 @@ use crate::raft::message::Payload;
 use crate::replica::Replica;
 use crate::request::Request;
 use crate::store::auth::Caller;
-use crate::store::command::{Command, Write};
+use crate::store::command::Command;
 
 impl Replica {
     /// Checks that `caller` may ask for the status, or change the membership or the leader.
@@ -39,8 +39,7 @@ impl Replica {
         let entries = (self.applied.index.0 + 1..).map_while(|at| self.raft.log().entry(Index(at)));
         entries.take_while(|entry| entry.term < self.raft.term()).any(|entry| {
             let Payload::Command(bytes) = &entry.payload else { return false };
-            Command::peek_key(bytes).is_none()
-                && matches!(Command::decode(bytes), Some(Command { write: Write::Auth(_), .. }))
+            Command::decode_auth(bytes).is_some()
         })
     }
 }

@@ -75,7 +75,9 @@ impl Replica {
     /// while a job applies the entry does not include it.
     fn advance_applied(&mut self, id: EntryId) {
         self.applied = id;
-        self.snapshots.on_applied(LogSize::of(self.raft.log().entry(id.index)));
+        let size = LogSize::of(self.raft.log().entry(id.index));
+        self.snapshots.on_applied(size);
+        self.note_page_end(size);
         self.hash_if_at_target();
     }
 

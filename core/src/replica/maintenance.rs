@@ -3,7 +3,6 @@
 
 use crate::fair::Accounts;
 use crate::id::{EntryId, Term};
-use crate::raft::message::Payload;
 use crate::replica::{PeerBody, Replica};
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Settings, Write};
@@ -58,8 +57,7 @@ impl Replica {
 
     /// Proposes a command of the leader itself. Returns `None` if it has to be tried again.
     pub(super) fn propose_own(&mut self, write: Write) -> Option<EntryId> {
-        let command = Command { session: None, write, caller: Caller::Node };
-        self.raft.propose(self.now, Payload::Command(command.encode())).ok()
+        self.propose(Command::of(Caller::Node, None, write)).ok()
     }
 
     fn next_settings(&mut self) -> Option<Write> {
@@ -78,6 +76,7 @@ impl Replica {
     pub(super) fn note_applied(&mut self, id: EntryId, command: &Command) {
         match command.write {
             Write::Tick | Write::RenewAll => self.ticks.on_applied(id, self.raft.term()),
+            Write::RecordBackup(record) => self.state_checks.on_backup(record),
             // A client that compacts wants the memory back, whatever that means for watches.
             Write::Compact { revision }
                 if command.session.is_some() || command.caller != Caller::Node =>

@@ -11,6 +11,7 @@ use crate::id::{Revision, Ticket};
 use crate::replica::Replica;
 use crate::replica::jobs::{Built, Job, Query};
 use crate::replica::requests::OVERLOADED;
+use crate::store::command::Read;
 use crate::store::{Budget, ReadError};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -153,8 +154,10 @@ impl Replica {
 
     fn run_inline(&mut self, Deferred { query, flow, .. }: &Deferred) -> Result<Built, ReadError> {
         let before = self.work_done;
-        let result =
-            self.within_budget(|this, budget| query.run(&this.store, &this.config.limits, budget));
+        let result = self.within_budget(|this, budget| match query {
+            Query::Read(caller, Read::Log { after }) => this.read_log(caller, *after, budget),
+            query => query.run(&this.store, &this.config.limits, budget),
+        });
         self.queries.add_work(*flow, self.work_done - before);
         result
     }

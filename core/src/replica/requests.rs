@@ -100,7 +100,7 @@ impl Replica {
                         Some(_),
                         Origin::Client(..),
                     ) => {
-                        let command = Command { session, write, caller };
+                        let command = Command::of(caller, session, write);
                         self.submit_write(origin, command, count_replicas);
                     }
                     // A write is forwarded at most one hop. Membership changes and transfers are
@@ -147,7 +147,7 @@ impl Replica {
         }
         match request {
             Request::Write { session, write, count_replicas } => {
-                self.submit_write(origin, Command { session, write, caller }, count_replicas);
+                self.submit_write(origin, Command::of(caller, session, write), count_replicas);
             }
             Request::Change { change, .. } => match self.raft.change(self.now, &change) {
                 Ok((id, preview)) => self.pending.add_change(id, origin, preview),

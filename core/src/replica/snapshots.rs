@@ -181,7 +181,8 @@ impl Replica {
         } else {
             let keep_bytes_max = self.retained_bytes_max();
             self.snapshots.sending_since = None;
-            self.raft.compact(self.now, self.applied.index, keep_bytes_max, !should_save)
+            let archived = self.store.backups().continuous.map(|record| record.index);
+            self.raft.compact(self.now, self.applied.index, keep_bytes_max, !should_save, archived)
         };
         let Some(meta) = meta else { return };
         self.drop_snapshot();

@@ -13,15 +13,17 @@
 //! member that misses a message takes part in the next check.
 
 use crate::error::Error;
-use crate::id::{Incarnation, Index, NodeId};
+use crate::id::{Incarnation, Index, NodeId, Revision};
 use crate::raft::event::Event;
 use crate::raft::readiness::NotReady;
 use crate::replica::jobs::Job;
 use crate::replica::{PeerBody, Replica};
 use crate::request::{StateCheckResult, StateCheckStatus};
+use crate::store::backups::BackupRecord;
 use crate::time::{ClusterTime, Instant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The cluster version from which all members take part in checks, and compute the same hash.
 const CLUSTER_VERSION: u32 = 2;
@@ -31,6 +33,9 @@ const PERIODIC_SPACING: u32 = 100;
 
 /// The same for checks that a member has requested: 5 % of a core.
 const REQUESTED_SPACING: u32 = 20;
+
+/// The time between checks while an archive grows, unless a hash takes too long for that.
+const ARCHIVED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Identifies a state check. Only hashes of the same check are compared, because a store can go bad
 /// between two checks of the same entry.
@@ -87,9 +92,22 @@ pub(super) struct StateChecks {
     poll_at: Instant,
     /// Whether a follower has requested a check since the last one began.
     is_requested: bool,
+    /// The last hash of this node that a quorum has confirmed, with its entry.
+    pub(super) confirmed: Option<(Index, u32)>,
+    /// The revision that an archiver has last reported, and the store's when the last check began.
+    archived_revision: Revision,
+    checked_revision: Revision,
 }
 
 impl StateChecks {
+    /// An archive stores the hashes to verify its replay, so checks are more frequent while it
+    /// grows.
+    pub(super) fn on_backup(&mut self, record: BackupRecord) {
+        if record.is_continuous {
+            self.archived_revision = record.revision;
+        }
+    }
+
     pub(super) fn is_hashing(&self) -> bool {
         self.hashing.is_some()
     }
@@ -118,6 +136,8 @@ impl Replica {
         let hash_time = self.store.hash_time();
         let spacing = if is_wanted || checks.is_requested {
             hash_time * REQUESTED_SPACING
+        } else if checks.archived_revision.min(self.store.revision()) > checks.checked_revision {
+            ARCHIVED_INTERVAL.min(interval).max(hash_time * PERIODIC_SPACING)
         } else {
             interval.max(hash_time * PERIODIC_SPACING)
         };
@@ -158,7 +178,7 @@ impl Replica {
     fn start_state_check(&mut self, check: StateCheckId) {
         let checks = &mut self.state_checks;
         (checks.target, checks.started_at) = (Some(check), Some(self.now));
-        checks.is_requested = false;
+        (checks.is_requested, checks.checked_revision) = (false, self.store.revision());
         self.hash_if_at_target();
     }
 
@@ -209,6 +229,7 @@ impl Replica {
         match agreed {
             Some(hash) if hash == own.hash => {
                 (checks.result, checks.verified_index) = (StateCheckResult::Verified, index);
+                checks.confirmed = Some((index, hash));
             }
             Some(_) => {
                 (checks.result, checks.target) = (StateCheckResult::Diverged, None);

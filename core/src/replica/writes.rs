@@ -13,7 +13,7 @@
 
 use crate::error::Error;
 use crate::fair::{FairQueue, Flow};
-use crate::id::{NodeId, Ticket};
+use crate::id::{EntryId, NodeId, Ticket};
 use crate::raft::message::Payload;
 use crate::replica::pending::{Origin, PendingForward, Slot};
 use crate::replica::{PeerBody, Replica};
@@ -189,6 +189,12 @@ impl Replica {
         }
     }
 
+    /// As leader, appends `command` to the log with the current time.
+    pub(super) fn propose(&mut self, command: Command) -> Result<EntryId, Error> {
+        let command = Command { time: self.wall_clock, ..command };
+        self.raft.propose(self.now, Payload::Command(command.encode()))
+    }
+
     fn start_write(&mut self, Waiting { origin, command, count_replicas, slot, .. }: Waiting) {
         match (self.raft.leader(), origin) {
             (Some(leader), _) if leader == self.config.id => {
@@ -196,13 +202,13 @@ impl Replica {
                     return self.respond(origin, Err(Error::DiskFull));
                 }
                 self.pace(slot.lane, &command.write);
-                match self.raft.propose(self.now, Payload::Command(command.encode())) {
+                match self.propose(command) {
                     Ok(id) => self.pending.add_write(id, origin, count_replicas, slot),
                     Err(error) => self.respond(origin, Err(error)),
                 }
             }
             (Some(leader), Origin::Client(ticket, flow)) if command.session.is_some() => {
-                let Command { session, write, caller } = command;
+                let Command { session, write, caller, .. } = command;
                 let ticket = self.pending.add_forward(PendingForward {
                     ticket,
                     flow,

@@ -2,7 +2,10 @@
 
 use crate::binary;
 use crate::error::Error;
+use crate::raft::message::Entry;
 use crate::request::Reply;
+use crate::store::changes::StampedChange;
+use crate::store::command::History;
 use crate::store::range::Item;
 use crate::store::txn::{OpResult, TxnResult};
 
@@ -32,7 +35,11 @@ impl ReplySize {
     }
 
     fn add_items(&mut self, items: &[Item]) {
-        for bytes in items.iter().map(Item::size) {
+        self.add_each(items.iter().map(Item::size));
+    }
+
+    fn add_each(&mut self, sizes: impl Iterator<Item = usize>) {
+        for bytes in sizes {
             self.add(bytes);
             self.largest_item_bytes = self.largest_item_bytes.max(bytes);
         }
@@ -57,7 +64,17 @@ impl Reply {
     pub fn size(&self) -> ReplySize {
         let mut size = ReplySize::default();
         match self {
-            Self::History(history) => size.add_items(&history.items),
+            Self::History(History { items, stamps, .. }) => {
+                size.add_each(items.iter().zip(stamps).map(|(item, it)| item.size() + it.size()));
+            }
+            Self::Changes(page) => size.add_each(page.changes.iter().map(StampedChange::size)),
+            Self::Usage(usage) => {
+                let parts = usage.parts.iter().chain([&usage.total]);
+                parts.for_each(|part| size.add(part.prefix.len() + RESULT_BYTES));
+            }
+            Self::Log(page) => {
+                size.add_each(page.segment.iter().flat_map(|it| &it.entries).map(Entry::size));
+            }
             Self::Range(range) => size.add_items(&range.items),
             Self::Txn(txn) => size.add_txn(txn),
             Self::Lease(lease) => lease.keys.iter().for_each(|key| size.add(key.len() + 4)),

@@ -100,6 +100,13 @@ impl Secret {
         Self(Bytes::copy_from_slice(bytes.as_ref()))
     }
 
+    /// Replaces a key for tokens with a placeholder. An empty key is a missing one, and stays so.
+    fn withhold(&mut self) {
+        if !self.0.is_empty() {
+            *self = Self::new("withheld");
+        }
+    }
+
     /// The secret itself.
     pub fn expose(&self) -> &[u8] {
         &self.0
@@ -200,6 +207,17 @@ impl AuthChange {
             _ => 0,
         };
         keys + self.field_lengths().iter().sum::<usize>()
+    }
+
+    /// This change as a backup has it: without the key for tokens, but with the same effect on all
+    /// other state. `None` if it has no such key.
+    pub fn without_token_key(&self) -> Option<Self> {
+        let mut change = self.clone();
+        let (Self::Enable { token_key } | Self::SupplyTokenKey { token_key }) = &mut change else {
+            return None;
+        };
+        token_key.withhold();
+        Some(change)
     }
 
     /// Checks the lengths of the names and secrets. All else is checked after the caller's
@@ -336,6 +354,11 @@ impl Auth {
     /// backup. That would let its readers forge tokens.
     pub(super) fn discard_token_key(&mut self) {
         self.token_key = self.is_enabled().then(Secret::default);
+    }
+
+    /// Whoever has the key can forge any user's token, so it never leaves the nodes.
+    pub(super) fn withhold_token_key(&mut self) {
+        self.token_key.iter_mut().for_each(Secret::withhold);
     }
 
     /// A number that starts at 0 and grows with every change, including `Enable`.

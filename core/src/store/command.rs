@@ -10,10 +10,14 @@ use crate::error::Error;
 use crate::id::{ClientId, Index, LeaseId, Revision, Sequence};
 use crate::store::alarm::Alarm;
 use crate::store::auth::{AuthChange, AuthQuery, Caller};
+use crate::store::backups::BackupRecord;
+use crate::store::changes::ChangeQuery;
 use crate::store::lease::TTL_MAX;
 use crate::store::range::{Item, KeyRange, Range};
+use crate::store::stamp::Stamp;
 use crate::store::txn::{Shape, Txn, TxnOutcome, check_key, check_keys};
 use crate::text;
+use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
 /// The highest cluster version that this build supports. Version 1 has all current
@@ -79,6 +83,8 @@ pub enum Write {
     Raise(Alarm),
     /// Ends an alarm, if it is raised.
     Disarm(Alarm),
+    /// Records that a backup is stored.
+    RecordBackup(BackupRecord),
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -133,6 +139,23 @@ pub enum Read {
     },
     /// Describes users or roles.
     Auth(AuthQuery),
+    /// Reads one page of the retained changes to a range, with their times and authors.
+    Changes(ChangeQuery),
+    /// Measures the keys under a prefix, folder by folder.
+    Usage {
+        /// The prefix.
+        #[serde(with = "text")]
+        prefix: Bytes,
+        /// Count the writes after this time.
+        #[serde(default)]
+        since: UnixTime,
+    },
+    /// Reads one page of the applied log, for continuous backup. The replica answers it.
+    Log {
+        /// Start after this entry. By default the page has no entries.
+        #[serde(default)]
+        after: Option<Index>,
+    },
 }
 
 /// What applying a [`Write`] did. It is small, because sessions cache it.
@@ -162,6 +185,9 @@ pub enum Outcome {
 pub struct History {
     /// The versions, newest first. A delete has no value, and version 0.
     pub items: Vec<Item>,
+    /// The time and the author of each of the `items`.
+    #[serde(default)]
+    pub stamps: Vec<Stamp>,
     /// The cursor for the next page, if any.
     pub next: Option<Revision>,
     /// The lowest readable revision. Versions that were replaced by then are gone.
@@ -190,7 +216,7 @@ pub struct StoreHash {
     pub hash: u32,
 }
 
-/// The payload of a log entry: a write, its session and its caller.
+/// The payload of a log entry: a write, with its session, its caller and its time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     /// The session that deduplicates retries, if any.
@@ -199,12 +225,19 @@ pub struct Command {
     pub write: Write,
     /// Who sent the write.
     pub caller: Caller,
+    /// The leader's wall clock when it proposed the command, or 0 if it has none.
+    pub time: UnixTime,
 }
 
 impl Command {
     /// Creates the command of an anonymous caller.
     pub fn new(session: Option<Session>, write: Write) -> Self {
-        Self { session, write, caller: Caller::Anonymous }
+        Self::of(Caller::Anonymous, session, write)
+    }
+
+    /// Creates a command that has no time yet.
+    pub fn of(caller: Caller, session: Option<Session>, write: Write) -> Self {
+        Self { session, write, caller, time: UnixTime(0) }
     }
 }
 
@@ -223,6 +256,7 @@ impl Write {
             | Self::Configure(_)
             | Self::Raise(_)
             | Self::Disarm(_)
+            | Self::RecordBackup(_)
             | Self::Auth(_) => 1,
         }
     }
@@ -265,7 +299,7 @@ impl Write {
                 invalid("the time to live is too long; use at most 9000000000 seconds")
             }
             Self::Compact { .. } | Self::Grant { .. } | Self::Raise(_) | Self::Disarm(_) => Ok(()),
-            Self::KeepAlive { .. } | Self::Revoke { .. } => Ok(()),
+            Self::KeepAlive { .. } | Self::Revoke { .. } | Self::RecordBackup(_) => Ok(()),
             Self::Tick | Self::RenewAll | Self::Configure(_) | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")
             }
@@ -296,11 +330,14 @@ impl Read {
     /// The total length of all keys and values in bytes.
     pub fn size(&self) -> usize {
         match self {
-            Self::History { key, .. } => key.len(),
-            Self::Range(Range { keys, .. }) => keys.size(),
+            Self::History { key, .. } | Self::Usage { prefix: key, .. } => key.len(),
+            Self::Range(Range { keys, .. }) | Self::Changes(ChangeQuery { keys, .. }) => {
+                keys.size()
+            }
             Self::Txn(txn) => txn.size(),
             Self::Auth(AuthQuery::User(name) | AuthQuery::Role(name)) => name.len(),
             Self::Lease { .. } | Self::Leases | Self::Hash { .. } | Self::Auth(_) => 0,
+            Self::Log { .. } => 0,
         }
     }
 
@@ -312,13 +349,15 @@ impl Read {
     pub fn validate(&self) -> Result<(), Error> {
         match self {
             Self::History { key, .. } => check_key(key),
-            Self::Range(Range { keys, .. }) => check_keys(keys),
+            Self::Range(Range { keys, .. }) | Self::Changes(ChangeQuery { keys, .. }) => {
+                check_keys(keys)
+            }
             Self::Txn(txn) if txn.is_read_only() => txn.validate(),
             Self::Txn(_) => Err(Error::Invalid {
                 reason: "the transaction has puts or deletes; send it as a write".to_owned(),
             }),
             Self::Lease { .. } | Self::Leases | Self::Hash { .. } => Ok(()),
-            Self::Auth(_) => Ok(()),
+            Self::Auth(_) | Self::Usage { .. } | Self::Log { .. } => Ok(()),
         }
     }
 

@@ -34,11 +34,19 @@ impl Digest {
             Write::Auth(AuthChange::Enable { .. }) => {
                 hash(&Write::Auth(AuthChange::Enable { token_key: Secret::default() }))
             }
+            // A backup has the digest, and must say nothing about the key.
+            Write::Auth(AuthChange::SupplyTokenKey { .. }) => {
+                hash(&Write::Auth(AuthChange::SupplyTokenKey { token_key: Secret::default() }))
+            }
             write => hash(write),
         };
         let is_administrative = matches!(
             write,
-            Write::Auth(_) | Write::Compact { .. } | Write::Raise(_) | Write::Disarm(_)
+            Write::Auth(_)
+                | Write::Compact { .. }
+                | Write::Raise(_)
+                | Write::Disarm(_)
+                | Write::RecordBackup(_)
         );
         Self { is_administrative, hash }
     }

@@ -144,7 +144,11 @@ impl Store {
     }
 
     /// Bisects for the first revision from `from` on that `holds` for, or else the current one.
-    fn first_revision(&self, from: Revision, holds: impl Fn(Revision) -> bool) -> Revision {
+    pub(super) fn first_revision(
+        &self,
+        from: Revision,
+        holds: impl Fn(Revision) -> bool,
+    ) -> Revision {
         let (mut low, mut high) = (from, self.revision());
         while low < high {
             let middle = Revision(low.0.midpoint(high.0));

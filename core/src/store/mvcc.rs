@@ -15,6 +15,7 @@ use crate::id::{LeaseId, Revision};
 use crate::store::failure::Failure;
 use crate::store::key::Key;
 use crate::store::range::Item;
+use crate::store::stamp::Stamp;
 use crate::store::value::Value;
 use crate::time::ClusterTime;
 use defragment::Defragmenter;
@@ -80,6 +81,9 @@ pub(crate) struct Version {
     pub(crate) version: u64,
     /// [`LeaseId::NONE`] if the key has no lease.
     pub(crate) lease: LeaseId,
+    /// A snapshot stores it at the end of the [part](super::state::Part), and etcd's hash omits it.
+    #[serde(skip)]
+    pub(crate) stamp: Stamp,
 }
 
 impl Version {
@@ -96,6 +100,11 @@ impl Version {
             version: self.version,
             lease: Some(self.lease).filter(|lease| *lease != LeaseId::NONE),
         }
+    }
+
+    /// The length of the key and the value in bytes.
+    pub(crate) fn data_bytes(&self) -> usize {
+        self.key.as_bytes().len() + self.value.as_ref().map_or(0, |value| value.len())
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -278,6 +287,7 @@ impl Mvcc {
         key: Key,
         value: Option<Value>,
         lease: LeaseId,
+        stamp: Stamp,
         time: ClusterTime,
     ) -> (Key, Option<Arc<Version>>) {
         let position = self.next;
@@ -290,7 +300,7 @@ impl Mvcc {
                 None => (position.revision, 1),
             };
             let key = key.clone();
-            let version = Version { key, value, position, create_revision, version, lease };
+            let version = Version { key, value, position, create_revision, version, lease, stamp };
             new.insert(Arc::new(version)).clone()
         });
         let new = new.expect("insert_with has called the closure");

@@ -17,7 +17,7 @@ use crate::store::txn::{Op, Put};
 /// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
 /// headers of allocations, and an entry in the index of leases. The rest is for its tombstone,
 /// because one command can delete all keys before any of them is freed.
-const KEY_OVERHEAD_BYTES: u64 = 256;
+pub(super) const KEY_OVERHEAD_BYTES: u64 = 256;
 
 /// What a lease counts for, in bytes.
 const LEASE_BYTES: u64 = 128;

@@ -48,7 +48,7 @@ impl Store {
     ) -> Result<History, ReadError> {
         let compact_revision = self.compact_revision();
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
-        let mut next = self.mvcc.index().get(&Key::new(key));
+        let (mut next, mut stamps) = (self.mvcc.index().get(&Key::new(key)), Vec::new());
         if let Some((newest, before)) = next.zip(before) {
             let at = Position::start_of(before).max(Position::after(compact_revision));
             next = self.mvcc.version_at(newest, at, budget)?;
@@ -63,10 +63,11 @@ impl Store {
             if is_shown && !page.push(version.item(false), budget) {
                 break;
             }
+            stamps.resize(page.items.len(), version.stamp.clone());
             next = self.mvcc.previous(version).filter(|_| !is_oldest);
         }
         let next = page.items.last().filter(|_| page.is_cut).map(|last| last.mod_revision);
-        Ok(History { items: page.items, next, compact_revision })
+        Ok(History { items: page.items, stamps, next, compact_revision })
     }
 
     pub(crate) fn lease_info(

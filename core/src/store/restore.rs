@@ -1,13 +1,15 @@
 //! Prepares a store for a new cluster: from a backup, or from the history of another database.
 //! Also lists the content of a store for another database.
 
-use crate::id::{LeaseId, Revision};
+use crate::id::{Incarnation, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::auth::Auth;
+use crate::store::backups::Backups;
 use crate::store::key::Key;
 use crate::store::lease::{TTL_MAX, TTL_MIN};
 use crate::store::mvcc::{Position, Version};
 use crate::store::range::Item;
+use crate::store::stamp::Stamp;
 use crate::time::ClusterTime;
 use std::sync::Arc;
 
@@ -26,18 +28,28 @@ impl Store {
     /// Every lease gets its whole time to live again, so that its holder can find the new cluster.
     /// Unless `bump` is 0, the revision grows by `bump` and the history before it is compacted,
     /// which makes watchers list again. Keys keep their revisions and versions, and sessions still
-    /// deduplicate the writes that the store includes. The old cluster's alarms end.
+    /// deduplicate the writes that the store includes. The old cluster's alarms end,
+    /// and its backups do not count. `parent` is its cluster incarnation, if that is known.
     ///
     /// Returns `None` if the revision would come within a factor of two of its maximum.
-    pub fn restored(mut self, bump: u64) -> Option<Self> {
+    pub fn restored(mut self, bump: u64, parent: Incarnation) -> Option<Self> {
         let revision = self.revision().0.checked_add(bump).filter(|it| *it <= REVISION_MAX / 2)?;
         if bump > 0 {
             self.mvcc.skip_to(Revision(revision));
+            // The new history need not inherit the mistake of a clock that was far ahead.
+            self.stamps.current.time = self.stamps.proposed_at;
         }
         self.leases.renew_all();
         self.auth.discard_token_key();
         self.alarms.clear();
+        self.backups = Backups::default();
+        self.ancestor = self.ancestor.or((parent != Incarnation::UNKNOWN).then_some(parent));
         Some(self)
+    }
+
+    /// Replaces the key that signs tokens with a placeholder, for a backup.
+    pub fn withhold_token_key(&mut self) {
+        self.auth.withhold_token_key();
     }
 
     /// Every version and delete that a read or a watch can still see, in the order of writing.
@@ -105,7 +117,9 @@ impl Import {
         self.next = position.next();
         let (key, value) = (Key::new(&key), value.map(Into::into));
         let lease = lease.unwrap_or(LeaseId::NONE);
-        let new = Arc::new(Version { key, value, position, create_revision, version, lease });
+        let stamp = Stamp::default();
+        let new =
+            Arc::new(Version { key, value, position, create_revision, version, lease, stamp });
         self.store.mvcc.restore_revision(mod_revision);
         self.store.restore_change(new, ClusterTime::default())
     }
@@ -134,7 +148,6 @@ impl Import {
 mod tests {
     use super::*;
     use crate::id::Index;
-    use crate::store::auth::Caller;
     use crate::store::command::{Command, Condition, Write};
     use crate::store::state::{Builder, Cursor};
 
@@ -159,7 +172,7 @@ mod tests {
     }
 
     fn apply(store: &mut Store, second: u64, write: Write) {
-        let command = Command { session: None, write, caller: Caller::Anonymous };
+        let command = Command::new(None, write);
         store.apply(Index(second), ClusterTime(second * 1_000_000), &command).1.unwrap();
     }
 
@@ -217,7 +230,7 @@ mod tests {
     fn restore_bumps_the_revision_and_restarts_leases() {
         let mut store = imported();
         (1..=4).for_each(|second| apply(&mut store, second, Write::Tick));
-        let mut restored = store.clone().restored(1_000).unwrap();
+        let mut restored = store.clone().restored(1_000, Incarnation::UNKNOWN).unwrap();
         assert!(restored.items().eq(store.items()));
         let revision = Revision(store.revision().0 + 1_000);
         assert_eq!((restored.revision(), restored.compact_revision()), (revision, revision));
@@ -229,7 +242,10 @@ mod tests {
         apply(&mut restored, 10, Write::Tick);
         assert_eq!(restored.get(b"b"), None);
 
-        assert_eq!(store.clone().restored(0).unwrap().compact_revision(), Revision(9));
-        assert_eq!(store.restored(u64::MAX), None);
+        assert_eq!(
+            store.clone().restored(0, Incarnation::UNKNOWN).unwrap().compact_revision(),
+            Revision(9)
+        );
+        assert_eq!(store.restored(u64::MAX, Incarnation::UNKNOWN), None);
     }
 }

@@ -5,17 +5,20 @@
 
 use crate::binary;
 use crate::checksum::crc32;
-use crate::id::{ClaimId, ClientId, Index, LeaseId, Revision};
+use crate::id::{ClaimId, ClientId, Incarnation, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::alarm::Alarm;
 use crate::store::auth::Auth;
+use crate::store::backups::Backups;
 use crate::store::command::Settings;
 use crate::store::key::Key;
 use crate::store::lease::{Lease, LeaseClock, Leases};
 use crate::store::mvcc::{Mvcc, Position, Version};
 use crate::store::session::{CachedResponse, Sessions};
-use crate::time::ClusterTime;
-use serde::{Deserialize, Serialize};
+use crate::store::stamp::Stamp;
+use crate::time::{ClusterTime, UnixTime};
+use serde::ser::SerializeTuple as _;
+use serde::{Deserialize, Serialize, Serializer};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,20 +72,49 @@ pub(crate) enum Part {
     BcryptCost(u32),
     /// In ascending order, between the quota and the keys.
     Alarm(Alarm),
+    /// It follows the quota, unless all its fields are unset.
+    Provenance(Provenance),
+}
+
+/// The store's times, [`Store::backups`] and [`Store::ancestor`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Provenance {
+    wall_time: UnixTime,
+    proposed_at: UnixTime,
+    backups: Backups,
+    ancestor: Option<Incarnation>,
 }
 
 impl Part {
     /// The total length of the part's keys and values in bytes.
     pub(crate) fn data_bytes(&self) -> usize {
-        let bytes = |it: &Version| {
-            it.key.as_bytes().len() + it.value.as_ref().map_or(0, |value| value.len())
-        };
         match self {
-            Self::Key(version) => bytes(version),
-            Self::Change { new, base, .. } => bytes(new) + base.as_deref().map_or(0, bytes),
             Self::Claim(key, _) => key.as_bytes().len(),
-            _ => 0,
+            _ => self.versions().map(Version::data_bytes).sum(),
         }
+    }
+
+    fn versions(&self) -> impl Iterator<Item = &Version> {
+        let (first, second) = match self {
+            Self::Key(version) => (Some(&**version), None),
+            Self::Change { new, base, .. } => (Some(&**new), base.as_deref()),
+            _ => (None, None),
+        };
+        first.into_iter().chain(second)
+    }
+}
+
+/// A part as a snapshot stores it: followed by the stamps of its versions, if any has one.
+pub(crate) struct Stored(pub(crate) Part);
+
+impl Serialize for Stored {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let stamps = || self.0.versions().map(|version| &version.stamp);
+        let count = if stamps().all(|it| *it == Stamp::default()) { 0 } else { stamps().count() };
+        let mut fields = serializer.serialize_tuple(1 + count)?;
+        fields.serialize_element(&self.0)?;
+        stamps().take(count).try_for_each(|stamp| fields.serialize_element(stamp))?;
+        fields.end()
     }
 }
 
@@ -92,6 +124,7 @@ pub(crate) enum Cursor {
     #[default]
     Start,
     Quota,
+    Provenance,
     Alarm(Alarm),
     Key(Key),
     Change(Position),
@@ -128,11 +161,22 @@ impl Store {
         let quota = self.quota.filter(|_| *cursor == Cursor::Start);
         let quota = quota.map(|bytes| (Cursor::Quota, Some(Part::Quota(bytes))));
 
+        let provenance = Provenance {
+            wall_time: self.wall_time(),
+            proposed_at: self.stamps.proposed_at,
+            backups: self.backups,
+            ancestor: self.ancestor,
+        };
+        let provenance = (*cursor < Cursor::Provenance && provenance != Provenance::default())
+            .then_some((Cursor::Provenance, Some(Part::Provenance(provenance))));
+
         let passed = self.alarms().take_while(|it| Cursor::Alarm(*it) <= *cursor).count();
         let alarms =
             self.alarms().skip(passed).map(|it| (Cursor::Alarm(it), Some(Part::Alarm(it))));
         let keys = match cursor {
-            Cursor::Start | Cursor::Quota | Cursor::Alarm(_) => Some(index.iter()),
+            Cursor::Start | Cursor::Quota | Cursor::Provenance | Cursor::Alarm(_) => {
+                Some(index.iter())
+            }
             Cursor::Key(last) => Some(index.iter_after(Some(last))),
             _ => None,
         };
@@ -141,9 +185,11 @@ impl Store {
         });
 
         let changes = match cursor {
-            Cursor::Start | Cursor::Quota | Cursor::Alarm(_) | Cursor::Key(_) => {
-                Some(history.iter_from(&Position::start_of(compacted)))
-            }
+            Cursor::Start
+            | Cursor::Quota
+            | Cursor::Provenance
+            | Cursor::Alarm(_)
+            | Cursor::Key(_) => Some(history.iter_from(&Position::start_of(compacted))),
             Cursor::Change(last) => Some(history.iter_after(Some(last))),
             _ => None,
         };
@@ -180,16 +226,17 @@ impl Store {
             .claims
             .iter_after(last_claim)
             .map(|(key, id)| (Cursor::Claim(key.clone()), Some(Part::Claim(key.clone(), *id))));
-        let data = quota.into_iter().chain(alarms).chain(keys).chain(changes).chain(leases);
-        data.chain(sessions).chain(auth).chain(cost).chain(claims)
+        let data = quota.into_iter().chain(provenance).chain(alarms).chain(keys).chain(changes);
+        data.chain(leases).chain(sessions).chain(auth).chain(cost).chain(claims)
     }
 
     /// The CRC-32 of the encoded header and parts, with each value replaced by its length and its
     /// checksum. All builds that support the current cluster version must compute the same value.
+    /// The key for tokens does not count, so a backup has the same hash as its cluster.
     ///
-    /// To detect damage in memory, it recomputes some checksums. [`SCRUB_ROUNDS`] consecutive
+    /// To detect damage in memory, it recomputes some checksums. Sixteen consecutive
     /// values of `round` cover all. `round` does not affect the result for an intact store.
-    pub(crate) fn state_hash(&self, round: u64) -> u32 {
+    pub fn state_hash(&self, round: u64) -> u32 {
         let append = |it: &Version, block: &mut Vec<u8>| {
             let value = it.value.as_ref().map(|value| {
                 let is_due = u64::from(value.checksum) % SCRUB_ROUNDS == round % SCRUB_ROUNDS;
@@ -199,6 +246,7 @@ impl Store {
                 &(&it.key, value, it.position, it.create_revision, it.version, it.lease),
                 block,
             );
+            binary::append(&it.stamp, block);
         };
         let (mut hash, mut block) = (0, binary::encode(&[], &self.header()));
         for part in self.parts() {
@@ -207,6 +255,10 @@ impl Store {
                 Part::Change { new, time, base } => {
                     binary::append(&time, &mut block);
                     base.iter().chain([&new]).for_each(|version| append(version, &mut block));
+                }
+                Part::Auth(mut auth) => {
+                    auth.withhold_token_key();
+                    binary::append(&Part::Auth(auth), &mut block);
                 }
                 part => binary::append(&part, &mut block),
             }
@@ -278,6 +330,7 @@ impl Builder {
     pub(crate) fn push(&mut self, part: Part) -> bool {
         let cursor = match &part {
             Part::Quota(_) => Cursor::Quota,
+            Part::Provenance(_) => Cursor::Provenance,
             Part::Alarm(alarm) => Cursor::Alarm(*alarm),
             Part::Key(version) => Cursor::Key(version.key.clone()),
             Part::Change { new, .. } => Cursor::Change(new.position),
@@ -294,6 +347,13 @@ impl Builder {
         match part {
             Part::BcryptCost(cost) => self.store.auth.bcrypt_cost.replace(cost).is_none(),
             Part::Quota(bytes) => self.store.quota.replace(bytes).is_none(),
+            Part::Provenance(provenance) => {
+                let Provenance { wall_time, proposed_at, backups, ancestor } = provenance;
+                (self.store.stamps.current.time, self.store.stamps.proposed_at) =
+                    (wall_time, proposed_at);
+                (self.store.backups, self.store.ancestor) = (backups, ancestor);
+                provenance != Provenance::default()
+            }
             Part::Alarm(alarm) => self.store.raise(alarm).is_ok(),
             Part::Key(version) => self.push_base(version),
             Part::Change { new, time, base } => {
@@ -318,6 +378,26 @@ impl Builder {
         }
     }
 
+    /// Adds the next [`Stored`] part. Returns `false` if it is malformed, invalid or out of order.
+    pub(crate) fn push_encoded(&mut self, bytes: &[u8]) -> bool {
+        let Ok((mut part, mut stamps)) = postcard::take_from_bytes(bytes) else { return false };
+        let versions = match &mut part {
+            _ if stamps.is_empty() => return self.push(part),
+            Part::Key(version) => [Some(version), None],
+            Part::Change { new, base, .. } => [Some(new), base.as_mut()],
+            _ => return false,
+        };
+        for version in versions.into_iter().flatten() {
+            let Ok(((time, author), rest)) = postcard::take_from_bytes(stamps) else {
+                return false;
+            };
+            let author = Option::map(author, |author| self.store.stamps.share(author));
+            (Arc::make_mut(version).stamp, stamps) = (Stamp { time, author }, rest);
+        }
+        let has_stamp = part.versions().any(|version| version.stamp != Stamp::default());
+        has_stamp && stamps.is_empty() && self.push(part)
+    }
+
     /// Adds the next encoded part of a snapshot of raft-kv 0.2. Its sessions have no digests, so
     /// they count as evicted: a retry is rejected, and never applied twice.
     pub(crate) fn push_legacy(&mut self, part: &[u8]) -> bool {
@@ -326,8 +406,7 @@ impl Builder {
             let start = postcard::from_bytes::<(ClientId, Index)>(session);
             return start.map(|(_, last_used)| self.store.sessions.mark_evicted(last_used)).is_ok();
         }
-        let Ok((part, [])) = postcard::take_from_bytes(part) else { return false };
-        self.push(part)
+        self.push_encoded(part)
     }
 
     fn push_base(&mut self, version: Arc<Version>) -> bool {

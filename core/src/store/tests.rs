@@ -428,5 +428,5 @@ fn alarms_are_bounded_and_survive_a_snapshot_but_not_a_restore() {
     }
     let copy = copy.finish();
     assert_eq!((copy.alarms().count(), copy.len()), (alarm::ALARMS_MAX, 1));
-    assert_eq!(copy.restored(0).unwrap().alarms().count(), 0);
+    assert_eq!(copy.restored(0, Default::default()).unwrap().alarms().count(), 0);
 }

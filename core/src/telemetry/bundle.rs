@@ -3,7 +3,8 @@
 
 use crate::id::NodeId;
 use crate::request::Status;
-use crate::telemetry::history::{NodeHistory, UnixTime};
+use crate::telemetry::history::NodeHistory;
+use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
 /// The value of [`Bundle::format`] that this build writes.

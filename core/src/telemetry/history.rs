@@ -7,14 +7,9 @@ use crate::raft::disk::DiskHealth;
 use crate::raft::event::Event;
 use crate::raft::readiness::NotReady;
 use crate::request::Status;
+use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-
-/// A reading of one machine's wall clock, in microseconds since 1970 (UTC). The core never acts on
-/// it: wall clocks can jump, and they differ between machines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct UnixTime(pub u64);
 
 /// A node's history, or the part of it that is new or has changed since a [`Cursor`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,18 +18,28 @@ impl Snapshot {
     ///
     /// If another version has written the command.
     pub fn apply(&mut self, entry: &Entry) -> Result<(), Unsupported> {
+        self.apply_decoded(entry, command_of(entry)?.as_ref());
+        Ok(())
+    }
+
+    /// Like [`Snapshot::apply`], with the entry's decoded command.
+    pub(crate) fn apply_decoded(&mut self, entry: &Entry, command: Option<&Command>) {
         self.meta.advance(entry);
-        if let Payload::Command(bytes) = &entry.payload {
-            let unknown = Unsupported { found: VERSION.into(), supported: VERSION.into() };
-            let command = Command::decode(bytes).ok_or(unknown)?;
+        if let Some(command) = command {
             // The result is for the client. A rejected write leaves the store consistent.
-            let _ = self.store.apply(self.meta.last.index, entry.time, &command);
+            let _ = self.store.apply(self.meta.last.index, entry.time, command);
             while self.store.has_garbage(Revision(u64::MAX)) {
                 self.store.collect_garbage(Revision(u64::MAX), 1_024);
             }
         }
-        Ok(())
     }
+}
+
+/// Decodes the command of `entry`, if it has one.
+pub(crate) fn command_of(entry: &Entry) -> Result<Option<Command>, Unsupported> {
+    let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
+    let unknown = Unsupported { found: VERSION.into(), supported: VERSION.into() };
+    Command::decode(bytes).map(Some).ok_or(unknown)
 }
 
 /// Computes the state at a committed entry from the saved snapshot and the segments.

@@ -3,8 +3,8 @@
 use super::connect::{ConnectArgs, Endpoints};
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
-    alarm, auth, backup, bench, bundle, certs, doctor, etcdctl, events, import, lease, lock,
-    member, top, txn, watch,
+    alarm, auth, backup, bench, bundle, certs, doctor, etcdctl, events, history, import, lease,
+    lock, member, revert, top, txn, usage, watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
@@ -65,12 +65,6 @@ Examples:
   raft-cli delete name
   raft-cli delete user/ --prefix      all keys that start with user/, in one revision
   raft-cli delete --all --dry-run     count every key, and delete none";
-
-const HISTORY_EXAMPLES: &str = "\
-Examples:
-  raft-cli history name
-Each line has a revision, PUT or DELETE, the key and the value, separated by tabs and escaped as in
-`list`. Versions that were replaced before the last compaction are gone.";
 
 const COMPACT_EXAMPLES: &str = "\
 Examples:
@@ -223,12 +217,18 @@ pub(super) enum Command {
         #[arg(long)]
         local: bool,
     },
-    /// Print the retained versions of a key, oldest first
-    #[command(after_help = HISTORY_EXAMPLES)]
-    History {
-        /// The key
-        key: OsString,
-    },
+    /// Print the changes to keys with their times and users, oldest first
+    #[command(after_help = history::HISTORY_EXAMPLES)]
+    History(history::HistoryArgs),
+    /// Show how keys differ from an earlier state
+    #[command(after_help = history::DIFF_EXAMPLES)]
+    Diff(history::DiffArgs),
+    /// Put an earlier state of keys back, after a preview
+    #[command(after_help = revert::EXAMPLES)]
+    Revert(revert::RevertArgs),
+    /// Show the keys, bytes and recent writes of each prefix
+    #[command(after_help = usage::EXAMPLES)]
+    Usage(usage::UsageArgs),
     /// Execute a transaction, given as JSON on standard input
     #[command(after_help = txn::EXAMPLES)]
     Txn {
@@ -255,12 +255,9 @@ pub(super) enum Command {
         #[arg(value_parser = revision)]
         revision: Option<Revision>,
     },
-    /// Save a consistent backup of the cluster to a file
+    /// Save a consistent backup of the cluster, or every change as it happens
     #[command(after_help = backup::EXAMPLES)]
-    Backup {
-        /// The backup file to write
-        file: PathBuf,
-    },
+    Backup(backup::BackupArgs),
     /// Save a snapshot of a running etcd, and check that raft-kv can restore it
     #[command(after_help = import::EXAMPLES)]
     ImportEtcd(import::ImportArgs),

@@ -1,58 +1,192 @@
-//! `raft-cli backup`.
+//! `raft-cli backup`: one backup to a file, a pipe or an archive, or continuous backup.
 
-use super::error::{CliError, exit_code};
-use super::output::Output;
+use super::error::CliError;
+use super::output::{Output, print};
+use clap::Args;
+use raft_archive::{Archive, ErrorKind, Event, FollowOptions, Keys, Recipient, Saved, is_url};
 use raft_client::{Client, ClientError};
+use raft_core::archive::Point;
 use raft_core::error::Error;
+use raft_core::store::backups::BackupRecord;
+use raft_net::clock::{format_time, wall_time};
 use raft_server::backup_file::{PartialBackup, Progress, Size, Verified};
 use raft_server::{EXIT_OTHER, StartupError};
 use serde_json::json;
 use std::future::pending;
-use std::path::Path;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::PathBuf;
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli backup monday.backup
-  raft-kv inspect monday.backup
-The backup shows the store at one revision, and includes every write acknowledged before the
-command started. An existing FILE is replaced only once the new backup is complete and verified.
-Restore it with raft-kv restore. Without a quorum, use raft-kv export.";
+  raft-cli backup - | ssh vault 'cat > monday.backup'
+  raft-cli backup s3://backups/db             add one full backup to an archive
+  raft-cli backup --follow s3://backups/db --recipient age1...
+  raft-cli backup --follow file:///mnt/backups/db --retention 30d
+A backup shows the store at one revision, and includes every write acknowledged before the command
+started. An existing FILE is replaced only once the new backup is complete and verified. Without a
+quorum, use raft-kv export.
 
-pub(super) async fn run(path: &Path, client: &Client, output: &Output) -> Result<(), CliError> {
-    let download = async {
-        let mut file = PartialBackup::create(path).map_err(file_error)?;
-        let progress = Progress::new(!output.json);
-        let mut download = client.backup().await.map_err(|failure| not_made(failure, false))?;
-        let mut received = 0;
-        loop {
-            let chunk = download.next().await.map_err(|failure| not_made(failure, true))?;
-            file.append(&chunk.data).map_err(file_error)?;
-            received += chunk.data.len() as u64;
-            progress.bytes("Downloading", received, received.saturating_add(chunk.remaining_bytes));
-            if chunk.remaining_bytes == 0 {
-                return Ok((chunk.revision, file.finish(&progress).map_err(file_error)?));
+With --follow, the command runs until it is stopped, and stores every change within about a second.
+Give it the addresses of all nodes. S3's settings and credentials come from the AWS_* variables.
+
+All forms need the role root. See also raft-kv inspect and raft-kv restore.";
+
+#[derive(Args, Debug)]
+pub(super) struct BackupArgs {
+    /// The backup file to write, - for standard output, or the s3:// or file:/// URL of an archive
+    #[arg(value_name = "FILE|URL")]
+    destination: PathBuf,
+    /// Back up continuously to the URL, so that every moment can be restored
+    #[arg(long)]
+    follow: bool,
+    /// Encrypt the archive for this public key from age-keygen; may be repeated
+    #[arg(long, value_name = "KEY")]
+    recipient: Vec<Recipient>,
+    /// With --follow: the time between full backups
+    #[arg(long, requires = "follow", value_name = "DURATION", default_value = "6h")]
+    #[arg(value_parser = duration)]
+    full_interval: Duration,
+    /// With --follow: for how long every moment stays restorable
+    #[arg(long, requires = "follow", value_name = "DURATION", default_value = "7d")]
+    #[arg(value_parser = duration)]
+    retention: Duration,
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let duration = humantime::parse_duration(text).ok().filter(|it| it.as_secs() > 0);
+    duration.ok_or("expected a duration of at least a second, such as 90m or 30d")
+}
+
+pub(super) async fn run(
+    args: BackupArgs,
+    addresses: &[String],
+    client: &Client,
+    timeout: Duration,
+    output: &Output,
+) -> Result<(), CliError> {
+    let BackupArgs { destination, follow, recipient, full_interval, retention } = args;
+    let url = destination.to_str().filter(|text| is_url(text));
+    if url.is_none() && (follow || !recipient.is_empty()) {
+        return Err(CliError::usage(
+            "--follow and --recipient need an archive; give s3://BUCKET/PREFIX or \
+             file:///DIRECTORY, or pipe `backup -` into age",
+        ));
+    }
+    let archive = url.map(|url| Archive::open(url, Keys::for_writing(recipient)?)).transpose()?;
+    if let Some(archive) = archive.as_ref().filter(|_| follow) {
+        let (addresses, connect) = (addresses.to_vec(), client.options().clone());
+        let options = FollowOptions { addresses, connect, timeout, full_interval, retention };
+        return Ok(archive.follow(&options, interrupted(), &|event| log(&event, output)).await?);
+    }
+    let (time, progress) = (wall_time(), Progress::new(!output.json));
+    let is_piped = destination.as_os_str() == "-";
+    let save = async {
+        if let Some(archive) = archive {
+            let saved =
+                archive.save(client, &|step, done, total| progress.bytes(step, done, total)).await;
+            return saved.map(|saved| (saved, None)).map_err(|error| match error.kind {
+                ErrorKind::Cluster(failure) => not_made(failure, false),
+                _ => error.into(),
+            });
+        } else if is_piped {
+            return Ok((to_standard_output(client, &progress).await?, None));
+        }
+        let mut file = PartialBackup::create(&destination).map_err(file_error)?;
+        let saved =
+            download(client, &progress, |data| file.append(data).map_err(file_error)).await?;
+        let Verified { checksum, .. } = file.finish(&progress).map_err(file_error)?;
+        Ok((saved, Some(checksum.to_string())))
+    };
+    let (Saved { point: Point { index, revision, .. }, bytes }, checksum) =
+        until_interrupted(save).await?;
+    drop(progress);
+    let record = BackupRecord { index, revision, time, is_continuous: false };
+    if let Err(failure) = client.record_backup(record).await {
+        output.info(&format!(
+            "warning: the backup is saved, but the cluster has no record of it: {failure}"
+        ));
+    }
+    let name = if is_piped { "standard output".into() } else { destination.to_string_lossy() };
+    let text = format!("OK (saved revision {revision} to {name}, {})", Size(bytes));
+    if is_piped {
+        output.info(&text);
+        return Ok(());
+    }
+    Ok(output
+        .line(&json!({ "revision": revision, "bytes": bytes, "checksum": checksum }), &text)?)
+}
+
+/// Prints an event of the archiver. A closed pipe must not end the backups.
+fn log(event: &Event, output: &Output) {
+    let time = format_time(wall_time());
+    let mut value = json!(event);
+    value["time"] = json!(time);
+    let _ = output.line(&value, &format!("{time} {event}"));
+}
+
+async fn to_standard_output(client: &Client, progress: &Progress) -> Result<Saved, CliError> {
+    if io::stdout().is_terminal() {
+        return Err(CliError::usage("standard output is a terminal; redirect it, or give a file"));
+    }
+    // Unlike other output, a backup is useless unless its reader takes all of it.
+    let failed = |error| CliError::Other {
+        code: "io",
+        message: format!("cannot write the backup to standard output ({error}); check the reader"),
+        exit_code: EXIT_OTHER,
+    };
+    download(client, progress, |data| print(|out| out.write_all(data)).map_err(failed)).await
+}
+
+/// Passes a new backup to `write`, piece by piece.
+async fn download(
+    client: &Client,
+    progress: &Progress,
+    mut write: impl FnMut(&[u8]) -> Result<(), CliError>,
+) -> Result<Saved, CliError> {
+    let mut download = client.backup().await.map_err(|failure| not_made(failure, false))?;
+    let mut bytes = 0;
+    loop {
+        let chunk = download.next().await.map_err(|failure| not_made(failure, true))?;
+        write(&chunk.data)?;
+        bytes += chunk.data.len() as u64;
+        progress.bytes("Downloading", bytes, bytes.saturating_add(chunk.remaining_bytes));
+        if chunk.remaining_bytes == 0 {
+            return Ok(Saved { point: chunk.point, bytes });
+        }
+    }
+}
+
+/// Resolves on SIGINT or SIGTERM. The handlers are installed by this call.
+fn interrupted() -> impl Future<Output = ()> {
+    let received = |kind| {
+        let signal = signal(kind);
+        async {
+            match signal {
+                Ok(mut signal) => drop(signal.recv().await),
+                Err(_) => pending().await,
             }
         }
     };
-    let (revision, Verified { bytes, checksum }) = until_interrupted(download).await?;
-    let result = json!({ "revision": revision, "bytes": bytes, "checksum": checksum.to_string() });
-    let text = format!("OK (saved revision {revision} to {}, {})", path.display(), Size(bytes));
-    Ok(output.line(&result, &text)?)
+    let (interrupt, terminate) =
+        (received(SignalKind::interrupt()), received(SignalKind::terminate()));
+    async {
+        tokio::select! {
+            () = interrupt => {}
+            () = terminate => {}
+        }
+    }
 }
 
 /// Runs `work`, but drops it on SIGINT or SIGTERM, so that it deletes its partial file.
 pub(super) async fn until_interrupted<T>(
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
-    let received = async |kind| match signal(kind) {
-        Ok(mut signal) => drop(signal.recv().await),
-        Err(_) => pending().await,
-    };
     tokio::select! {
         biased;
-        () = received(SignalKind::interrupt()) => {}
-        () = received(SignalKind::terminate()) => {}
+        () = interrupted() => {}
         result = work => return result,
     }
     let message = "interrupted, so no backup was written; run the command again".to_owned();
@@ -82,6 +216,5 @@ fn not_made(failure: ClientError, has_started: bool) -> CliError {
         }
         _ => return CliError::Request(failure),
     };
-    let message = format!("no backup was made, because {problem}");
-    CliError::Other { code: failure.code(), message, exit_code: exit_code(&failure) }
+    CliError::reworded(&failure, format!("no backup was made, because {problem}"))
 }

@@ -11,6 +11,7 @@ use raft_client::ConnectOptions;
 use raft_core::id::NodeId;
 use raft_core::request::Status;
 use raft_core::telemetry::bundle::NodeReport;
+use raft_net::clock::wall_time;
 use serde_json::json;
 use std::io::Write as _;
 use std::time::Duration;
@@ -47,8 +48,9 @@ pub(super) async fn run(
         let later = ClusterStatus::fetch(addresses, options, timeout).await?;
         stalled.extend(later.reports().filter_map(|report| find_stalled(&report, statuses())));
     }
+    let now = wall_time();
     let findings =
-        checks::run(&checks::Cluster { most_recent, nodes, stalled, outage, divergence });
+        checks::run(&checks::Cluster { most_recent, nodes, stalled, outage, divergence, now });
     let has_failed = findings.iter().any(|(_, finding)| finding.level == Level::Fail);
     if output.json {
         let checks = findings.iter().map(|(check, Finding { level, found, advice })| {

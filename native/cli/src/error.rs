@@ -1,10 +1,11 @@
 //! Errors and exit codes of `raft-cli`.
 
+use raft_archive::{ArchiveError, ErrorKind};
 use raft_client::ClientError;
 use raft_core::error::{AuthError, Error};
 use raft_core::request::Reply;
 use raft_net::tls::TlsError;
-use raft_server::EXIT_USAGE;
+use raft_server::{EXIT_USAGE, StartupError};
 use std::io;
 
 /// Why a command failed.
@@ -20,6 +21,16 @@ pub(super) enum CliError {
 }
 
 impl CliError {
+    /// The error for flags or input that make no sense.
+    pub(super) fn usage(message: impl Into<String>) -> Self {
+        Self::Other { code: "invalid", message: message.into(), exit_code: EXIT_USAGE }
+    }
+
+    /// The error with the code of `failure`, but with another `message`.
+    pub(super) fn reworded(failure: &ClientError, message: String) -> Self {
+        Self::Other { code: failure.code(), message, exit_code: exit_code(failure) }
+    }
+
     /// The error for a reply whose type does not match the request.
     pub(super) fn unexpected_reply(reply: &Reply) -> Self {
         Self::Request(ClientError::unexpected(reply))
@@ -29,6 +40,17 @@ impl CliError {
 impl From<ClientError> for CliError {
     fn from(failure: ClientError) -> Self {
         Self::Request(failure)
+    }
+}
+
+impl From<ArchiveError> for CliError {
+    fn from(error: ArchiveError) -> Self {
+        if let ErrorKind::Cluster(failure) = error.kind {
+            return Self::Request(failure);
+        }
+        let code = error.code();
+        let StartupError { exit, message } = error.into();
+        Self::Other { code, message, exit_code: exit }
     }
 }
 

@@ -1,7 +1,7 @@
-//! `raft-cli set`, `get`, `delete`, `history` and `compact`.
+//! `raft-cli set`, `get`, `delete` and `compact`.
 
 use super::error::CliError;
-use super::output::Output;
+use super::output::{Output, count_keys};
 use raft_client::{Client, ClientError, Deleted, Scan, Written};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
@@ -73,26 +73,17 @@ pub(super) async fn delete(
     dry_run: bool,
     output: &Output,
 ) -> Result<(), CliError> {
-    let describe = |count: u64| format!("{count} {}", if count == 1 { "key" } else { "keys" });
     if dry_run {
         let found = client.range(Range { count_only: true, ..Range::new(keys) }).await?;
         let value = json!({ "revision": found.revision, "would_delete": found.count });
-        return Ok(output.line(&value, &format!("Would delete {}", describe(found.count)))?);
+        return Ok(output.line(&value, &format!("Would delete {}", count_keys(found.count)))?);
     }
     if let KeyRange::Key(key) = keys {
         return write(client, Write::delete(key, Condition::Any), output).await;
     }
     let Deleted { revision, count } = client.delete(keys).await?;
-    let text = format!("OK (deleted {})", describe(count));
+    let text = format!("OK (deleted {})", count_keys(count));
     Ok(output.line(&json!({ "revision": revision, "deleted": count }), &text)?)
-}
-
-pub(super) async fn history(client: &Client, key: Bytes, output: &Output) -> Result<(), CliError> {
-    let versions = client.history(key).await?;
-    if versions.is_empty() {
-        return Err(ClientError::Api(Error::NotFound).into());
-    }
-    Ok(versions.iter().try_for_each(|version| output.change(version))?)
 }
 
 pub(super) async fn compact(

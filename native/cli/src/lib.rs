@@ -14,6 +14,7 @@ mod doctor;
 mod error;
 mod etcdctl;
 mod events;
+mod history;
 mod import;
 mod keys;
 mod lease;
@@ -22,9 +23,11 @@ mod lock;
 mod member;
 mod output;
 mod output_file;
+mod revert;
 mod status;
 mod top;
 mod txn;
+mod usage;
 mod values;
 mod watch;
 
@@ -134,11 +137,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
             let key = bytes(key.unwrap_or_default());
             if prefix && key.is_empty() {
                 let message = "an empty prefix matches every key; to delete them, use delete --all";
-                return Err(CliError::Other {
-                    code: "invalid",
-                    message: message.to_owned(),
-                    exit_code: EXIT_USAGE,
-                });
+                return Err(CliError::usage(message));
             }
             let range = if prefix || all { KeyRange::Prefix(key) } else { KeyRange::Key(key) };
             keys::delete(&client, range, dry_run, output).await
@@ -153,9 +152,14 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
             }
             Ok(())
         }
-        Command::History { key } => keys::history(&client, bytes(key), output).await,
+        Command::History(args) => history::history(args, &client, output).await,
+        Command::Diff(args) => history::diff(args, &client, output).await,
+        Command::Revert(args) => revert::run(args, &client, output).await,
+        Command::Usage(args) => usage::run(args, &client, output).await,
         Command::Compact { revision } => keys::compact(&client, revision, output).await,
-        Command::Backup { file } => backup::run(&file, &client, output).await,
+        Command::Backup(args) => {
+            backup::run(args, &cli.cluster.addresses, &client, cli.timeout, output).await
+        }
         Command::ImportEtcd(args) => {
             import::run(args, cli.connect.login()?, cli.timeout, output).await
         }

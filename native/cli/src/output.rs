@@ -26,6 +26,26 @@ pub(super) fn print(
     out.flush()
 }
 
+/// Prints `rows` under the names of their `columns`. The first `text_columns` are aligned to the
+/// left, and the others to the right.
+pub(super) fn print_table<const N: usize>(
+    columns: [&str; N],
+    text_columns: usize,
+    rows: impl Iterator<Item = [String; N]>,
+) -> io::Result<()> {
+    let lines: Vec<_> = [columns.map(String::from)].into_iter().chain(rows).collect();
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0)
+    });
+    let pad = |(column, cell): (usize, &String)| {
+        // A format cannot pad to more than 65,535 characters.
+        let padding = " ".repeat(widths[column] - cell.chars().count());
+        if column < text_columns { format!("{cell}{padding}") } else { format!("{padding}{cell}") }
+    };
+    let mut padded = lines.iter().map(|line| line.iter().enumerate().map(pad).collect::<Vec<_>>());
+    print(|out| padded.try_for_each(|cells| writeln!(out, "{}", cells.join("  "))))
+}
+
 impl Output {
     /// Prints `value` as one line of JSON.
     pub(super) fn json(&self, value: &impl Serialize) -> io::Result<()> {
@@ -182,6 +202,11 @@ pub(super) fn event_name(item: &Item) -> &'static str {
 /// Formats "node 1 and node 2", or returns `None` if there are no nodes.
 pub(super) fn list_nodes(nodes: impl IntoIterator<Item = NodeId>) -> Option<String> {
     nodes.into_iter().map(|id| format!("node {id}")).reduce(|all, next| all + " and " + &next)
+}
+
+/// Formats "1 key" or "2 keys".
+pub(super) fn count_keys(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
 /// Formats a number of bytes, such as `1.5 MiB`.

@@ -1,7 +1,7 @@
 //! `raft-cli top`: the users and addresses that cause the load.
 
 use super::error::CliError;
-use super::output::{Output, escape, print, size};
+use super::output::{Output, escape, print_table, size};
 use super::status::ClusterStatus;
 use super::values::seconds;
 use clap::Args;
@@ -12,7 +12,6 @@ use raft_core::telemetry::ClientUsage;
 use serde::Serialize;
 use serde_json::json;
 use std::cmp::Reverse;
-use std::io::Write as _;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -128,12 +127,5 @@ pub(super) async fn run(
     if output.json {
         return Ok(output.json(&json!({ "clients": rows, "missing": missing }))?);
     }
-    let lines: Vec<_> =
-        [COLUMNS.map(String::from)].into_iter().chain(rows.iter().map(Row::cells)).collect();
-    let pad = |(column, cell): (usize, &String)| {
-        let width = lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
-        if column < TEXT_COLUMNS { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
-    };
-    let mut padded = lines.iter().map(|line| line.iter().enumerate().map(pad).collect::<Vec<_>>());
-    Ok(print(|out| padded.try_for_each(|cells| writeln!(out, "{}", cells.join("  "))))?)
+    Ok(print_table(COLUMNS, TEXT_COLUMNS, rows.iter().map(Row::cells))?)
 }

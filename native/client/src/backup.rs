@@ -1,11 +1,14 @@
-//! Downloads a backup.
+//! Downloads a backup, and the log that follows it.
 
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::{ClientError, describe, unreachable};
 use futures_util::SinkExt;
+use raft_core::archive::{Lineage, LogPage, Point};
 use raft_core::bytes::Bytes;
-use raft_core::id::Revision;
+use raft_core::id::Index;
+use raft_core::store::backups::BackupRecord;
+use raft_core::store::command::{Read, Write};
 use raft_core::wire::Frame;
 use raft_net::websocket::{self, Encoding, next_frame};
 use std::time::Duration;
@@ -25,8 +28,10 @@ pub struct Download {
 /// A piece of a backup file.
 #[derive(Clone, Debug)]
 pub struct BackupChunk {
-    /// The revision of the backup.
-    pub revision: Revision,
+    /// The state in the backup.
+    pub point: Point,
+    /// The cluster that it comes from.
+    pub lineage: Lineage,
     /// The bytes.
     pub data: Bytes,
     /// How many bytes follow. 0 in the last chunk.
@@ -50,6 +55,23 @@ impl Client {
         sent.map_err(|error| unreachable(&address, error.to_string()))?;
         Ok(Download { connection, address, timeout: self.timeout.max(CHUNK_TIMEOUT_MIN) })
     }
+
+    /// Reads a page of the committed log `after` an index, or none of its entries without one. It
+    /// needs the role `root`.
+    ///
+    /// # Errors
+    /// As for [`Client::request`].
+    pub async fn log(&self, after: Option<Index>) -> Result<LogPage, ClientError> {
+        self.call(Read::Log { after }).await
+    }
+
+    /// Tells the cluster that a backup is stored. It needs the role `root`.
+    ///
+    /// # Errors
+    /// As for [`Client::request`].
+    pub async fn record_backup(&self, record: BackupRecord) -> Result<(), ClientError> {
+        self.request(Write::RecordBackup(record).into()).await.map(drop)
+    }
 }
 
 impl Download {
@@ -59,8 +81,8 @@ impl Download {
     /// The node refuses the backup, or the connection fails. A download cannot be resumed.
     pub async fn next(&mut self) -> Result<BackupChunk, ClientError> {
         let reason = match timeout(self.timeout, next_frame(&mut self.connection.socket)).await {
-            Ok(Ok((Frame::BackupChunk { revision, remaining_bytes, data }, _))) => {
-                return Ok(BackupChunk { revision, data, remaining_bytes });
+            Ok(Ok((Frame::BackupChunk { point, lineage, remaining_bytes, data }, _))) => {
+                return Ok(BackupChunk { point, lineage, data, remaining_bytes });
             }
             Ok(Ok((Frame::Goodbye(error), _))) => return Err(error.into()),
             Ok(Ok(_)) => "unexpected response type".to_owned(),

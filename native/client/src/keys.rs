@@ -12,6 +12,7 @@ use raft_core::id::Revision;
 use raft_core::request::{Consistency, Request};
 use raft_core::store::command::{Condition, History, Read, Write};
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
+use raft_core::store::stamp::Stamp;
 use raft_core::store::txn::{Delete, Op, OpResult, Put, Txn, TxnResult};
 
 pub use raft_core::store::command::Written;
@@ -92,12 +93,13 @@ impl Client {
         Ok((items, scan.revision.unwrap_or_default()))
     }
 
-    /// Reads the retained versions of a key, oldest first. A delete has no value.
-    pub async fn history(&self, key: impl Into<Bytes>) -> Result<Vec<Item>, ClientError> {
+    /// Reads the retained versions of a key, oldest first, each with its time and its author.
+    /// A delete has no value.
+    pub async fn history(&self, key: impl Into<Bytes>) -> Result<Vec<(Item, Stamp)>, ClientError> {
         let (key, mut before, mut items) = (key.into(), None, Vec::new());
         loop {
             let page: History = self.call(Read::History { key: key.clone(), before }).await?;
-            items.extend(page.items);
+            items.extend(page.items.into_iter().zip(page.stamps));
             before = page.next;
             if before.is_none() {
                 items.reverse();

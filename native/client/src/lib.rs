@@ -53,6 +53,7 @@ pub use raft_core::store::auth::{AuthChange, AuthInfo, AuthQuery, Secret};
 pub use raft_core::store::command::Condition;
 pub use raft_core::store::lease::LeaseInfo;
 pub use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
+pub use raft_core::store::stamp::{Author, Stamp};
 pub use raft_core::store::txn::{
     Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult,
 };

@@ -1,10 +1,11 @@
 //! The source of the core's [`Instant`]s: a monotonic clock that keeps running while the machine is
 //! suspended. A lease must expire even if its holder sleeps through it.
 
-use raft_core::telemetry::history::UnixTime;
-use raft_core::time::{Instant, micros};
+use raft_core::time::{Instant, UnixTime, micros};
 use rustix::time::{ClockId, clock_gettime};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// On Linux, `CLOCK_MONOTONIC` stops during suspend, but `CLOCK_BOOTTIME` does not.
 #[cfg(target_os = "linux")]
@@ -49,6 +50,32 @@ pub fn wall_time() -> UnixTime {
     UnixTime(clock_gettime(ClockId::Realtime).try_into().map_or(0, micros))
 }
 
+/// Formats a time as in RFC 3339, in UTC and with milliseconds, which is how precise the times of
+/// revisions are.
+pub fn format_time(time: UnixTime) -> String {
+    /// The last microsecond of the year 9999.
+    const LATEST: u64 = 253_402_300_799_999_999;
+    let time = UNIX_EPOCH + Duration::from_micros(time.0.min(LATEST));
+    humantime::format_rfc3339_millis(time).to_string()
+}
+
+/// Parses a time as in RFC 3339, or a duration before now such as `10m`.
+///
+/// # Errors
+/// What was expected, as a phrase.
+pub fn parse_time(text: &str) -> Result<UnixTime, String> {
+    if let Ok(duration) = humantime::parse_duration(text) {
+        return Ok(wall_time() - duration);
+    }
+    let time = OffsetDateTime::parse(text, &Rfc3339).ok();
+    let micros = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000).ok());
+    micros.map(UnixTime).ok_or_else(|| {
+        "expected a time with its zone, such as 2027-03-01T14:05:00Z, or a duration before now, \
+         such as 10m"
+            .to_owned()
+    })
+}
+
 /// The CPU time that this process has used.
 pub fn cpu_time() -> Duration {
     clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
@@ -61,6 +88,20 @@ fn since_boot() -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn times_round_trip_and_need_a_zone() {
+        let time = parse_time("2027-03-01T15:05:00.250+01:00").unwrap();
+        assert_eq!(format_time(time), "2027-03-01T14:05:00.250Z");
+        assert_eq!(parse_time(&format_time(time)), Ok(time));
+        assert!(parse_time("10m").unwrap() <= wall_time() - Duration::from_secs(600));
+        assert!(
+            ["2027-03-01T14:05:00", "1960-01-01T00:00:00Z", "17"]
+                .iter()
+                .all(|it| parse_time(it).is_err())
+        );
+        assert!(format_time(UnixTime(u64::MAX)).starts_with("9999"));
+    }
 
     #[test]
     fn clock_advances_monotonically() {

@@ -60,8 +60,9 @@ pub enum Source {
 }
 
 impl Backup {
-    /// A backup, made now, of a state that is entirely committed.
-    pub fn new(source: Source, cluster: ClusterId, snapshot: Snapshot) -> Self {
+    /// A backup, made now, of a state that is entirely committed. It lacks the key for tokens.
+    pub fn new(source: Source, cluster: ClusterId, mut snapshot: Snapshot) -> Self {
+        snapshot.store.withhold_token_key();
         Self {
             source,
             created_at: OffsetDateTime::now_utc().unix_timestamp(),
@@ -77,13 +78,13 @@ impl Backup {
     pub fn disable_auth(&mut self) {
         let Snapshot { meta, store } = &mut self.snapshot;
         let write = Write::Auth(AuthChange::Disable);
-        let command = Command { session: None, write, caller: Caller::Node };
+        let command = Command::of(Caller::Node, None, write);
         let (_, result) = store.apply(meta.last.index, store.last_command_time(), &command);
         result.expect("a node may always turn authentication off");
     }
 
-    /// The ID and the first snapshot of a new cluster at `addresses`. `checksum` is that of the
-    /// backup's file, and `bump` is added to the revision.
+    /// The ID and the first snapshot of a new cluster at `addresses`. `checksum` identifies the
+    /// backup, and `bump` is added to the revision.
     ///
     /// Both results depend only on the arguments, so nodes that are restored separately agree, and
     /// any difference in the arguments gives another cluster. Returns `None` if `bump` is too
@@ -99,7 +100,8 @@ impl Backup {
         let has_auth = [u8::from(self.snapshot.store.auth().is_enabled())];
         let seed = digest(&SHA256, &[&checksum.0[..], &bump.to_le_bytes(), &has_auth].concat());
         let seed = u32::from_le_bytes(*seed.as_ref().first_chunk()?);
-        let store = self.snapshot.store.restored(bump)?;
+        let parent = self.snapshot.meta.configuration.cluster_incarnation;
+        let store = self.snapshot.store.restored(bump, parent)?;
         // The first leader records the incarnations, as in any new cluster. Fixed ones would let a
         // directory that is restored again pass for the one that has voted since.
         let member = |(id, address): (u64, &String)| Member {

@@ -1,5 +1,6 @@
 //! The flags and subcommands of `raft-kv`.
 
+pub(crate) mod archive;
 mod etcd;
 mod offline;
 mod ports;
@@ -208,7 +209,7 @@ enum Command {
         data_dir: PathBuf,
     },
     #[command(flatten)]
-    Offline(offline::Command),
+    Offline(Box<offline::Command>),
     /// Run a node with etcd's flags, variables and YAML file, as under the name `etcd`
     Etcd,
     /// Print a shell completion script

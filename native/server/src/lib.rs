@@ -42,9 +42,10 @@ pub use options::{Admission, BootstrapMode, InitialCluster, NodeOptions, Port, P
 pub use raft_core::config::{Retention, Timing};
 pub use raft_net::certificates::{CertificatePaths, TlsOptions};
 
-/// Writing a backup file, from the stream of a cluster or of etcd.
+/// What `raft-cli` shares with `raft-kv`: writing a backup file, and the flags of an archive.
 pub mod backup_file {
     pub use crate::backup::{Backup, Source, Summary};
+    pub use crate::command_line::archive::{ArchiveArgs, MomentArgs};
     pub use crate::progress::{Progress, Size};
     pub use crate::storage::backup::{PartialBackup, Verified};
 }

@@ -1,8 +1,8 @@
 //! Shows the progress of a long command on standard error.
 
-use std::cell::Cell;
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How often the line is redrawn on a terminal.
@@ -19,14 +19,14 @@ const ERASE_LINE: &str = "\r\x1b[K";
 pub struct Progress {
     is_enabled: bool,
     is_terminal: bool,
-    shown_at: Cell<Instant>,
+    shown_at: Mutex<Instant>,
 }
 
 impl Progress {
     /// Creates a progress line, which shows nothing unless `is_enabled`.
     pub fn new(is_enabled: bool) -> Self {
         let is_terminal = io::stderr().is_terminal();
-        Self { is_enabled, is_terminal, shown_at: Cell::new(Instant::now()) }
+        Self { is_enabled, is_terminal, shown_at: Mutex::new(Instant::now()) }
     }
 
     /// Reports that `step` has processed `done` of `total` bytes.
@@ -39,12 +39,20 @@ impl Progress {
         self.show(step, done, total, total);
     }
 
+    /// Erases the line, so that other output can take its place.
+    pub fn erase(&self) {
+        if self.is_enabled && self.is_terminal {
+            let _ = write!(io::stderr(), "{ERASE_LINE}");
+        }
+    }
+
     fn show(&self, step: &str, done: u64, total: u64, whole: impl fmt::Display) {
         let interval = if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL };
-        if !self.is_enabled || self.shown_at.get().elapsed() < interval {
+        let mut shown_at = self.shown_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.is_enabled || shown_at.elapsed() < interval {
             return;
         }
-        self.shown_at.set(Instant::now());
+        *shown_at = Instant::now();
         let percent = u128::from(done.min(total)) * 100 / u128::from(total.max(1));
         let (start, end) = if self.is_terminal { (ERASE_LINE, "") } else { ("", "\n") };
         let _ = write!(io::stderr(), "{start}{step}: {percent}% of {whole}{end}");
@@ -53,9 +61,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.is_enabled && self.is_terminal {
-            let _ = write!(io::stderr(), "{ERASE_LINE}");
-        }
+        self.erase();
     }
 }
 

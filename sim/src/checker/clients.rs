@@ -170,7 +170,7 @@ impl Clients {
 fn identify(caller: &Caller, write: &Write) -> Option<Bytes> {
     use Write::{Auth, Grant, KeepAlive, Revoke, Txn};
     matches!(write, Txn(_) | Grant { .. } | KeepAlive { .. } | Revoke { .. } | Auth(_))
-        .then(|| Command { session: None, write: write.clone(), caller: caller.clone() }.encode())
+        .then(|| Command::of(caller.clone(), None, write.clone()).encode())
 }
 
 fn is_in_queue(model: &Model, place: &Place) -> bool {

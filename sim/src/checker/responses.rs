@@ -99,6 +99,7 @@ impl Responses {
             _ if !flaws.is_empty() => return Ok(()),
             Ok(Reply::Hash(hash)) => self.check_hash(node, hash, sometimes)?,
             Ok(Reply::History(page)) => sometimes.hit_if(page.next.is_some(), Point::HistoryPaged),
+            Ok(Reply::Changes(page)) => sometimes.hit_if(page.next.is_some(), Point::ChangesPaged),
             Err(Error::ResultOmitted { .. }) => sometimes.hit(Point::ResultOmitted),
             _ => {}
         }
@@ -117,6 +118,18 @@ impl Responses {
         sometimes
             .hit_if(matches!(response, Err(Error::Compacted { .. })), Point::RevisionCompacted);
         match &request {
+            // The model does not know how large a page of the log is.
+            Request::Read { read: Read::Log { .. }, .. } if is_reply_too_large => Ok(()),
+            Request::Read { read: read @ Read::Log { after }, .. }
+                if let Ok(Reply::Log(page)) = response =>
+            {
+                let is_allowed = (earliest..=view.applied).contains(&page.head.index)
+                    && model.read_as(&caller, page.head.index, read).is_ok()
+                    && model.allows_log_page(*after, page);
+                let is_cut = page.segment.as_ref().is_some_and(|it| it.end != page.head);
+                sometimes.hit_if(is_cut, Point::LogPaged);
+                if is_allowed { Ok(()) } else { Err(wrong(None)) }
+            }
             Request::Read { read, consistency } => {
                 let expected = |at| model.read_as(&caller, at, read);
                 let at = positions(view.applied).rfind(|at| model.allows(&expected(*at), response));

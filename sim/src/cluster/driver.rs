@@ -20,9 +20,12 @@ use raft_core::raft::log::LogSize;
 use raft_core::raft::membership::Profile;
 use raft_core::replica::{Effects, Input, Replica};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::time::Instant;
+use raft_core::time::{Instant, UnixTime};
 use raft_core::wal::Snapshot;
 use std::time::Duration;
+
+/// A wall clock jumps this often, and by up to twice as much.
+const WALL_CLOCK_JUMP_US: u64 = 500_000;
 
 impl Sim {
     /// Starts a node from its disk, as the native node does: it reads the data directory, probes
@@ -197,6 +200,11 @@ impl Sim {
         let node = &mut self.nodes[index];
         if node.is_paused() {
             return Ok(());
+        }
+        if let Some(replica) = node.replica.as_mut().filter(|_| self.options.has_wall_clocks) {
+            let period = self.now.0 / WALL_CLOCK_JUMP_US;
+            let ahead = mix(self.options.seed ^ mix(node.id.0) ^ period) % (2 * WALL_CLOCK_JUMP_US);
+            replica.set_wall_clock(UnixTime(self.now.0 + ahead));
         }
         let waiting = node.waiting();
         let count = if !wake && self.random.chance(self.options.partial_batch_ppm) {

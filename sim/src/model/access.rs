@@ -68,6 +68,8 @@ impl Rules {
         let needs = match read {
             Read::History { key, .. } => vec![Need::Read(only(key))],
             Read::Range(range) => vec![Need::Read(range.keys.clone())],
+            Read::Changes(query) => vec![Need::Read(query.keys.clone())],
+            Read::Usage { prefix, .. } => vec![Need::Read(KeyRange::Prefix(prefix.clone()))],
             Read::Txn(txn) => txn_needs(txn, keys),
             Read::Lease { keys: false, .. } => Vec::new(),
             Read::Lease { id, keys: true } => attached(keys, *id).map(Need::Read).collect(),

@@ -149,7 +149,7 @@ impl<'a> Review<'a> {
                 self.flaws.push(Flaw::LeaderOnly);
             }
             Write::Compact { .. } | Write::KeepAlive { .. } | Write::Revoke { .. } => {}
-            Write::Raise(_) | Write::Disarm(_) => {}
+            Write::Raise(_) | Write::Disarm(_) | Write::RecordBackup(_) => {}
         }
     }
 
@@ -157,6 +157,9 @@ impl<'a> Review<'a> {
         match read {
             Read::History { key, .. } => self.key(key),
             Read::Range(range) => self.keys(&range.keys),
+            Read::Changes(query) => self.keys(&query.keys),
+            Read::Usage { prefix, .. } => self.bytes += prefix.len(),
+            Read::Log { .. } => {}
             Read::Txn(txn) => self.outer_txn(txn),
             Read::Auth(AuthQuery::User(name) | AuthQuery::Role(name)) => self.bytes += name.len(),
             Read::Lease { .. } | Read::Leases | Read::Hash { .. } | Read::Auth(_) => {}

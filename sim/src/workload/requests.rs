@@ -10,12 +10,15 @@ use crate::model::validity::conflict;
 use crate::options::FuzzOptions;
 use crate::random::Random;
 use raft_core::bytes::Bytes;
-use raft_core::id::{ClaimId, LeaseId, Revision};
+use raft_core::id::{ClaimId, Index, LeaseId, Revision};
 use raft_core::store::Store;
+use raft_core::store::backups::BackupRecord;
+use raft_core::store::changes::{ChangeQuery, Moment};
 use raft_core::store::command::{Read, Write};
 use raft_core::store::range::{KeyRange, Range, RevisionBounds, SortBy};
 use raft_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use raft_core::store::watch::Watch;
+use raft_core::time::UnixTime;
 
 /// The keys that these requests write. They sort before the keys of the single-key clients, whose
 /// linearizability check must know every write to its keys.
@@ -209,6 +212,7 @@ impl<'a> Generator<'a> {
 
     pub(super) fn read(&mut self) -> Read {
         match self.random.below(10) {
+            0 | 9 if self.one_in(2) => self.read_of_the_past(),
             0 => Read::History { key: self.key(), before: self.one_in(3).then(|| self.revision()) },
             1 => Read::Lease { id: self.lease(), keys: !self.one_in(4) },
             2 if self.one_in(2) => Read::Leases,
@@ -218,8 +222,38 @@ impl<'a> Generator<'a> {
         }
     }
 
+    fn read_of_the_past(&mut self) -> Read {
+        // Runs last for some seconds, and wall clocks start near 0.
+        let time = UnixTime(self.random.below(1 << 24) >> self.random.below(4));
+        match self.random.below(4) {
+            0 => Read::Usage { prefix: self.range().keys.start().clone(), since: time },
+            1 => Read::Log { after: (!self.one_in(8)).then(|| self.index()) },
+            _ => {
+                let moments = [Moment::Time(time), Moment::Revision(self.revision())];
+                Read::Changes(ChangeQuery {
+                    keys: self.range().keys,
+                    since: (!self.one_in(3)).then(|| self.random.pick(&moments)),
+                    skip: self.random.pick(&[0, 0, 1, 3]),
+                    until: self.one_in(4).then(|| self.revision()),
+                    previous: self.one_in(2),
+                })
+            }
+        }
+    }
+
+    /// A log index that may exist. Not every entry makes a revision.
+    fn index(&mut self) -> Index {
+        Index(self.revision().0.saturating_mul(self.random.between(1, 4)))
+    }
+
     pub(super) fn write(&mut self) -> Write {
         match self.random.below(16) {
+            0 if self.one_in(4) => Write::RecordBackup(BackupRecord {
+                index: self.index(),
+                revision: self.revision(),
+                time: UnixTime(0),
+                is_continuous: true,
+            }),
             0 => Write::Compact { revision: self.revision() },
             1 if self.one_in(3) => Write::Revoke { id: self.lease() },
             2..5 if self.lease.is_none() => Write::Grant {

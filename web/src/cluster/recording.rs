@@ -7,8 +7,8 @@ use raft_core::id::{NodeId, Term};
 use raft_core::raft::event::Event;
 use raft_core::telemetry::StatusReport;
 use raft_core::telemetry::bundle::{BUNDLE_FORMAT, Bundle};
-use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Record, UnixTime};
-use raft_core::time::Instant;
+use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Record};
+use raft_core::time::{Instant, UnixTime};
 use raft_sim::trace::{read_report, read_run};
 use std::time::Duration;
 

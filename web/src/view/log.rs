@@ -120,6 +120,7 @@ fn write_label(write: &Write) -> String {
         Write::Tick => "tick".to_owned(),
         Write::Raise(alarm) => format!("raise {}", alarm.kind),
         Write::Disarm(alarm) => format!("disarm {}", alarm.kind),
+        Write::RecordBackup(_) => "backup".to_owned(),
         Write::RenewAll => "renew all".to_owned(),
         Write::Configure(_) => "settings".to_owned(),
         Write::Auth(_) => "auth".to_owned(),

@@ -4,8 +4,8 @@ use crate::support::{
     NOW, failover_events, health_of, node_history, run, sample, statuses, trace_of,
 };
 use raft_core::telemetry::bundle::{BUNDLE_FORMAT, Bundle, ClockOffset, NodeReport};
-use raft_core::telemetry::history::{NodeHistory, UnixTime};
-use raft_core::time::Instant;
+use raft_core::telemetry::history::NodeHistory;
+use raft_core::time::{Instant, UnixTime};
 use raft_web::cluster::fork::Fork;
 use raft_web::cluster::model::format::Clock;
 use raft_web::cluster::model::health::Health;

@@ -3,8 +3,8 @@
 use crate::support::{NOW, failover_events, follows, node_history, record, run, sample};
 use raft_core::id::{NodeId, Term};
 use raft_core::raft::event::{Event, StepDownReason};
-use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Sample, UnixTime};
-use raft_core::time::Instant;
+use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Sample};
+use raft_core::time::{Instant, UnixTime};
 use raft_web::cluster::model::history::History;
 use raft_web::cluster::model::load;
 use raft_web::cluster::model::replay::{Past, Replay};

@@ -3,8 +3,8 @@
 use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::event::Event;
 use raft_core::request::Status;
-use raft_core::telemetry::history::{HistoryEvent, Latency, NodeHistory, Record, Sample, UnixTime};
-use raft_core::time::Instant;
+use raft_core::telemetry::history::{HistoryEvent, Latency, NodeHistory, Record, Sample};
+use raft_core::time::{Instant, UnixTime};
 use raft_web::cluster::model::health::Health;
 use raft_web::cluster::recording::Recording;
 use raft_web::simulation::run::Run;

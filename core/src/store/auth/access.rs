@@ -157,6 +157,7 @@ impl Store {
             | Write::RenewAll
             | Write::Raise(_)
             | Write::Disarm(_)
+            | Write::RecordBackup(_)
             | Write::Configure(_)
             | Write::SetQuota { .. }
             | Write::Auth(_) => Err(AuthError::PermissionDenied),
@@ -170,6 +171,8 @@ impl Store {
         match read {
             Read::History { key, .. } => user.key(READ, key),
             Read::Range(Range { keys, .. }) => user.range(READ, keys),
+            Read::Changes(query) => user.range(READ, &query.keys),
+            Read::Usage { prefix, .. } => user.range(READ, &KeyRange::Prefix(prefix.clone())),
             Read::Txn(txn) => user.txn(txn, leases),
             Read::Lease { keys: false, .. } => Ok(()),
             Read::Lease { id, keys: true } => user.lease(READ, leases, *id),
@@ -179,7 +182,8 @@ impl Store {
             Read::Auth(AuthQuery::User(name)) => permit_if(caller.name() == Some(name)),
             Read::Auth(AuthQuery::Role(name)) => permit_if(user.user.roles.contains(name)),
             Read::Auth(AuthQuery::Status | AuthQuery::Users | AuthQuery::Roles)
-            | Read::Hash { .. } => Err(AuthError::PermissionDenied),
+            | Read::Hash { .. }
+            | Read::Log { .. } => Err(AuthError::PermissionDenied),
         }
     }
 }

@@ -2,7 +2,7 @@ use super::*;
 use crate::config::Limits;
 use crate::id::{ClientId, Index, LeaseId, Sequence, Ticket};
 use crate::store::command::{Command, Condition, Outcome, Read, Session, Write};
-use crate::store::state::{Builder, Cursor};
+use crate::store::state::{Builder, Cursor, Stored};
 use crate::store::txn::{Op, OpResult, Put};
 use crate::store::watch::{Watch, WatchEvent, WatchRequest, Watchers};
 use crate::store::{Budget, Store};
@@ -35,7 +35,7 @@ fn apply(
 ) -> Result<Outcome, Error> {
     let session =
         client.map(|id| Session { client: ClientId(id), opened: Index(0), sequence: Sequence(1) });
-    let command = Command { session, write, caller: caller.clone() };
+    let command = Command::of(caller.clone(), session, write);
     assert_eq!(Command::decode(&command.encode()).as_ref(), Some(&command));
     store.apply(Index(1), ClusterTime(0), &command).1
 }
@@ -171,9 +171,7 @@ fn snapshot_restores_permissions_and_debug_hides_secrets() {
     apply(&mut store, &user("ann"), Some(1), set("a", Condition::Any)).unwrap();
     let mut builder = Builder::new(store.header()).unwrap();
     for part in store.parts_after(&Cursor::Start).filter_map(|(_, part)| part) {
-        assert!(
-            builder.push(postcard::from_bytes(&postcard::to_allocvec(&part).unwrap()).unwrap())
-        );
+        assert!(builder.push_encoded(&postcard::to_allocvec(&Stored(part)).unwrap()));
     }
     let mut restored = builder.finish();
     assert_eq!(restored, store);

@@ -13,11 +13,15 @@ use crate::store::command::{Command, Session, Write};
 use crate::store::mvcc::allocated;
 use crate::store::range::{KeyRange, Range};
 use crate::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
+use crate::time::UnixTime;
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
 
 /// The variants of [`Form`] before this one start with the key.
 const FULL_FORM_TAG: u8 = 3;
+
+/// The variant index of [`Write::Auth`].
+const AUTH_TAG: u8 = 7;
 
 /// A value shares the buffer of its command if the rest takes at most this many bytes, plus a
 /// sixteenth of the value. The value keeps that rest alive, and the quota does not count it.
@@ -127,10 +131,14 @@ fn get(key: &Bytes) -> Op {
 }
 
 impl Command {
-    /// Encodes the command for the log. An anonymous caller takes no space.
+    /// Encodes the command for the log. A missing time takes no space, and then neither does an
+    /// anonymous caller.
     pub fn encode(&self) -> Bytes {
         let form = Form::short(&self.write).unwrap_or(Form::Full(Cow::Borrowed(&self.write)));
         match &self.caller {
+            caller if self.time != UnixTime(0) => {
+                binary::encode_shared(&(&self.session, &form, caller, self.time))
+            }
             Caller::Anonymous => binary::encode_shared(&(&self.session, &form)),
             caller => binary::encode_shared(&(&self.session, &form, caller)),
         }
@@ -142,19 +150,29 @@ impl Command {
         (tag < FULL_FORM_TAG).then_some(key)
     }
 
+    /// Decodes a command only if it changes users or roles, so that scanning the log is cheap.
+    pub(crate) fn decode_auth(bytes: &Bytes) -> Option<Self> {
+        let (_, form, write): (Option<Session>, u8, u8) = postcard::from_bytes(bytes).ok()?;
+        (form == FULL_FORM_TAG && write == AUTH_TAG).then(|| Self::decode(bytes)).flatten()
+    }
+
     /// Decodes a command from the log, or returns `None` if `bytes` are malformed.
     ///
     /// The value of a single put shares `bytes` if it makes up nearly all of them, so that the log
     /// and the store hold one copy.
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let ((session, form), rest): ((_, Form<'_>), _) = postcard::take_from_bytes(bytes).ok()?;
-        let caller = if rest.is_empty() {
-            Caller::Anonymous
-        } else {
-            let (caller, rest) = postcard::take_from_bytes::<Caller>(rest).ok()?;
-            (rest.is_empty() && !caller.is_anonymous()).then_some(caller)?
+        let (caller, time) = match rest {
+            [] => (Caller::Anonymous, UnixTime(0)),
+            rest => match postcard::take_from_bytes::<Caller>(rest).ok()? {
+                (caller, []) => (!caller.is_anonymous()).then_some((caller, UnixTime(0)))?,
+                (caller, rest) => match postcard::take_from_bytes(rest).ok()? {
+                    (time @ UnixTime(1..), []) => (caller, time),
+                    _ => return None,
+                },
+            },
         };
-        Some(Self { session, write: form.into_write(bytes), caller })
+        Some(Self { session, write: form.into_write(bytes), caller, time })
     }
 }
 
@@ -186,8 +204,12 @@ mod tests {
             (update(Put { value: None, ..put() }), false, false),
         ];
         for (txn, is_short, is_shared) in txns {
-            for (session, caller) in [(None, Caller::Anonymous), (Some(session), Caller::Node)] {
-                let command = Command { session, write: Write::Txn(txn.clone()), caller };
+            for (session, caller, time) in [
+                (None, Caller::Anonymous, UnixTime(0)),
+                (Some(session), Caller::Node, UnixTime(0)),
+                (None, Caller::Anonymous, UnixTime(1 << 50)),
+            ] {
+                let command = Command { session, write: Write::Txn(txn.clone()), caller, time };
                 let bytes = command.encode();
                 let decoded = Command::decode(&bytes).unwrap();
                 assert_eq!(decoded, command);

@@ -70,7 +70,8 @@ impl Mvcc {
             if let Some(value) = &mut value {
                 value.bytes = Bytes::copy_from_slice(value);
             }
-            *version = Arc::new(Version { key: key.clone(), value, ..**version });
+            let stamp = version.stamp.clone();
+            *version = Arc::new(Version { key: key.clone(), value, stamp, ..**version });
         }
     }
 }

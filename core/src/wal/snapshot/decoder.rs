@@ -136,11 +136,7 @@ fn check_header(header: &[u8; HEADER_BYTES]) -> Result<(), SnapshotError> {
 /// Adds a part to the decoded state. Returns `false` if it is malformed or out of order.
 fn add_part(part: &[u8], is_legacy: bool, to: &mut Option<Decoded>) -> bool {
     if let Some(Decoded { store, .. }) = to {
-        if is_legacy {
-            return store.push_legacy(part);
-        }
-        let Ok((part, [])) = postcard::take_from_bytes(part) else { return false };
-        return store.push(part);
+        return if is_legacy { store.push_legacy(part) } else { store.push_encoded(part) };
     }
     let upgraded = is_legacy.then(|| upgrade_first_part(part).unwrap_or_default());
     let part = upgraded.as_deref().unwrap_or(part);

@@ -3,7 +3,7 @@
 use crate::binary;
 use crate::checksum::crc32;
 use crate::store::Store;
-use crate::store::state::Cursor;
+use crate::store::state::{Cursor, Stored};
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, MAGIC, NO_MORE_PARTS, VERSION};
 use postcard::ser_flavors::Flavor;
@@ -110,8 +110,8 @@ impl Encoder {
             append_part(&FirstPart { meta: meta.clone(), header: store.header() }, buffer);
         }
         for (count, (cursor, part)) in (1..).zip(store.parts_after(&checkpoint.cursor)) {
-            match part {
-                Some(part) if part.data_bytes() >= self.block_bytes() => {
+            match part.map(Stored) {
+                Some(part) if part.0.data_bytes() >= self.block_bytes() => {
                     buffer.extend((binary::length(&part) as u32).to_le_bytes());
                     window.write(buffer);
                     postcard::serialize_with_flavor(&part, window).expect("encoding is infallible");

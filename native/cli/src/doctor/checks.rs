@@ -4,10 +4,13 @@ use crate::output::{list_nodes, quota_use, size};
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::request::Status;
+use raft_core::store::backups::{BackupRecord, Backups};
 use raft_core::telemetry::bundle::{Diagnostics, NodeReport};
 use raft_core::telemetry::history::{Latency, NodeHistory};
+use raft_core::time::UnixTime;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The number of recent samples with fsyncs by which a disk is judged.
 const DISK_SAMPLES: usize = 60;
@@ -16,6 +19,10 @@ const DISK_SAMPLES: usize = 60;
 const CLOCK_SKEW_MAX_US: u64 = 1_000_000;
 
 const DAY_US: u64 = 86_400_000_000;
+
+/// An archiver reports every minute, and backups are expected daily. The alerts have these limits.
+const ARCHIVE_AGE_MAX: Duration = Duration::from_mins(5);
+const BACKUP_AGE_MAX: Duration = Duration::from_hours(26);
 
 /// What the nodes have reported.
 pub(super) struct Cluster<'a> {
@@ -28,6 +35,8 @@ pub(super) struct Cluster<'a> {
     pub(super) outage: Option<String>,
     /// Which nodes have another state than the others, if any have.
     pub(super) divergence: Option<String>,
+    /// This machine's clock.
+    pub(super) now: UnixTime,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +66,7 @@ pub(super) fn run(cluster: &Cluster<'_>) -> Vec<(&'static str, Finding)> {
         ("versions", versions(cluster)),
         ("quota", quota(cluster)),
         ("history", history(cluster)),
+        ("backup", backup(cluster)),
         ("connections", connections(cluster)),
         ("certificates", certificates(cluster)),
         ("ports", ports(cluster)),
@@ -354,6 +364,34 @@ fn divergence(cluster: &Cluster<'_>) -> Finding {
     }
 }
 
+/// The age of the last backup that `raft-cli` has reported as stored.
+fn backup(cluster: &Cluster<'_>) -> Finding {
+    let Backups { single, continuous } = cluster.most_recent.backups;
+    let age = |record: &BackupRecord| Duration::from_secs((cluster.now - record.time).as_secs());
+    let describe = |what: &str, record: BackupRecord| {
+        let age = humantime::format_duration(age(&record));
+        format!("{what} has revision {}, and is {age} old", record.revision)
+    };
+    let is_recent = |record: &BackupRecord| age(record) <= BACKUP_AGE_MAX;
+    // An archiver that has been gone for a day may have been replaced by single backups.
+    match (continuous.filter(|it| is_recent(it) || single.is_none()), single) {
+        (Some(record), _) if age(&record) <= ARCHIVE_AGE_MAX => ok(describe("the archive", record)),
+        (Some(record), _) => Level::Warn.because(
+            describe("the archive", record),
+            "start raft-cli backup --follow, or read its log",
+        ),
+        (None, Some(record)) if is_recent(&record) => ok(describe("the last backup", record)),
+        (None, Some(record)) => Level::Warn.because(
+            describe("the last backup", record),
+            "check the job that runs raft-cli backup",
+        ),
+        (None, None) => Level::Warn.because(
+            "raft-cli has not reported any backup of this cluster".to_owned(),
+            "run raft-cli backup --follow URL",
+        ),
+    }
+}
+
 /// The difference between the nodes' wall clocks, less the error of the measurement.
 fn clocks(cluster: &Cluster<'_>) -> Finding {
     let offsets = || cluster.nodes.iter().filter_map(|report| Some((report.clock?, report.node)));
@@ -361,6 +399,7 @@ fn clocks(cluster: &Cluster<'_>) -> Finding {
         offsets().map(|(it, node)| (it.ahead_us.saturating_sub_unsigned(it.error_us), node));
     let behind =
         offsets().map(|(it, node)| (it.ahead_us.saturating_add_unsigned(it.error_us), node));
+    let lead_seconds = cluster.most_recent.wall_time_lead_seconds;
     match ahead.max().zip(behind.min()) {
         Some(((high, fast), (low, slow)))
             if high > low.saturating_add_unsigned(CLOCK_SKEW_MAX_US) =>
@@ -370,6 +409,12 @@ fn clocks(cluster: &Cluster<'_>) -> Finding {
             let advice = "run NTP, because logs and certificates depend on the time";
             Level::Warn.because(found, advice)
         }
+        _ if lead_seconds > CLOCK_SKEW_MAX_US / 1_000_000 => Level::Warn.because(
+            format!(
+                "new revisions get a time that is {lead_seconds} s ahead of the leader's clock"
+            ),
+            "a clock was ahead, so select recent moments by --revision and not by --time",
+        ),
         _ => ok("no two clocks were found more than 1 s apart".to_owned()),
     }
 }

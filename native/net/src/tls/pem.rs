@@ -53,6 +53,12 @@ pub struct PemFiles {
 /// A certificate that has been parsed, but not verified.
 pub(super) type Dated = (CertificateDer<'static>, Validity);
 
+/// Makes our cryptography the default of the process, unless it has one. Libraries that configure
+/// their own TLS need that.
+pub fn install_provider() {
+    let _ = Arc::unwrap_or_clone(provider()).install_default();
+}
+
 #[expect(deprecated, reason = "the post-quantum alternative, aws-lc-rs, is much slower to build")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())

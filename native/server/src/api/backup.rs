@@ -8,8 +8,8 @@ use crate::background;
 use crate::backup::{Chunk, Format};
 use crate::inbox::{Inbound, Responder};
 use futures_util::SinkExt;
+use raft_core::archive::{Lineage, Point};
 use raft_core::error::Error;
-use raft_core::id::Revision;
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::range::{KeyRange, Range};
@@ -53,8 +53,9 @@ impl Default for Backups {
 /// A running backup. Dropping it stops the encoding and frees the clone of the store.
 #[derive(Debug)]
 pub(crate) struct BackupStream {
-    /// The revision of the backup.
-    pub revision: Revision,
+    /// The state in the backup.
+    pub point: Point,
+    lineage: Lineage,
     chunks: mpsc::Receiver<Result<Chunk, Error>>,
     encoder: Thread,
 }
@@ -79,7 +80,8 @@ impl BackupStream {
             snapshot.store.quota().is_some_and(|it| snapshot.store.total_bytes() > it / 2);
         let permits = if is_large { BACKUPS_MAX as u32 } else { 1 };
         let permit = api.backups.0.clone().try_acquire_many_owned(permits).map_err(|_| BUSY)?;
-        let revision = snapshot.store.revision();
+        let point @ Point { revision, .. } = Point::of(snapshot);
+        let lineage = Lineage::of(&snapshot.meta.configuration, &snapshot.store);
         info!(%revision, "sending a backup to {caller}");
         let cluster = api.node.identity.cluster;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
@@ -101,7 +103,7 @@ impl BackupStream {
             drop(permit);
         };
         let encoder = background::spawn("backup", encode).map_err(|_| BUSY)?.thread().clone();
-        Ok(Self { revision, chunks, encoder })
+        Ok(Self { point, lineage, chunks, encoder })
     }
 
     /// The next chunk of the file, or `None` at the end.
@@ -129,8 +131,8 @@ pub(super) async fn send(
         while let Some((data, remaining_bytes)) =
             backup.next().await.map_err(ConnectionError::Protocol)?
         {
-            let (revision, data) = (backup.revision, data.into());
-            let frame = Frame::BackupChunk { revision, remaining_bytes, data };
+            let (point, lineage, data) = (backup.point, backup.lineage, data.into());
+            let frame = Frame::BackupChunk { point, lineage, remaining_bytes, data };
             let message = websocket::encode(&frame, encoding);
             with_send_timeout(STALL_TIMEOUT, socket.send(message)).await?;
             // WebSocket connections share the driver's thread.

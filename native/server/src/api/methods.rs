@@ -92,7 +92,7 @@ impl Methods {
                 Read::Range(Range { keys: KeyRange::Key(_), .. }) => &methods.get,
                 Read::Range(_) => &methods.range,
                 Read::Txn(_) => &methods.txn,
-                Read::History { .. } => &methods.history,
+                Read::History { .. } | Read::Changes(_) => &methods.history,
                 Read::Lease { .. } | Read::Leases => &methods.lease_read,
                 Read::Auth(_) => &methods.auth,
                 _ => &methods.other,

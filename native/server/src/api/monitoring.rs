@@ -24,8 +24,10 @@ use raft_core::fair::Purpose;
 use raft_core::raft::event::RoleName;
 use raft_core::request::{Reply, Request, Status};
 use raft_core::store::auth::Caller;
+use raft_core::store::backups::Backups;
 use raft_core::telemetry::bundle::{CertificateStatus, Diagnostics};
-use raft_core::telemetry::history::{Alarm, Cursor, UnixTime};
+use raft_core::telemetry::history::{Alarm, Cursor};
+use raft_core::time::UnixTime;
 use raft_core::wire::Frame;
 use raft_net::clock::{cpu_time, wall_time};
 use raft_net::tls::{Expiry, NodeTls, Validity};
@@ -232,6 +234,13 @@ fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     }
     let help = "Times that the quota forced out history before its retention ended.";
     out.counters("raft_kv_history_evictions_total", help, [(Vec::new(), store.history_evictions)])?;
+    let Backups { single, continuous } = status.backups;
+    let ages =
+        [("single", single), ("continuous", continuous)].into_iter().filter_map(|(kind, it)| {
+            Some((vec![("kind", kind.to_owned())], (wall_time() - it?.time).as_secs_f64()))
+        });
+    let help = "The time since the last backup that raft-cli has reported as stored.";
+    out.gauges("raft_kv_backup_age_seconds", help, ages)?;
     let quota = store.quota_bytes.map(|bytes| (Vec::new(), bytes as f64));
     out.gauges("raft_kv_store_quota_bytes", "The cluster's quota.", quota)
 }

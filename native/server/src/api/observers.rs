@@ -128,6 +128,10 @@ mod tests {
             not_ready: Vec::new(),
             state_check: Default::default(),
             alarms: Vec::new(),
+            backups: Default::default(),
+            txn_limits: Default::default(),
+            founder: Default::default(),
+            wall_time_lead_seconds: 0,
         };
         let (events, sent, tail) = (Vec::new(), Vec::new(), Vec::new());
         StatusReport { at, status, events, sent, tail, omitted: 0, missed: 0 }

@@ -1,23 +1,17 @@
 //! The backup file format: a header, a [snapshot](raft_core::wal::snapshot), padding and a SHA-256.
-//!
-//! Every later version must keep the SHA-256 and the first 8 bytes, so that a newer file can be
-//! told from a damaged one.
 //! `docs/formats.md` specifies the bytes.
 
 use super::file::{BLOCK_BYTES, CHECKSUM_BYTES, CHUNK_BYTES, Content, FormatError, read_chunks};
 use super::{Backup, Source};
 use crate::progress::Progress;
-use raft_core::id::{ClusterId, Index, Revision};
+use raft_core::archive::BackupHeader;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
+use raft_core::wal::Snapshot;
 use raft_core::wal::snapshot::{Decoder, Encoder};
 use std::io::{self, Read, Seek};
 use std::iter;
 
-const MAGIC: &[u8; 7] = b"RAFTKVB";
-const VERSION: u8 = 1;
-
-/// The header is the magic number, the version and six 64-bit fields.
-const HEADER_BYTES: usize = 56;
+const HEADER_BYTES: usize = BackupHeader::BYTES;
 
 /// The highest term and index. An empty node ignores a leader that is 2^40 ahead of it, and the
 /// restored cluster needs room to grow.
@@ -30,18 +24,17 @@ const TIME_MAX: u64 = u64::MAX / 4;
 pub(super) fn encode(backup: &Backup, mut on_measured: impl FnMut(usize)) -> Content<'_> {
     let lengths = snapshot_chunks(backup).map(|chunk| chunk.len());
     let snapshot_bytes = lengths.inspect(|it| on_measured(*it)).map(|it| it as u64).sum();
-    let fields = [
+    let header = BackupHeader {
         snapshot_bytes,
-        backup.source as u64,
-        backup.created_at.cast_unsigned(),
-        backup.cluster.0,
-        backup.committed_index.0,
-        backup.committed_revision.0,
-    ];
-    let header = [&MAGIC[..], &[VERSION], fields.map(u64::to_le_bytes).as_flattened()].concat();
+        source: backup.source as u64,
+        created_at: backup.created_at,
+        cluster: backup.cluster,
+        committed_index: backup.committed_index,
+        committed_revision: backup.committed_revision,
+    };
     let length = file_bytes(snapshot_bytes) - CHECKSUM_BYTES as u64;
     let padding = vec![0; (length - snapshot_bytes) as usize - HEADER_BYTES];
-    (length, Box::new(iter::once(header).chain(snapshot_chunks(backup)).chain([padding])))
+    (length, Box::new(iter::once(header.encode()).chain(snapshot_chunks(backup)).chain([padding])))
 }
 
 fn snapshot_chunks(backup: &Backup) -> impl Iterator<Item = Vec<u8>> {
@@ -62,9 +55,9 @@ fn file_bytes(snapshot_bytes: u64) -> u64 {
 
 /// The length that a file of `actual` bytes should have, or `None` if it has another format.
 pub(super) fn expected_bytes(header: &[u8; HEADER_BYTES], actual: u64) -> Option<u64> {
-    match header.strip_prefix(MAGIC)? {
-        [VERSION, ..] => Some(file_bytes(fields(header)[0])),
-        _ => Some(actual.max(file_bytes(0))),
+    match BackupHeader::decode(header) {
+        Some(header) => Some(file_bytes(header.snapshot_bytes)),
+        None => header.starts_with(BackupHeader::MAGIC).then(|| actual.max(file_bytes(0))),
     }
 }
 
@@ -73,34 +66,37 @@ pub(super) fn decode(
     file: &mut (impl Read + Seek),
     progress: &Progress,
 ) -> Result<Backup, FormatError> {
-    let header = read_header(file)?;
-    let [snapshot_bytes, source, created_at, cluster, index, revision] = fields(&header);
-    let sources = [Source::Cluster, Source::DataDirectory, Source::Etcd];
-    let source = sources.into_iter().find(|known| *known as u64 == source);
-    let (Some(source), VERSION) = (source, header[MAGIC.len()]) else {
-        return Err(FormatError::Unsupported);
-    };
+    let header = BackupHeader::decode(&read_header(file)?).ok_or(FormatError::Unsupported)?;
     let mut decoder = Decoder::for_backup();
-    read_chunks(file, snapshot_bytes, "Loading", progress, |chunk| {
+    read_chunks(file, header.snapshot_bytes, "Loading", progress, |chunk| {
         decoder.push(chunk).map_err(|_| FormatError::Unsupported)
     })?;
     let snapshot = decoder.finish().map_err(|_| FormatError::Unsupported)?;
-    let (last, store) = (snapshot.meta.last, &snapshot.store);
-    let is_usable = [last.term.0, last.index.0].iter().all(|it| (1..=POSITION_MAX).contains(it))
-        && store.last_command_time().0 <= TIME_MAX
-        && store.settings().cluster_version <= CLUSTER_VERSION_MAX;
-    if !is_usable {
-        return Err(FormatError::Unsupported);
+    Backup::of(header, snapshot).ok_or(FormatError::Unsupported)
+}
+
+impl Backup {
+    /// The backup with this header and state, unless this version cannot start a cluster from it.
+    pub(crate) fn of(header: BackupHeader, snapshot: Snapshot) -> Option<Self> {
+        let BackupHeader { created_at, cluster, committed_index, committed_revision, .. } = header;
+        let sources = [Source::Cluster, Source::DataDirectory, Source::Etcd];
+        let source = sources.into_iter().find(|known| *known as u64 == header.source)?;
+        let (last, store) = (snapshot.meta.last, &snapshot.store);
+        let is_usable =
+            [last.term.0, last.index.0].iter().all(|it| (1..=POSITION_MAX).contains(it))
+                && store.last_command_time().0 <= TIME_MAX
+                && store.settings().cluster_version <= CLUSTER_VERSION_MAX;
+        let warnings = Vec::new();
+        is_usable.then_some(Self {
+            source,
+            created_at,
+            cluster,
+            committed_index,
+            committed_revision,
+            snapshot,
+            warnings,
+        })
     }
-    Ok(Backup {
-        source,
-        created_at: created_at.cast_signed(),
-        cluster: ClusterId(cluster),
-        committed_index: Index(index),
-        committed_revision: Revision(revision),
-        snapshot,
-        warnings: Vec::new(),
-    })
 }
 
 /// Reads the header. Bytes beyond the end of the file read as zeros.
@@ -111,32 +107,22 @@ pub(super) fn read_header(file: &mut (impl Read + Seek)) -> io::Result<[u8; HEAD
     Ok(header)
 }
 
-fn fields(header: &[u8; HEADER_BYTES]) -> [u64; 6] {
-    let (words, _) = header.as_chunks();
-    std::array::from_fn(|field| u64::from_le_bytes(words[field + 1]))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::backup::file::{Format, decode};
-    use raft_core::id::EntryId;
+    use raft_core::id::{ClusterId, EntryId, Index};
     use raft_core::raft::message::SnapshotMeta;
     use raft_core::store::Store;
-    use raft_core::store::auth::Caller;
     use raft_core::store::command::{Command, Condition, Write};
     use raft_core::time::ClusterTime;
-    use raft_core::wal::Snapshot;
     use ring::digest::{SHA256, digest};
 
     fn backup(value_bytes: usize) -> Backup {
         let (mut store, time) = (Store::default(), ClusterTime(5));
         let value = vec![7; value_bytes].into();
         let write = Write::set("key".into(), value, Condition::Any);
-        store
-            .apply(Index(3), time, &Command { session: None, write, caller: Caller::Anonymous })
-            .1
-            .unwrap();
+        store.apply(Index(3), time, &Command::new(None, write)).1.unwrap();
         let meta =
             SnapshotMeta { last: EntryId::new(2, 3), time, configuration: Default::default() };
         let backup = Backup::new(Source::DataDirectory, ClusterId(9), Snapshot { meta, store });
@@ -192,7 +178,7 @@ mod tests {
 
     #[test]
     fn unknown_content_with_a_valid_checksum_is_unsupported() {
-        for at in [MAGIC.len(), 16, HEADER_BYTES + 7, HEADER_BYTES + 11] {
+        for at in [BackupHeader::MAGIC.len(), 16, HEADER_BYTES + 7, HEADER_BYTES + 11] {
             let mut bytes = encode(backup(1));
             bytes[at] = 0xff;
             let result = read(&with_new_checksum(&bytes));

@@ -1,6 +1,7 @@
 //! The subcommands of `raft-kv` that work on files while no node runs: `export`, `restore` and
 //! `inspect`.
 
+use super::archive::{self, ArchiveArgs, MomentArgs, time_and_age};
 use super::restore_target::{Target, TargetArgs};
 use crate::backup::{Format, REVISION_BUMP, Source, Summary};
 use crate::error::StartupError;
@@ -11,6 +12,7 @@ use crate::storage::identity::{Identity, Origin};
 use crate::storage::{etcd_directory, export, restore};
 use clap::{Args, Subcommand};
 use raft_core::id::{Incarnation, NodeId};
+use raft_net::clock::format_time;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -19,6 +21,7 @@ const EXPORT_EXAMPLES: &str = "\
 Examples:
   raft-kv export --data-dir raft-data/node-1 rescue.backup
   raft-kv export --format etcd --from monday.backup snapshot.db
+  raft-kv export --from s3://backups/db --time 1h earlier.backup
 For a running cluster, use raft-cli backup or etcdctl snapshot save. Of several stopped nodes,
 export the one whose last entry has the highest term, and then the highest index (raft-kv inspect
 DIR). The source is not changed.";
@@ -28,6 +31,8 @@ Examples:
   On each machine, with the same file and list, and its own --id:
     raft-kv restore monday.backup --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data
     raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data --no-bootstrap
+  From an archive, first on one machine, and then with the flags that it prints on the others:
+    raft-kv restore s3://backups/db --time 2027-03-01T14:05:00Z --config node.toml
   For a node that runs with etcd's flags, with the values of those flags:
     raft-kv restore etcd.db --name db1 --initial-cluster db1=https://db1:2380,... --data-dir data
 The result is a new cluster, which never exchanges data with the old one. Stop the old one first.
@@ -37,23 +42,31 @@ const INSPECT_EXAMPLES: &str = "\
 Examples:
   raft-kv inspect monday.backup
   raft-kv inspect raft-data/node-1 --json
-Reads and checks everything that a restore or a start would. Exits with 0 only if it is intact.";
+  raft-kv inspect s3://backups/db --verify --identity backup.key
+Reads and checks everything that a restore or a start would, and exits with 0 only if it is intact.
+For an archive without --verify, it checks only that no object is missing.";
 
 /// A subcommand of `raft-kv`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Write a backup file or a snapshot for etcd, from a stopped node or from another file
+    /// Write a backup file or a snapshot for etcd, from a stopped node, a file or an archive
     #[command(after_help = EXPORT_EXAMPLES)]
     Export(Export),
-    /// Create one node's data directory for a new cluster from a backup or a snapshot of etcd
+    /// Create one node's data directory for a new cluster from a backup, a snapshot of etcd or an
+    /// archive
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(Restore),
-    /// Verify and summarise a backup, a snapshot of etcd, or the data directory of a stopped node
+    /// Verify and summarise a backup, a snapshot of etcd, an archive, or a stopped node's directory
     #[command(after_help = INSPECT_EXAMPLES)]
     Inspect {
-        /// The file or directory
-        #[arg(value_name = "FILE|DIR")]
+        /// The file, the directory, or the archive's URL
+        #[arg(value_name = "FILE|DIR|URL")]
         path: PathBuf,
+        /// Replay the whole archive, and compare it with the state hashes of its cluster
+        #[arg(long)]
+        verify: bool,
+        #[command(flatten)]
+        archive: ArchiveArgs,
         #[command(flatten)]
         check: HashCheck,
         /// Print the result as JSON
@@ -68,9 +81,13 @@ pub(crate) struct Export {
     /// The data directory of a stopped node
     #[arg(long, value_name = "DIR", required_unless_present = "from")]
     data_dir: Option<PathBuf>,
-    /// Convert this backup or snapshot of etcd instead
-    #[arg(long, value_name = "FILE", conflicts_with = "data_dir")]
+    /// Convert this backup, snapshot of etcd or archive instead
+    #[arg(long, value_name = "FILE|URL", conflicts_with = "data_dir")]
     from: Option<PathBuf>,
+    #[command(flatten)]
+    moment: MomentArgs,
+    #[command(flatten)]
+    archive: ArchiveArgs,
     /// The file to write, which must not exist
     file: PathBuf,
     /// The format to write
@@ -95,16 +112,21 @@ pub(crate) struct HashCheck {
 /// The arguments of `raft-kv restore`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Restore {
-    /// The backup or the snapshot of etcd, the same on every node
-    file: PathBuf,
+    /// The backup, the snapshot of etcd or the archive's URL, the same on every node. An archive
+    /// gives its latest state by default
+    source: PathBuf,
+    #[command(flatten)]
+    moment: MomentArgs,
+    #[command(flatten)]
+    archive: ArchiveArgs,
     #[command(flatten)]
     target: TargetArgs,
     /// Add N to the revision and compact the history, so that clients never see the revision go
     /// back; the same on every node. Double it each time that you restore the same file or an older
     /// one again. 0 keeps the revision and the history, and is safe only if nothing was written
-    /// after the backup
-    #[arg(long, value_name = "N", default_value_t = REVISION_BUMP)]
-    bump_revision: u64,
+    /// after the backup [default: 10^12, or a multiple if the archive has such revisions]
+    #[arg(long, value_name = "N")]
+    bump_revision: Option<u64>,
     /// Turn authentication off in the new cluster, to replace a lost root password; the same on
     /// every node. Users and roles are kept
     #[arg(long)]
@@ -117,9 +139,11 @@ pub(crate) struct Restore {
 }
 
 /// The result of a subcommand, for scripts and for people.
-struct Report {
-    json: Value,
-    lines: Vec<String>,
+pub(super) struct Report {
+    pub(super) json: Value,
+    pub(super) lines: Vec<String>,
+    /// Makes the subcommand fail after it has printed the rest.
+    pub(super) error: Option<StartupError>,
 }
 
 impl Command {
@@ -135,7 +159,10 @@ impl Command {
         let report = match self {
             Self::Export(arguments) => export(&arguments, &progress),
             Self::Restore(restore) => restore.run(&progress),
-            Self::Inspect { path, check, .. } => inspect(&path, check, &progress),
+            Self::Inspect { path, verify, archive, check, .. } => match archive.url(&path, None)? {
+                Some(url) => archive::inspect(url, &archive, verify, &progress),
+                None => inspect(&path, check, &progress),
+            },
         }?;
         drop(progress);
         let text = if json { report.json.to_string() } else { report.lines.join("\n") };
@@ -145,12 +172,12 @@ impl Command {
         for warning in warnings.into_iter().flatten().filter_map(Value::as_str) {
             let _ = writeln!(io::stderr(), "warning: {warning}");
         }
-        Ok(())
+        report.error.map_or(Ok(()), Err)
     }
 }
 
 fn export(arguments: &Export, progress: &Progress) -> Result<Report, StartupError> {
-    let Export { data_dir, from, file, format, check, .. } = arguments;
+    let Export { data_dir, from, moment, archive, file, format, check, .. } = arguments;
     if data_dir.as_ref().is_some_and(|dir| export::is_inside(file, dir)) {
         return Err(StartupError::usage(format!(
             "{} is inside the data directory; write the backup elsewhere",
@@ -165,8 +192,13 @@ fn export(arguments: &Export, progress: &Progress) -> Result<Report, StartupErro
         )));
     }
     let source = data_dir.as_ref().or(from.as_ref()).expect("clap requires one");
-    let (node, backup) = if from.is_some() {
-        (None, backup::read(source, check.skip_hash_check, progress)?.0)
+    let (node, backup) = if let Some(url) = archive.url(source, moment.moment())? {
+        (None, archive::read(url, archive, moment.moment(), progress)?.backup)
+    } else if from.is_some() {
+        let (mut backup, _) = backup::read(source, check.skip_hash_check, progress)?;
+        // A backup of raft-kv 0.2 has it.
+        backup.snapshot.store.withhold_token_key();
+        (None, backup)
     } else {
         export::read(source, progress).map(|(node, backup)| (Some(node), backup))?
     };
@@ -201,6 +233,11 @@ fn inspect(path: &Path, check: HashCheck, progress: &Progress) -> Result<Report,
         }
         return Ok(describe(title, &summary, Some(verified)));
     }
+    if export::is_archive(path) {
+        return Err(StartupError::usage(format!(
+            "{name} is an archive; give it as file:// followed by its absolute path"
+        )));
+    }
     let (node, backup) = export::read(path, progress)?;
     let title = format!("Data directory {name} of node {node} is intact");
     let mut report = describe(title, &Summary { created_at: None, ..backup.summary() }, None);
@@ -210,7 +247,7 @@ fn inspect(path: &Path, check: HashCheck, progress: &Progress) -> Result<Report,
 
 /// Describes a backup `file`, or a data directory if there is none.
 fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report {
-    let mut report = Report { json: json!(summary), lines: vec![title] };
+    let mut report = Report { json: json!(summary), lines: vec![title], error: None };
     let mut row = |name: &str, value: String| report.lines.push(format!("  {name:<13}{value}"));
     if let Some(Verified { bytes, checksum }) = file {
         let source = match summary.source {
@@ -245,15 +282,27 @@ fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report 
 
 impl Restore {
     fn run(self, progress: &Progress) -> Result<Report, StartupError> {
-        let Self { file, bump_revision, .. } = self;
+        let (source, moment) = (self.source, self.moment.moment());
         let Target { id, addresses, token, data_dir, runs_as_etcd } = self.target.resolve()?;
         restore::check_target(&data_dir)?;
-        let (mut backup, verified) = backup::read(&file, self.check.skip_hash_check, progress)?;
+        let (mut backup, checksum, bump, archived) = match self.archive.url(&source, moment)? {
+            Some(url) => {
+                let archive::Archived { backup, checksum, bump, flags, time, timeline } =
+                    archive::read(url, &self.archive, moment, progress)?;
+                (backup, checksum, bump, Some((flags, time, timeline)))
+            }
+            None => {
+                let (backup, verified) =
+                    backup::read(&source, self.check.skip_hash_check, progress)?;
+                (backup, verified.checksum, REVISION_BUMP, None)
+            }
+        };
+        let bump_revision = self.bump_revision.unwrap_or(bump);
         if self.disable_auth {
             backup.disable_auth();
         }
         let Summary { revision: backup_revision, keys, leases, warnings, .. } = backup.summary();
-        let restored = backup.restore(verified.checksum, &addresses, token.as_ref(), bump_revision);
+        let restored = backup.restore(checksum, &addresses, token.as_ref(), bump_revision);
         let (cluster, snapshot) = restored.ok_or_else(|| {
             StartupError::usage(format!(
                 "revision {backup_revision} cannot be raised by {bump_revision}; give a smaller \
@@ -283,14 +332,8 @@ impl Restore {
             format!("Restored {keys} keys and {leases} leases into {dir}"),
             format!("  Cluster:     {cluster}, which must be the same on every node"),
             format!("  Revision:    {revision} ({backup_revision} in the backup)"),
-            "Stop the old cluster, then start this node with its usual options and:".to_owned(),
-            start,
         ];
-        lines.push(format!(
-            "If you restore this file or an older one later, give a --bump-revision above the \
-             highest revision that clients have seen by then (now {revision})."
-        ));
-        let json = json!({
+        let mut json = json!({
             "node": id,
             "cluster": cluster,
             "revision": revision,
@@ -299,6 +342,21 @@ impl Restore {
             "leases": leases,
             "warnings": warnings,
         });
-        Ok(Report { json, lines })
+        let advice = if let Some((mut flags, time, timeline)) = archived {
+            flags += &format!(" --bump-revision {bump_revision}");
+            flags.extend(self.disable_auth.then_some(" --disable-auth"));
+            lines.push(format!("  Last change: {}", time_and_age(time)));
+            (json["time"], json["timeline"]) = (json!(format_time(time)), json!(timeline));
+            json["flags"] = json!(flags);
+            format!("Restore the other nodes with {flags}")
+        } else {
+            format!(
+                "If you restore this file or an older one later, give a --bump-revision above the \
+                 highest revision that clients have seen by then (now {revision})."
+            )
+        };
+        let next = "Stop the old cluster, then start this node with its usual options and:";
+        lines.extend([next.to_owned(), start, advice]);
+        Ok(Report { json, lines, error: None })
     }
 }

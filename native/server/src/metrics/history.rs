@@ -4,7 +4,8 @@
 //! And when the buffer is full, the records that began an incident outlive those that followed.
 
 use raft_core::raft::event::Event;
-use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory, Record, Sample, UnixTime};
+use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory, Record, Sample};
+use raft_core::time::UnixTime;
 use raft_net::clock::wall_time;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -36,7 +36,8 @@ use raft_core::store::auth::{Auth, AuthChange, AuthInfo, ROOT, Secret};
 use raft_core::store::command::Write;
 use raft_core::store::watch::WatchRequest;
 use raft_core::telemetry::Collector;
-use raft_net::clock::Clock;
+use raft_core::time::UnixTime;
+use raft_net::clock::{Clock, wall_time};
 use raft_net::password::random_bytes;
 use std::future::{poll_fn, ready};
 use std::mem::replace;
@@ -202,6 +203,8 @@ impl Driver {
         disk: &mut watch::Receiver<DiskState>,
     ) {
         let now = self.clock.now();
+        // Times are shown in milliseconds, and a shown time must select its own revision.
+        self.replica.set_wall_clock(UnixTime(wall_time().0 / 1_000 * 1_000));
         let DiskState { durable, is_full } = *disk.borrow_and_update();
         if durable > self.reported.durable {
             self.replica.step(now, Input::Persisted(durable));

@@ -61,6 +61,11 @@ pub(crate) fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup),
     Ok((identity.node, Backup { committed_index, committed_revision, ..backup }))
 }
 
+/// Whether `directory` holds an archive instead of a node's data.
+pub(crate) fn is_archive(directory: &Path) -> bool {
+    directory.join(raft_archive::DESCRIPTOR).exists()
+}
+
 /// Whether `file` would be an entry of `directory`.
 pub(crate) fn is_inside(file: &Path, directory: &Path) -> bool {
     parent(file).canonicalize().is_ok_and(|it| directory.canonicalize().is_ok_and(|dir| dir == it))
@@ -99,7 +104,6 @@ mod tests {
     use crate::storage::restore::write_log;
     use raft_core::id::{ClusterId, Incarnation, Index, Term};
     use raft_core::raft::message::{Entry, Payload};
-    use raft_core::store::auth::Caller;
     use raft_core::store::command::{Command, Condition, Write};
     use raft_core::time::ClusterTime;
     use raft_core::wal;
@@ -108,7 +112,7 @@ mod tests {
     fn entries_beyond_the_commit_index_are_applied_and_reported() {
         let set = |key: &str| {
             let write = Write::set(key.into(), "".into(), Condition::Any);
-            Payload::Command(Command { session: None, write, caller: Caller::Anonymous }.encode())
+            Payload::Command(Command::new(None, write).encode())
         };
         let entry = |payload| Entry { term: Term(1), time: ClusterTime(0), payload };
         let entries =

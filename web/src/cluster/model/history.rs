@@ -4,8 +4,8 @@
 //! knows the offset that converts its times to the observer's clock.
 
 use raft_core::id::NodeId;
-use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory, Record, Sample, UnixTime};
-use raft_core::time::Instant;
+use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory, Record, Sample};
+use raft_core::time::{Instant, UnixTime};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 

@@ -5,7 +5,14 @@ use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::request::StoreStatus;
 use raft_core::telemetry::bundle::{CertificateStatus, ClockOffset, NodeSettings, PeerStatus};
-use raft_core::telemetry::history::{Sample, UnixTime};
+use raft_core::telemetry::history::Sample;
+
+const NOW: UnixTime = UnixTime(9 * DAY_US);
+
+fn backup_of_age(minutes: u64) -> Option<BackupRecord> {
+    let time = NOW - Duration::from_mins(minutes);
+    Some(BackupRecord { index: Index(9), revision: Default::default(), time, is_continuous: true })
+}
 
 /// The report of a healthy node with TLS, in a cluster of `size` voters.
 fn healthy(id: u64, size: u64) -> NodeReport {
@@ -30,6 +37,10 @@ fn healthy(id: u64, size: u64) -> NodeReport {
         not_ready: Vec::new(),
         state_check: Default::default(),
         alarms: Vec::new(),
+        backups: Backups { single: None, continuous: backup_of_age(1) },
+        txn_limits: Default::default(),
+        founder: Default::default(),
+        wall_time_lead_seconds: 0,
         resources: Default::default(),
     };
     let (name, expires_at) = ("node".to_owned(), UnixTime(90 * DAY_US));
@@ -67,7 +78,7 @@ fn problems(size: u64, change: impl FnOnce(&mut NodeReport)) -> String {
     let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
     let stalled = nodes.iter().filter_map(|it| find_stalled(it, statuses.clone())).collect();
     let mut findings =
-        run(&Cluster { most_recent, nodes, stalled, outage: None, divergence: None });
+        run(&Cluster { most_recent, nodes, stalled, outage: None, divergence: None, now: NOW });
     findings.retain(|(_, finding)| finding.level != Level::Ok);
     let names = findings.iter().map(|(check, it)| format!("{} {check}", it.level.name()));
     names.collect::<Vec<_>>().join(", ")
@@ -91,6 +102,7 @@ fn each_problem_is_found_by_its_own_check() {
     assert_eq!(status(|it| it.store.used_bytes = 100), "fail quota");
     assert_eq!(status(|it| it.store.history_cut_to_seconds = Some(9)), "warn history");
     assert_eq!(status(|it| it.applied_index = Index(8)), "fail quorum, fail nodes");
+    assert_eq!(status(|it| it.wall_time_lead_seconds = 99), "warn clocks");
     assert_eq!(status(|it| it.disk = DiskHealth::Hung), "fail disk");
     assert_eq!(status(|it| it.resources.connections = 1), "warn connections");
     assert_eq!(problems(3, |it| it.history = Some(fsyncs(2, 200))), "warn disk");
@@ -109,6 +121,25 @@ fn each_problem_is_found_by_its_own_check() {
     assert_eq!(node(|it| (it.settings.has_tls, it.settings.is_loopback_only) = (false, true)), "");
     assert_eq!(node(|it| it.settings.allow_anonymous = true), "fail ports");
     assert_eq!(node(|it| (it.settings.allow_anonymous, it.is_auth_enabled) = (true, true)), "");
+}
+
+#[test]
+fn single_backups_excuse_only_an_archiver_that_is_long_gone() {
+    const WEEK: u64 = 7 * 24 * 60;
+    for (single, continuous, expected) in [
+        (None, None, "warn backup"),
+        (Some(600), None, ""),
+        (Some(WEEK), None, "warn backup"),
+        (Some(WEEK), Some(2), ""),
+        (Some(1), Some(6), "warn backup"),
+        (Some(1), Some(WEEK), ""),
+    ] {
+        let [single, continuous] = [single, continuous].map(|age| age.and_then(backup_of_age));
+        let change = |it: &mut NodeReport| {
+            it.status.as_mut().unwrap().backups = Backups { single, continuous };
+        };
+        assert_eq!(problems(3, change), expected);
+    }
 }
 
 #[test]

@@ -200,8 +200,10 @@ pub(super) mod tests {
 
     #[test]
     fn restored_cluster_accepts_only_the_first_key_that_it_is_supplied() {
-        let (tokens, mut store) =
-            (Tokens::new(ClusterId(1), IDLE_SECS), store(None).restored(0).unwrap());
+        let (tokens, mut store) = (
+            Tokens::new(ClusterId(1), IDLE_SECS),
+            store(None).restored(0, Default::default()).unwrap(),
+        );
         let claims = Claims::new(ROOT.into(), 2, 0, LIFETIME_SECS);
         let accepted = |store: &Store| {
             ["key", "", "first", "second"].map(|key| {
@@ -216,7 +218,7 @@ pub(super) mod tests {
         assert_eq!(accepted(&store), [false; 4]);
         for token_key in ["first", "second"].map(Secret::new) {
             let write = Write::Auth(AuthChange::SupplyTokenKey { token_key });
-            let command = Command { session: None, write, caller: Caller::Node };
+            let command = Command::of(Caller::Node, None, write);
             store.apply(Index(2), ClusterTime(0), &command).1.unwrap();
         }
         assert_eq!(accepted(&store), [false, false, true, false]);

@@ -86,7 +86,7 @@ impl Maintenance for Backend {
         let backup = BackupStream::start(&self.api, &self.context.caller, Format::Etcd);
         let mut backup = backup.await.map_err(errors::status)?;
         self.respond_with_stream(request, |backend, _, outbox| async move {
-            let header = backend.header(backup.revision);
+            let header = backend.header(backup.point.revision);
             while let Some((blob, remaining_bytes)) = backup.next().await.map_err(errors::status)? {
                 let response = pb::SnapshotResponse { header, remaining_bytes, blob: blob.into() };
                 let sent = timeout(STALL_TIMEOUT, outbox.send(response)).await;

@@ -55,7 +55,7 @@ impl Fixture {
 
     /// Applies another client's write, without notifying any watch.
     pub(super) fn apply(&mut self, write: Write) {
-        self.apply_command(&Command { session: None, write, caller: Caller::Node }).unwrap();
+        self.apply_command(&Command::of(Caller::Node, None, write)).unwrap();
     }
 
     fn apply_command(&mut self, command: &Command) -> Result<Outcome, Error> {
@@ -106,7 +106,7 @@ impl Fixture {
             }
             Request::Write { session, write, .. } => {
                 let outcome =
-                    self.apply_command(&Command { session, write, caller: self.caller.clone() })?;
+                    self.apply_command(&Command::of(self.caller.clone(), session, write))?;
                 let Outcome::Txn(outcome) = outcome else { panic!("unexpected {outcome:?}") };
                 let (revision, succeeded) = (outcome.revision, outcome.path == 1);
                 Ok(Reply::Txn(TxnResult {

@@ -1,0 +1,247 @@
+//! Continuous backup without I/O: pieces of the log, and their replay up to a moment.
+//!
+//! An archive holds full backups and the committed log between them. The store is deterministic, so
+//! a replay yields the very state that the nodes had, with leases, users and sessions, and the same
+//! [hash](crate::store::Store::state_hash). Only the key for tokens is withheld.
+
+mod header;
+
+pub use header::BackupHeader;
+
+use crate::binary;
+use crate::checksum::crc32;
+use crate::config::Limits;
+use crate::id::{Incarnation, Index, Revision, Term};
+use crate::raft::membership::Configuration;
+use crate::raft::message::{Entry, Payload};
+use crate::store::Store;
+use crate::store::changes::Moment;
+use crate::store::command::{Command, Write};
+use crate::time::{ClusterTime, UnixTime};
+use crate::wal::{Snapshot, Unsupported, command_of};
+use serde::{Deserialize, Serialize};
+
+/// The first byte of an encoded [`Segment`].
+const SEGMENT_VERSION: u8 = 1;
+
+/// The most entries in an encoded [`Segment`].
+const SEGMENT_ENTRIES_MAX: u64 = 1 << 18;
+
+/// Describes the state after one log entry. Points of one log are ordered by their index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Point {
+    /// The entry's index.
+    pub index: Index,
+    /// The store's revision.
+    pub revision: Revision,
+    /// The store's [wall-clock time](Store::wall_time).
+    pub time: UnixTime,
+    /// A checksum of the entry's term and timestamp. Two logs differ in it after they have forked,
+    /// as they do if all disks of a cluster are rolled back.
+    pub mark: u32,
+}
+
+impl Point {
+    /// The point of `snapshot`.
+    pub fn of(Snapshot { meta, store }: &Snapshot) -> Self {
+        Self::new(meta.last.index, Self::mark(meta.last.term, meta.time), store)
+    }
+
+    pub(crate) fn new(index: Index, mark: u32, store: &Store) -> Self {
+        Self { index, revision: store.revision(), time: store.wall_time(), mark }
+    }
+
+    pub(crate) fn mark(term: Term, time: ClusterTime) -> u32 {
+        crc32(0, [term.0, time.0].map(u64::to_le_bytes).as_flattened())
+    }
+}
+
+/// Tells a cluster from all others, even from one with the same addresses or the same backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// Its [cluster incarnation](Configuration::cluster_incarnation).
+    pub cluster: Incarnation,
+    /// That of its first ancestor if it was restored, and otherwise its own.
+    pub founder: Incarnation,
+}
+
+impl Lineage {
+    /// The lineage of the cluster with this configuration and store.
+    pub fn of(configuration: &Configuration, store: &Store) -> Self {
+        let cluster = configuration.cluster_incarnation;
+        Self { cluster, founder: store.ancestor().unwrap_or(cluster) }
+    }
+}
+
+/// Consecutive committed entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Segment {
+    /// The entries, [without the key for tokens](without_token_key).
+    pub entries: Vec<Entry>,
+    /// The state after the last of them.
+    pub end: Point,
+}
+
+impl Segment {
+    /// The index before the first entry.
+    pub fn after(&self) -> Index {
+        Index(self.end.index.0.saturating_sub(self.entries.len() as u64))
+    }
+
+    /// Whether any entry changes what a restore brings back, apart from the keys. Ticks and
+    /// renewals do not, because a restore renews all leases.
+    pub fn changes_leases_or_users(&self) -> bool {
+        let commands = self.entries.iter().filter_map(|entry| command_of(entry).ok().flatten());
+        commands
+            .map(|command| command.write)
+            .any(|it| matches!(it, Write::Grant { .. } | Write::Revoke { .. } | Write::Auth(_)))
+    }
+
+    /// Encodes the segment for an archive.
+    pub fn encode(&self) -> Vec<u8> {
+        binary::encode(&[SEGMENT_VERSION], self)
+    }
+
+    /// The inverse of [`Segment::encode`], or `None` if `bytes` are malformed, of another version,
+    /// or have more entries than an archiver puts into one segment.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let bytes = bytes.strip_prefix(&[SEGMENT_VERSION])?;
+        // An empty entry takes 3 bytes here, and many times more in memory.
+        postcard::from_bytes(bytes).ok().filter(|count: &u64| *count <= SEGMENT_ENTRIES_MAX)?;
+        match postcard::take_from_bytes(bytes).ok()? {
+            (segment, []) => Some(segment),
+            _ => None,
+        }
+    }
+}
+
+/// The result of [`Read::Log`](crate::store::command::Read::Log).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogPage {
+    /// The node's cluster.
+    pub lineage: Lineage,
+    /// The state that the node has applied.
+    pub head: Point,
+    /// The next entries, or `None` if the node does not have them.
+    pub segment: Option<Segment>,
+    /// The [mark](Point::mark) of the entry before them, if the node still has it.
+    pub previous_mark: Option<u32>,
+    /// The node's hash in the latest state check that a quorum has confirmed, with its entry.
+    pub hash: Option<(Index, u32)>,
+}
+
+impl LogPage {
+    /// Whether this page, read linearizably after `last`, comes from a log that never had it.
+    pub fn contradicts(&self, last: Point) -> bool {
+        self.head.index < last.index
+            || self.head.revision < last.revision
+            || self.previous_mark.is_some_and(|mark| mark != last.mark)
+    }
+}
+
+/// `entry` as an archive has it: with a placeholder for any key that signs tokens.
+pub fn without_token_key(entry: Entry) -> Entry {
+    if let Payload::Command(bytes) = &entry.payload
+        && let Some(command) = Command::decode_auth(bytes)
+        && let Write::Auth(change) = &command.write
+        && let Some(change) = change.without_token_key()
+    {
+        let command = Command { write: Write::Auth(change), ..command };
+        return Entry { payload: Payload::Command(command.encode()), ..entry };
+    }
+    entry
+}
+
+/// Applies entries to a backup until the state is that of a moment.
+///
+/// Entries that make no revision, such as renewals or new users, belong to the revision before
+/// them. So a revision and its time lead to the same state, unless a user or a role has changed
+/// between that time and the next revision.
+#[derive(Debug)]
+pub struct Replay {
+    state: Snapshot,
+    revision_max: Revision,
+    time_max: UnixTime,
+    stop: Option<Stop>,
+}
+
+/// The first entry beyond the moment of a [`Replay`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stop {
+    /// Its wall-clock time.
+    pub time: UnixTime,
+    /// Whether it changes users or roles. Otherwise it makes the next revision.
+    pub is_auth_change: bool,
+}
+
+impl Replay {
+    /// Starts at `state`, which must not be later than `until`. Without a moment it never stops.
+    pub fn new(state: Snapshot, until: Option<Moment>) -> Self {
+        let (revision_max, time_max) = match until {
+            None => (Revision(u64::MAX), UnixTime(u64::MAX)),
+            Some(Moment::Revision(revision)) => (revision, UnixTime(u64::MAX)),
+            Some(Moment::Time(time)) => (Revision(u64::MAX), time),
+        };
+        Self { state, revision_max, time_max, stop: None }
+    }
+
+    /// Applies the entry after the current state, unless the replay has [stopped](Replay::stop) or
+    /// stops there.
+    ///
+    /// # Errors
+    ///
+    /// If another version has written the command.
+    pub fn apply(&mut self, entry: &Entry) -> Result<(), Unsupported> {
+        if self.stop.is_some() {
+            return Ok(());
+        }
+        let command = command_of(entry)?;
+        self.stop = command.as_ref().and_then(|command| self.stop_at(entry.time, command));
+        if self.stop.is_none() {
+            self.state.apply_decoded(entry, command.as_ref());
+        }
+        Ok(())
+    }
+
+    fn stop_at(&mut self, cluster_time: ClusterTime, command: &Command) -> Option<Stop> {
+        let Snapshot { meta, store } = &mut self.state;
+        let time = store.wall_time().max(command.time);
+        if time > self.time_max {
+            self.revision_max = store.revision();
+        }
+        let is_beyond = match command.write {
+            Write::Auth(_) => time > self.time_max,
+            Write::Tick => store.cut_tick(cluster_time, command, self.revision_max),
+            Write::Txn(_) | Write::Revoke { .. } if store.revision() >= self.revision_max => {
+                let mut trial = store.clone();
+                let _ = trial.apply(meta.last.index.next(), cluster_time, command);
+                trial.revision() > self.revision_max
+            }
+            _ => false,
+        };
+        is_beyond.then_some(Stop { time, is_auth_change: matches!(command.write, Write::Auth(_)) })
+    }
+
+    /// Keeps the store's memory dense. Call it after every few megabytes of entries.
+    pub fn defragment(&mut self) {
+        while self.state.store.defragment(&Limits::default()) {}
+    }
+
+    /// The entry at which the replay has stopped, if it has reached that.
+    pub fn stop(&self) -> Option<Stop> {
+        self.stop
+    }
+
+    /// The state so far.
+    pub fn state(&self) -> &Snapshot {
+        &self.state
+    }
+
+    /// Returns the state.
+    pub fn finish(self) -> Snapshot {
+        self.state
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,133 @@
+//! Adds up the keys, bytes and recent writes of each folder under a prefix.
+
+use crate::bytes::Bytes;
+use crate::config::Limits;
+use crate::id::Revision;
+use crate::store::key::Key;
+use crate::store::mvcc::Version;
+use crate::store::quota::KEY_OVERHEAD_BYTES;
+use crate::store::{Budget, ReadError, Store};
+use crate::text;
+use crate::time::UnixTime;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+
+/// A longer name is cut here, in bytes, so that a result stays small.
+pub const NAME_BYTES_MAX: usize = 256;
+
+/// What the keys under a prefix take.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Usage {
+    /// The store's current revision.
+    pub revision: Revision,
+    /// Writes count if they came after this time. It is later than the requested one if the history
+    /// is shorter.
+    pub since: UnixTime,
+    /// The sum over all parts, including those that are left out.
+    pub total: PrefixUsage,
+    /// The heaviest parts, heaviest first. A part is a folder, which ends with `/`, or a key.
+    pub parts: Vec<PrefixUsage>,
+    /// The number of all parts.
+    pub count: u64,
+}
+
+/// What one folder or key takes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrefixUsage {
+    /// The folder or key.
+    #[serde(with = "text")]
+    pub prefix: Bytes,
+    /// The number of keys.
+    pub keys: u64,
+    /// The length of their names and values.
+    pub bytes: u64,
+    /// The bytes that they count for against the quota.
+    pub quota_bytes: u64,
+    /// The number of recent puts and deletes.
+    pub writes: u64,
+    /// The length of the names and values in those writes.
+    pub written_bytes: u64,
+}
+
+impl PrefixUsage {
+    fn add(&mut self, other: &Self) {
+        self.keys += other.keys;
+        self.bytes += other.bytes;
+        self.quota_bytes += other.quota_bytes;
+        self.writes += other.writes;
+        self.written_bytes += other.written_bytes;
+    }
+}
+
+impl Store {
+    /// Measures the keys under `prefix`, and their writes after `since`. It visits each of them.
+    pub(crate) fn usage(
+        &self,
+        prefix: &Bytes,
+        since: UnixTime,
+        limits: &Limits,
+        budget: &mut Budget,
+    ) -> Result<Usage, ReadError> {
+        let since = since.max(self.time_of(self.compact_revision()));
+        let mut total = PrefixUsage { prefix: prefix.clone(), ..PrefixUsage::default() };
+        let (mut parts, mut count) = (Vec::<PrefixUsage>::new(), 0);
+        let keep_heaviest = |parts: &mut Vec<PrefixUsage>| {
+            // The sort is stable, so equal parts stay in key order.
+            parts.sort_by_key(|part| Reverse(part.quota_bytes + part.written_bytes));
+            parts.truncate(limits.list_keys_max);
+        };
+        let keys = self.mvcc.index().iter_from(&Key::new(prefix));
+        for (key, newest) in keys.take_while(|(key, _)| key.as_bytes().starts_with(prefix)) {
+            let usage = self.usage_of(newest, since, budget)?;
+            if usage.keys + usage.writes == 0 {
+                continue;
+            }
+            total.add(&usage);
+            let name = part_of(key.as_bytes(), prefix.len());
+            if let Some(last) = parts.last_mut().filter(|last| *last.prefix == *name) {
+                last.add(&usage);
+                continue;
+            }
+            if parts.len() >= 2 * limits.list_keys_max {
+                keep_heaviest(&mut parts);
+            }
+            // The name shares the key's memory. A copy of a long prefix for each part would not.
+            parts.push(PrefixUsage { prefix: key.to_bytes().slice(0..name.len()), ..usage });
+            count += 1;
+        }
+        keep_heaviest(&mut parts);
+        Ok(Usage { revision: self.revision(), since, total, parts, count })
+    }
+
+    /// Measures the key whose newest version or tombstone is `newest`.
+    fn usage_of(
+        &self,
+        newest: &Version,
+        since: UnixTime,
+        budget: &mut Budget,
+    ) -> Result<PrefixUsage, ReadError> {
+        budget.spend(newest.work())?;
+        let mut usage = PrefixUsage::default();
+        if newest.is_live() {
+            (usage.keys, usage.bytes) = (1, newest.data_bytes() as u64);
+            usage.quota_bytes = newest.size() as u64 + KEY_OVERHEAD_BYTES;
+        }
+        let is_recent =
+            |it: &&Version| it.stamp.time > since && it.position.revision > self.compact_revision();
+        let mut next = Some(newest);
+        while let Some(version) = next.filter(is_recent) {
+            budget.spend(1)?;
+            usage.writes += 1;
+            usage.written_bytes += version.data_bytes() as u64;
+            next = self.mvcc.previous(version).map(|previous| &**previous);
+        }
+        Ok(usage)
+    }
+}
+
+/// The start of `key` up to and including the first `/` after its prefix.
+fn part_of(key: &[u8], prefix_bytes: usize) -> &[u8] {
+    let key = &key[..key.len().min(prefix_bytes + NAME_BYTES_MAX)];
+    let slash = key[prefix_bytes..].iter().position(|byte| *byte == b'/');
+    slash.map_or(key, |at| &key[..=prefix_bytes + at])
+}
