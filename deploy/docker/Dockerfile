@@ -12,9 +12,9 @@ RUN cargo xtask web --dist \
  && strip --strip-debug target/dist/raft-kv target/dist/raft-cli
 
 FROM debian:bookworm-slim
-# curl runs the health check.
+# curl runs the health check. The archiver needs the CA certificates to reach S3.
 RUN apt-get update \
- && apt-get install --yes --no-install-recommends curl \
+ && apt-get install --yes --no-install-recommends ca-certificates curl \
  && rm -rf /var/lib/apt/lists/* \
  && groupadd --gid 10001 raft-kv \
  && useradd --uid 10001 --gid 10001 --no-create-home --shell /usr/sbin/nologin raft-kv \

@@ -1,4 +1,4 @@
-# Three nodes with mutual TLS on one machine. From this directory of the source tree:
+# Three nodes with mutual TLS and their archiver. From this directory of the source tree:
 #
 #   docker compose build
 #   docker compose run --rm setup       once: issue certificates and permit the bootstrap
@@ -61,6 +61,23 @@ services:
     volumes: ["data3:/var/lib/raft-kv", "node-certs:/etc/raft-kv/certs:ro"]
     ports: ["127.0.0.1:8003:8001"]
 
+  # Continuous backup. An archive in a volume can undo a wrong write, but is lost with the machine.
+  # For S3, change the URL, add --recipient, and add the AWS_* variables.
+  archiver:
+    <<: *image
+    restart: unless-stopped
+    stop_grace_period: 30s
+    entrypoint: [raft-cli]
+    command: [backup, --follow, "file:///var/lib/raft-kv/archive"]
+    environment:
+      RAFT_CLUSTER: node1:8001,node2:8001,node3:8001
+      RAFT_CERTS_DIR: /ca
+      # A compressed full backup waits here for its upload.
+      TMPDIR: /var/lib/raft-kv
+    healthcheck:
+      disable: true
+    volumes: ["archive:/var/lib/raft-kv", "ca:/ca:ro"]
+
   # Runs only on request. A second run fails at its first command, because the CA exists.
   setup:
     <<: *image
@@ -100,3 +117,4 @@ volumes:
   data1:
   data2:
   data3:
+  archive:

@@ -301,6 +301,54 @@ tests:
               summary: db1 has used more than 80 % of its connections
               description: Find the client that leaks connections, or raise --max-connections.
 
+  # The archiver of raft-kv stops. That of raft-kv-2 works, but one node lags.
+  - interval: 1m
+    input_series:
+      - series: raft_kv_backup_age_seconds{job="raft-kv", instance="db1", kind="continuous"}
+        values: 0+60x1600
+      - series: raft_kv_backup_age_seconds{job="raft-kv", instance="db2", kind="continuous"}
+        values: 0+60x1600
+      - series: raft_kv_backup_age_seconds{job="raft-kv-2", instance="db4", kind="continuous"}
+        values: 60x1600
+      - series: raft_kv_backup_age_seconds{job="raft-kv-2", instance="db5", kind="continuous"}
+        values: 0+60x1600
+    alert_rule_test:
+      - {alertname: RaftKvArchiveBehind, eval_time: 5m, exp_alerts: []}
+      - alertname: RaftKvArchiveBehind
+        eval_time: 6m
+        exp_alerts: &archive_behind
+          - exp_labels: {severity: warning, job: raft-kv}
+            exp_annotations:
+              summary: The archive of raft-kv is more than 5 minutes behind
+              description: Check that raft-cli backup --follow runs, and read its log.
+      - {alertname: RaftKvArchiveBehind, eval_time: 26h, exp_alerts: *archive_behind}
+      - {alertname: RaftKvBackupTooOld, eval_time: 26h, exp_alerts: []}
+      - {alertname: RaftKvArchiveBehind, eval_time: 26h1m, exp_alerts: []}
+      - alertname: RaftKvBackupTooOld
+        eval_time: 26h1m
+        exp_alerts: &backup_too_old
+          - exp_labels: {severity: critical, job: raft-kv}
+            exp_annotations:
+              summary: The last backup of raft-kv is more than 26 hours old
+              description: Run raft-cli backup now, and repair the archiver or the scheduled backup.
+
+  # A recent backup of either kind is enough.
+  - interval: 1m
+    input_series:
+      - series: raft_kv_backup_age_seconds{job="raft-kv", instance="db1", kind="single"}
+        values: 100000x5
+      - series: raft_kv_backup_age_seconds{job="raft-kv-2", instance="db4", kind="single"}
+        values: 100000x5
+      - series: raft_kv_backup_age_seconds{job="raft-kv-2", instance="db4", kind="continuous"}
+        values: 60x5
+      - series: raft_kv_backup_age_seconds{job="raft-kv-3", instance="db7", kind="single"}
+        values: 3600x5
+      - series: raft_kv_backup_age_seconds{job="raft-kv-3", instance="db7", kind="continuous"}
+        values: 100000x5
+    alert_rule_test:
+      - {alertname: RaftKvArchiveBehind, eval_time: 5m, exp_alerts: []}
+      - {alertname: RaftKvBackupTooOld, eval_time: 5m, exp_alerts: *backup_too_old}
+
   - interval: 1m
     input_series:
       - series: raft_kv_certificate_expiry_timestamp_seconds{job="raft-kv", instance="db1", certificate="node"}

@@ -163,6 +163,25 @@ groups:
           summary: "{{ $labels.instance }} has used more than 80 % of its connections"
           description: Find the client that leaks connections, or raise --max-connections.
 
+      # The minimum, because a node that lags has an older report. The upper bound ends the alert
+      # for an archiver that was retired; RaftKvBackupTooOld takes over unless other backups exist.
+      - alert: RaftKvArchiveBehind
+        expr: min by (job) (raft_kv_backup_age_seconds{kind="continuous"}) > 5 * 60 <= 26 * 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of {{ $labels.job }} is more than 5 minutes behind
+          description: Check that raft-cli backup --follow runs, and read its log.
+
+      # A daily backup may be two hours late. A cluster that never had a backup has no such series.
+      - alert: RaftKvBackupTooOld
+        expr: min by (job) (raft_kv_backup_age_seconds) > 26 * 3600
+        labels:
+          severity: critical
+        annotations:
+          summary: The last backup of {{ $labels.job }} is more than 26 hours old
+          description: Run raft-cli backup now, and repair the archiver or the scheduled backup.
+
       - alert: RaftKvCertificateExpiresSoon
         expr: raft_kv_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels:

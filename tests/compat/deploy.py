@@ -1,18 +1,21 @@
 #!/usr/bin/env python3
 """The files in deploy/: each is validated by its real tool, and its commands run as plain processes.
 
-Programs: KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBECTL, COMPOSE (docker-compose) and OPENSSL, or on
-PATH; systemd-analyze, strace and curl; raft-cli next to RAFT_BIN. See also stores.py and containers.py.
+Programs: KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, KUBECTL, COMPOSE (docker-compose), MINIO, AGE_KEYGEN
+and OPENSSL, or on PATH; systemd-analyze, strace and curl; raft-cli next to RAFT_BIN. See also stores.py and
+containers.py.
 No image is built, and no systemd, container engine, scheduler or kubelet runs.
 """
 import base64, json, os, re, shlex, shutil, socket, threading, time
 from pathlib import Path
-from containers import Container, Network, isolate
+from archive import BUCKET, Minio, create_identity
+from containers import BRIDGE, Container, Network, isolate
 from kubernetes import Kubernetes
 from stores import kill, main, output, program, same, until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 UNIT, MANIFEST = DEPLOY / "systemd/raft-kv.service", DEPLOY / "kubernetes/raft-kv.yaml"
+ARCHIVER_UNIT, ARCHIVER_MANIFEST = UNIT.with_name("raft-kv-archiver.service"), MANIFEST.with_name("archiver.yaml")
 NAMESPACE, IDS, SECONDS = "store", (1, 2, 3), 120
 
 # The highest exposure that `systemd-analyze security` may report, in tenths.
@@ -28,10 +31,12 @@ def instructions(name):
 IMAGE_ENV, IMAGE_USER = dict(line.split("=", 1) for line in instructions("ENV")), instructions("USER")[0]
 ENTRYPOINT = json.loads(instructions("ENTRYPOINT")[0])
 HEALTHCHECK = ["sh", "-c", instructions("HEALTHCHECK")[0].split("CMD ", 1)[1]]
+CA_CERTIFICATES = [("/etc/ssl/certs", "/etc/ssl/certs", True)]
+IMAGE_MOUNTS = CA_CERTIFICATES if "ca-certificates" in instructions("RUN")[0].split() else []
 
 
-def unit_values(key):
-    return re.findall(rf"^{key}=(.*)$", UNIT.read_text(), re.M)
+def unit_values(key, unit=UNIT):
+    return re.findall(rf"^{key}=(.*)$", unit.read_text(), re.M)
 
 
 def system_calls(name):
@@ -40,6 +45,20 @@ def system_calls(name):
         return {name}
     lines = [line.strip() for line in output("systemd-analyze", "syscall-filter", name).splitlines()[1:]]
     return set().union(*(system_calls(line) for line in lines if line and not line.startswith("#")))
+
+
+def traced(file, command):
+    """Makes the command write the names of its system calls to a file when it ends."""
+    return ["strace", "-D", "-f", "-c", "-U", "name", "-o", file, *command]
+
+
+def allowed_calls(file, unit):
+    """The system calls in that file, after a check against the unit's filter."""
+    until("strace's summary", lambda: "total" in file.read_text())
+    used = set(re.findall(r"^\w+$", file.read_text(), re.M)) - {"syscall", "total"}
+    allowed, denied = (set().union(*map(system_calls, it.lstrip("~").split())) for it in unit_values("SystemCallFilter", unit))
+    same(used - (allowed - denied), set())
+    return used
 
 
 def assert_no_cluster(nodes):
@@ -58,6 +77,18 @@ class Deploy:
     def __init__(self, run, store):
         self.run, self.network, self.cluster, self.pods = run, Network(run), Kubernetes(run, store), {}
         self.cli = Path(program("RAFT_BIN", "raft-kv")).with_name("raft-cli")
+        self.minio, self.recipient = Minio(run, BRIDGE), create_identity(run.dir / "identity")
+
+    def archiver_settings(self, prefix):
+        """The example environment file, filled in."""
+        example = dict(re.findall(r"^(\w+)=(.*)$", ARCHIVER_UNIT.with_suffix(".env").read_text(), re.M))
+        return {**example, **self.minio.env, "ARCHIVE_URL": f"s3://{BUCKET}/{prefix}", "ARCHIVE_RECIPIENT": self.recipient}
+
+    def archived(self, url, key):
+        """The values that a key has had, according to an archive."""
+        changes = output(self.cli, "--json", "history", key, "--from", url, "--identity", self.run.dir / "identity",
+                         env=self.minio.env)
+        return [json.loads(line)["value"] for line in changes.splitlines()]
 
     def directory(self, name, owner="0:0", mode=0o755):
         path = self.run.dir / name
@@ -67,14 +98,28 @@ class Deploy:
             path.chmod(mode)
         return path
 
-    def check_systemd_accepts_the_unit(self):
-        script = 'mount --bind "$0" /usr/local/bin && exec systemd-analyze verify "$1" 2>&1'
-        same(output("unshare", "--mount", "sh", "-c", script, self.cli.parent, UNIT), "")
+    def check_systemd_accepts_the_units(self):
+        script, levels = 'mount --bind "$0" /usr/local/bin && exec systemd-analyze verify "$1" 2>&1', []
         output("systemd-sysusers", "--dry-run", UNIT.with_suffix(".sysusers"))
-        report = output("systemd-analyze", "security", "--offline=true", f"--threshold={EXPOSURE_MAX}", UNIT)
-        return re.search(r"exposure level.*: (\S+ \w+)", report)[1]
+        for unit in UNIT, ARCHIVER_UNIT:
+            same(output("unshare", "--mount", "sh", "-c", script, self.cli.parent, unit), "")
+            assert f"\nu {unit_values('User', unit)[0]} " in UNIT.with_suffix(".sysusers").read_text()
+            report = output("systemd-analyze", "security", "--offline=true", f"--threshold={EXPOSURE_MAX}", unit)
+            levels.append(re.search(r"exposure level.*: (\S+ \w+)", report)[1])
+        return " and ".join(levels)
 
-    def check_unit_runs_with_the_example_config_and_within_its_system_call_filter(self):
+    def start_archiver_unit(self):
+        certs = self.run.dir / "archiver-certs"
+        output(self.cli, "certs", "client", self.run.dir / "db-certs", "root", "--out", certs)
+        output("chown", "-R", "901:901", certs)
+        env = {**dict(it.split("=", 1) for it in unit_values("Environment", ARCHIVER_UNIT)), **self.archiver_settings("systemd")}
+        mounts = [(certs, "/etc/raft-kv-archiver/certs", True), *CA_CERTIFICATES,
+                  (self.directory("private-tmp", mode=0o1777), "/var/tmp", False)]
+        command = [re.sub(r"\$\{(\w+)\}", lambda match: env[match[1]], it)
+                   for it in shlex.split(unit_values("ExecStart", ARCHIVER_UNIT)[0])]
+        return Container(self.network, "archiver", "901:901", env, mounts).start(*traced("/var/tmp/calls", command))
+
+    def check_units_run_with_the_example_settings_and_within_their_system_call_filters(self):
         output(self.cli, "certs", "init", self.run.dir / "db-certs", "db1", "db2", "db3")
         sockets, received, nodes = self.directory("notify"), [], []
         systemd = self.run.cleanup.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
@@ -91,11 +136,11 @@ class Deploy:
             env = {"NOTIFY_SOCKET": "/run/systemd/socket", "WATCHDOG_USEC": 60_000_000} if id == 1 else {}
             nodes.append(Container(self.network, f"db{id}", "900:900", env, mounts))
             self.network.publish({f"db{id}": nodes[-1].ip})
-        command, calls = shlex.split(unit_values("ExecStart")[0]), self.run.dir / "state-1/calls"
+        command = shlex.split(unit_values("ExecStart")[0])
 
         def notified(text):
             until(text, lambda: text.encode() in b"".join(received), SECONDS)
-        nodes[0].start("strace", "-D", "-f", "-c", "-U", "name", "-o", "/var/lib/raft-kv/calls", *command)
+        nodes[0].start(*traced("/var/lib/raft-kv/calls", command))
         notified("READY=1")
         for node in nodes[1:]:
             node.start(*command)
@@ -104,15 +149,15 @@ class Deploy:
         notified("STATUS=ready")
         output(*shlex.split(unit_values("ExecReload")[0].replace("$MAINPID", str(nodes[0].process.pid))))
         nodes[0].exec("raft-cli", "--cluster=db1:8001", "--certs-dir=/etc/raft-kv/certs", "--timeout=60", "set", "a", "b")
-        for node in nodes:
-            node.stop()
+        archiver = self.start_archiver_unit()
+        until("the write in the archive", lambda: self.archived(archiver.env["ARCHIVE_URL"], "a") == ["b"], SECONDS)
+        for process in archiver, *nodes:
+            process.stop()
         notified("STOPPING=1")
-        until("strace's summary", lambda: "total" in calls.read_text())
-        used = set(re.findall(r"^\w+$", calls.read_text(), re.M)) - {"syscall", "total"}
-        allowed, denied = unit_values("SystemCallFilter")
-        assert "fdatasync" in used, used
-        same(used - (system_calls(allowed) - system_calls(denied.lstrip("~"))), set())
-        return f"{len(used)} different system calls"
+        by_node = allowed_calls(self.run.dir / "state-1/calls", UNIT)
+        by_archiver = allowed_calls(self.run.dir / "private-tmp/calls", ARCHIVER_UNIT)
+        assert "fdatasync" in by_node and "connect" in by_archiver, (by_node, by_archiver)
+        return f"{len(by_node)} and {len(by_archiver)} different system calls"
 
     def check_image_runs_one_node_and_its_health_check_works(self):
         mounts = [(self.directory("anonymous", IMAGE_USER, 0o700), instructions("VOLUME")[0], False)]
@@ -128,7 +173,7 @@ class Deploy:
         mounts = [(self.directory(f"volume-{volume['source']}"), volume["target"], volume.get("read_only", False))
                   for volume in service["volumes"]]
         env = {**IMAGE_ENV, **service.get("environment", {})}
-        container = Container(self.network, name, service.get("user", IMAGE_USER), env, mounts)
+        container = Container(self.network, name, service.get("user", IMAGE_USER), env, IMAGE_MOUNTS + mounts)
         self.network.publish({name: container.ip})
         return container, (service["entrypoint"] or ENTRYPOINT) + (service["command"] or [])
 
@@ -153,6 +198,16 @@ class Deploy:
                 node.stop()
         same(answer, "Alice")
 
+    def check_compose_file_runs_an_archiver_that_stores_the_last_write_when_it_is_stopped(self):
+        volume = self.directory("volume-archive", IMAGE_USER, 0o700)  # Docker copies the owner from the image.
+        nodes, (archiver, command) = self.compose_up(), self.service("archiver")
+        archiver.start(*command)
+        until("a full backup", lambda: archiver.passes("raft-kv", "inspect", command[-1]), SECONDS)
+        archiver.exec("raft-cli", "--timeout=60", "set", "name", "Bob")
+        for process in archiver, *nodes:
+            process.stop()
+        same(self.archived(f"file://{volume}/archive", "name"), ["Alice", "Bob"])
+
     def check_compose_file_starts_no_cluster_on_new_volumes(self):
         for id in IDS:
             shutil.rmtree(self.run.dir / f"volume-data{id}")
@@ -166,7 +221,7 @@ class Deploy:
         return output(program("KUBECTL", "kubectl"), "--kubeconfig", self.run.dir / "kubeconfig", "--warnings-as-errors",
                       "--cache-dir", self.run.dir / "cache", "--namespace", NAMESPACE, *args, timeout=SECONDS, **options)
 
-    def check_kubernetes_accepts_the_manifest_under_restricted_pod_security(self):
+    def check_kubernetes_accepts_the_manifests_under_restricted_pod_security(self):
         self.cluster.start(compaction="5m")
         self.cluster.write_kubeconfig()
         self.kubectl("create", "namespace", NAMESPACE)
@@ -183,46 +238,63 @@ class Deploy:
         output(self.cli, "certs", "init", certs, f"*.raft-kv.{NAMESPACE}.svc", f"raft-kv-client.{NAMESPACE}.svc")
         self.kubectl("create", "secret", "generic", "raft-kv-tls", f"--from-file={certs}/ca.crt",
                      f"--from-file=tls.crt={certs}/node.crt", f"--from-file=tls.key={certs}/node.key")
-        self.kubectl("apply", "--validate=strict", "-f", MANIFEST)
+        output(self.cli, "certs", "client", certs, "root", "--out", certs / "archiver")
+        self.kubectl("create", "secret", "generic", "raft-kv-archiver-tls", f"--from-file={certs}/archiver")
+        self.kubectl("create", "secret", "generic", "raft-kv-archiver",
+                     *(f"--from-literal={name}={value}" for name, value in self.archiver_settings("kubernetes").items()))
+        self.kubectl("apply", "--validate=strict", "-f", MANIFEST, "-f", ARCHIVER_MANIFEST)
         controllers = self.run.spawn(
             "controllers", program("KUBE_CONTROLLER_MANAGER", "kube-controller-manager"), "--kubeconfig=kubeconfig",
-            "--secure-port=0", "--controllers=statefulset,disruption", "--leader-elect=false",
+            "--secure-port=0", "--controllers=statefulset,disruption,deployment,replicaset", "--leader-elect=false",
             "--flex-volume-plugin-dir=plugins")
 
         def get(*args):
             return json.loads(self.kubectl("get", "--output=json", *args))
         until("the budget to cover 3 pods", lambda: get("pdb/raft-kv")["status"]["expectedPods"] == 3, SECONDS)
         self.specs = until("3 pods", lambda: {id: get(f"pod/raft-kv-{id}") for id in IDS}, SECONDS)
-        self.secret = get("secret/raft-kv-tls")
+        self.archiver_spec = until("the archiver's pod", lambda: get(
+            "pods", "--selector=app.kubernetes.io/name=raft-kv-archiver")["items"], SECONDS)[0]
+        self.secrets = {it["metadata"]["name"]: {name: base64.b64decode(data) for name, data in it["data"].items()}
+                        for it in get("secrets")["items"]}
         kill(controllers)
         kill(self.cluster.server)
 
-    def start_pod(self, id):
-        """Does the kubelet's part for a pod that the StatefulSet controller has created."""
-        metadata, spec = self.specs[id]["metadata"], self.specs[id]["spec"]
+    def run_pod(self, pod):
+        """Does the kubelet's part for a pod that a controller has created."""
+        metadata, spec = pod["metadata"], pod["spec"]
         (container,), security = spec["containers"], spec["securityContext"]
         fields = {"metadata.namespace": metadata["namespace"],
                   **{f"metadata.labels['{name}']": value for name, value in metadata["labels"].items()}}
-        env = {}
+        env = {name: value.decode() for source in container.get("envFrom", [])
+               for name, value in self.secrets[source["secretRef"]["name"]].items()}
+
+        def expand(text):
+            return re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], text)
         for variable in container["env"]:
             env[variable["name"]] = (fields[variable["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in variable
-                                     else re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], variable["value"]))
+                                     else expand(variable["value"]))
         volumes, group = {}, f"0:{security['fsGroup']}"
         for volume in spec["volumes"]:
             if "secret" in volume:
                 path = self.directory(volume["secret"]["secretName"])
-                for name, data in self.secret["data"].items():
+                for name, data in self.secrets[path.name].items():
                     if not (path / name).exists():
-                        (path / name).write_bytes(base64.b64decode(data))
+                        (path / name).write_bytes(data)
                         (path / name).chmod(volume["secret"]["defaultMode"])
                         output("chown", group, path / name)
+            elif "emptyDir" in volume:
+                path = self.directory(f"{metadata['name']}-{volume['name']}", group, 0o2777)
             else:
                 path = self.directory(volume["persistentVolumeClaim"]["claimName"], group, 0o2775)
             volumes[volume["name"]] = path
         mounts = [(volumes[it["name"]], it["mountPath"], it.get("readOnly", False)) for it in container["volumeMounts"]]
         user = f"{security['runAsUser']}:{security['runAsGroup']}"
-        self.pods[id] = Container(self.network, metadata["name"], user, {**IMAGE_ENV, **env}, mounts)
-        self.pods[id].start(*container.get("command", ENTRYPOINT), *container.get("args", []))
+        command = container.get("command", ENTRYPOINT) + container.get("args", [])
+        started = Container(self.network, metadata["name"], user, {**IMAGE_ENV, **env}, IMAGE_MOUNTS + mounts)
+        return started.start(*map(expand, command))
+
+    def start_pod(self, id):
+        self.pods[id] = self.run_pod(self.specs[id])
 
     def publish(self, *ids):
         for id in ids:
@@ -266,6 +338,10 @@ class Deploy:
         self.pods[1].exec("raft-cli", "--timeout=60", "set", "name", "Alice")
         self.assert_data_is_intact()
 
+    def check_archiver_pod_fills_the_bucket(self):
+        self.archiver = self.run_pod(self.archiver_spec)
+        until("the write in the archive", lambda: self.archived(self.archiver.env["ARCHIVE_URL"], "name") == ["Alice"], SECONDS)
+
     def check_pods_survive_a_rolling_update_to_new_addresses(self):
         for id in reversed(IDS):
             self.pods[id].stop()
@@ -282,6 +358,11 @@ class Deploy:
     def check_pod_with_a_new_volume_is_refilled(self):
         self.replace_pods(1, lose_volumes=True)
         self.assert_data_is_intact()
+
+    def check_archiver_pod_has_followed_the_nodes_to_their_new_addresses(self):
+        self.pods[1].exec("raft-cli", "--timeout=60", "set", "moved", "yes")
+        until("the write in the archive", lambda: self.archived(self.archiver.env["ARCHIVE_URL"], "moved") == ["yes"], SECONDS)
+        self.archiver.stop()
 
     def check_pods_with_new_volumes_start_no_second_cluster(self):
         self.pods[3].exec("raft-cli", "--timeout=60", "backup", "/var/lib/raft-kv/backup")

@@ -49,6 +49,8 @@ def check(run):
     until("a write", write)
     as_root("user", "add", "root", "--no-password")
     as_root("auth", "enable")
+    as_root("backup", run.dir / "single.backup")
+    run.spawn("archiver", cli, "--cluster", cluster, "--certs-dir", certs, "backup", "--follow", f"file://{run.dir}/archive")
     own = run.dir / "prometheus-certs"
     output(cli, "certs", "client", certs, "prometheus", "--out", own)
     context = ssl.create_default_context(cafile=own / "ca.crt")
@@ -89,6 +91,10 @@ def check(run):
         query = query.replace("$job", "raft-kv").replace("$__rate_interval", "1m")
         until(f"data for {query}", lambda: write() and values(query))
     print(f"ok    all {len(queries)} queries of the dashboard return data")
+    for kind in "single", "continuous":
+        until(f"the age of a {kind} backup at every node",
+              lambda: len(values(f'raft_kv_backup_age_seconds{{kind="{kind}"}} < 300')) == 3)
+    print("ok    every node has the age of both kinds of backup")
 
     def instances(query):
         return {series["metric"]["instance"] for series in api("query", query=query)["result"]}

@@ -18,6 +18,8 @@ first step that fails.
   kubernetes   kube-apiserver and kube-controller-manager
   migration    kubeadm's etcd is replaced by raft-kv, and then by etcd again
   membership   kubeadm's and etcdctl's steps to add, move and remove members
+  archive      continuous backup into MinIO under faults, 100 restores, and a
+               revert and a restore under kube-apiserver
   go-storage   Kubernetes' own tests of its storage layer and watch cache
   go-etcd      etcd's own integration tests
   patroni      two PostgreSQL servers under Patroni
@@ -38,6 +40,8 @@ installed if possible, or the step says what to install.
   KUBE_APISERVER,           installed into target/tools with micromamba
   KUBE_CONTROLLER_MANAGER
   KUBECTL, KUBEADM, COMPOSE kubectl, kubeadm and docker-compose, likewise
+  MINIO, AGE, AGE_KEYGEN,   minio, age, age-keygen and zstd, likewise
+  ZSTD
   PROMETHEUS, PROMTOOL      unpacked into target/tools from apt
   PATRONI, PATRONICTL       installed with pip
   PG_BIN                    PostgreSQL's programs; installed with apt, as root
@@ -62,12 +66,13 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 11] = [
+    let steps: [Step<&dyn Fn() -> Result>; 12] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "etcdctl", run: &etcdctl },
         Step { name: "kubernetes", run: &kubernetes },
         Step { name: "migration", run: &|| with_kubeadm("migration.py") },
         Step { name: "membership", run: &|| with_kubeadm("membership.py") },
+        Step { name: "archive", run: &archive },
         Step { name: "go-storage", run: &|| go_suites("kubernetes/*") },
         Step { name: "go-etcd", run: &|| go_suites("etcd/*") },
         Step { name: "patroni", run: &patroni },
@@ -116,6 +121,19 @@ fn with_kubeadm(name: &str) -> Result {
     consumer(name, &[], programs)
 }
 
+fn archive() -> Result {
+    tools::fault_injection()?;
+    let programs = [
+        ("MINIO", tools::minio()?),
+        ("AGE", tools::age("AGE", "age")?),
+        ("AGE_KEYGEN", tools::age("AGE_KEYGEN", "age-keygen")?),
+        ("ZSTD", tools::from_conda("ZSTD", "zstd", "zstd")?),
+        ("OPENSSL", tools::openssl()?),
+        ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
+    ];
+    consumer("archive.py", &[], programs)
+}
+
 fn go_suites(pattern: &str) -> Result {
     consumer("go_suites.py", &[pattern], [("GO_PACKAGES", tools::go_packages()?)])
 }
@@ -151,6 +169,8 @@ fn deploy() -> Result {
         ),
         ("KUBECTL", tools::from_conda("KUBECTL", "kubectl", "kubernetes-client")?),
         ("COMPOSE", tools::from_conda("COMPOSE", "docker-compose", "docker-compose")?),
+        ("MINIO", tools::minio()?),
+        ("AGE_KEYGEN", tools::age("AGE_KEYGEN", "age-keygen")?),
     ];
     consumer("deploy.py", &[], programs)
 }

@@ -263,6 +263,16 @@ pub(crate) fn kubernetes(variable: &str, name: &str) -> Result<PathBuf> {
     from_conda(variable, name, &format!("kubernetes-server={KUBERNETES_VERSION}"))
 }
 
+/// An S3 server.
+pub(crate) fn minio() -> Result<PathBuf> {
+    from_conda("MINIO", "minio", "minio-server")
+}
+
+/// Finds a program of the encryption tool age, or installs them into target/tools with micromamba.
+pub(crate) fn age(variable: &str, name: &str) -> Result<PathBuf> {
+    from_conda(variable, name, "age")
+}
+
 /// Finds a program, or installs it into target/tools from a `package` of conda-forge.
 pub(crate) fn from_conda(variable: &str, name: &str, package: &str) -> Result<PathBuf> {
     let dir = run::target_dir()?.join("tools").join(package.replace('=', "-"));
