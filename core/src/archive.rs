@@ -62,14 +62,14 @@ pub struct Lineage {
     /// Its [cluster incarnation](Configuration::cluster_incarnation).
     pub cluster: Incarnation,
     /// That of its first ancestor if it was restored, and otherwise its own.
-    pub founder: Incarnation,
+    pub first_cluster: Incarnation,
 }
 
 impl Lineage {
     /// The lineage of the cluster with this configuration and store.
     pub fn of(configuration: &Configuration, store: &Store) -> Self {
         let cluster = configuration.cluster_incarnation;
-        Self { cluster, founder: store.ancestor().unwrap_or(cluster) }
+        Self { cluster, first_cluster: store.ancestor().unwrap_or(cluster) }
     }
 }
 

@@ -553,7 +553,7 @@ impl Replica {
             state_check: self.state_check_status(),
             alarms: self.store.alarms().collect(),
             backups: self.store.backups(),
-            founder: Lineage::of(raft.configuration(), &self.store).founder,
+            first_cluster: Lineage::of(raft.configuration(), &self.store).first_cluster,
             wall_time_lead_seconds: self.store.wall_time_lead().as_secs(),
             txn_limits: TxnLimits {
                 operations_max: self.config.limits.txn_ops_max as u64,

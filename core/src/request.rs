@@ -202,9 +202,9 @@ pub struct Status {
     /// The largest transaction that this node admits.
     #[serde(default)]
     pub txn_limits: TxnLimits,
-    /// The [founder](crate::archive::Lineage::founder) of its cluster.
+    /// The [first cluster](crate::archive::Lineage::first_cluster) of its lineage.
     #[serde(default)]
-    pub founder: Incarnation,
+    pub first_cluster: Incarnation,
     /// [`Store::wall_time_lead`], in whole seconds.
     #[serde(default)]
     pub wall_time_lead_seconds: u64,

@@ -508,7 +508,7 @@ const POINT: Point = Point {
     mark: 7,
 };
 
-const LINEAGE: Lineage = Lineage { cluster: Incarnation(0xb), founder: Incarnation(0xa) };
+const LINEAGE: Lineage = Lineage { cluster: Incarnation(0xb), first_cluster: Incarnation(0xa) };
 
 const BACKUP: BackupRecord = BackupRecord {
     index: POINT.index,
@@ -838,7 +838,7 @@ fn status() -> Status {
         alarms: vec![ALARM],
         backups: Backups { single: None, continuous: Some(BACKUP) },
         txn_limits: TxnLimits { operations_max: 128, bytes_max: 4_096 },
-        founder: LINEAGE.founder,
+        first_cluster: LINEAGE.first_cluster,
         wall_time_lead_seconds: 3,
         state_check: StateCheckStatus {
             result: StateCheckResult::Verified,

@@ -356,7 +356,7 @@ impl Auth {
         self.token_key = self.is_enabled().then(Secret::default);
     }
 
-    /// Whoever has the key can forge any user's token, so it never leaves the nodes.
+    /// The key can forge the token of any user, so it never leaves the nodes.
     pub(super) fn withhold_token_key(&mut self) {
         self.token_key.iter_mut().for_each(Secret::withhold);
     }

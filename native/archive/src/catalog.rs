@@ -23,7 +23,7 @@ pub(crate) struct Timeline {
     pub(crate) segments: Vec<StoredSegment>,
     pub(crate) gaps: BTreeMap<Index, Listed>,
     pub(crate) hashes: BTreeMap<(Index, u32), Listed>,
-    pub(crate) signs_of_life: BTreeMap<UnixTime, Listed>,
+    pub(crate) alive_markers: BTreeMap<UnixTime, Listed>,
     /// The last entry that an archiver is known to have reached, even if its object is gone.
     last_index: Index,
     /// The last state that any object is about.
@@ -138,7 +138,7 @@ impl Timeline {
             segments: Vec::new(),
             gaps: BTreeMap::new(),
             hashes: BTreeMap::new(),
-            signs_of_life: BTreeMap::new(),
+            alive_markers: BTreeMap::new(),
             last_index: Index(0),
             newest: Point::default(),
             faults: Vec::new(),
@@ -171,7 +171,7 @@ impl Timeline {
                 self.hashes.insert((index, hash), object);
                 self.last_index = self.last_index.max(index);
             }
-            Kind::Alive { time } => drop(self.signs_of_life.insert(time, object)),
+            Kind::Alive { time } => drop(self.alive_markers.insert(time, object)),
         }
     }
 
@@ -257,7 +257,7 @@ impl Timeline {
         let parts = self.fulls.values().flat_map(|full| full.parts.values());
         let segments = self.segments.iter().map(|segment| &segment.object);
         let markers = self.gaps.values().chain(self.hashes.values());
-        parts.chain(segments).chain(markers).chain(self.signs_of_life.values())
+        parts.chain(segments).chain(markers).chain(self.alive_markers.values())
     }
 
     pub(crate) fn summary(&self) -> TimelineSummary {
@@ -280,7 +280,7 @@ impl Timeline {
     /// The last time at which its cluster is known to have run.
     fn ended_at(&self) -> UnixTime {
         let times = self.fulls.values().map(|full| full.created_at);
-        times.chain(self.signs_of_life.keys().copied()).fold(self.newest.time, Ord::max)
+        times.chain(self.alive_markers.keys().copied()).fold(self.newest.time, Ord::max)
     }
 
     /// Whether this timeline has certainly ended before `next` began. Clocks can be wrong, so the

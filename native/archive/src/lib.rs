@@ -61,8 +61,8 @@ pub struct Archive {
 #[derive(Serialize, Deserialize)]
 struct Descriptor {
     format: u32,
-    /// See [`Lineage::founder`].
-    founder: Incarnation,
+    /// See [`Lineage::first_cluster`].
+    first_cluster: Incarnation,
 }
 
 /// Whether `text` is meant as the URL of an archive, and not as a path.
@@ -86,7 +86,7 @@ impl Archive {
         let url = &self.bucket.url;
         self.bucket.prepare()?;
         if self.bucket.get(DESCRIPTOR).await?.is_none() {
-            let own = Descriptor { format: FORMAT, founder: lineage.founder };
+            let own = Descriptor { format: FORMAT, first_cluster: lineage.first_cluster };
             let json = serde_json::to_vec(&own).expect("encoding is infallible");
             self.bucket.put(DESCRIPTOR, json.into()).await?;
         }
@@ -97,7 +97,7 @@ impl Archive {
                  one, delete that object"
             ))
         })?;
-        if descriptor.founder != lineage.founder {
+        if descriptor.first_cluster != lineage.first_cluster {
             return Err(ErrorKind::Foreign.because(format!(
                 "{url} is the archive of another cluster, and nothing was written to it; give this \
                  cluster a URL of its own or, if it was meant to have the archived data, restore \

@@ -313,8 +313,10 @@ async fn an_encrypted_archive_needs_its_key_and_accepts_only_its_cluster() {
     let identity = age::pq::Identity::generate();
     let recipient = identity.to_public().to_string().parse().unwrap();
     let mut fixture = Fixture::new(Keys::for_writing(vec![recipient]).unwrap());
-    let lineage =
-        |cluster, founder| Lineage { cluster: Incarnation(cluster), founder: Incarnation(founder) };
+    let lineage = |cluster, first_cluster| Lineage {
+        cluster: Incarnation(cluster),
+        first_cluster: Incarnation(first_cluster),
+    };
     fixture.archive.claim(lineage(1, 1)).await.unwrap();
     fixture.archive.claim(lineage(2, 1)).await.unwrap();
     assert_eq!(fixture.archive.claim(lineage(3, 3)).await.unwrap_err().kind, ErrorKind::Foreign);

@@ -146,8 +146,10 @@ impl Past {
             drop(progress);
             restored.warnings.iter().for_each(|it| output.info(&format!("warning: {it}")));
             let (Snapshot { meta, store }, keys) = (restored.snapshot, self.keys());
-            let founder = client.call::<Status>(Request::Status).await?.founder;
-            if Lineage::of(&meta.configuration, &store).founder != founder && !self.other_cluster {
+            let first_cluster = client.call::<Status>(Request::Status).await?.first_cluster;
+            if Lineage::of(&meta.configuration, &store).first_cluster != first_cluster
+                && !self.other_cluster
+            {
                 let message = format!(
                     "{url} is the archive of another cluster; check the URL, or add --other-cluster"
                 );

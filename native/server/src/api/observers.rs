@@ -130,7 +130,7 @@ mod tests {
             alarms: Vec::new(),
             backups: Default::default(),
             txn_limits: Default::default(),
-            founder: Default::default(),
+            first_cluster: Default::default(),
             wall_time_lead_seconds: 0,
         };
         let (events, sent, tail) = (Vec::new(), Vec::new(), Vec::new());

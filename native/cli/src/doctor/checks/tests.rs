@@ -39,7 +39,7 @@ fn healthy(id: u64, size: u64) -> NodeReport {
         alarms: Vec::new(),
         backups: Backups { single: None, continuous: backup_of_age(1) },
         txn_limits: Default::default(),
-        founder: Default::default(),
+        first_cluster: Default::default(),
         wall_time_lead_seconds: 0,
         resources: Default::default(),
     };
