@@ -124,7 +124,7 @@ pub struct LogPage {
     pub head: Point,
     /// The next entries, or `None` if the node does not have them.
     pub segment: Option<Segment>,
-    /// The [mark](Point::mark) of the entry before them, if the node still has it.
+    /// The `mark` of the entry before them, if the node still has it.
     pub previous_mark: Option<u32>,
     /// The node's hash in the latest state check that a quorum has confirmed, with its entry.
     pub hash: Option<(Index, u32)>,
