@@ -1,4 +1,4 @@
-//! Embeds the web page in the binary: every file of `web/dist`, or a placeholder if it is not
+//! Embeds the web page in the binaries: every file of `web/dist`, or a placeholder if it is not
 //! built. The server library does not embed it, so that a new page rebuilds only this package.
 
 use std::path::Path;
@@ -9,7 +9,7 @@ const PLACEHOLDER: &str = "\
 <html lang=\"en\">
 <meta charset=\"utf-8\">
 <title>raft-kv</title>
-<p>This raft-kv was built without its page.
+<p>This program was built without its page.
 Run <code>cargo xtask web</code>, then build it again.</p>
 </html>
 ";

@@ -55,6 +55,7 @@ pub mod collections;
 pub mod config;
 pub mod error;
 pub mod fair;
+pub mod health;
 pub mod id;
 pub mod injected;
 pub mod raft;

@@ -280,9 +280,16 @@ impl StoreStatus {
     pub fn is_full(&self) -> bool {
         self.quota_bytes.is_some_and(|quota| self.used_bytes >= quota)
     }
+
+    /// How much of its quota the store uses, such as `12 % of 2.0 GiB`, if it has one.
+    pub fn quota_use(&self) -> Option<String> {
+        let quota = self.quota_bytes?;
+        let percent = self.used_bytes.saturating_mul(100) / quota.max(1);
+        Some(format!("{percent} % of {}", crate::text::size(quota)))
+    }
 }
 
-/// The resources of a node's process. They are zero in a simulation and in a status report.
+/// The resources of a node's process. They are zero in a simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
     /// The number of client connections.

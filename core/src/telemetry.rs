@@ -118,6 +118,11 @@ impl Collector {
         self.omitted += sent.count() as u64;
     }
 
+    /// Whether there has been an event since the last report.
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     /// Builds a report of the replica's current state, and resets the collector.
     pub fn take(&mut self, at: Instant, replica: &Replica) -> StatusReport {
         let Self { events, sent, omitted } = std::mem::take(self);

@@ -1,5 +1,5 @@
 //! Byte strings in human-readable formats. JSON shows valid UTF-8 as a string and anything else as
-//! `{"base16": "00ff"}`. Binary formats carry the raw bytes.
+//! `{"base16": "00ff"}`. Binary formats carry the raw bytes. Their sizes are in binary units.
 
 use crate::bytes::Bytes;
 use serde::de::value::MapAccessDeserializer;
@@ -151,6 +151,14 @@ pub fn escape(bytes: &[u8], needs_escape: impl Fn(char) -> bool) -> String {
         }
     }
     text
+}
+
+/// Formats a number of bytes, such as `1.5 MiB`.
+pub fn size(bytes: u64) -> String {
+    let power = (bytes.max(1).ilog2() / 10).min(4);
+    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
+    let decimals = usize::from(power > 0);
+    format!("{:.decimals$} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
 }
 
 #[cfg(test)]

@@ -116,7 +116,7 @@ pub enum Frame {
     },
     /// The response to [`Frame::GetHistory`].
     History(Box<NodeHistory>),
-    /// Asks the node for its settings and metrics.
+    /// Asks the node for its settings and measurements.
     GetDiagnostics,
     /// The response to [`Frame::GetDiagnostics`].
     Diagnostics(Box<Diagnostics>),
@@ -137,7 +137,21 @@ pub enum Frame {
     /// Asks the node what its clients use. It needs the role `root`.
     GetClients,
     /// The response to [`Frame::GetClients`]: the heaviest clients.
-    Clients(Vec<ClientUsage>),
+    Clients(Result<Vec<ClientUsage>, Error>),
+    /// Asks the node for its metrics.
+    GetMetrics,
+    /// The response to [`Frame::GetMetrics`], in the format of `/metrics`.
+    Metrics(String),
+    /// Asks the node to connect the client to a member, which may be the node itself. The client
+    /// must have no request or watch open, and must send nothing until [`Frame::Relayed`] arrives.
+    Relay {
+        /// The member.
+        to: NodeId,
+    },
+    /// The member's half of a handshake, or why the node cannot reach it. From here on the
+    /// connection is the member's, with the same user, and only for the frames that
+    /// [can be relayed](Frame::can_be_relayed).
+    Relayed(Result<Welcome, String>),
 }
 
 /// What a client logs in with.
@@ -263,6 +277,21 @@ impl Frame {
             }
             _ => VERSION_MIN,
         }
+    }
+
+    /// Whether a client may send this frame through a relay: those that only one particular node
+    /// can answer.
+    pub fn can_be_relayed(&self) -> bool {
+        use Request::{Change, Status, Transfer};
+        matches!(
+            self,
+            Self::Request { request: Status | Change { .. } | Transfer { .. }, .. }
+                | Self::Observe
+                | Self::GetHistory { .. }
+                | Self::GetDiagnostics
+                | Self::GetClients
+                | Self::GetMetrics
+        )
     }
 
     /// Encodes the frame as a binary message.

@@ -38,7 +38,7 @@ use raft_core::store::usage::{PrefixUsage, Usage};
 use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest, WatchResponse};
 use raft_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
 use raft_core::telemetry::history::{
-    Alarm, Cursor, HistoryEvent, Latency, NodeHistory, Record, Sample,
+    Alarm, Cursor, HistoryEvent, Latency, NodeHistory, Recent, Record, Sample,
 };
 use raft_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_core::time::{ClusterTime, Instant, UnixTime};
@@ -97,7 +97,11 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
         memory_bytes: 6,
         watches: 7,
     };
-    frames.push(("clients".to_owned(), Frame::Clients(vec![client])));
+    frames.push(("clients".to_owned(), Frame::Clients(Ok(vec![client]))));
+    frames.push(("get metrics".to_owned(), Frame::GetMetrics));
+    frames.push(("metrics".to_owned(), Frame::Metrics("raft_kv_ready 1\n".to_owned())));
+    frames.push(("relay".to_owned(), Frame::Relay { to: NodeId(2) }));
+    frames.push(("relayed".to_owned(), Frame::Relayed(Err("timed out".to_owned()))));
     frames.extend(auth_frames());
     frames
 }
@@ -705,6 +709,7 @@ fn node_history() -> NodeHistory {
         HistoryEvent::PeerBack { node },
         HistoryEvent::CommitsResumed { term, paused_ms: 430 },
         HistoryEvent::Stalled { duration_ms: 900 },
+        HistoryEvent::Stopped { is_clean: true },
     ];
     let alarms = Alarm::ALL.map(|alarm| HistoryEvent::Alarm { alarm, is_raised: true });
     let record = |(event, id)| Record { id, at, last_at: now, count: 3, event };
@@ -757,7 +762,14 @@ fn diagnostics() -> Diagnostics {
         peers: vec![PeerStatus { node: NodeId(2), is_up: true, round_trip_us: Some(250) }],
         certificates: vec![CertificateStatus { name, expires_at, is_due_for_renewal: false }],
         is_auth_enabled: true,
-        metrics: "raft_kv_ready 1\n".to_owned(),
+        started_at: UnixTime(1_600_000_000_000_000),
+        resident_bytes: Some(9 << 20),
+        requests: 40,
+        failed_requests: 2,
+        recent: Recent {
+            fsync: Some(Latency { count: 9, p50_us: 512, p99_us: 2_048 }),
+            failovers: vec![Term(4)],
+        },
     }
 }
 

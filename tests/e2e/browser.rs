@@ -65,6 +65,8 @@ impl Browser {
             &profile_flag,
         ];
         let capabilities = json!({ "capabilities": { "alwaysMatch": {
+            // The certificates of a test cluster come from its own CA.
+            "acceptInsecureCerts": true,
             "goog:chromeOptions": { "args": arguments },
             "goog:loggingPrefs": { "browser": "ALL" },
         } } });

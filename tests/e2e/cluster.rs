@@ -1,14 +1,17 @@
 //! The Cluster tab against three real nodes.
 
+use crate::browser::key;
 use crate::imports::drop_file;
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
-use raft_launcher::{Cluster, wait_until};
+use raft_launcher::{Cluster, Node, cli_command, wait_until};
 use std::fs;
 
 pub(crate) const MAIN: &[Scenario] = scenarios![
     health_follows_failures_and_recovery,
     past_failover_is_explained_live_and_from_a_bundle,
+    console_works_over_tls_through_one_port,
+    outage_of_all_nodes_is_explained_and_has_a_link,
 ];
 
 const DEGRADED: &str = "Degraded: cannot lose another node";
@@ -39,7 +42,7 @@ fn health_follows_failures_and_recovery(page: &Page) {
     let successor = cluster.leader();
     cluster.kill(successor);
     wait_for_health(page, "No quorum", "danger");
-    browser.wait_for_text("#health", "Start stopped nodes", TIMEOUT);
+    browser.wait_for_text("#health", "start stopped nodes", TIMEOUT);
     browser.wait_for_text("#cluster-events", "times until", TIMEOUT);
     page.assert_accessible("a lost quorum");
 
@@ -84,9 +87,91 @@ fn past_failover_is_explained_live_and_from_a_bundle(page: &Page) {
     page.assert_accessible("a bundle on a phone");
 }
 
+fn console_works_over_tls_through_one_port(page: &Page) {
+    let (browser, mut cluster) = (&page.browser, Cluster::prepare());
+    cluster.use_tls();
+    cluster.hide_addresses();
+    let mut cluster = start(cluster);
+    cluster.make_leader(2);
+    let own_page = format!("https://{}/", cluster.address(1));
+    browser.open(&own_page);
+    wait_for_health(page, "The connection is refused", "unknown");
+    browser.wait_for_text("#health", "requires a client certificate", TIMEOUT);
+    page.assert_accessible("a refused connection");
+
+    let mut command = cli_command();
+    command.envs(cluster.environment()).args(["--cluster", cluster.address(1), "ui"]);
+    let ui = Node::spawn(&mut command);
+    browser.open(&ui.lines.wait_for("the address", |line| line.starts_with("http://")));
+    wait_for_health(page, "Healthy", "good");
+    assert_eq!(browser.script("return location.search"), "", "a shared link must lack the key");
+    browser.click("#nodes [data-node='3'] a");
+    browser.wait_for_text("#node-details", "expires in", TIMEOUT);
+    browser.wait_for_text(".chart:nth-child(3)", "Keys, node 3", TIMEOUT);
+    browser.wait_for_text(".chart:nth-child(3) b", "1", TIMEOUT);
+    page.assert_accessible("a node's details");
+    browser.click("[href='#cluster/clients']");
+    browser.wait_for_text("#clients tbody", "root", TIMEOUT);
+    browser.wait_for("#clients-remark:empty", TIMEOUT);
+    page.assert_accessible("the clients");
+    leave(page);
+    drop(ui);
+
+    // With users, a browser needs no certificate, and the node itself relays.
+    let password = cluster.dir().join("password");
+    fs::write(&password, "sesame").expect("the directory is writable");
+    let mut command = cli_command();
+    command.envs(cluster.environment()).args(["user", "add", "root", "--password-stdin"]);
+    command.stdin(fs::File::open(password).expect("the file was written"));
+    assert!(command.output().expect("raft-cli runs").status.success());
+    assert_eq!(cluster.cli(["auth", "enable"]).code, 0);
+    browser.open(&format!("{own_page}#cluster/checks"));
+    browser.wait_for("#login:not([hidden])", TIMEOUT);
+    browser.type_into("#login-user", "root");
+    browser.type_into("#login-password", &format!("sesame{}", key::ENTER));
+    wait_for_health(page, "Healthy", "good");
+    cluster.kill(3);
+    wait_for_health(page, DEGRADED, "warning");
+    browser.wait_for_text("[data-check=nodes]", "Node 3 is unreachable", TIMEOUT);
+    page.assert_accessible("the checks");
+    leave(page);
+}
+
+fn outage_of_all_nodes_is_explained_and_has_a_link(page: &Page) {
+    let (browser, mut cluster) = (&page.browser, start_cluster());
+    for id in 1..=3 {
+        wait_until("the node has recorded the key", || {
+            let history = fs::read_to_string(cluster.data_dir(id).join("raft-kv.history"));
+            history.is_ok_and(|text| text.contains(r#""keys":1"#))
+        });
+    }
+    (1..=3).for_each(|id| cluster.kill(id));
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.wait_until_ready();
+    open(page, &cluster, 1, "");
+    for text in ["Last outage", "UTC", "All nodes were down for", "stopped without a shutdown"] {
+        browser.wait_for_text("#last-incident", text, TIMEOUT);
+    }
+    browser.click("#last-incident button");
+    browser.wait_for_text("#replay-title", "Replay at", TIMEOUT);
+    let link = browser.script("return location.href");
+    browser.open("about:blank");
+    browser.open(&link);
+    browser.wait_for_text("#replay-title", "Replay at", TIMEOUT);
+    wait_until("the replay reaches a stop", || {
+        page.activate("[data-action=next-event]");
+        browser.wait_for_paint();
+        browser.text("#replay-caption").contains("stops without a shutdown")
+    });
+    leave(page);
+}
+
 /// Starts three nodes with one key. The long timeout keeps a busy browser from causing elections.
 fn start_cluster() -> Cluster {
-    let mut cluster = Cluster::prepare();
+    start(Cluster::prepare())
+}
+
+fn start(mut cluster: Cluster) -> Cluster {
     cluster.add_flags(["--election-timeout", "1000"]);
     (1..=3).for_each(|id| cluster.start_node(id));
     cluster.wait_until_ready();
@@ -98,12 +183,17 @@ fn open(page: &Page, cluster: &Cluster, node: u64, fragment: &str) {
     page.browser.open(&format!("http://{}/{fragment}", cluster.address(node)));
 }
 
-/// Leaves the page. The console may show failed connections to dead nodes, and nothing else.
+/// Leaves the page. The console may show failed connections, and nothing else.
 fn leave(page: &Page) {
     page.browser.open("about:blank");
     for line in page.browser.console() {
         let text = line["message"].as_str().unwrap_or_default();
-        assert!(text.contains("WebSocket") || text.contains("/livez - Failed to load"), "{line}");
+        assert!(
+            ["WebSocket", "/livez - Failed to load", "/v1/client - Failed to load"]
+                .iter()
+                .any(|it| text.contains(it)),
+            "{line}"
+        );
     }
 }
 
@@ -120,11 +210,11 @@ fn replay_failover(page: &Page, old: u64, new: u64) {
     let browser = &page.browser;
     let title = format!("Node {new} took over from node {old}");
     for text in [&title, "stopped sending heartbeats", "Writes paused for "] {
-        browser.wait_for_text("#last-election", text, TIMEOUT);
+        browser.wait_for_text("#last-incident", text, TIMEOUT);
     }
     browser.wait_for_text("#cluster-events", &format!("Node {new} is elected"), TIMEOUT);
-    browser.wait_for(".chart .election-line", TIMEOUT);
-    browser.click("#last-election button");
+    browser.wait_for(".chart .incident-line", TIMEOUT);
+    browser.click("#last-incident button");
     browser.wait_for(&stage_node(old, "leader"), TIMEOUT);
     for (node, role) in [(old, "unreachable"), (new, "candidate"), (new, "leader")] {
         wait_until(&format!("the replay shows node {node} as {role}"), || {

@@ -22,7 +22,7 @@ fn recorded_trace_can_be_replayed(page: &Page) {
     page.open("/");
     drop_file(page, reports);
     browser.wait_for_text("title", "Recording", TIMEOUT);
-    browser.click("#last-election button");
+    browser.click("#last-incident button");
     browser.wait_for_text("#replay-title", "Replay at 00:", TIMEOUT);
     browser.keys("\u{e014}"); // The right arrow key.
     browser.wait_for_text("#replay-caption", "Node ", TIMEOUT);

@@ -99,6 +99,15 @@ fn cluster_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     cluster.kill(leader);
     browser.wait_for_text("#health", "Degraded", WAIT_TIMEOUT);
     visit("cluster-degraded");
+    for (path, section, text) in [
+        (format!("node/{follower}"), "#node-details", "Uptime"),
+        ("checks".to_owned(), "#health-checks", "unreachable"),
+        ("clients".to_owned(), "#clients tbody", "anonymous"),
+    ] {
+        page.activate(&format!("[href='#cluster/{path}']"));
+        browser.wait_for_text(section, text, WAIT_TIMEOUT);
+        visit(&format!("cluster-{}", path.split('/').next().unwrap_or_default()));
+    }
     page.activate("[href='#cluster/keys']");
     browser.wait_for_text("#keys", "greeting", WAIT_TIMEOUT);
     visit("cluster-keys");

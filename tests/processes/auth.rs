@@ -276,6 +276,7 @@ async fn try_websocket(address: &str, intruder: &Intruder) {
     let mut frames = vec![Frame::Backup];
     if !intruder.is_user() {
         frames.extend([Frame::Observe, Frame::GetDiagnostics, Frame::GetHistory { since: None }]);
+        frames.extend([Frame::GetMetrics, Frame::Relay { to: NodeId(2) }]);
     }
     for frame in frames {
         assert_eq!(exchange(&mut connect().await, frame).await, Frame::Goodbye(error.clone()));

@@ -203,7 +203,8 @@ fn status_merges_aliases_of_a_node() {
     assert_eq!(nodes.iter().map(|node| &node["node"]).collect::<Vec<_>>(), [1, 2, 3]);
     let unreachable: Vec<&Value> = nodes.iter().filter(|node| node["status"].is_null()).collect();
     assert_eq!(unreachable.iter().map(|node| &node["node"]).collect::<Vec<_>>(), [down]);
-    assert_eq!(report["problem"], json!(format!("No response from node {down}")));
+    let problem = format!("Degraded: cannot lose another node. Node {down} is unreachable; ");
+    assert!(report["problem"].as_str().unwrap().starts_with(&problem), "{report}");
 }
 
 #[test]
@@ -223,7 +224,7 @@ fn bind_address_may_differ_from_advertised_address() {
 fn status_does_not_report_a_rejection_as_lost_quorum() {
     let node = FakeNode::rejecting(Error::VersionMismatch { have: 0, want: 1 });
     let status = CommandOutput::run(cli_command().args(["--cluster", &node.address, "status"]));
-    let expected = "(version_mismatch)\n  Leader unknown: node 1 rejected the status request\n";
+    let expected = "(version_mismatch)\n  Health unknown. No member of a cluster has responded.\n";
     assert!(status.code == 9 && status.stdout.ends_with(expected), "{status:?}");
 }
 

@@ -75,10 +75,13 @@ fn status_reports_hung_disks_and_the_loss_of_a_write_quorum() {
     let (one, other) = (followers[0], followers[1]);
     let mut tracers = Vec::new();
     for (id, expected) in [
-        (one, format!("Hung disk on node {one}")),
+        (one, format!("Degraded: cannot lose another node. The disk is hung on node {one};")),
         (
             other,
-            format!("No writes: too few healthy disks. Hung disk on node {one} and node {other}"),
+            format!(
+                "No quorum. 1 of 3 voters works, so writes fail; repair the others. The disk is \
+                 hung on nodes {one} and {other};"
+            ),
         ),
     ] {
         let Some(tracer) = Tracer::attach(&cluster, id, "fdatasync:delay_enter=120s") else {
@@ -87,7 +90,7 @@ fn status_reports_hung_disks_and_the_loss_of_a_write_quorum() {
         tracers.push(tracer);
         cluster.cli(["--timeout", "2", "set", "name", "Alice"]);
         wait_until(&expected, || {
-            cluster.report()["problem"] == format!("{expected}; check the device")
+            cluster.report()["problem"].as_str().is_some_and(|it| it.starts_with(&expected))
         });
         let status = cluster.cli(["status"]).stdout;
         let line = status.lines().nth(id as usize).unwrap_or_default();

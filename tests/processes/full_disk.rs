@@ -73,8 +73,8 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     );
     assert_eq!(cluster.cli(["get", "key-0"]).code, 0);
     let status = cluster.cli(["status"]).stdout;
-    let expected = "  No writes: too few healthy disks. Full disk on node 1; free some space\n";
-    assert!(status.contains(" entries, full disk) *\n") && status.ends_with(expected), "{status}");
+    let expected = "so writes fail; repair the others. The disk is full on node 1; free some space";
+    assert!(status.contains(" entries, full disk) *\n") && status.contains(expected), "{status}");
     // The node also recovers all its data when it restarts with no free space at all.
     cluster.kill(1);
     disk.fill();

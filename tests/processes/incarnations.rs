@@ -288,7 +288,8 @@ fn corruption_on_a_majority_stops_the_cluster_and_is_reported() {
     assert!(matches!(set.code, 5 | 6) && set.stdout.is_empty(), "{set:?}");
     assert!(cluster.report()["leader"].is_null(), "{}", cluster.transcript());
     let status = cluster.cli(["status"]).stdout;
-    assert!(status.contains("only 1 of 3 nodes still have their data"), "{status}");
+    assert!(status.contains("No quorum. 1 of 3 voters works"), "{status}");
+    assert!(status.contains("Nodes 1 and 2 are running without this cluster's data"), "{status}");
     let list = cluster.cli(["--cluster", cluster.address(3), "list", "--local", "--keys-only"]);
     assert_eq!(list.all(), (0, "key\n", ""));
     assert_eq!(files(&cluster.data_dir(1), "damaged-").len(), 2);

@@ -28,6 +28,7 @@ mod limits;
 mod load;
 mod membership;
 mod monitoring;
+mod one_port;
 mod operator;
 mod raised_limits;
 mod readme;

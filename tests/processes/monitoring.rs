@@ -3,7 +3,7 @@
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, wait_until};
 use crate::http::call;
 use crate::load::block_on;
-use raft_client::{ConnectOptions, node_history};
+use raft_client::{ConnectOptions, Monitor};
 use raft_core::id::NodeId;
 use raft_core::raft::event::Event;
 use raft_core::telemetry::bundle::Bundle;
@@ -24,7 +24,8 @@ pub(crate) fn metric(cluster: &Cluster, id: u64, series: &str) -> Option<f64> {
 
 fn history(cluster: &Cluster, id: u64, since: Option<Cursor>) -> NodeHistory {
     let options = ConnectOptions::default();
-    block_on(node_history(cluster.address(id), &options, since, WAIT_TIMEOUT)).unwrap()
+    let opening = Monitor::open(cluster.address(id), None, &options, WAIT_TIMEOUT);
+    block_on(async { opening.await?.history(since).await }).unwrap()
 }
 
 /// The exit code of `raft-cli doctor`, and its result for one check.
@@ -133,6 +134,52 @@ fn failover_is_in_the_history_and_the_bundle_and_an_outage_fails_the_doctor() {
         assert!(!events.iter().any(|it| matches!(it, HistoryEvent::Started { .. })), "{events:?}");
         events.contains(&HistoryEvent::PeerBack { node: NodeId(old) })
     });
+}
+
+#[test]
+fn history_survives_restarts_and_tells_a_kill_from_a_shutdown() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let file = cluster.data_dir(1).join("raft-kv.history");
+    assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
+    wait_until("the write's sample is in the file", || {
+        fs::read_to_string(&file).is_ok_and(|text| text.contains(r#""keys":1"#))
+    });
+    cluster.kill(1);
+    cluster.start_node(1);
+    cluster.leader();
+    cluster.terminate(1);
+    cluster.start_node(1);
+    cluster.leader();
+    let NodeHistory { events, seconds, .. } = history(&cluster, 1, None);
+    let outline = events.iter().filter_map(|record| match record.event {
+        HistoryEvent::Started { .. } => Some("start"),
+        HistoryEvent::Stopped { is_clean } => Some(if is_clean { "shutdown" } else { "kill" }),
+        _ => None,
+    });
+    assert_eq!(outline.collect::<Vec<_>>(), ["start", "kill", "start", "shutdown", "start"]);
+    assert!(seconds.iter().any(|sample| sample.writes > 0));
+}
+
+#[test]
+fn damaged_history_does_not_affect_the_store() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let file = cluster.data_dir(1).join("raft-kv.history");
+    let damages: [&dyn Fn(); 4] = [
+        &|| fs::write(&file, vec![0xff; 9 << 20]).unwrap(),
+        &|| assert!(std::process::Command::new("mkfifo").arg(&file).status().unwrap().success()),
+        &|| std::os::unix::fs::symlink("identity", &file).unwrap(),
+        &|| fs::create_dir(&file).unwrap(),
+    ];
+    for (number, damage) in damages.into_iter().enumerate() {
+        assert_eq!(cluster.cli(["set", "round", &number.to_string()]).code, 0);
+        cluster.terminate(1);
+        fs::remove_file(&file).unwrap();
+        damage();
+        cluster.start_node(1);
+        cluster.leader();
+        assert_eq!(cluster.cli(["--raw", "get", "round"]).stdout, number.to_string());
+    }
+    cluster.diagnostics(1).wait_for("a warning", |line| line.contains("cannot keep the history"));
 }
 
 #[test]

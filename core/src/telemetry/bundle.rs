@@ -3,12 +3,13 @@
 
 use crate::id::NodeId;
 use crate::request::Status;
-use crate::telemetry::history::NodeHistory;
+use crate::telemetry::history::{NodeHistory, Recent};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// The value of [`Bundle::format`] that this build writes.
-pub const BUNDLE_FORMAT: u32 = 1;
+pub const BUNDLE_FORMAT: u32 = 2;
 
 /// The state and recent past of a cluster, as one JSON object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,18 +30,20 @@ pub struct Bundle {
 pub struct NodeReport {
     /// The node's ID. If no node responded, its position in the list of addresses.
     pub node: NodeId,
-    /// The address at which it was queried.
+    /// The address at which it serves clients.
     pub address: String,
     /// Why the remaining fields are missing, if any are.
     pub error: Option<String>,
     /// Its status.
     pub status: Option<Status>,
-    /// Its settings and metrics.
+    /// Its settings and measurements.
     pub diagnostics: Option<Diagnostics>,
     /// How far its clock is from the clock of [`Bundle::created_at`].
     pub clock: Option<ClockOffset>,
     /// Its history.
     pub history: Option<NodeHistory>,
+    /// Its metrics, as served at `/metrics`.
+    pub metrics: Option<String>,
 }
 
 /// The difference between a node's wall clock and an observer's.
@@ -50,6 +53,15 @@ pub struct ClockOffset {
     pub ahead_us: i64,
     /// The largest possible error: half of the round trip of the measurement.
     pub error_us: u64,
+}
+
+impl ClockOffset {
+    /// The offset of a clock that showed `reading` during a `round_trip` of the observer's.
+    pub fn measure(reading: UnixTime, round_trip: Range<UnixTime>) -> Self {
+        let error_us = round_trip.end.0.saturating_sub(round_trip.start.0) / 2;
+        let ahead_us = reading.0.wrapping_sub(round_trip.start.0 + error_us).cast_signed();
+        Self { ahead_us, error_us }
+    }
 }
 
 /// A node's setup and its current measurements.
@@ -65,8 +77,16 @@ pub struct Diagnostics {
     pub certificates: Vec<CertificateStatus>,
     /// Whether clients must log in, as far as the node has applied the log.
     pub is_auth_enabled: bool,
-    /// Its metrics, as served at `/metrics`.
-    pub metrics: String,
+    /// When its process started.
+    pub started_at: UnixTime,
+    /// The resident memory of its process, if the system tells.
+    pub resident_bytes: Option<u64>,
+    /// The client requests that have ended since the start.
+    pub requests: u64,
+    /// Those of them that it could not serve: for lack of a quorum, of time or of room.
+    pub failed_requests: u64,
+    /// What its history says about the last minutes.
+    pub recent: Recent,
 }
 
 /// The settings with which a node was started, with defaults filled in.

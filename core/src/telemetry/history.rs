@@ -1,6 +1,6 @@
 //! A node's recent past: notable events and samples of its load, with wall-clock times.
 //!
-//! The history is kept in memory, so it begins when the node starts. It contains no keys or values.
+//! The history continues across restarts. It contains no keys or values.
 
 use crate::id::{Index, NodeId, Term};
 use crate::raft::disk::DiskHealth;
@@ -10,6 +10,13 @@ use crate::request::Status;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::time::Duration;
+
+/// How far back [`Recent::failovers`] reaches.
+pub const FAILOVER_WINDOW: Duration = Duration::from_mins(15);
+
+/// A disk is slow only if this many samples say so. One slow fsync is no fault.
+pub const FSYNC_SAMPLES_MIN: u64 = 3;
 
 /// A node's history, or the part of it that is new or has changed since a [`Cursor`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +27,7 @@ pub struct NodeHistory {
     pub cursor: Cursor,
     /// The events, in the order of their first occurrence.
     pub events: Vec<Record>,
-    /// One sample per second for the last 10 minutes, oldest first.
+    /// One sample per second for the last 10 minutes and around earlier incidents, oldest first.
     pub seconds: Vec<Sample>,
     /// One sample per minute for the last 25 hours, oldest first.
     pub minutes: Vec<Sample>,
@@ -29,7 +36,7 @@ pub struct NodeHistory {
 /// A position in a node's history. A cursor from before a restart selects the whole history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
-    /// When the history began.
+    /// When the node started.
     pub started_at: UnixTime,
     /// The number of changes to the history so far.
     pub sequence: u64,
@@ -38,8 +45,8 @@ pub struct Cursor {
 /// An event, and its repeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Increases with each record until the node restarts. A record is sent again, with the same
-    /// ID, after each repeat. A gap means that records were evicted.
+    /// Increases with each record. A record is sent again, with the same ID, after each repeat. A
+    /// gap means that records were evicted.
     pub id: u64,
     /// The time of the first occurrence.
     pub at: UnixTime,
@@ -106,6 +113,22 @@ pub enum HistoryEvent {
         /// How late the loop ran.
         duration_ms: u64,
     },
+    /// The node stopped.
+    Stopped {
+        /// Whether it was shut down. Otherwise it was killed, or crashed or lost power, and the
+        /// next process has recorded this at the time of its last sign of work.
+        is_clean: bool,
+    },
+}
+
+/// The part of a node's history by which its health is judged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recent {
+    /// A summary of the latest samples with fsyncs: their number, the median of their medians, and
+    /// the 99th percentile that [`FSYNC_SAMPLES_MIN`] of them reach.
+    pub fsync: Option<Latency>,
+    /// The terms whose leaders the node has lost, and seen replaced, within [`FAILOVER_WINDOW`].
+    pub failovers: Vec<Term>,
 }
 
 /// A condition of a node that needs an operator. Variant order is part of the wire format.
@@ -208,6 +231,8 @@ impl fmt::Display for HistoryEvent {
                 write!(f, "sees the first commit of term {term} after a pause of {paused_ms} ms")
             }
             Self::Stalled { duration_ms } => write!(f, "has not run for {duration_ms} ms"),
+            Self::Stopped { is_clean: true } => f.write_str("is shut down"),
+            Self::Stopped { is_clean: false } => f.write_str("stops without a shutdown"),
             Self::Alarm { alarm, is_raised } => {
                 let verb = if *is_raised { "raises" } else { "clears" };
                 write!(f, "{verb} the {} alarm", alarm.code())

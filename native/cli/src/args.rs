@@ -4,7 +4,7 @@ use super::connect::{ConnectArgs, Endpoints};
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
     alarm, auth, backup, bench, bundle, certs, doctor, etcdctl, events, history, import, lease,
-    lock, member, revert, top, txn, usage, watch,
+    lock, member, revert, top, txn, ui, usage, watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
@@ -271,6 +271,9 @@ pub(super) enum Command {
     /// Check the cluster's health and setup, and say what to do about each problem
     #[command(after_help = doctor::EXAMPLES)]
     Doctor,
+    /// Serve the web page on this machine, connected with your certificate and user
+    #[command(after_help = ui::EXAMPLES)]
+    Ui(ui::UiArgs),
     /// List or end the alarms that were raised through the etcd API to stop writes
     #[command(subcommand, after_help = alarm::EXAMPLES)]
     Alarm(alarm::Command),

@@ -25,8 +25,10 @@ mod output;
 mod output_file;
 mod revert;
 mod status;
+mod survey;
 mod top;
 mod txn;
+mod ui;
 mod usage;
 mod values;
 mod watch;
@@ -42,10 +44,12 @@ use raft_core::request::Consistency;
 use raft_core::store::command::{Condition, Write};
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::Put;
+pub use raft_server::Page;
 use raft_server::{EXIT_USAGE, StartupError};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
+use survey::Survey;
 use values::{bytes, read_stdin};
 
 /// What this repository's tests and fuzz targets need. It may change in any release.
@@ -54,8 +58,8 @@ pub mod testing {
     pub use crate::args::{Parsed, parse};
 }
 
-/// Runs `raft-cli` with the process's arguments.
-pub fn main() -> ExitCode {
+/// Runs `raft-cli` with the process's arguments. `page` is what `raft-cli ui` serves.
+pub fn main(page: Page) -> ExitCode {
     let command_line: Vec<OsString> = std::env::args_os().collect();
     // Usage errors must honour --json even though parsing failed.
     let json = command_line.iter().any(|argument| argument == "--json");
@@ -85,7 +89,7 @@ pub fn main() -> ExitCode {
             return output.error("io", &message, 1);
         }
     };
-    let result = runtime.block_on(run(cli, &output));
+    let result = runtime.block_on(run(cli, page, &output));
     // Do not wait for a hung DNS lookup, which could outlast the timeout.
     runtime.shutdown_background();
     match result {
@@ -107,7 +111,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
+async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
     let options = match cli.command {
         // These contact no node, and the files that the environment names may not exist yet.
         Command::Certs(_) | Command::Completions { .. } | Command::ImportEtcd(_) => {
@@ -117,6 +121,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
     };
     let client =
         Client::new(cli.cluster.addresses.clone(), cli.timeout).with_options(options.clone());
+    let survey = || Survey::open(&cli.cluster.addresses, &options, cli.timeout);
     match cli.command {
         Command::Set { key, value, stdin, ttl, lease, condition } => {
             let (key, condition) = (bytes(key), condition.into_condition());
@@ -169,15 +174,15 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         Command::Lock(args) => lock::lock(args, &client, output).await,
         Command::Elect(args) => lock::elect(args, &client, output).await,
         Command::Status { verbose } => {
-            status::run(&cli.cluster.addresses, &options, cli.timeout, verbose, output).await
+            status::run(survey().await?, cli.timeout, verbose, output).await
         }
         Command::Alarm(command) => alarm::run(command, &client, output).await,
-        Command::Top(args) => {
-            top::run(&args, &cli.cluster.addresses, &options, cli.timeout, output).await
-        }
-        Command::Doctor => doctor::run(&cli.cluster.addresses, &options, cli.timeout, output).await,
-        Command::Bundle { file } => {
-            bundle::run(&file, &cli.cluster.addresses, &options, cli.timeout, output).await
+        Command::Top(args) => top::run(&args, survey().await?, output).await,
+        Command::Doctor => doctor::run(survey().await?, cli.timeout, output).await,
+        Command::Bundle { file } => bundle::run(&file, survey().await?, cli.timeout, output).await,
+        Command::Ui(args) => {
+            survey().await?.require_response()?;
+            ui::run(&args, page, &cli.cluster.addresses, &options, output).await
         }
         Command::Member(command) => {
             member::run(command, &cli.cluster.addresses, &client, cli.timeout, output).await

@@ -2,10 +2,10 @@
 
 use super::error::CliError;
 use super::output::{Output, print};
-use super::status::ClusterStatus;
+use super::survey::Survey;
 use super::values::node_id;
 use clap::Subcommand;
-use raft_client::{Client, ClientError, ConnectOptions};
+use raft_client::{Client, ClientError, ConnectOptions, Monitor};
 use raft_core::error::Error;
 use raft_core::id::NodeId;
 use raft_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
@@ -231,8 +231,8 @@ async fn identify_new_node(
             Err(ClientError::Api(error).into())
         }
         _ => {
-            let (diagnostics, _) =
-                raft_client::diagnostics(&address, client.options(), timeout).await?;
+            let mut monitor = Monitor::open(&address, None, client.options(), timeout).await?;
+            let (diagnostics, _) = monitor.diagnostics().await?;
             let address = diagnostics.settings.peer_address.unwrap_or(address);
             Ok(Member { id: welcome.node, address, incarnation: welcome.incarnation })
         }
@@ -299,8 +299,8 @@ async fn list(
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
-    let cluster = ClusterStatus::fetch(addresses, options, timeout).await?;
-    let Some(most_recent) = cluster.most_recent() else { return cluster.fail() };
+    let cluster = Survey::open(addresses, options, timeout).await?;
+    let Some(most_recent) = cluster.most_recent() else { return cluster.require_response() };
     let configuration = &most_recent.configuration;
     let tolerance = FaultTolerance::of(configuration);
     if output.json {

@@ -1,9 +1,10 @@
 //! Text and JSON output of `raft-cli`.
 
+pub(super) use raft_core::text::size;
+
 use super::error::exit_code;
 use raft_client::ClientError;
 use raft_core::id::{NodeId, Revision};
-use raft_core::request::StoreStatus;
 use raft_core::store::range::Item;
 use raft_core::store::txn::ReplicaCount;
 use serde::Serialize;
@@ -199,28 +200,9 @@ pub(super) fn event_name(item: &Item) -> &'static str {
     if item.value.is_some() { "put" } else { "delete" }
 }
 
-/// Formats "node 1 and node 2", or returns `None` if there are no nodes.
-pub(super) fn list_nodes(nodes: impl IntoIterator<Item = NodeId>) -> Option<String> {
-    nodes.into_iter().map(|id| format!("node {id}")).reduce(|all, next| all + " and " + &next)
-}
-
 /// Formats "1 key" or "2 keys".
 pub(super) fn count_keys(count: u64) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
-}
-
-/// Formats a number of bytes, such as `1.5 MiB`.
-pub(super) fn size(bytes: u64) -> String {
-    let power = (bytes.max(1).ilog2() / 10).min(4);
-    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
-    let decimals = usize::from(power > 0);
-    format!("{:.decimals$} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
-}
-
-/// Formats how much of its quota a store uses, such as `12 % of 2.0 GiB`, if it has one.
-pub(super) fn quota_use(store: &StoreStatus) -> Option<String> {
-    let quota = store.quota_bytes?;
-    Some(format!("{} % of {}", store.used_bytes.saturating_mul(100) / quota.max(1), size(quota)))
 }
 
 /// Escapes bytes unambiguously, so that the result contains no tabs or line breaks.

@@ -2,18 +2,18 @@
 
 use super::error::CliError;
 use super::output::{Output, escape, print_table, size};
-use super::status::ClusterStatus;
+use super::survey::{Node, Survey};
 use super::values::seconds;
 use clap::Args;
 use futures_util::future::join_all;
-use raft_client::{ClientError, ConnectOptions};
+use raft_client::ClientError;
 use raft_core::id::NodeId;
 use raft_core::telemetry::ClientUsage;
 use serde::Serialize;
 use serde_json::json;
 use std::cmp::Reverse;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -51,24 +51,6 @@ struct Row {
 }
 
 impl Row {
-    fn new(node: NodeId, total: ClientUsage, before: &[ClientUsage], elapsed: Duration) -> Self {
-        let name = total.to_string();
-        let before = before.iter().find(|client| client.to_string() == name);
-        let rate = |field: fn(&ClientUsage) -> u64| {
-            let added = field(&total).saturating_sub(before.map_or(0, field));
-            (added as f64 / elapsed.as_secs_f64()).round() as u64
-        };
-        let per_second = ClientUsage {
-            requests: rate(|it| it.requests),
-            received_bytes: rate(|it| it.received_bytes),
-            sent_bytes: rate(|it| it.sent_bytes),
-            work: rate(|it| it.work),
-            refusals: rate(|it| it.refusals),
-            ..total.clone()
-        };
-        Self { node, total, per_second }
-    }
-
     fn cells(&self) -> [String; COLUMNS.len()] {
         let Self { node, total, per_second } = self;
         let unnamed = if total.needs_login { "(no log-in)" } else { "-" };
@@ -88,37 +70,35 @@ impl Row {
     }
 }
 
-pub(super) async fn run(
-    args: &TopArgs,
-    addresses: &[String],
-    options: &ConnectOptions,
-    timeout: Duration,
-    output: &Output,
-) -> Result<(), CliError> {
-    let cluster = ClusterStatus::fetch(addresses, options, timeout).await?;
-    let measure = async |node, address: String| {
-        let before = raft_client::clients(&address, options, timeout).await?;
+pub(super) async fn run(args: &TopArgs, survey: Survey, output: &Output) -> Result<(), CliError> {
+    survey.require_response()?;
+    let ids: Vec<NodeId> = survey.nodes.iter().map(|node| node.id).collect();
+    let measure = async |Node { id: node, result, .. }| {
+        let mut monitor = result?.monitor;
+        let before = monitor.clients().await?;
         let start = Instant::now();
-        sleep(args.interval).await;
-        let (after, elapsed) =
-            (raft_client::clients(&address, options, timeout).await?, start.elapsed());
-        Ok::<Vec<_>, ClientError>(
-            after.into_iter().map(|it| Row::new(node, it, &before, elapsed)).collect(),
-        )
+        monitor.idle(args.interval).await;
+        let (after, elapsed) = (monitor.clients().await?, start.elapsed());
+        let row = |total: ClientUsage| Row {
+            node,
+            per_second: total.per_second(&before, elapsed),
+            total,
+        };
+        Ok::<Vec<Row>, ClientError>(after.into_iter().map(row).collect())
     };
-    let mut results = join_all(cluster.reports().map(|it| measure(it.node, it.address))).await;
+    let results = join_all(survey.nodes.into_iter().map(measure)).await;
     if results.iter().all(Result::is_err) {
-        results.retain(|result| matches!(result, Err(ClientError::Api(_))));
-        results.pop().transpose()?;
-        return cluster.fail();
+        let errors = results.into_iter().filter_map(Result::err);
+        let error = errors.max_by_key(|error| matches!(error, ClientError::Api(_)));
+        return error.map_or(Ok(()), |error| Err(error.into()));
     }
     let (mut rows, mut missing) = (Vec::new(), Vec::new());
-    for (report, result) in cluster.reports().zip(results) {
+    for (id, result) in ids.into_iter().zip(results) {
         match result {
             Ok(measured) => rows.extend(measured),
             Err(error) => {
-                output.info(&format!("Node {} is missing: {}", report.node, error.reason()));
-                missing.push(report.node);
+                output.info(&format!("Node {id} is missing: {}", error.reason()));
+                missing.push(id);
             }
         }
     }

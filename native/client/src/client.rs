@@ -119,9 +119,17 @@ impl Client {
         let mut unanswered = FuturesUnordered::new();
         let mut not_before = BTreeMap::new();
         let mut rejected_handshakes = 0;
+        // Nodes do not forward the requests that only the leader can execute. If its address does
+        // not lead to it, as behind a forwarded port, the current node relays a connection.
+        let needs_leader =
+            matches!(call.request(), Request::Change { .. } | Request::Transfer { .. });
+        let (mut last_hint, mut relay_to) = (None, None);
         for number in 0_u64.. {
             let connect_by = clock.timer(deadline.min(clock.now() + self.timeout));
-            let (visit, link) = self.endpoints.link(connect_by, self.timeout).await;
+            let (visit, link) = match relay_to.take() {
+                Some(leader) => self.endpoints.relayed_link(leader, connect_by, self.timeout).await,
+                None => self.endpoints.link(connect_by, self.timeout).await,
+            };
             let answer_by = clock.timer(deadline.min(clock.now() + wait));
             let (mut leader, mut should_move) = (None, true);
             let attempt = match link {
@@ -148,8 +156,12 @@ impl Client {
                         }
                     };
                     if let Ok(Err(Error::NotLeader { hint: Some(node) })) = response {
-                        leader =
-                            timeout_at(answer_by, address_of(&link, node)).await.ok().flatten();
+                        if needs_leader && last_hint.replace(node) == Some(node) {
+                            relay_to = Some(node);
+                        } else {
+                            let address = timeout_at(answer_by, address_of(&link, node)).await;
+                            leader = address.ok().flatten();
+                        }
                     }
                     response.map_err(|reason| unreachable(&link.address, reason))
                 }
@@ -180,7 +192,7 @@ impl Client {
                 };
             }
             // This helps the next call, even if this one gives up.
-            if should_move {
+            if should_move && relay_to.is_none() {
                 self.endpoints.leave(visit, leader);
             }
             let (at, same_node_at) = match (next, attempt) {
@@ -219,7 +231,7 @@ async fn address_of(link: &Link, member: NodeId) -> Option<String> {
     let Status { configuration, .. } =
         Status::try_from(link.call(Request::Status).await.ok()?.ok()?).ok()?;
     let member = configuration.members.get(&member)?;
-    // A node that relays a request to its leader uses the ports for peers.
+    // A node that sends a request on to its leader uses the ports for peers.
     let connected = configuration.member_at(&link.address);
     let is_peer_port = connected.is_some_and(|it| configuration.client_address(it) != it.address);
     Some(if is_peer_port { &member.address } else { configuration.client_address(member) }.into())

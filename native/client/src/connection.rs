@@ -5,7 +5,8 @@ use crate::login::Login;
 use crate::options::ConnectOptions;
 use futures_util::SinkExt as _;
 use raft_core::error::{AuthError, Error};
-use raft_core::id::ClusterId;
+use raft_core::id::{ClusterId, NodeId};
+use raft_core::request::{Request, Status};
 use raft_core::store::auth::Secret;
 use raft_core::wire::{CLIENT_FRAME_BYTES_CEILING, Credentials, Frame, Hello, VERSION, Welcome};
 use raft_net::tls::{self, Stream};
@@ -80,6 +81,45 @@ impl Connection {
             }
         }
         Err(failure)
+    }
+
+    /// Asks the node, which is at `address`, to [relay](Frame::Relay) this connection to the member
+    /// `to`. It has no timeout of its own.
+    ///
+    /// # Errors
+    /// [`ClientError::Unreachable`] if the node cannot reach the member, or the refusal of either.
+    pub async fn relay(mut self, address: &str, to: NodeId) -> Result<Self, ClientError> {
+        match self.exchange(address, &Frame::Relay { to }).await? {
+            Frame::Relayed(Ok(welcome)) => Ok(Self { welcome, ..self }),
+            Frame::Relayed(Err(reason)) => Err(unreachable(address, reason)),
+            _ => Err(unreachable(address, "unexpected response type")),
+        }
+    }
+
+    /// Fetches the status of the node, which is at `address`. It has no timeout of its own.
+    ///
+    /// # Errors
+    /// The node refuses, or the connection ends.
+    pub async fn status(&mut self, address: &str) -> Result<Status, ClientError> {
+        match self.exchange(address, &Frame::Request { id: 0, request: Request::Status }).await? {
+            Frame::Response { response, .. } => Ok(response?.try_into()?),
+            _ => Err(unreachable(address, "unexpected response type")),
+        }
+    }
+
+    /// Sends a frame, and returns the next one.
+    pub(crate) async fn exchange(
+        &mut self,
+        address: &str,
+        frame: &Frame,
+    ) -> Result<Frame, ClientError> {
+        let sent = self.socket.send(websocket::encode(frame, Encoding::Binary)).await;
+        sent.map_err(|error| unreachable(address, error.to_string()))?;
+        match next_frame(&mut self.socket).await {
+            Ok((Frame::Goodbye(error), _)) => Err(error.into()),
+            Ok((response, _)) => Ok(response),
+            Err(error) => Err(unreachable(address, describe(error))),
+        }
     }
 
     /// Opens a WebSocket and sends `Hello`. Returns the socket and the node's first frame.

@@ -115,6 +115,23 @@ impl Endpoints {
         (visit, link)
     }
 
+    /// Opens a connection for one call, through the current node to the member `to`.
+    pub(crate) async fn relayed_link(
+        &self,
+        to: NodeId,
+        deadline: Instant,
+        timeout: Duration,
+    ) -> (Visit, Result<Arc<Link>, ClientError>) {
+        let visit = self.visit();
+        let opening = async {
+            let (address, connection) = self.connect(visit, deadline, timeout).await?;
+            let relayed = timeout_at(deadline, connection.relay(&address, to)).await;
+            let connection = relayed.map_err(|_| unreachable(&address, "timed out"))??;
+            Ok(Arc::new(Link::start(address, connection, self.probe_timeout)))
+        };
+        (visit, Box::pin(opening).await)
+    }
+
     /// Opens a connection to the node of `visit`, and returns it with its address.
     pub(crate) async fn connect(
         &self,

@@ -43,7 +43,7 @@ pub use keys::{Deleted, Scan, Written};
 pub use lease::Lease;
 pub use lock::{Lock, Observer};
 pub use login::Login;
-pub use monitoring::{clients, diagnostics, node_history, status, welcome};
+pub use monitoring::{Monitor, status, welcome};
 pub use options::ConnectOptions;
 pub use raft_core::bytes::Bytes;
 pub use raft_core::error::{AuthError, Error};

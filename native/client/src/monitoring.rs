@@ -1,20 +1,122 @@
 //! Asks one node about itself, without retries. None of this needs a quorum.
 
 use crate::connection::Connection;
-use crate::error::{ClientError, describe, unreachable};
+use crate::error::{ClientError, unreachable};
 use crate::options::ConnectOptions;
-use futures_util::SinkExt as _;
+use raft_core::id::NodeId;
 use raft_core::request::{Request, Status};
 use raft_core::telemetry::ClientUsage;
 use raft_core::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_core::telemetry::history::{Cursor, NodeHistory};
-use raft_core::time::UnixTime;
 use raft_core::wire::{Frame, Welcome};
 use raft_net::clock::wall_time;
-use raft_net::websocket::{self, Encoding, next_frame};
-use std::ops::Range;
+use raft_net::websocket::{Encoding, next_frame};
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+/// A connection to one particular node, for questions about that node.
+///
+/// Every method fails if the node refuses, or does not respond within [`Monitor::timeout`]. After
+/// a method has failed or was cancelled, the connection may be closed.
+#[derive(Debug)]
+pub struct Monitor {
+    /// The node's half of the handshake.
+    pub welcome: Welcome,
+    /// How long each question may take.
+    pub timeout: Duration,
+    address: String,
+    /// `None` once a response has been missed, because the next would be mistaken for it.
+    connection: Option<Connection>,
+}
+
+impl Monitor {
+    /// Connects to the node at `address` or, through that node, to the member `relay_to`.
+    ///
+    /// # Errors
+    /// A node refuses the connection, or it is not open within `timeout`.
+    pub async fn open(
+        address: &str,
+        relay_to: Option<NodeId>,
+        options: &ConnectOptions,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let deadline = Instant::now() + timeout;
+        let mut connection =
+            Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?;
+        if let Some(to) = relay_to {
+            let relayed = timeout_at(deadline, connection.relay(address, to)).await;
+            connection = relayed.map_err(|_| unreachable(address, "timed out"))??;
+        }
+        let (welcome, address) = (connection.welcome.clone(), address.to_owned());
+        Ok(Self { welcome, timeout, address, connection: Some(connection) })
+    }
+
+    /// Fetches the node's status.
+    pub async fn status(&mut self) -> Result<Status, ClientError> {
+        match self.ask(&Frame::Request { id: 0, request: Request::Status }).await? {
+            Frame::Response { response, .. } => Ok(response?.try_into()?),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Fetches the node's settings and measurements, and compares its clock with ours.
+    pub async fn diagnostics(&mut self) -> Result<(Diagnostics, ClockOffset), ClientError> {
+        let sent_at = wall_time();
+        let Frame::Diagnostics(diagnostics) = self.ask(&Frame::GetDiagnostics).await? else {
+            return Err(self.unexpected());
+        };
+        let clock = ClockOffset::measure(diagnostics.now, sent_at..wall_time());
+        Ok((*diagnostics, clock))
+    }
+
+    /// Fetches all of the node's history, or what has changed `since` an earlier response.
+    pub async fn history(&mut self, since: Option<Cursor>) -> Result<NodeHistory, ClientError> {
+        match self.ask(&Frame::GetHistory { since }).await? {
+            Frame::History(history) => Ok(*history),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Fetches the node's metrics, in Prometheus's text format.
+    pub async fn metrics(&mut self) -> Result<String, ClientError> {
+        match self.ask(&Frame::GetMetrics).await? {
+            Frame::Metrics(metrics) => Ok(metrics),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Fetches what the node's heaviest clients use. It needs the role `root`.
+    pub async fn clients(&mut self) -> Result<Vec<ClientUsage>, ClientError> {
+        match self.ask(&Frame::GetClients).await? {
+            Frame::Clients(clients) => Ok(clients?),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Waits, and answers the node's pings meanwhile, so that it keeps the connection.
+    pub async fn idle(&mut self, duration: Duration) {
+        let end = Instant::now() + duration;
+        if let Some(Connection { socket, .. }) = &mut self.connection
+            && timeout_at(end, next_frame(socket)).await.is_ok()
+        {
+            self.connection = None;
+        }
+        sleep_until(end).await;
+    }
+
+    async fn ask(&mut self, frame: &Frame) -> Result<Frame, ClientError> {
+        let failure = |reason| unreachable(&self.address, reason);
+        let mut connection = self.connection.take().ok_or_else(|| failure("connection closed"))?;
+        let response = timeout(self.timeout, connection.exchange(&self.address, frame)).await;
+        let response = response.map_err(|_| failure("timed out"))??;
+        self.connection = Some(connection);
+        Ok(response)
+    }
+
+    fn unexpected(&self) -> ClientError {
+        unreachable(&self.address, "unexpected response type")
+    }
+}
 
 /// Fetches the handshake and the status of the node at `address`, without retries.
 ///
@@ -25,12 +127,11 @@ pub async fn status(
     options: &ConnectOptions,
     timeout: Duration,
 ) -> Result<(Welcome, Status), ClientError> {
-    match exchange(address, options, &Frame::Request { id: 0, request: Request::Status }, timeout)
-        .await?
-    {
-        (Frame::Response { response, .. }, _, welcome) => Ok((welcome, response?.try_into()?)),
-        _ => Err(unreachable(address, "unexpected response type")),
-    }
+    let deadline = Instant::now() + timeout;
+    let mut connection =
+        Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?;
+    let status = timeout_at(deadline, connection.status(address)).await;
+    Ok((connection.welcome, status.map_err(|_| unreachable(address, "timed out"))??))
 }
 
 /// Identifies the node at `address` by performing a handshake.
@@ -42,85 +143,6 @@ pub async fn welcome(
     options: &ConnectOptions,
     timeout: Duration,
 ) -> Result<Welcome, ClientError> {
-    let deadline = Instant::now() + timeout;
     let options = ConnectOptions { login: None, ..options.clone() };
-    Ok(Connection::open(address, &options, None, Encoding::Binary, deadline, timeout)
-        .await?
-        .welcome)
-}
-
-/// Fetches the settings and metrics of the node at `address`, and compares its clock with ours.
-///
-/// # Errors
-/// If the node rejects the request or does not respond within `timeout`.
-pub async fn diagnostics(
-    address: &str,
-    options: &ConnectOptions,
-    timeout: Duration,
-) -> Result<(Diagnostics, ClockOffset), ClientError> {
-    let (Frame::Diagnostics(diagnostics), time, _) =
-        exchange(address, options, &Frame::GetDiagnostics, timeout).await?
-    else {
-        return Err(unreachable(address, "unexpected response type"));
-    };
-    let error_us = time.end.0.saturating_sub(time.start.0) / 2;
-    let ahead_us = diagnostics.now.0.wrapping_sub(time.start.0 + error_us).cast_signed();
-    Ok((*diagnostics, ClockOffset { ahead_us, error_us }))
-}
-
-/// Fetches the history of the node at `address`: all of it, or what has changed `since` the cursor
-/// of an earlier response.
-///
-/// # Errors
-/// If the node rejects the request or does not respond within `timeout`.
-pub async fn node_history(
-    address: &str,
-    options: &ConnectOptions,
-    since: Option<Cursor>,
-    timeout: Duration,
-) -> Result<NodeHistory, ClientError> {
-    match exchange(address, options, &Frame::GetHistory { since }, timeout).await? {
-        (Frame::History(history), ..) => Ok(*history),
-        _ => Err(unreachable(address, "unexpected response type")),
-    }
-}
-
-/// Fetches what the heaviest clients of the node at `address` use. It needs the role `root`.
-///
-/// # Errors
-/// If the node rejects the request or does not respond within `timeout`.
-pub async fn clients(
-    address: &str,
-    options: &ConnectOptions,
-    timeout: Duration,
-) -> Result<Vec<ClientUsage>, ClientError> {
-    match exchange(address, options, &Frame::GetClients, timeout).await? {
-        (Frame::Clients(clients), ..) => Ok(clients),
-        _ => Err(unreachable(address, "unexpected response type")),
-    }
-}
-
-/// Sends `frame` on a new connection. Returns the response, the time from sending to receiving, and
-/// the handshake.
-async fn exchange(
-    address: &str,
-    options: &ConnectOptions,
-    frame: &Frame,
-    timeout: Duration,
-) -> Result<(Frame, Range<UnixTime>, Welcome), ClientError> {
-    let deadline = Instant::now() + timeout;
-    let Connection { mut socket, welcome } =
-        Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?;
-    let sent_at = wall_time();
-    let exchange = async {
-        let sent = socket.send(websocket::encode(frame, Encoding::Binary)).await;
-        sent.map_err(|error| error.to_string())?;
-        next_frame(&mut socket).await.map_err(describe)
-    };
-    match timeout_at(deadline, exchange).await {
-        Ok(Ok((Frame::Goodbye(error), _))) => Err(ClientError::Api(error)),
-        Ok(Ok((response, _))) => Ok((response, sent_at..wall_time(), welcome)),
-        Ok(Err(reason)) => Err(unreachable(address, reason)),
-        Err(_) => Err(unreachable(address, "timed out")),
-    }
+    Ok(Monitor::open(address, None, &options, timeout).await?.welcome)
 }

@@ -6,6 +6,7 @@
 //! [`admission`] checks certificates, [`auth`] identifies users,
 //! [`hosts`] keeps out foreign web pages, and [`observers`]
 //! streams status reports. [`methods`] times the requests, and [`monitoring`] serves the metrics.
+//! [`relay`] connects a client to another member.
 
 pub(crate) mod admission;
 pub(crate) mod auth;
@@ -17,6 +18,7 @@ pub(crate) mod methods;
 pub(crate) mod monitoring;
 pub(crate) mod observers;
 pub(crate) mod page;
+mod relay;
 pub(crate) mod server;
 pub(crate) mod websocket;
 

@@ -29,6 +29,7 @@ use crate::net::listener::Listener;
 use crate::options::{BootstrapMode, NodeOptions, Port, Traffic};
 use crate::storage::bootstrap_marker;
 use crate::storage::capacity::memory_bytes;
+use crate::storage::history_file::Recorder;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
@@ -76,6 +77,7 @@ enum Exit {
 struct Threads {
     server: Option<Server>,
     writer: Option<JoinHandle<()>>,
+    recorder: Option<Recorder>,
 }
 
 /// Runs a node on this thread until `control` stops it. The port is bound before the disk is
@@ -101,6 +103,9 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), Startu
         }
         // This drops the driver, which tells the writer to finish its queue and exit.
         runtime.shutdown_timeout(BLOCKING_TIMEOUT);
+        if let Some(recorder) = threads.recorder {
+            recorder.stop(exit.is_ok() && control.fatal.check().is_ok());
+        }
         let _ = threads.writer.map(JoinHandle::join);
         control.fatal.check()?;
         data_loss = match exit? {
@@ -212,6 +217,7 @@ async fn run_incarnation(
     }
     warn_if_moved(options, replica.raft().configuration());
 
+    threads.recorder = Recorder::start(&options.data_dir, node.clone());
     threads.server = Some(Server::start(&api, listener)?);
     tokio::spawn(quota::measure_disk(options.data_dir.clone(), node.clone()));
     if let Some(release) = control.hooks.release_memory {

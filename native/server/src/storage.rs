@@ -6,6 +6,7 @@
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
 //! on memory and disk space. [`backup`] reads and writes backup files, and [`export`] and
 //! [`restore`] convert between them and data directories. [`pacing`] bounds the cost of clones.
+//! [`history_file`] keeps the events and samples.
 
 pub(crate) mod backup;
 pub(crate) mod bootstrap_marker;
@@ -15,6 +16,7 @@ pub(crate) mod datadir;
 pub(crate) mod diverged;
 pub(crate) mod etcd_directory;
 pub(crate) mod export;
+pub(crate) mod history_file;
 pub(crate) mod identity;
 mod live_files;
 mod name;

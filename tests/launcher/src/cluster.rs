@@ -24,6 +24,8 @@ pub struct Cluster {
     /// The `NAME:PASSWORD` with which `raft-cli` logs in.
     user: Option<String>,
     _ports: Vec<Port>,
+    /// After [`Cluster::hide_addresses`], each node's port for peers and the one that it advertises.
+    hidden_ports: Vec<[Port; 2]>,
     nodes: Vec<Option<Node>>,
 }
 
@@ -51,6 +53,7 @@ impl Cluster {
             has_tls: false,
             user: None,
             _ports: ports,
+            hidden_ports: Vec::new(),
             nodes: (0..nodes).map(|_| None).collect(),
         }
     }
@@ -95,7 +98,13 @@ impl Cluster {
 
     /// Returns the command that starts node `id`, as an initial member or as a joining node.
     pub fn command(&self, id: u64) -> Command {
-        let mut command = if id as usize <= self.initial_members {
+        let mut command = if let Some([peer, advertised]) = self.hidden_ports.get(id as usize - 1) {
+            let peers: Vec<String> = self.hidden_ports.iter().map(|it| it[0].address()).collect();
+            let mut command = node_command(id, &peers.join(","), &self.data_dir(id));
+            command.args(["--bind", self.address(id), "--peer-listen", &peer.address()]);
+            command.args(["--advertise", &advertised.address()]);
+            command
+        } else if id as usize <= self.initial_members {
             node_command(id, &self.list(), &self.data_dir(id))
         } else {
             join_command(id, &self.list(), self.address(id), &self.data_dir(id))
@@ -118,6 +127,13 @@ impl Cluster {
         assert_eq!(created.code, 0, "{created:?}");
         self.add_flags(["--certs-dir", dir.to_str().expect("a UTF-8 path")]);
         self.has_tls = true;
+    }
+
+    /// Makes the initial members advertise addresses at which nothing listens. A client then
+    /// reaches only the nodes that it is given, as through forwarded ports.
+    pub fn hide_addresses(&mut self) {
+        let ports = (0..self.initial_members).map(|_| [Port::claim(), Port::claim()]);
+        self.hidden_ports = ports.collect();
     }
 
     /// Returns the directory in which [`Cluster::use_tls`] creates the certificates.
@@ -198,6 +214,14 @@ impl Cluster {
             leader.is_some()
         });
         leader.expect("wait_until found a leader")
+    }
+
+    /// Transfers the leadership to node `id`, unless it has it.
+    pub fn make_leader(&self, id: u64) {
+        if self.leader() != id {
+            let transfer = self.cli(["--timeout", "50", "transfer", &id.to_string()]);
+            assert_eq!(transfer.code, 0, "{transfer:?}");
+        }
     }
 
     /// Waits until all running nodes are ready. A new cluster accepts writes slightly earlier,

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::harness::{Port, binary, node_command};
+use raft_client::Monitor;
 use raft_client::{Client, ConnectOptions};
 use raft_core::request::Request;
 use rcgen::{
@@ -66,7 +67,9 @@ fn each_port_serves_only_its_own_traffic() {
     let welcomed = [&as_member, &stranger, &as_root(&cluster)].map(|tls| is_welcome(&peer, tls));
     assert_eq!(welcomed, [true, false, false]);
     let options: ConnectOptions = Some(presenting(&cluster, Some(&member))).into();
-    let refusal = block_on(raft_client::diagnostics(&peer, &options, WAIT_TIMEOUT)).unwrap_err();
+    let diagnostics =
+        async { Monitor::open(&peer, None, &options, WAIT_TIMEOUT).await?.diagnostics().await };
+    let refusal = block_on(diagnostics).unwrap_err();
     assert!(refusal.to_string().contains("only peers"), "{refusal}");
 
     ok(&cluster, &["user", "add", "root", "--no-password"]);

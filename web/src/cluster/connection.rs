@@ -1,10 +1,15 @@
 //! Client connections to a cluster's nodes, with the handshake, the log-in and reconnection.
+//!
+//! A member that the browser cannot reach at its own address is reached through the seed, which
+//! relays the connection.
 
 mod socket;
 
-use crate::browser::{address, dom, handle};
+use super::seed::Seed;
+use crate::browser::{dom, handle};
 use raft_core::error::{AuthError, Error};
-use raft_core::id::{ClusterId, Index};
+use raft_core::health::Failure;
+use raft_core::id::{ClusterId, Index, NodeId};
 use raft_core::store::auth::{Name, Secret};
 use raft_core::wire::{Credentials, Frame, Hello, VERSION};
 use socket::{Socket, SocketEvent};
@@ -22,6 +27,9 @@ const LOGIN_RETRY_DELAY_MS: i32 = 5_000;
 
 /// How long a probe or a handshake may take.
 const CONNECT_TIMEOUT_MS: i32 = 10_000;
+
+/// The same at a member's own address, which a firewall may block.
+const MEMBER_TIMEOUT_MS: i32 = 3_000;
 
 /// What happened to a [`Connection`]. No event fires during a call to that connection.
 #[derive(Debug)]
@@ -58,12 +66,10 @@ pub enum LoginState {
 pub struct Pool(Rc<PoolState>);
 
 struct PoolState {
-    is_secure: bool,
-    /// The address through which the page attached.
-    seed: String,
+    seed: Seed,
     /// The seed's cluster. Behind a tunnel, a member's address can lead to another one.
     cluster: Cell<Option<ClusterId>>,
-    /// The other addresses to fail over to.
+    /// The members' addresses.
     members: RefCell<Vec<String>>,
     login: RefCell<Option<(Name, Secret)>>,
     links: RefCell<Vec<Weak<Link>>>,
@@ -71,11 +77,10 @@ struct PoolState {
 }
 
 impl Pool {
-    /// Creates a pool for the cluster of the node at `seed` (`host:port`). `is_secure` selects TLS.
-    pub fn new(is_secure: bool, seed: &str) -> Self {
+    /// Creates a pool for the cluster of `seed`.
+    pub fn new(seed: Seed) -> Self {
         Self(Rc::new(PoolState {
-            is_secure,
-            seed: seed.to_owned(),
+            seed,
             cluster: Cell::new(None),
             members: RefCell::default(),
             login: RefCell::default(),
@@ -85,31 +90,33 @@ impl Pool {
     }
 
     /// Sets the members' addresses, to which [`Pool::connect_any`] fails over.
-    pub fn set_members(&self, mut addresses: Vec<String>) {
-        addresses.retain(|address| *address != self.0.seed);
+    pub fn set_members(&self, addresses: Vec<String>) {
         self.0.members.replace(addresses);
     }
 
-    /// Connects to the node at `address`.
-    pub fn connect(&self, address: &str, on_event: Box<dyn Fn(Event)>) -> Connection {
-        self.open(Mode::Fixed, address, on_event)
+    /// Connects to member `id`, at its own `address` or through the seed. The connection serves
+    /// only the frames that [can be relayed](Frame::can_be_relayed).
+    pub fn connect(&self, id: NodeId, address: &str, on_event: Box<dyn Fn(Event)>) -> Connection {
+        self.open(Mode::Member(id, address.to_owned()), on_event)
     }
 
     /// Connects to the seed, and to the next member after each failure.
     pub fn connect_any(&self, on_event: Box<dyn Fn(Event)>) -> Connection {
-        self.open(Mode::Failover, &self.0.seed, on_event)
+        self.open(Mode::Failover, on_event)
     }
 
     /// As [`Pool::connect_any`], but without the token, for a log-in with a password.
     pub fn connect_for_login(&self, on_event: Box<dyn Fn(Event)>) -> Connection {
-        self.open(Mode::Login, &self.0.seed, on_event)
+        self.open(Mode::Login, on_event)
     }
 
-    fn open(&self, mode: Mode, address: &str, on_event: Box<dyn Fn(Event)>) -> Connection {
+    fn open(&self, mode: Mode, on_event: Box<dyn Fn(Event)>) -> Connection {
         let link = Rc::new(Link {
             pool: self.clone(),
+            address: RefCell::new(self.addresses(&mode).swap_remove(0)),
             mode,
-            address: RefCell::new(address.to_owned()),
+            failures: RefCell::default(),
+            node: Cell::default(),
             socket: RefCell::default(),
             is_open: Cell::new(false),
             commit_index: Cell::default(),
@@ -125,12 +132,9 @@ impl Pool {
         Connection(link)
     }
 
-    /// Whether the seed is the node that served this page. Any other seed came from a link, and
-    /// must not receive a password.
-    pub fn is_trusted(&self) -> bool {
-        let scheme = if self.0.is_secure { "https" } else { "http" };
-        let origin = format!("{scheme}://{}", self.0.seed);
-        address::is_served_by_node() && dom::window().location().origin() == Ok(origin)
+    /// The node that was contacted first.
+    pub fn seed(&self) -> &Seed {
+        &self.0.seed
     }
 
     /// The user who has logged in with a password, if any.
@@ -168,11 +172,20 @@ impl Pool {
         self.0.links.borrow().iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// The address after `current`, in a cycle of the seed and the other members.
-    fn next_address(&self, current: &str) -> String {
-        let members = self.0.members.borrow();
-        let next = members.iter().position(|member| member == current).map_or(0, |index| index + 1);
-        members.get(next).unwrap_or(&self.0.seed).clone()
+    /// The addresses that a connection tries, in order. There is at least one.
+    fn addresses(&self, mode: &Mode) -> Vec<String> {
+        let (Seed { address: seed, key, .. }, members) = (&self.0.seed, self.0.members.borrow());
+        let mut others = match mode {
+            // Only `raft-cli ui` has the credentials, and it finds the nodes by itself.
+            _ if key.is_some() => Vec::new(),
+            Mode::Member(_, own) => vec![own.clone()],
+            Mode::Failover | Mode::Login => members.clone(),
+        };
+        others.retain(|address| address != seed);
+        // A seed with an address of its own is a tunnel or a proxy, and probably the only way in.
+        let is_direct = matches!(mode, Mode::Member(..)) && members.contains(seed);
+        others.insert(if is_direct { others.len() } else { 0 }, seed.clone());
+        others
     }
 }
 
@@ -187,15 +200,28 @@ impl Connection {
         }
     }
 
+    /// Why the connection is not open, once every way to its node has failed.
+    pub fn failure(&self) -> Option<Failure> {
+        let failures = self.0.failures.borrow();
+        let has_tried_all = failures.len() >= self.0.pool.addresses(&self.0.mode).len();
+        // A refusal shows that a node runs, and any reason says more than none.
+        let rank = |it: &&Failure| (matches!(it, Failure::Refused(_)), it.reason() != NO_RESPONSE);
+        failures.iter().max_by_key(rank).filter(|_| has_tried_all).cloned()
+    }
+
     /// Gives up on a node that does not serve requests. [`Event::Closed`] follows.
     pub fn reconnect(&self) {
         self.0.after(0, |link| link.fail(None));
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The reason for a failure about which the browser tells nothing.
+pub const NO_RESPONSE: &str = "no response";
+
+#[derive(PartialEq, Eq)]
 enum Mode {
-    Fixed,
+    /// One member, with its address.
+    Member(NodeId, String),
     Failover,
     Login,
 }
@@ -206,6 +232,10 @@ struct Link {
     mode: Mode,
     address: RefCell<String>,
     socket: RefCell<Option<Socket>>,
+    /// The latest failure at each address since the connection was last open.
+    failures: RefCell<Vec<Failure>>,
+    /// The node that has answered the handshake of this attempt.
+    node: Cell<Option<NodeId>>,
     is_open: Cell<bool>,
     commit_index: Cell<Index>,
     /// Whether the node ended the last attempt by demanding a log-in.
@@ -239,7 +269,25 @@ impl Link {
             Some(link) => link.fail(None),
             None => {}
         });
-        socket::probe(self.pool.0.is_secure, &self.address.borrow(), CONNECT_TIMEOUT_MS, on_result);
+        socket::probe(&self.url("livez"), self.timeout_ms(), on_result);
+    }
+
+    fn is_at_seed(&self) -> bool {
+        *self.address.borrow() == self.pool.0.seed.address
+    }
+
+    fn url(&self, path: &str) -> String {
+        let scheme = if self.pool.0.seed.is_secure { "https" } else { "http" };
+        format!("{scheme}://{}/{path}", self.address.borrow())
+    }
+
+    fn client_url(&self) -> String {
+        let key = self.pool.0.seed.key.as_ref().map(|key| format!("?key={key}"));
+        self.url("v1/client") + &key.unwrap_or_default()
+    }
+
+    fn timeout_ms(&self) -> i32 {
+        if self.is_at_seed() { CONNECT_TIMEOUT_MS } else { MEMBER_TIMEOUT_MS }
     }
 
     fn dial(self: &Rc<Self>) {
@@ -249,12 +297,11 @@ impl Link {
                 link.on_socket_event(event);
             }
         });
-        let socket = Socket::open(self.pool.0.is_secure, &self.address.borrow(), on_event);
-        let Ok(socket) = socket else {
-            return self.fail(Some("the browser refuses this address; check it, or use wss://"));
+        let Ok(socket) = Socket::open(&self.client_url(), on_event) else {
+            return self.refused("the browser refuses this address; check it, or use wss://");
         };
         self.socket.replace(Some(socket));
-        self.after(CONNECT_TIMEOUT_MS, |link| {
+        self.after(self.timeout_ms(), |link| {
             if !link.is_open.get() {
                 link.fail(None);
             }
@@ -270,18 +317,36 @@ impl Link {
     fn on_socket_event(self: &Rc<Self>, event: SocketEvent) {
         match event {
             SocketEvent::Opened => {
-                let is_seed = *self.address.borrow() == self.pool.0.seed;
-                let cluster = self.pool.0.cluster.get().filter(|_| !is_seed);
+                let cluster = self.pool.0.cluster.get().filter(|_| !self.is_at_seed());
                 self.send(&Frame::Hello(Hello { version: VERSION, cluster, peer: None }));
             }
             SocketEvent::Message(bytes) => match Frame::decode(&bytes) {
                 Ok(Frame::Goodbye(error)) => self.on_rejected(&error),
                 Ok(frame) if self.is_open.get() => self.on_frame(frame),
                 Ok(frame) => self.on_handshake_frame(frame),
-                Err(_) => self.fail(Some("the node sent an unknown frame; reload the page")),
+                Err(_) => self.refused("the node sent an unknown frame; reload the page"),
             },
-            SocketEvent::Closed => self.fail(None),
+            SocketEvent::Closed { has_opened: false } if self.is_at_seed() => self.explain(),
+            SocketEvent::Closed { .. } => self.fail(None),
         }
+    }
+
+    /// Ends an attempt in which the seed has not accepted the WebSocket.
+    fn explain(self: &Rc<Self>) {
+        let current = self.while_current();
+        let on_result = Box::new(move |reason: Option<String>| match (current(), reason) {
+            (Some(link), Some(reason)) => link.refused(&reason),
+            (Some(link), None) => link.fail(None),
+            (None, _) => {}
+        });
+        if self.pool.0.seed.is_own {
+            return socket::explain(&self.client_url(), CONNECT_TIMEOUT_MS, on_result);
+        }
+        // Another origin's responses cannot be read.
+        const REASON: &str = "the node responds, but refuses this page; open the node's own page, \
+                              or name this page's host with --allow-host";
+        let on_probed = move |is_up: bool| on_result(is_up.then(|| REASON.to_owned()));
+        socket::probe(&self.url("livez"), CONNECT_TIMEOUT_MS, Box::new(on_probed));
     }
 
     fn on_handshake_frame(self: &Rc<Self>, frame: Frame) {
@@ -289,6 +354,7 @@ impl Link {
             Frame::Welcome(welcome) => {
                 self.pool.0.cluster.set(Some(welcome.cluster));
                 self.commit_index.set(welcome.commit_index);
+                self.node.set(Some(welcome.node));
                 let login = self.pool.0.login.borrow().clone();
                 if let Some((_, token)) = login.filter(|_| self.mode != Mode::Login) {
                     return self.send(&Frame::LogIn(Credentials::Token(token)));
@@ -296,7 +362,19 @@ impl Link {
             }
             Frame::LoggedIn(Ok(_) | Err(Error::Auth { reason: AuthError::NotEnabled })) => {}
             Frame::LoggedIn(Err(error)) => return self.on_rejected(&error),
-            _ => return self.fail(Some("the handshake failed; check that this is a node")),
+            Frame::Relayed(Ok(welcome)) => self.node.set(Some(welcome.node)),
+            Frame::Relayed(Err(reason)) => return self.fail(Some(Failure::Unreachable(reason))),
+            _ => return self.refused("the handshake failed; check that this is a node"),
+        }
+        if let Mode::Member(to, _) = self.mode
+            && self.node.get() != Some(to)
+        {
+            // Behind a tunnel, a member's address can lead to another member.
+            return if self.is_at_seed() {
+                self.send(&Frame::Relay { to })
+            } else {
+                self.fail(None)
+            };
         }
         self.is_open.set(true);
         (self.on_event)(Event::Opened { commit_index: self.commit_index.get() });
@@ -311,29 +389,50 @@ impl Link {
             return self.on_rejected(&reason.into());
         }
         self.retry_delay_ms.set(RETRY_DELAY_MIN_MS);
+        self.failures.take();
         self.set_needs_login(false);
         (self.on_event)(Event::Frame(frame));
     }
 
     fn on_rejected(self: &Rc<Self>, error: &Error) {
-        if matches!(error, Error::Auth { .. }) {
+        // `raft-cli ui` logs in again by itself.
+        if matches!(error, Error::Auth { .. }) && self.pool.0.seed.key.is_none() {
             self.set_needs_login(true);
             self.close(Some("a log-in is required"));
             self.after(LOGIN_RETRY_DELAY_MS, Self::probe);
         } else {
-            self.fail(Some(&error.to_string()));
+            self.refused(&error.to_string());
         }
     }
 
+    fn refused(self: &Rc<Self>, reason: &str) {
+        self.fail(Some(Failure::Refused(reason.to_owned())));
+    }
+
     /// Ends this attempt and schedules the next one.
-    fn fail(self: &Rc<Self>, reason: Option<&str>) {
+    fn fail(self: &Rc<Self>, failure: Option<Failure>) {
+        let addresses = self.pool.addresses(&self.mode);
+        let reason = failure.as_ref().map(|failure| failure.reason().to_owned());
+        let has_tried_all = {
+            let mut failures = self.failures.borrow_mut();
+            // The end of a connection that has worked says nothing about the next attempt.
+            if !self.is_open.get() || failure.is_some() {
+                failures.push(failure.unwrap_or(Failure::Unreachable(NO_RESPONSE.to_owned())));
+            }
+            let excess = failures.len().saturating_sub(addresses.len());
+            failures.drain(..excess);
+            failures.len() == addresses.len()
+        };
+        let is_untried =
+            matches!(self.mode, Mode::Member(..)) && !self.is_open.get() && !has_tried_all;
         self.set_needs_login(false);
-        self.close(reason);
-        if self.mode != Mode::Fixed {
-            self.address.replace_with(|address| self.pool.next_address(address));
-        }
-        let delay_ms = self.retry_delay_ms.get();
-        self.retry_delay_ms.set((2 * delay_ms).min(RETRY_DELAY_MAX_MS));
+        self.close(reason.as_deref());
+        self.address.replace_with(|current| {
+            let next = addresses.iter().position(|it| it == current).map_or(0, |index| index + 1);
+            addresses[next % addresses.len()].clone()
+        });
+        let delay_ms = if is_untried { 0 } else { self.retry_delay_ms.get() };
+        self.retry_delay_ms.set((2 * delay_ms).clamp(RETRY_DELAY_MIN_MS, RETRY_DELAY_MAX_MS));
         self.after(delay_ms, Self::probe);
     }
 

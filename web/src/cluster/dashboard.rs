@@ -1,13 +1,15 @@
-//! The upper half of the overview: the node table, the latest election and the charts.
+//! The upper half of the overview: the node table, the latest incident, a node's details and the
+//! charts.
 
-use super::model::load;
-use super::model::replay::Past;
+use super::model::load::{self, Scope};
+use super::model::replay::{Past, Replay};
 use super::model::window::Window;
 use super::panels::charts::Charts;
-use super::panels::{lists, nodes};
+use super::panels::{lists, node, nodes};
 use super::source::Source;
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
+use raft_core::id::NodeId;
 use std::time::Duration;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, Event, MouseEvent};
@@ -23,13 +25,14 @@ const RANGES: [(&str, Duration); 3] = [
 const AXIS_LENGTH_MIN: Duration = Duration::from_secs(60);
 
 /// How far the charts trail the present, so that all nodes' samples have arrived.
-const SAMPLE_DELAY: Duration = Duration::from_secs(1);
+const SAMPLE_DELAY: Duration = Duration::from_millis(1_500);
 
 /// The widgets that show the cluster's present state and its load.
 pub(super) struct Dashboard {
     root: Element,
     nodes: Region,
-    election: Region,
+    incident: Region,
+    details: Region,
     charts: Region,
     range: Duration,
     /// The pointer's position on a chart's time axis, from 0 to 1.
@@ -43,7 +46,8 @@ impl Dashboard {
         Ok(Self {
             root: root.clone(),
             nodes: region("#nodes tbody")?,
-            election: region("#last-election")?,
+            incident: region("#last-incident")?,
+            details: region("#node-details")?,
             charts: region("#charts")?,
             range: RANGES[0].1,
             pointer: None,
@@ -76,24 +80,38 @@ impl Dashboard {
         });
     }
 
-    /// Draws everything.
-    pub(super) fn draw(&mut self, source: &Source, past: &Past) -> Result {
+    /// Draws everything. The charts follow a `replay`, and show only the `selected` node.
+    pub(super) fn draw(
+        &mut self,
+        source: &Source,
+        past: &Past,
+        replay: Option<&Replay>,
+        selected: Option<NodeId>,
+    ) -> Result {
         let (state, now, clock) = (source.state(), source.now(), source.clock());
-        self.nodes.show(state.as_ref().map_or(Vec::new(), |state| nodes::rows(state, now)))?;
-        self.election.show(lists::latest_election(past, clock, source.feed().map(|_| now)))?;
-        let members = state.map_or(0, |state| state.members.len());
-        let series = |length| {
-            load::series(source.history(), Window::ending_at(now - SAMPLE_DELAY, length), members)
+        let rows = state.as_ref().map(|state| nodes::rows(state, source.history(), now, selected));
+        self.nodes.show(rows.unwrap_or_default())?;
+        self.incident.show(lists::latest_incident(past, clock, source.feed().map(|_| now)))?;
+        self.details.show(selected.map_or(Vec::new(), |id| node::draw(state.as_ref(), id)))?;
+
+        let nodes: Vec<NodeId> = state.iter().flat_map(|it| &it.members).map(|it| it.id).collect();
+        let scope = Scope { nodes: &nodes, lanes: &past.lanes, only: selected };
+        let series = |Window { from, until }| {
+            let until = until.min(now - SAMPLE_DELAY);
+            load::series(source.history(), Window { from: from.min(until), until }, &scope)
         };
         let recorded = past.events.first().map_or(self.range, |first| now - first.at);
-        let length = recorded.clamp(AXIS_LENGTH_MIN, self.range);
-        let recent = series(3 * SAMPLE_DELAY);
+        let present = Window::ending_at(now, recorded.clamp(AXIS_LENGTH_MIN, self.range));
+        let window = replay.map_or(present, Replay::chart_window);
+        let recent = series(Window::ending_at(now, 3 * SAMPLE_DELAY));
         let charts = Charts {
-            window: Window::ending_at(now, length),
+            window,
             clock,
-            series: &series(length),
+            series: &series(window),
             latest: recent.iter().rfind(|load| load.samples > 0),
-            elections: &past.elections,
+            incidents: &past.incidents,
+            node: selected,
+            cursor: replay.map(|replay| replay.at),
             pointer: self.pointer,
         };
         self.charts.show(charts.draw())

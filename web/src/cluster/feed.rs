@@ -1,49 +1,57 @@
-//! Follows a running cluster: streams each member's status reports, and polls its history.
+//! Follows a running cluster: streams each member's status reports, and polls its diagnostics, its
+//! history and its clients.
 
-use super::connection::{Connection, Event, LoginState, Pool};
+use super::connection::{Connection, Event, LoginState, NO_RESPONSE, Pool};
+use super::model::clients::Clients;
 use super::model::format;
-use super::model::health::Health;
 use super::model::history::History;
-use super::model::observer::Observer;
 use super::seed::Seed;
 use super::traffic::Traffic;
 use crate::browser::dom;
+use raft_core::health::{Failure, Health, Observer, capitalize};
 use raft_core::id::NodeId;
-use raft_core::time::Instant;
+use raft_core::request::{Reply, Request};
+use raft_core::telemetry::bundle::ClockOffset;
+use raft_core::time::{Instant, UnixTime};
 use raft_core::wire::Frame;
 use std::rc::Rc;
 use std::time::Duration;
 use web_sys::js_sys::Date;
 
-/// The time between two requests for a history: half the interval of its samples.
-const POLL_INTERVAL_MS: f64 = 500.0;
+/// The time between two polls: the interval of a history's samples.
+const POLL_INTERVAL_MS: f64 = 1_000.0;
+
+/// After this long without a report, the connections to a member are opened anew. A relay on the
+/// way may be the cause.
+const SILENCE_MAX_MS: f64 = 5_000.0;
 
 /// The resolution of the browser's wall clock.
 const CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// The connections to a cluster, and what they have delivered.
 pub(super) struct Feed {
-    /// The node that was contacted first.
-    pub(super) seed: Seed,
     /// The credentials and addresses, which the key browser shares.
     pub(super) pool: Pool,
-    /// The nodes' statuses.
+    /// The nodes' statuses and diagnostics.
     pub(super) observer: Observer,
     /// The nodes' histories.
     pub(super) history: History,
+    /// The nodes' clients. They are polled only while this is set.
+    pub(super) clients: Option<Clients>,
     /// The messages for the stage.
     pub(super) traffic: Traffic,
+    /// Asks any node for the members, while none of them reports.
+    discovery: Option<Connection>,
     endpoints: Vec<Endpoint>,
     on_event: Rc<dyn Fn(FeedEvent)>,
     advanced_ms: f64,
     polled_ms: f64,
-    has_failed: bool,
 }
 
 /// An event of one connection. The feed's owner passes it to [`Feed::handle`].
 pub(super) struct FeedEvent {
-    address: String,
-    channel: Channel,
+    /// `None` for the discovery.
+    source: Option<(NodeId, Channel)>,
     event: Event,
 }
 
@@ -55,14 +63,13 @@ enum Channel {
 }
 
 struct Endpoint {
+    node: NodeId,
     address: String,
-    /// The node that has reported from this address.
-    node: Option<NodeId>,
     reports: Connection,
     queries: Connection,
+    /// When the last report arrived, while their connection is open.
+    reported_ms: Option<f64>,
     poll: Poll,
-    /// Why the reports have stopped, if the cause is known.
-    error: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -81,72 +88,117 @@ impl Feed {
     /// Connects to `seed`.
     pub(super) fn new(seed: Seed, on_event: Rc<dyn Fn(FeedEvent)>) -> Self {
         let mut feed = Self {
-            pool: Pool::new(seed.is_secure, &seed.address),
-            seed,
+            pool: Pool::new(seed),
             observer: Observer::default(),
             history: History::default(),
+            clients: None,
             traffic: Traffic::default(),
+            discovery: None,
             endpoints: Vec::new(),
             on_event,
             advanced_ms: dom::now_ms(),
             polled_ms: 0.0,
-            has_failed: false,
         };
-        feed.connect(feed.seed.address.clone());
+        feed.follow_members();
         feed
     }
 
     /// Handles a connection's event. Returns whether the page should be redrawn at once.
-    pub(super) fn handle(&mut self, FeedEvent { address, channel, event }: FeedEvent) -> bool {
+    pub(super) fn handle(&mut self, FeedEvent { source, event }: FeedEvent) -> bool {
         self.advance();
-        let Some(endpoint) = self.endpoints.iter_mut().find(|it| it.address == address) else {
+        let Some((node, channel)) = source else { return self.on_discovery_event(event) };
+        let Some(endpoint) = self.endpoints.iter_mut().find(|it| it.node == node) else {
             return false;
         };
-        match (channel, event) {
-            (Channel::Reports, Event::Opened { .. }) => endpoint.reports.send(&Frame::Observe),
-            (Channel::Reports, Event::Frame(Frame::StatusReport(report))) => {
-                (endpoint.node, endpoint.error) = (Some(report.status.node), None);
+        let received_at = wall_time() + CLOCK_RESOLUTION;
+        match (channel, event, endpoint.poll) {
+            (Channel::Reports, Event::Opened { .. }, _) => {
+                endpoint.reported_ms = Some(self.advanced_ms);
+                endpoint.reports.send(&Frame::Observe);
+            }
+            (Channel::Reports, Event::Frame(Frame::StatusReport(report)), _) => {
+                endpoint.reported_ms = Some(self.advanced_ms);
                 self.traffic.add(self.advanced_ms, &report);
                 self.observer.add(report.status);
             }
-            (Channel::Reports, Event::Closed { reason }) => {
-                (endpoint.error, self.has_failed) = (reason, true);
-                endpoint.node.inspect(|node| self.observer.disconnect(*node));
+            (Channel::Reports, Event::Closed { .. }, _) => {
+                endpoint.reported_ms = None;
+                self.observer.disconnect(node, endpoint.reports.failure());
                 return true;
             }
-            (Channel::Queries, Event::Opened { .. }) => {
-                endpoint.queries.send(&Frame::GetDiagnostics);
+            (Channel::Queries, Event::Opened { .. }, _) => endpoint.poll(&self.history),
+            (_, Event::Frame(Frame::Diagnostics(diagnostics)), Poll::SentAt(sent_at)) => {
+                let round_trip = UnixTime(sent_at.0)..UnixTime(received_at.0);
+                let clock = ClockOffset::measure(diagnostics.now, round_trip);
+                self.observer.set_diagnostics(node, Some((*diagnostics, clock)));
             }
-            (Channel::Queries, Event::Frame(Frame::Diagnostics(diagnostics))) => {
-                self.observer.add_election_timeout(diagnostics.settings.election_timeout_ms);
-                endpoint.poll = Poll::Idle;
-            }
-            (Channel::Queries, Event::Frame(Frame::History(update))) => {
-                if let (Some(node), Poll::SentAt(sent_at)) = (endpoint.node, endpoint.poll) {
-                    endpoint.poll = Poll::Idle;
-                    self.history.add(node, *update, sent_at..=wall_time() + CLOCK_RESOLUTION);
+            (_, Event::Frame(Frame::History(update)), Poll::SentAt(sent_at)) => {
+                let is_first = self.history.cursor(node).is_none();
+                self.history.add(node, *update, sent_at..=received_at);
+                match self.clients {
+                    Some(_) => endpoint.queries.send(&Frame::GetClients),
+                    None => endpoint.poll = Poll::Idle,
                 }
+                return is_first;
             }
-            (Channel::Queries, Event::Closed { .. }) => endpoint.poll = Poll::Disconnected,
-            (_, Event::Frame(_)) => {}
+            (_, Event::Frame(Frame::Clients(result)), _) => {
+                endpoint.poll = Poll::Idle;
+                self.clients.iter_mut().for_each(|it| it.add(node, received_at, result.clone()));
+            }
+            (Channel::Queries, Event::Closed { .. }, _) => {
+                endpoint.poll = Poll::Disconnected;
+                self.observer.set_diagnostics(node, None);
+            }
+            (_, Event::Frame(_), _) => {}
         }
         false
     }
 
-    /// Follows membership changes and polls the histories. Call it several times per second.
+    fn on_discovery_event(&mut self, event: Event) -> bool {
+        match event {
+            Event::Opened { .. } => self.ask_for_members(),
+            Event::Frame(Frame::Response { response: Ok(Reply::Status(status)), .. }) => {
+                self.observer.add(*status);
+            }
+            Event::Frame(_) | Event::Closed { .. } => {}
+        }
+        true
+    }
+
+    fn ask_for_members(&self) {
+        // A node that is slow to respond must not get the same ID twice.
+        let request = Frame::Request { id: self.advanced_ms.to_bits(), request: Request::Status };
+        self.discovery.iter().for_each(|discovery| discovery.send(&request));
+    }
+
+    /// Follows membership changes and polls the members. Call it several times per second.
     pub(super) fn tick(&mut self) {
         self.advance();
         self.follow_members();
         if self.advanced_ms - self.polled_ms < POLL_INTERVAL_MS {
             return;
         }
-        self.polled_ms = self.advanced_ms;
+        // Whole intervals, so that the polls do not fall behind the samples.
+        self.polled_ms = self.advanced_ms - self.advanced_ms % POLL_INTERVAL_MS;
+        self.ask_for_members();
         for endpoint in &mut self.endpoints {
-            if let (Some(node), Poll::Idle) = (endpoint.node, endpoint.poll) {
-                endpoint.poll = Poll::SentAt(wall_time());
-                endpoint.queries.send(&Frame::GetHistory { since: self.history.cursor(node) });
+            if endpoint.reported_ms.is_some_and(|at| self.advanced_ms - at > SILENCE_MAX_MS) {
+                endpoint.reports.reconnect();
+                endpoint.queries.reconnect();
+            } else if let Poll::Idle = endpoint.poll {
+                endpoint.poll(&self.history);
             }
         }
+    }
+
+    /// Whether every member that reports has sent its history.
+    pub(super) fn has_histories(&self) -> bool {
+        self.observer.state().is_some_and(|state| {
+            state.members.iter().all(|member| match member.status {
+                Some(_) => self.history.cursor(member.id).is_some(),
+                None => !state.is_connecting,
+            })
+        })
     }
 
     /// The verdict to show while no member reports.
@@ -154,21 +206,24 @@ impl Feed {
         if self.pool.login_state() != LoginState::Accepted {
             return Health::unknown("Log-in required", "Log in to see this cluster.");
         }
-        let state = self.observer.state(&self.history);
-        if state.as_ref().map_or(!self.has_failed, |state| state.is_connecting) {
-            return Health::connecting();
+        let unreachable = "This page cannot reach the cluster";
+        match self.discovery.as_ref().and_then(Connection::failure) {
+            Some(Failure::Refused(reason)) => {
+                let detail = format!("{}.", capitalize(&format::truncate(&reason)));
+                Health::unknown("The connection is refused", &detail)
+            }
+            Some(_) if self.pool.seed().key.is_some() => Health::unknown(
+                unreachable,
+                "Either raft-cli ui has ended, or it reaches no node. The page keeps trying.",
+            ),
+            Some(failure) if failure.reason() == NO_RESPONSE => Health::unknown(
+                unreachable,
+                "Either all nodes are down, or this computer is cut off from them. The page keeps \
+                 trying.",
+            ),
+            Some(failure) => Health::unknown(unreachable, &format::truncate(failure.reason())),
+            None => connecting(),
         }
-        let seed = self.endpoints[0].node;
-        let is_outsider = state.is_some_and(|it| it.members.iter().all(|it| Some(it.id) != seed));
-        let error = self.endpoints.iter().find_map(|it| Some((&it.address, it.error.as_ref()?)));
-        let detail = match error {
-            _ if is_outsider => "This node is not a member. Open a member’s page.".to_owned(),
-            Some((address, error)) => format::truncate(&format!("{address}: {error}.")),
-            None => "Either all nodes are down, or this computer is cut off from them. The page \
-                     keeps trying."
-                .to_owned(),
-        };
-        Health::unknown("This page cannot reach the cluster", &detail)
     }
 
     fn advance(&mut self) {
@@ -177,29 +232,50 @@ impl Feed {
         self.observer.advance(Duration::from_micros(elapsed_us as u64));
     }
 
-    /// Keeps one endpoint per member. The seed stays first, and may be a member's other name.
+    /// Keeps one endpoint per member, and the discovery for as long as it is needed.
     fn follow_members(&mut self) {
-        let Some(state) = self.observer.state(&self.history) else { return };
-        let others = state.members.iter().filter(|it| Some(it.id) != self.endpoints[0].node);
-        let addresses: Vec<String> = others.map(|member| member.address.to_owned()).collect();
-        self.endpoints
-            .retain(|it| it.address == self.seed.address || addresses.contains(&it.address));
-        for address in &addresses {
-            if self.endpoints.iter().all(|endpoint| endpoint.address != *address) {
-                self.connect(address.clone());
+        let members = self.observer.state().map_or(Vec::new(), |state| {
+            state.members.iter().map(|member| (member.id, member.address.to_owned())).collect()
+        });
+        self.pool.set_members(members.iter().map(|(_, address)| address.clone()).collect());
+        self.endpoints.retain(|it| members.contains(&(it.node, it.address.clone())));
+        for (node, address) in members {
+            if self.endpoints.iter().all(|endpoint| endpoint.node != node) {
+                let [reports, queries] = [Channel::Reports, Channel::Queries]
+                    .map(|it| self.pool.connect(node, &address, self.forward(Some((node, it)))));
+                let (reported_ms, poll) = (None, Poll::Disconnected);
+                self.endpoints.push(Endpoint {
+                    node,
+                    address,
+                    reports,
+                    queries,
+                    reported_ms,
+                    poll,
+                });
             }
         }
-        self.pool.set_members(addresses);
+        if self.endpoints.iter().any(|endpoint| endpoint.reported_ms.is_some()) {
+            self.discovery = None;
+        } else if self.discovery.is_none() {
+            self.discovery = Some(self.pool.connect_any(self.forward(None)));
+        }
     }
 
-    fn connect(&mut self, address: String) {
-        let [reports, queries] = [Channel::Reports, Channel::Queries].map(|channel| {
-            let (on_event, source) = (self.on_event.clone(), address.clone());
-            let forward =
-                move |event| on_event(FeedEvent { address: source.clone(), channel, event });
-            self.pool.connect(&address, Box::new(forward))
-        });
-        let poll = Poll::Disconnected;
-        self.endpoints.push(Endpoint { address, node: None, reports, queries, poll, error: None });
+    fn forward(&self, source: Option<(NodeId, Channel)>) -> Box<dyn Fn(Event)> {
+        let on_event = self.on_event.clone();
+        Box::new(move |event| on_event(FeedEvent { source, event }))
     }
+}
+
+impl Endpoint {
+    fn poll(&mut self, history: &History) {
+        self.poll = Poll::SentAt(wall_time());
+        self.queries.send(&Frame::GetDiagnostics);
+        self.queries.send(&Frame::GetHistory { since: history.cursor(self.node) });
+    }
+}
+
+/// The verdict while the first reports arrive.
+pub(super) fn connecting() -> Health {
+    Health::unknown("Connecting…", "Waiting for the nodes to report.")
 }

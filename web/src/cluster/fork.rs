@@ -2,13 +2,13 @@
 //! faults, as far as the simulator's commands can produce them.
 
 use super::model::format;
-use super::model::state::{ClusterState, Fault, Member};
 use crate::simulation::link::Link;
 use crate::simulation::role::Role;
 use crate::simulation::run::Run;
 use crate::simulation::session::{Cluster, Session};
 use crate::view::layout::NODES_MAX;
 use crate::view::query;
+use raft_core::health::{ClusterState, Fault, Member};
 use raft_core::id::NodeId;
 use raft_core::raft::Raft;
 use raft_core::raft::membership::Goal;
@@ -60,7 +60,8 @@ impl Fork {
         if state.leader.is_some() {
             // A node that was isolated to make it lag has begun a pre-vote, unlike the real one.
             run_until(&mut run, &|run| {
-                let is_healthy = |id| nodes.iter().any(|it| it.0 == id && it.1.fault.is_none());
+                let is_healthy =
+                    |id| nodes.iter().any(|it| it.0 == id && fault_command(it).is_none());
                 rafts(run).all(|it| Role::of(it) != Role::PreCandidate || !is_healthy(it.id()))
             });
         }
@@ -71,7 +72,10 @@ impl Fork {
 
 fn fault_command(&(node, member): &Numbered) -> Option<Command> {
     Some(match member.fault? {
-        Fault::Unreachable | Fault::NoData | Fault::Diverged => Command::Crash(node),
+        Fault::Unreachable | Fault::NoData | Fault::Foreign | Fault::Diverged => {
+            Command::Crash(node)
+        }
+        Fault::NotReady(_) | Fault::ApplyStalled | Fault::Unknown => return None,
         Fault::CutOff => Command::Split([node].into()),
         Fault::DiskFull => Command::FullDisk { node, is_full: true },
         Fault::DiskHung => Command::SlowDisk { node, sync: Some(query::HUNG_SYNC) },

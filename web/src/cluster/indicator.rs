@@ -1,9 +1,9 @@
 //! Shows the cluster's health in the banner, the document's title and the favicon.
 
-use super::model::health::Health;
 use super::panels::banner;
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
+use raft_core::health::{Health, Level};
 use web_sys::Element;
 
 /// The three places that show the health.
@@ -12,7 +12,8 @@ pub(super) struct HealthIndicator {
     icon: Element,
     default_icon: String,
     default_title: String,
-    shown: Option<Health>,
+    /// The level, the title, the detail and the cluster's name.
+    shown: Option<(Level, String, String, Option<String>)>,
 }
 
 impl HealthIndicator {
@@ -30,17 +31,24 @@ impl HealthIndicator {
 
     /// Shows `health`, and returns whether it has changed. A recording keeps the default favicon,
     /// so that it is not mistaken for a live cluster.
-    pub(super) fn show(&mut self, health: Health, is_live: bool) -> Result<bool> {
-        if self.shown.as_ref() == Some(&health) {
+    pub(super) fn show(
+        &mut self,
+        health: &Health,
+        name: Option<String>,
+        is_live: bool,
+    ) -> Result<bool> {
+        let shown = (health.level, health.title.clone(), health.detail.clone(), name);
+        if self.shown.as_ref() == Some(&shown) {
             return Ok(false);
         }
-        self.banner.show(vec![banner::draw(&health)])?;
+        self.banner.show(vec![banner::draw(health)])?;
         let prefix = if is_live { "" } else { "Recording · " };
-        dom::document().set_title(&format!("{prefix}{} · raft-kv", health.title));
+        let name = shown.3.as_ref().map_or(String::new(), |name| format!("{name} · "));
+        dom::document().set_title(&format!("{prefix}{} · {name}raft-kv", health.title));
         if is_live {
             dom::set_attribute(&self.icon, "href", &banner::favicon(health.level))?;
         }
-        self.shown = Some(health);
+        self.shown = Some(shown);
         Ok(true)
     }
 

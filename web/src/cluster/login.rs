@@ -50,7 +50,9 @@ impl Login {
 
     fn on_submit(&mut self, event: &Event) -> Result {
         event.prevent_default();
-        let Some(pool) = self.pool.as_ref().filter(|pool| pool.is_trusted()) else { return Ok(()) };
+        let Some(pool) = self.pool.as_ref().filter(|pool| pool.seed().is_own) else {
+            return Ok(());
+        };
         let (handle, password) = (self.handle.clone(), self.find("#login-password")?);
         let on_event = move |event| handle.update(|login| login.on_connection_event(event));
         self.attempt = Some(Attempt {
@@ -97,7 +99,8 @@ impl Login {
     fn draw(&mut self) -> Result {
         let pool = self.pool.as_ref();
         let state = pool.map_or(LoginState::Accepted, Pool::login_state);
-        let (user, is_trusted) = (pool.and_then(Pool::user), pool.is_some_and(Pool::is_trusted));
+        let (user, is_trusted) =
+            (pool.and_then(Pool::user), pool.is_some_and(|it| it.seed().is_own));
         dom::set_hidden(&self.find("#account")?, user.is_none())?;
         dom::set_text(&self.find("#account bdi")?, user.as_deref().unwrap_or_default());
 

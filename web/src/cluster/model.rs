@@ -1,19 +1,19 @@
-//! The state and the past of a real cluster, derived from its nodes' reports without any I/O.
+//! The clients and the past of a real cluster, derived from its nodes' reports without any I/O.
 //!
 //! ```text
-//! statuses    observer -> state -> health
-//! histories   history -> events -> elections, roles -> replay
-//!             history -> load
+//! history -> events -> elections, outages -> incidents, roles -> replay
+//! history -> load
 //! ```
+//!
+//! The present state and its health come from [`raft_core::health`], which `raft-cli` shares.
 
+pub mod clients;
 pub mod elections;
 pub mod events;
 pub mod format;
-pub mod health;
 pub mod history;
+pub mod incidents;
 pub mod load;
-pub mod observer;
 pub mod replay;
 pub mod roles;
-pub mod state;
 pub mod window;

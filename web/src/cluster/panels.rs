@@ -3,6 +3,9 @@
 mod axis;
 pub mod banner;
 pub mod charts;
+pub mod checks;
+pub mod clients;
 pub mod lists;
+pub mod node;
 pub mod nodes;
 pub mod timeline;

@@ -2,7 +2,7 @@
 
 use super::model::format;
 use super::model::history::{History, TIME_MAX_US};
-use super::model::observer::{NODES_MAX, Observer, REPORT_TIMEOUT};
+use raft_core::health::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
 use raft_core::id::{NodeId, Term};
 use raft_core::raft::event::Event;
 use raft_core::telemetry::StatusReport;
@@ -60,14 +60,15 @@ fn parse_bundle(text: &str) -> Result<Recording, String> {
     let end = Instant(bundle.created_at.0.min(TIME_MAX_US));
     let mut recording = Recording { end, ..Recording::default() };
     for report in bundle.nodes {
-        if let Some(status) = report.status {
-            recording.observer.add(status);
+        let clock = report.clock.unwrap_or_default();
+        match report.status {
+            Some(status) => recording.observer.add(status),
+            None => {
+                recording.observer.disconnect(report.node, report.error.map(Failure::Unreachable))
+            }
         }
-        if let Some(diagnostics) = report.diagnostics {
-            recording.observer.add_election_timeout(diagnostics.settings.election_timeout_ms);
-        }
+        recording.observer.set_diagnostics(report.node, report.diagnostics.map(|it| (it, clock)));
         if let Some(history) = report.history {
-            let clock = report.clock.unwrap_or_default();
             let at = Instant(history.now.0.saturating_add_signed(clock.ahead_us.saturating_neg()));
             let error = Duration::from_micros(clock.error_us);
             recording.history.add(report.node, history, at - error..=at + error);
@@ -83,6 +84,7 @@ fn parse_trace(text: &str) -> Result<Recording, String> {
         line.trim().is_empty() || read_run(line).is_some() || line.starts_with("{\"code\":")
     };
     let mut reader = TraceReader::default();
+    reader.recording.observer = Observer::of_statuses();
     for (index, line) in text.split_inclusive('\n').enumerate().filter(|it| !is_ignored(it.1)) {
         let Err(cause) = reader.add_line(line.trim()) else { continue };
         if line.ends_with('\n') || reader.nodes.is_empty() {

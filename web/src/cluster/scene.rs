@@ -2,13 +2,14 @@
 
 use super::model::events::ClusterEvent;
 use super::model::replay::Replay;
-use super::model::state::ClusterState;
+use super::model::roles;
 use super::traffic::Flight;
 use crate::simulation::message::MessageKind;
 use crate::simulation::role::Role;
 use crate::view::layout::{Layout, NODES_MAX};
 use crate::view::options::ViewOptions;
 use crate::view::scene::{Machine, Membership, Message, Node, Scene};
+use raft_core::health::ClusterState;
 use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::Event;
@@ -18,7 +19,8 @@ use raft_core::telemetry::history::HistoryEvent;
 pub fn present(state: Option<&ClusterState>, flights: &[Flight], options: &ViewOptions) -> Scene {
     let Some(state) = state else { return scene(Vec::new(), &[], options) };
     let nodes = state.members.iter().map(|member| {
-        let ((role, term), disk) = (state.role(member), member.disk());
+        let (role, term) = roles::present(state, member);
+        let disk = member.status.map_or(DiskHealth::Healthy, |status| status.disk);
         let (full_disk, hung_disk) = (disk == DiskHealth::Full, disk == DiskHealth::Hung);
         Node {
             leader: member.status.and_then(|status| status.leader),

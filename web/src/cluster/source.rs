@@ -1,12 +1,12 @@
 //! Where the Cluster tab gets its data: from running nodes, or from a file.
 
 use super::feed::{self, Feed};
-use super::model::format::{Clock, LocalDate};
-use super::model::health::Health;
+use super::model::format::{self, Clock, LocalDate};
 use super::model::history::History;
-use super::model::state::ClusterState;
 use super::recording::Recording;
-use raft_core::time::Instant;
+use raft_core::health::{ClusterState, Health, Level};
+use raft_core::time::{Instant, UnixTime};
+use std::cell::Cell;
 use web_sys::js_sys::Date;
 
 /// A cluster to show.
@@ -40,18 +40,31 @@ impl Source {
     /// The cluster's latest state, if any node has reported.
     pub(super) fn state(&self) -> Option<ClusterState<'_>> {
         let (Self::Live(Feed { observer, .. }) | Self::File(Recording { observer, .. })) = self;
-        observer.state(self.history())
+        observer.state()
     }
 
     /// The content of the banner.
     pub(super) fn health(&self) -> Health {
-        self.state().and_then(|state| Health::of(&state)).unwrap_or_else(|| match self {
+        let judged = self.state().and_then(|state| {
+            let health = Health::of(&state, UnixTime(self.now().0))?;
+            let is_final = state.is_settled && health.level != Level::Unknown;
+            Some(if state.is_connecting && !is_final { feed::connecting() } else { health })
+        });
+        judged.unwrap_or_else(|| match self {
             Self::Live(feed) => feed.connection_health(),
             Self::File(_) => Health::unknown(
                 "No node responded",
                 "Either all nodes were down, or the recorder was cut off from them.",
             ),
         })
+    }
+
+    /// A name that tells this cluster from others, even from one with the same addresses.
+    pub(super) fn name(&self) -> Option<String> {
+        let state = self.state()?;
+        let (host, _) = state.members.first()?.address.rsplit_once(':')?;
+        let incarnation = state.reference.configuration.cluster_incarnation;
+        Some(format!("{} #{:04x}", format::truncate(host), incarnation.0 % 0x1_0000))
     }
 
     /// The present, or the end of the recording.
@@ -68,8 +81,20 @@ impl Source {
     }
 }
 
-fn local_date(at: Instant) -> LocalDate {
+thread_local! {
+    /// Whether the user has chosen UTC over the browser's time zone.
+    pub(super) static USES_UTC: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The calendar at `at`, in the time zone that the user has chosen.
+pub(super) fn local_date(at: Instant) -> LocalDate {
     let date = Date::new(&(at.0 as f64 / 1_000.0).into());
+    if USES_UTC.get() {
+        // ECMAScript specifies the format: "Thu, 01 Jan 1970 00:00:00 GMT".
+        let text = String::from(date.to_utc_string());
+        let day = [8..11, 5..7].map(|part| text.get(part).unwrap_or_default()).join(" ");
+        return LocalDate { day, utc_offset_us: 0 };
+    }
     // ECMAScript specifies the format: "Thu Jan 01 1970".
     let day = String::from(date.to_date_string()).get(4..10).unwrap_or_default().to_owned();
     LocalDate { day, utc_offset_us: (date.get_timezone_offset() * -60e6) as i64 }

@@ -6,26 +6,31 @@ use super::fork::Fork;
 use super::indicator::HealthIndicator;
 use super::keys::controller::KeyBrowser;
 use super::login::Login;
+use super::model::clients::Clients;
 use super::model::format;
+use super::panels::{checks, clients};
 use super::player::Player;
 use super::recording::Recording;
-use super::seed::Seed;
-use super::source::Source;
+use super::route::{self, Route, View};
+use super::seed::{Seed, is_page_secure};
+use super::source::{Source, USES_UTC};
 use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
+use crate::browser::patch::Region;
 use crate::browser::tab::Tab;
 use crate::browser::{address, notice};
 use crate::simulation::trace;
+use raft_core::time::Instant;
 use std::rc::Rc;
 use web_sys::Element;
 
 /// How often the health of a live cluster is assessed.
-const TICK_MS: i32 = 200;
+const TICK_MS: i32 = 250;
 
 /// How often the overview of a live cluster is redrawn while its health stays the same.
 const REFRESH_MS: f64 = 1_000.0;
 
-/// The Cluster tab. It stays connected while hidden, to keep the history of nodes that restart.
+/// The Cluster tab. It stays connected while hidden, so that it is current on return.
 pub struct ClusterTab {
     handle: Handle<Self>,
     root: Element,
@@ -35,18 +40,16 @@ pub struct ClusterTab {
     indicator: HealthIndicator,
     dashboard: Dashboard,
     player: Player,
+    checks: Region,
+    clients: Region,
+    /// The time that the address asks to replay, until the histories have arrived.
+    linked_replay: Option<Instant>,
     login: Handle<Login>,
     keys: Handle<KeyBrowser>,
     /// Whether the next frame must draw more than the stage.
     is_dirty: bool,
     ticked_ms: f64,
     refreshed_ms: f64,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum View {
-    Overview,
-    Keys,
 }
 
 impl Tab for ClusterTab {
@@ -66,6 +69,9 @@ impl Tab for ClusterTab {
             indicator: HealthIndicator::new(&root)?,
             dashboard: Dashboard::new(&root)?,
             player: Player::new(&root)?,
+            checks: Region::new(dom::find(&root, "#health-checks ul")?),
+            clients: Region::new(dom::find(&root, "#clients tbody")?),
+            linked_replay: None,
             login: Login::mount(&root)?,
             keys: KeyBrowser::mount(&root)?,
             handle,
@@ -79,15 +85,18 @@ impl Tab for ClusterTab {
     }
 
     fn show(&mut self, path: &str) -> Result {
-        self.view = Some(if path == "keys" { View::Keys } else { View::Overview });
-        if let Some(endpoint) = path.strip_prefix("attach=") {
+        let Route { attach, view, replay, .. } = Route::parse(path);
+        (self.view, self.linked_replay) = (Some(view), replay);
+        self.player.stop_replay();
+        if let Some(endpoint) = attach {
             match Seed::parse(endpoint, is_page_secure()?) {
-                Some(seed) if self.feed().is_some_and(|feed| feed.seed == seed) => {}
+                Some(seed)
+                    if self.feed().is_some_and(|feed| feed.pool.seed().url() == seed.url()) => {}
                 Some(seed) => return self.attach(Some(seed)),
                 None => notice::show("This link must end like #cluster/attach=ws://host:8001.")?,
             }
         }
-        if self.source.is_none() { self.attach(serving_node()?) } else { self.lay_out() }
+        if self.source.is_none() { self.attach(Seed::of_page()?) } else { self.lay_out() }
     }
 
     fn hide(&mut self) -> Result {
@@ -99,18 +108,35 @@ impl Tab for ClusterTab {
     fn action(&mut self, verb: &str, argument: &str) -> Result {
         match (verb, argument.parse()) {
             ("fork", _) => return self.fork(),
-            ("close-file", _) => return self.attach(serving_node()?),
+            ("close-file", _) => return self.attach(Seed::of_page()?),
             ("log-out", _) => return self.log_out(),
+            ("open", _) => return address::navigate(argument),
+            ("zone", _) => {
+                USES_UTC.set(!USES_UTC.get());
+                self.player.invalidate();
+                return self.lay_out();
+            }
             ("keys", Ok(index)) => self.keys.update(move |keys| keys.action(index)),
             ("range", _) => {
                 self.dashboard.select_range(argument)?;
                 return self.refresh();
             }
-            ("replay", Ok(index)) => self.player.replay_election(index)?,
+            ("replay", Ok(index))
+                if let Some(incident) = self.player.past().incidents.get::<usize>(index) =>
+            {
+                let at = incident.at;
+                address::replace(&route::replay_address(at));
+                self.player.replay_at(at)?;
+            }
             ("event", Ok(index)) => self.player.replay().go_to(index),
             ("previous-event", _) => self.player.replay().step_back(),
             ("next-event", _) => self.player.replay().step_forward(),
-            ("stop-replay", _) => self.player.stop_replay(),
+            ("stop-replay", _) => {
+                if address::current().contains("/replay/") {
+                    address::replace("cluster");
+                }
+                self.player.stop_replay();
+            }
             _ => return Ok(()),
         }
         self.redraw()
@@ -118,7 +144,7 @@ impl Tab for ClusterTab {
 
     fn key(&mut self, key: &str) -> Result<bool> {
         let verb = match key {
-            _ if self.view != Some(View::Overview) => return Ok(false),
+            _ if !matches!(self.view, Some(View::Overview(_))) => return Ok(false),
             "ArrowLeft" => "previous-event",
             "ArrowRight" => "next-event",
             _ => return Ok(false),
@@ -131,11 +157,26 @@ impl Tab for ClusterTab {
     }
 
     fn prepare_link(&mut self) -> Result<bool> {
-        let is_file = matches!(self.source, Some(Source::File(_)));
-        if is_file {
-            notice::show("A link cannot contain a recording. Share the file instead.")?;
+        let seed = match &self.source {
+            Some(Source::Live(feed)) => feed.pool.seed(),
+            Some(Source::File(_)) => {
+                notice::show("A link cannot contain a recording. Share the file instead.")?;
+                return Ok(false);
+            }
+            None => return Ok(true),
+        };
+        let mut link = address::current();
+        // The link of an incident stays, as long as the replay shows that incident.
+        if let Some(replay) = self.player.current_replay()
+            && !route_of(&link).replay.is_some_and(|at| replay.window.contains(at))
+        {
+            link = route::replay_address(replay.at);
         }
-        Ok(!is_file)
+        if !seed.is_own {
+            link = format!("cluster/attach={}/{}", seed.url(), route_of(&link).path);
+        }
+        address::replace(&link);
+        Ok(true)
     }
 
     fn open_file(&mut self, name: &str, text: &str) -> Result {
@@ -182,6 +223,7 @@ impl ClusterTab {
         self.login.update(|login| login.attach(login_pool));
         self.keys.update(|keys| keys.attach(pool));
         self.player.stop_replay();
+        self.player.invalidate();
         self.indicator.reset()?;
         self.lay_out()
     }
@@ -195,16 +237,25 @@ impl ClusterTab {
             Some(_) => "bundle",
         };
         self.root.set_attribute("data-source", kind)?;
-        if self.feed().is_none() {
-            self.view = self.view.and(Some(View::Overview));
+        match &mut self.source {
+            Some(Source::Live(feed)) if self.view == Some(View::Clients) => {
+                feed.clients.get_or_insert_with(Clients::default);
+            }
+            Some(Source::Live(feed)) => feed.clients = None,
+            _ if matches!(self.view, Some(View::Clients | View::Keys)) => {
+                self.view = Some(View::Overview(None));
+            }
+            _ => {}
         }
-        for (view, section, link) in [
-            (View::Overview, "#overview", "[href='#cluster']"),
-            (View::Keys, "#keys", "[href='#cluster/keys']"),
+        for (is_shown, section, link) in [
+            (matches!(self.view, Some(View::Overview(_))), "#overview", "#cluster"),
+            (self.view == Some(View::Checks), "#health-checks", "#cluster/checks"),
+            (self.view == Some(View::Clients), "#clients", "#cluster/clients"),
+            (self.view == Some(View::Keys), "#keys", "#cluster/keys"),
         ] {
-            let is_shown = self.view == Some(view);
             dom::set_hidden(&dom::find(&self.root, section)?, !is_shown)?;
-            dom::set_flag(&dom::find(&self.root, link)?, "aria-current", is_shown)?;
+            let link = dom::find(&self.root, &format!("nav [href='{link}']"))?;
+            dom::set_flag(&link, "aria-current", is_shown)?;
         }
         let shows_keys = self.view == Some(View::Keys);
         self.keys.update(move |keys| keys.set_visible(shows_keys));
@@ -236,15 +287,34 @@ impl ClusterTab {
     /// whether it has changed.
     fn show_health(&mut self) -> Result<bool> {
         let (Some(source), Some(_)) = (&self.source, self.view) else { return Ok(false) };
-        self.indicator.show(source.health(), source.feed().is_some())
+        self.indicator.show(&source.health(), source.name(), source.feed().is_some())
     }
 
-    /// Brings the overview up to date with the source.
+    /// Brings the view up to date with the source.
     fn refresh(&mut self) -> Result {
-        let (Some(source), Some(View::Overview)) = (&self.source, self.view) else { return Ok(()) };
+        let (Some(source), Some(view)) = (&self.source, self.view) else { return Ok(()) };
         self.refreshed_ms = dom::now_ms();
-        self.player.update(source, self.dashboard.range());
-        self.redraw()
+        let (now, find) = (source.now(), |selector| dom::find(&self.root, selector));
+        dom::set_text(&find("#cluster-name")?, &source.name().unwrap_or_default());
+        dom::set_text(&find("#zone span")?, &source.clock().zone(now));
+        match view {
+            View::Overview(_) => {
+                self.player.update(source, self.dashboard.range());
+                self.redraw()
+            }
+            View::Checks => self.checks.show(checks::draw(&source.health())),
+            View::Clients => {
+                let Some(all) = source.feed().and_then(|it| it.clients.as_ref()) else {
+                    return Ok(());
+                };
+                dom::set_text(
+                    &find("#clients-remark")?,
+                    &clients::remark(all, source.state().as_ref(), now),
+                );
+                self.clients.show(clients::rows(all, now))
+            }
+            View::Keys => Ok(()),
+        }
     }
 
     fn redraw(&mut self) -> Result {
@@ -253,10 +323,30 @@ impl ClusterTab {
     }
 
     fn on_frame(&mut self) -> Result {
-        let (Some(source), Some(View::Overview)) = (&self.source, self.view) else { return Ok(()) };
+        let (Some(source), Some(View::Overview(node))) = (&self.source, self.view) else {
+            return Ok(());
+        };
         if std::mem::take(&mut self.is_dirty) {
-            self.dashboard.draw(source, self.player.past())?;
+            self.dashboard.draw(source, self.player.past(), self.player.current_replay(), node)?;
             self.player.draw(source)?;
+            // The panels above the player have their final size now, so it can be scrolled to.
+            if let Some(at) =
+                self.linked_replay.take_if(|_| source.feed().is_none_or(Feed::has_histories))
+            {
+                self.player.update(source, self.dashboard.range());
+                if self
+                    .player
+                    .past()
+                    .events
+                    .first()
+                    .is_some_and(|it| (it.at..source.now()).contains(&at))
+                {
+                    self.player.replay_at(at)?;
+                } else {
+                    notice::show("The nodes have no history for the time in this link.")?;
+                }
+                return self.redraw();
+            }
         }
         if self.player.draw_stage(source)? {
             self.handle.request_frame(Self::on_frame)?;
@@ -274,12 +364,6 @@ impl ClusterTab {
     }
 }
 
-/// The node that serves this page, unless a static web server does.
-fn serving_node() -> Result<Option<Seed>> {
-    let seed = Seed { is_secure: is_page_secure()?, address: dom::window().location().host()? };
-    Ok(address::is_served_by_node().then_some(seed))
-}
-
-fn is_page_secure() -> Result<bool> {
-    Ok(dom::window().location().protocol()? == "https:")
+fn route_of(address: &str) -> Route<'_> {
+    Route::parse(address.strip_prefix("cluster/").unwrap_or_default())
 }

@@ -1,19 +1,22 @@
 //! Bundles and traces are untrusted: each is either rejected with a message, or shown.
 
 use crate::support::{
-    NOW, failover_events, health_of, node_history, run, sample, statuses, trace_of,
+    NOW, failover_events, health_of, node_history, past_of, run, sample, statuses, trace_of,
 };
-use raft_core::telemetry::bundle::{BUNDLE_FORMAT, Bundle, ClockOffset, NodeReport};
+use raft_core::health::Health;
+use raft_core::id::NodeId;
+use raft_core::telemetry::bundle::{
+    BUNDLE_FORMAT, Bundle, ClockOffset, Diagnostics, NodeReport, NodeSettings,
+};
 use raft_core::telemetry::history::NodeHistory;
 use raft_core::time::{Instant, UnixTime};
 use raft_web::cluster::fork::Fork;
 use raft_web::cluster::model::format::Clock;
-use raft_web::cluster::model::health::Health;
 use raft_web::cluster::model::load;
-use raft_web::cluster::model::replay::{Past, Replay};
+use raft_web::cluster::model::replay::Replay;
 use raft_web::cluster::model::window::Window;
 use raft_web::cluster::panels::charts::Charts;
-use raft_web::cluster::panels::{lists, nodes, timeline};
+use raft_web::cluster::panels::{lists, node, nodes, timeline};
 use raft_web::cluster::recording::Recording;
 use raft_web::cluster::scene;
 use raft_web::render::stage;
@@ -23,10 +26,12 @@ use std::time::Duration;
 
 /// A bundle from two survivors, whose clocks are 5 s ahead.
 fn bundle() -> String {
+    let settings = NodeSettings { has_tls: true, ..NodeSettings::default() };
     let survivors = statuses(&run("6000000-crash-1", 20)).into_iter().zip(failover_events());
     let nodes = survivors.map(|(status, events)| NodeReport {
         node: status.node,
         status: Some(status),
+        diagnostics: Some(Diagnostics { settings: settings.clone(), ..Diagnostics::default() }),
         clock: Some(ClockOffset { ahead_us: 5_000_000, error_us: 0 }),
         history: Some(NodeHistory {
             seconds: vec![sample(20, 5, 10), sample(21, 5, 20)],
@@ -42,7 +47,7 @@ fn bundle() -> String {
 fn bundle_shows_health_and_history_by_its_own_clock() {
     let recording = Recording::parse(&bundle()).unwrap();
     assert_eq!(health_of(&recording).title, "Degraded: cannot lose another node");
-    assert_eq!(Past::new(&recording.history).elections[0].at, Instant(10_206_000));
+    assert_eq!(past_of(&recording.history).incidents[0].at, Instant(10_206_000));
 }
 
 #[test]
@@ -54,7 +59,7 @@ fn invalid_files_are_rejected_with_the_cause() {
         ("[".repeat(100_000), "Line 1:"),
         (format!("{line}\n\n{{}}\n{line}"), "Line 3:"),
         (bundle()[..500].to_owned(), "bundle cannot be read"),
-        (bundle().replace("bundle\":1", "bundle\":2"), "format 2"),
+        (bundle().replace("bundle\":2", "bundle\":3"), "format 3"),
     ] {
         let message = Recording::parse(&text).unwrap_err();
         assert!(message.contains(cause), "{message}");
@@ -76,7 +81,7 @@ fn trace_tells_silent_nodes_from_a_paused_recorder() {
     let silent_nodes = |times_ms: &[u64]| {
         let lines: String = times_ms.iter().map(|ms| format!("{{\"at\":{ms}000}}\n")).collect();
         let recording = Recording::parse(&(trace_of(&run("", 6)) + &lines)).unwrap();
-        let events = Past::new(&recording.history).events;
+        let events = past_of(&recording.history).events;
         events.iter().filter(|event| event.text().ends_with("stops reporting")).count()
     };
     assert_eq!(silent_nodes(&[6_500, 7_000, 7_500, 8_000, 8_500]), 3);
@@ -107,19 +112,22 @@ fn extreme_numbers_never_panic() {
 }
 
 fn draw_everything(Recording { observer, history, end, .. }: &Recording) {
-    let (past, clock) = (Rc::new(Past::new(history)), Clock::Elapsed);
-    let state = observer.state(history).unwrap();
-    Health::of(&state);
+    let (past, clock) = (Rc::new(past_of(history)), Clock::Elapsed);
+    let state = observer.state().unwrap();
+    Health::of(&state, UnixTime(end.0));
     Fork::of(&state);
-    nodes::rows(&state, *end);
+    nodes::rows(&state, history, *end, None);
+    node::draw(Some(&state), NodeId(2));
     stage::svg_string(&scene::present(Some(&state), &[], &ViewOptions::DEFAULT));
     let window = Window::ending_at(*end, Duration::from_secs(300));
-    let (series, elections) = (&load::series(history, window, 3), &past.elections);
-    Charts { window, clock, series, latest: series.last(), elections, pointer: Some(0.25) }.draw();
-    lists::latest_election(&past, clock, Some(*end));
+    let scope = load::Scope { nodes: &[1, 2, 3].map(NodeId), lanes: &past.lanes, only: None };
+    let (series, incidents) = (&load::series(history, window, &scope), &past.incidents);
+    let (latest, pointer) = (series.last(), Some(0.25));
+    Charts { window, clock, series, latest, incidents, node: None, cursor: None, pointer }.draw();
+    lists::latest_incident(&past, clock, Some(*end));
     lists::events(&past.events, None, clock);
-    for election in elections {
-        let mut replay = Replay::before(past.clone(), election);
+    for incident in incidents {
+        let mut replay = Replay::before(past.clone(), incident);
         for _ in &past.events {
             timeline::draw(&replay, clock, 800.0);
             stage::svg_string(&scene::past(&replay, &ViewOptions::DEFAULT));

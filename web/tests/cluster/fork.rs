@@ -11,7 +11,7 @@ use raft_web::simulation::run::Run;
 /// Forks a run through its trace. Returns the statuses that the link opens with, and the summary.
 fn fork(original: &Run) -> (Vec<Status>, String) {
     let recording = record(original);
-    let fork = Fork::of(&recording.observer.state(&recording.history).unwrap()).unwrap();
+    let fork = Fork::of(&recording.observer.state().unwrap()).unwrap();
     let (branches, warning) = Link::parse(&fork.link.to_string()).unwrap().restore();
     assert_eq!(warning, None);
     assert!(branches.run().record().events().iter().all(|event| event.actor != "you"));

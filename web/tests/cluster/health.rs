@@ -1,12 +1,11 @@
 //! The banner reports every outage, and no false alarm.
 
-use crate::support::{NOW, health_of, node_history, record, run, statuses};
+use crate::support::{health_of, record, run, statuses};
+use raft_core::health::{Failure, Health, Level, Observer};
 use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::request::{StateCheckResult, Status};
-use raft_core::telemetry::history::HistoryEvent;
-use raft_web::cluster::model::health::{Health, Level};
-use raft_web::cluster::model::history::History;
-use raft_web::cluster::model::observer::Observer;
+use raft_core::telemetry::bundle::{Diagnostics, NodeSettings};
+use raft_core::time::UnixTime;
 use std::time::Duration;
 
 /// Repeats the same statuses for `seconds`.
@@ -18,11 +17,11 @@ fn listen(observer: &mut Observer, statuses: &[Status], seconds: u32) {
 }
 
 fn title(observer: &Observer) -> Option<String> {
-    Some(Health::of(&observer.state(&History::default())?)?.title)
+    Some(Health::of(&observer.state()?, UnixTime(0))?.title)
 }
 
 fn healthy() -> (Observer, Vec<Status>) {
-    let (mut observer, statuses) = (Observer::default(), statuses(&run("", 6)));
+    let (mut observer, statuses) = (Observer::of_statuses(), statuses(&run("", 6)));
     listen(&mut observer, &statuses, 3);
     assert_eq!(title(&observer).unwrap(), "Healthy");
     (observer, statuses)
@@ -45,9 +44,9 @@ fn banner_is_red_exactly_if_writes_fail_and_invents_no_fault() {
         }
         let is_written = run.sim().history().iter().filter(|it| it.result.is_some()).count() == 2;
         let expected = match number {
-            0 => Level::Good,
-            _ if is_written => Level::Warning,
-            _ => Level::Danger,
+            0 => Level::Ok,
+            _ if is_written => Level::Fail,
+            _ => Level::Critical,
         };
         let health = health_of(&record(&run));
         let invents = |text, fault| health.detail.contains(text) && !faults.contains(fault);
@@ -63,11 +62,11 @@ fn each_fault_is_named() {
     const DEGRADED: &str = "Degraded: cannot lose another node";
     let crash_and_wipe = "6000000-crash-1~6000000-wipe-2~7000000-restart-2";
     for (commands, title, detail) in [
-        ("6000000-crash-1", DEGRADED, "Node 1 is unreachable."),
+        ("6000000-crash-1", DEGRADED, "Node 1 is unreachable;"),
         ("6000000-cut-2-1", DEGRADED, "Node 2 is running but cut off"),
-        ("6000000-full-3~7000000-set-x-1", DEGRADED, "Node 3 is out of disk space"),
-        ("6000000-crash-1~6000000-crash-3", "No quorum", "Nodes 1 and 3 are unreachable."),
-        (crash_and_wipe, "No quorum", "Node 2 is running without this cluster’s data"),
+        ("6000000-full-3~7000000-set-x-1", DEGRADED, "The disk is full on node 3"),
+        ("6000000-crash-1~6000000-crash-3", "No quorum", "Nodes 1 and 3 are unreachable;"),
+        (crash_and_wipe, "No quorum", "node 2 is running without this cluster's data"),
         ("6000000-wipe-2~7000000-restart-2", "Healthy", "can lose 1 node"),
         ("6000000-remove-3~12000000-crash-3", "Healthy", "needs 3 voters"),
     ] {
@@ -77,22 +76,21 @@ fn each_fault_is_named() {
 }
 
 #[test]
-fn nodes_that_only_the_page_has_lost_are_healthy() {
+fn nodes_that_only_the_page_has_lost_are_neither_healthy_nor_failed() {
     for reachable in 0..3 {
         let (mut observer, statuses) = healthy();
         listen(&mut observer, &statuses[reachable..=reachable], 20);
-        assert_eq!(title(&observer).unwrap(), "Healthy");
+        assert_eq!(title(&observer).unwrap(), "Health unknown");
     }
 }
 
 #[test]
 fn follower_reveals_a_failed_peer_if_the_page_cannot_reach_the_leader() {
-    let ((mut observer, statuses), mut history) = (healthy(), History::default());
+    let (mut observer, statuses) = healthy();
     listen(&mut observer, &statuses[1..2], 5);
-    let lost = node_history(0, &[(1_000, HistoryEvent::PeerLost { node: NodeId(3) })]);
-    history.add(NodeId(2), lost, NOW..=NOW);
-    let health = Health::of(&observer.state(&history).unwrap()).unwrap();
-    assert!(health.detail.starts_with("Node 3 is unreachable."), "{health:?}");
+    observer.disconnect(NodeId(3), Some(Failure::Unreachable("refused".to_owned())));
+    let health = Health::of(&observer.state().unwrap(), UnixTime(0)).unwrap();
+    assert!(health.detail.starts_with("Node 3 is unreachable;"), "{health:?}");
 }
 
 #[test]
@@ -107,7 +105,7 @@ fn sleep_blames_no_node_and_silence_is_not_a_lost_quorum() {
 #[test]
 fn short_election_seen_from_one_node_is_not_a_lost_quorum() {
     let (mut observer, mut statuses) = healthy();
-    [1, 3].into_iter().for_each(|id| observer.disconnect(NodeId(id)));
+    [1, 3].into_iter().for_each(|id| observer.disconnect(NodeId(id), None));
     statuses[1].leader = None;
     listen(&mut observer, &statuses[1..2], 1);
     assert_eq!(title(&observer).unwrap(), "No leader");
@@ -118,7 +116,7 @@ fn short_election_seen_from_one_node_is_not_a_lost_quorum() {
 #[test]
 fn new_leader_that_the_page_sees_alone_has_time_to_contact_its_followers() {
     let (mut observer, mut statuses) = healthy();
-    [2, 3].into_iter().for_each(|id| observer.disconnect(NodeId(id)));
+    [2, 3].into_iter().for_each(|id| observer.disconnect(NodeId(id), None));
     statuses[0].term = Term(2);
     statuses[0].followers.iter_mut().for_each(|follower| follower.last_contact_ms = None);
     listen(&mut observer, &statuses[..1], 1);
@@ -133,7 +131,9 @@ fn slow_heartbeats_are_judged_by_the_election_timeout() {
     statuses[0].followers[0].last_contact_ms = Some(3_000);
     listen(&mut observer, &statuses, 20);
     assert!(title(&observer).unwrap().starts_with("Degraded"));
-    observer.add_election_timeout(10_000);
+    let settings = NodeSettings { election_timeout_ms: 10_000, ..NodeSettings::default() };
+    let diagnostics = Diagnostics { settings, ..Diagnostics::default() };
+    observer.set_diagnostics(NodeId(1), Some((diagnostics, Default::default())));
     assert_eq!(title(&observer).unwrap(), "Healthy");
 }
 
@@ -149,8 +149,11 @@ fn alarms_and_stalls_replace_the_title() {
     assert_eq!(title_after(|it| it.store.used_bytes = 81), "The store is nearly full");
     assert_eq!(title_after(|it| it.store.used_bytes = 100), "Alarm: the quota is reached");
     assert_eq!(title_after(|it| it.last_index = Index(9)), "Writes are stalled");
-    let differs = title_after(|it| it.state_check.result = StateCheckResult::NoMajority);
-    assert_eq!(differs, "Alarm: the nodes’ data differs");
+    let differs = title_after(|it| {
+        it.state_check.result = StateCheckResult::NoMajority;
+        it.state_check.suspects = vec![NodeId(1), NodeId(2)];
+    });
+    assert_eq!(differs, "Alarm: the nodes' data differs");
 }
 
 #[test]
@@ -159,12 +162,12 @@ fn restored_cluster_replaces_one_with_a_higher_term() {
     listen(&mut observer, &statuses(&run("6000000-transfer-3", 12)), 1);
     restored.iter_mut().for_each(|it| it.configuration.cluster_incarnation = Incarnation(77));
     listen(&mut observer, &restored[..2], 3);
-    assert_eq!(observer.state(&History::default()).unwrap().leader, Some(NodeId(1)));
+    assert_eq!(observer.state().unwrap().leader, Some(NodeId(1)));
 }
 
 #[test]
 fn lag_counts_committed_entries_that_are_not_on_disk() {
     let recording = record(&run("6000000-slowdisk-2-60000000~6500000-set-x-1", 12));
-    let members = recording.observer.state(&recording.history).unwrap().members;
+    let members = recording.observer.state().unwrap().members;
     assert_eq!(members.iter().map(|it| it.lag.unwrap()).collect::<Vec<_>>(), [0, 1, 0]);
 }

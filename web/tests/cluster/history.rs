@@ -1,13 +1,14 @@
 //! Merging the nodes' histories: order, elections, roles and load.
 
-use crate::support::{NOW, failover_events, follows, node_history, record, run, sample};
+use crate::support::{NOW, failover_events, follows, node_history, past_of, record, run, sample};
 use raft_core::id::{NodeId, Term};
 use raft_core::raft::event::{Event, StepDownReason};
 use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Sample};
 use raft_core::time::{Instant, UnixTime};
 use raft_web::cluster::model::history::History;
+use raft_web::cluster::model::incidents::Kind;
 use raft_web::cluster::model::load;
-use raft_web::cluster::model::replay::{Past, Replay};
+use raft_web::cluster::model::replay::Replay;
 use raft_web::cluster::model::window::Window;
 use raft_web::simulation::role::Role;
 use std::rc::Rc;
@@ -29,7 +30,7 @@ fn roles(replay: &Replay) -> Vec<Role> {
 #[test]
 fn causes_precede_effects_despite_clock_skew() {
     for ahead_ms in [[0, 0], [43, 0], [0, 43], [3_600_000, 0], [0, 3_600_000]] {
-        let events = Past::new(&failover(ahead_ms)).events;
+        let events = past_of(&failover(ahead_ms)).events;
         let steps =
             ["requests pre", "its pre-vote", "starts an", "its vote", "elected", "leader 2"];
         let order =
@@ -42,9 +43,9 @@ fn causes_precede_effects_despite_clock_skew() {
 
 #[test]
 fn survivors_explain_a_failover() {
-    let past = Rc::new(Past::new(&failover([0, 0])));
-    let [election] = &past.elections[..] else { panic!("{:?}", past.elections) };
-    assert_eq!(election.title(), "Node 2 took over from node 1 in term 2");
+    let past = Rc::new(past_of(&failover([0, 0])));
+    let [election] = &past.incidents[..] else { panic!("{:?}", past.incidents) };
+    assert_eq!(election.title, "Node 2 took over from node 1 in term 2");
     assert_eq!(election.reason, "Node 1 stopped sending heartbeats.");
     assert_eq!(election.pause, Some(Duration::from_millis(212)));
 
@@ -74,7 +75,7 @@ fn old_leader_tells_a_stall_from_a_restart() {
     ] {
         let mut history = failover([0, 0]);
         history.add(NodeId(1), node_history(0, &[(15_200, event)]), NOW..=NOW);
-        let election = &Past::new(&history).elections[0];
+        let election = &past_of(&history).incidents[0];
         assert!(election.reason.ends_with(reason), "{election:?}");
     }
 }
@@ -86,7 +87,7 @@ fn step_down_right_after_a_stall_is_explained_by_the_stall() {
     let events = [(9_000, HistoryEvent::Stalled { duration_ms: 5_200 }), (9_001, step_down)];
     let mut history = failover([0, 0]);
     history.add(NodeId(1), node_history(0, &events), NOW..=NOW);
-    assert!(Past::new(&history).elections[0].reason.contains("suspended"));
+    assert!(past_of(&history).incidents[0].reason.contains("suspended"));
 }
 
 #[test]
@@ -108,7 +109,7 @@ fn isolated_node_does_not_make_the_others_unreachable() {
     let mut history = failover([0, 0]);
     let lost = [2, 3].map(|node| (20_000, HistoryEvent::PeerLost { node: NodeId(node) }));
     history.add(NodeId(1), node_history(0, &lost), NOW..=NOW);
-    let replay = Replay::at_end(Rc::new(Past::new(&history)), Window::default());
+    let replay = Replay::at_end(Rc::new(past_of(&history)), Window::default());
     assert_eq!(roles(&replay)[1..], [Role::Leader, Role::Follower]);
 }
 
@@ -119,14 +120,14 @@ fn traces_give_the_reasons_for_elections() {
         ("6000000-crash-1", "Node 1 stopped responding."),
         ("6000000-remove-1", "Node 1 stepped down: it is no longer a voter"),
     ] {
-        let elections = Past::new(&record(&run(command, 20)).history).elections;
+        let elections = past_of(&record(&run(command, 20)).history).incidents;
         assert!(elections.len() == 2 && elections[1].reason.starts_with(reason), "{elections:#?}");
     }
 }
 
 #[test]
 fn repeated_pre_votes_share_one_event() {
-    let past = Past::new(&record(&run("6000000-crash-1~6000000-crash-2", 60)).history);
+    let past = past_of(&record(&run("6000000-crash-1~6000000-crash-2", 60)).history);
     let pre_votes: Vec<_> =
         past.events.iter().filter(|it| it.text().contains("pre-votes for term 2")).collect();
     assert!(pre_votes.len() == 1 && pre_votes[0].count > 10, "{pre_votes:#?}");
@@ -135,18 +136,23 @@ fn repeated_pre_votes_share_one_event() {
 #[test]
 fn updates_replace_repeats_survive_restarts_and_are_bounded() {
     let (mut history, mut update) = (History::default(), node_history(0, &[(1, follows(1, 1))]));
-    for (started_at, count) in [(0, 1), (0, 7), (500, 1)] {
+    for (started_at, count) in [(0, 1), (0, 7), (500, 9)] {
         (update.cursor.started_at, update.events[0].count) = (UnixTime(started_at), count);
         history.add(NodeId(2), update.clone(), NOW..=NOW);
     }
-    assert_eq!(Past::new(&history).events.iter().map(|it| it.count).collect::<Vec<_>>(), [7, 1]);
+    assert_eq!(past_of(&history).events.iter().map(|it| it.count).collect::<Vec<_>>(), [9]);
+    // A node whose history was lost starts a later one, and the page keeps the earlier.
+    update = node_history(0, &[(2, follows(1, 1))]);
+    update.cursor.started_at = UnixTime(2_000);
+    history.add(NodeId(2), update, NOW..=NOW);
+    assert_eq!(past_of(&history).events.len(), 2);
 
     update = node_history(0, &vec![(1, follows(1, 1)); 3_000]);
-    update.seconds = vec![Sample::default(); 3_000];
+    update.seconds = vec![Sample::default(); 5_000];
     (0..40).for_each(|node| history.add(NodeId(node), update.clone(), NOW..=NOW));
     let processes = history.processes();
     let sizes = (processes.len(), processes[0].records.len(), processes[0].seconds.len());
-    assert_eq!(sizes, (32, 2_048, 1_500));
+    assert_eq!(sizes, (32, 2_048, 4_096));
 }
 
 fn series(nodes: Vec<(u64, Vec<Sample>)>) -> Vec<load::Load> {
@@ -155,7 +161,8 @@ fn series(nodes: Vec<(u64, Vec<Sample>)>) -> Vec<load::Load> {
         let update = NodeHistory { seconds, ..node_history(ahead_ms, &[(1_000, follows(1, 1))]) };
         history.add(NodeId(node), update, NOW..=NOW);
     }
-    load::series(&history, Window { from: Instant(0), until: Instant(4_000_000) }, 2)
+    let scope = load::Scope { nodes: &[NodeId(1), NodeId(2)], lanes: &[], only: None };
+    load::series(&history, Window { from: Instant(0), until: Instant(4_000_000) }, &scope)
 }
 
 #[test]
@@ -171,4 +178,59 @@ fn commit_index_shows_a_dead_nodes_writes_but_not_the_jump_after_a_start() {
     let writes: Vec<f64> =
         series(vec![(0, samples.collect())]).iter().map(|it| it.writes).collect();
     assert_eq!(writes, [0.0, 0.0, 500.0, 0.0]);
+}
+
+#[test]
+fn reads_of_a_dead_leader_are_missing_until_it_is_known_to_be_down() {
+    let mut history = History::default();
+    for (node, events) in (2..).zip(failover_events()) {
+        let seconds = (9..=13).map(|second| sample(second, 0, 0)).collect();
+        history.add(NodeId(node), NodeHistory { seconds, ..node_history(0, &events) }, NOW..=NOW);
+    }
+    let (nodes, lanes) = (&[1, 2, 3].map(NodeId), &past_of(&history).lanes);
+    let window = Window { from: Instant(8_000_000), until: Instant(13_000_000) };
+    let series = load::series(&history, window, &load::Scope { nodes, lanes, only: None });
+    let missing: Vec<_> = series.iter().map(|load| load.missing.map(|node| node.0)).collect();
+    assert_eq!(missing, [Some(1), Some(1), Some(1), None, None]);
+}
+
+/// Three nodes that stop and start at the given seconds. Node 2 is elected at 50 s.
+fn restarts(times: [(u64, u64); 3], is_clean: bool) -> History {
+    let mut history = History::default();
+    let elected = |node, term| match node {
+        2 => HistoryEvent::Raft(Event::BecameLeader { term: Term(term) }),
+        _ => follows(2, term),
+    };
+    for (node, (stop, start)) in (1..).zip(times) {
+        let events = [
+            (1_000, elected(node, 1)),
+            (stop * 1_000, HistoryEvent::Stopped { is_clean }),
+            (start * 1_000, HistoryEvent::Started { version: "1".into(), term: Term(1) }),
+            (50_000, elected(node, 2)),
+        ];
+        let seconds = (1..=stop).map(|second| sample(second, 5, 0)).collect();
+        history.add(NodeId(node), NodeHistory { seconds, ..node_history(0, &events) }, NOW..=NOW);
+    }
+    history
+}
+
+#[test]
+fn outage_has_its_time_its_length_and_what_came_before() {
+    let incidents = past_of(&restarts([(20, 40), (20, 49), (20, 50)], false)).incidents;
+    let [_, outage] = &incidents[..] else { panic!("{incidents:#?}") };
+    assert_eq!((outage.at, &*outage.title), (Instant(20_000_000), "All nodes were down for 20 s"));
+    assert_eq!(outage.pause, Some(Duration::from_secs(30)));
+    let reason = "Nodes 1, 2 and 3 stopped without a shutdown. The load was 15 writes and 0 reads \
+                  per second. The last event, 19 s earlier: Node 3 ";
+    assert!(outage.reason.starts_with(reason), "{}", outage.reason);
+}
+
+#[test]
+fn only_the_loss_of_a_majority_is_an_outage() {
+    let outages = |times| {
+        let incidents = past_of(&restarts(times, true)).incidents.into_iter();
+        incidents.filter(|it| it.kind == Kind::Outage).map(|it| it.title).collect::<Vec<_>>()
+    };
+    assert_eq!(outages([(10, 12), (20, 22), (30, 32)]), [""; 0]);
+    assert_eq!(outages([(10, 25), (20, 28), (30, 32)]), ["Nodes 1 and 2 were down for 5 s"]);
 }

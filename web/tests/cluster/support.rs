@@ -1,11 +1,13 @@
 //! Sources of statuses and histories.
 
+use raft_core::health::Health;
 use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::event::Event;
 use raft_core::request::Status;
 use raft_core::telemetry::history::{HistoryEvent, Latency, NodeHistory, Record, Sample};
 use raft_core::time::{Instant, UnixTime};
-use raft_web::cluster::model::health::Health;
+use raft_web::cluster::model::history::History;
+use raft_web::cluster::model::replay::Past;
 use raft_web::cluster::recording::Recording;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::session::Session;
@@ -28,7 +30,12 @@ pub(crate) fn record(run: &Run) -> Recording {
 }
 
 pub(crate) fn health_of(recording: &Recording) -> Health {
-    Health::of(&recording.observer.state(&recording.history).unwrap()).unwrap()
+    Health::of(&recording.observer.state().unwrap(), UnixTime(NOW.0)).unwrap()
+}
+
+/// The past of a cluster of three voters.
+pub(crate) fn past_of(history: &History) -> Past {
+    Past::new(history, &[1, 2, 3].map(NodeId))
 }
 
 /// The statuses of the running nodes.

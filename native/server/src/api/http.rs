@@ -50,7 +50,7 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
 }
 
 /// Handles a request that matches no route: a file of the page, or an error.
-pub(crate) async fn fallback(page: Page, request: Request<Body>) -> HttpResponse {
+pub(crate) async fn fallback<B>(page: Page, request: Request<B>) -> HttpResponse {
     if is_grpc(&request) {
         let mut response = content("application/grpc", Body::empty());
         response.headers_mut().insert("grpc-status", GRPC_UNIMPLEMENTED.into());

@@ -74,8 +74,10 @@ async fn build<T: Send + 'static>(
 pub(crate) enum Query {
     /// The history since a cursor.
     History(Option<Cursor>),
-    /// The settings and metrics.
+    /// The settings and measurements.
     Diagnostics,
+    /// The text of `/metrics`.
+    Metrics,
     /// What the clients use.
     Clients,
 }
@@ -87,15 +89,16 @@ pub(crate) async fn answer(
     query: Query,
     encoding: Encoding,
 ) -> Result<(Message, Charge), Error> {
-    let status = if matches!(query, Query::Diagnostics) { status(api).await } else { None };
+    let status = if matches!(query, Query::Metrics) { status(api).await } else { None };
     let api = api.clone();
     let report = move || {
         let frame = match query {
             Query::History(since) => {
                 Frame::History(Box::new(api.node.metrics.history.since(since)))
             }
-            Query::Clients => Frame::Clients(api.budget.clients()),
-            Query::Diagnostics => Frame::Diagnostics(Box::new(diagnostics(api, status))),
+            Query::Clients => Frame::Clients(Ok(api.budget.clients())),
+            Query::Diagnostics => Frame::Diagnostics(Box::new(diagnostics(&api))),
+            Query::Metrics => Frame::Metrics(render(api, status)),
         };
         websocket::encode(&frame, encoding)
     };
@@ -110,13 +113,22 @@ async fn status(api: &Api) -> Option<Box<Status>> {
     }
 }
 
-fn diagnostics(api: Arc<Api>, status: Option<Box<Status>>) -> Diagnostics {
-    let Metrics { settings, peers, .. } = &*api.node.metrics;
-    let (settings, peers) = (settings.clone(), peers.statuses());
-    let certificates = certificates(&api);
-    let is_auth_enabled = api.node.auth.borrow().is_enabled();
-    let metrics = render(api, status);
-    Diagnostics { now: wall_time(), settings, peers, certificates, is_auth_enabled, metrics }
+fn diagnostics(api: &Api) -> Diagnostics {
+    let Metrics { settings, peers, history, requests, .. } = &*api.node.metrics;
+    let (now, series) = (wall_time(), requests.used());
+    let count = |outcome| series.iter().map(|series| series.count(outcome)).sum();
+    Diagnostics {
+        now,
+        settings: settings.clone(),
+        peers: peers.statuses(),
+        certificates: certificates(api),
+        is_auth_enabled: api.node.auth.borrow().is_enabled(),
+        started_at: history.started_at(),
+        resident_bytes: process::resident_bytes(),
+        requests: Outcome::ALL.into_iter().map(count).sum(),
+        failed_requests: count(Outcome::Failed),
+        recent: history.recent(now),
+    }
 }
 
 fn certificates(api: &Api) -> Vec<CertificateStatus> {

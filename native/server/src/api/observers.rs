@@ -47,8 +47,8 @@ impl Default for Observers {
 }
 
 impl Observers {
-    /// Collects `effects`, and publishes a report if 50 ms have passed since the last one. Does
-    /// nothing while there are no observers.
+    /// Collects `effects`, and publishes a report if one is due. Does nothing while there are no
+    /// observers.
     pub fn publish(
         &self,
         next: &mut PendingReport,
@@ -63,17 +63,19 @@ impl Observers {
             return;
         }
         next.collector.add(effects);
-        if next.last_published.is_none_or(|at| now - at >= REPORT_INTERVAL_MIN) {
+        if next.last_published.is_none() || now >= self.deadline(next) {
             next.last_published = Some(now);
             // Sending fails only if the last observer has just left.
             let _ = self.0.send(Arc::new(build_report(&mut next.collector)));
         }
     }
 
-    /// When the next report must be published even if the node is idle. [`Instant::MAX`] while
-    /// there are no observers.
+    /// When the next report is due: soon after an event, and otherwise to show that the node runs.
+    /// [`Instant::MAX`] while there are no observers.
     pub fn deadline(&self, next: &PendingReport) -> Instant {
-        next.last_published.map_or(Instant::MAX, |at| at + REPORT_INTERVAL_MAX)
+        let has_events = next.collector.has_events();
+        let interval = if has_events { REPORT_INTERVAL_MIN } else { REPORT_INTERVAL_MAX };
+        next.last_published.map_or(Instant::MAX, |at| at + interval)
     }
 
     /// Subscribes to future reports.
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
     use raft_core::id::{Index, NodeId, Term};
     use raft_core::raft::disk::DiskHealth;
-    use raft_core::raft::event::RoleName;
+    use raft_core::raft::event::{Event, RoleName};
     use raft_core::raft::membership::Configuration;
     use raft_core::request::Status;
 
@@ -142,11 +144,13 @@ mod tests {
         let (observers, mut next) = (Observers::default(), PendingReport::default());
         let mut slow = Some(observers.subscribe());
         let published = BUFFERED_REPORTS_MAX as u64 + 7;
+        let events = vec![Event::BecameLeader { term: Term(1) }];
+        let effects = Effects { events, ..Effects::default() };
         for number in 0..published {
             let now = Instant(0) + REPORT_INTERVAL_MIN * number as u32;
             // The second call comes too early to publish a report.
             for now in [now, now + REPORT_INTERVAL_MIN / 2] {
-                observers.publish(&mut next, &Effects::default(), now, |_| report(now));
+                observers.publish(&mut next, &effects, now, |_| report(now));
             }
         }
         let first = next_report(&mut slow).await;

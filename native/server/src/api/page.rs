@@ -1,12 +1,18 @@
 //! The files of the web page.
 
+use crate::api::http;
+use axum::body::Body;
 use hyper::body::Bytes;
+use hyper::{Request, Response};
 use std::fmt;
 
 /// The opening tag of `index.html`, and its replacement. The attribute tells the page that a node
 /// is serving it, so that it shows the live cluster by default.
 const HTML_TAG: &str = "<html lang=\"en\">";
 const SERVED_HTML_TAG: &str = "<html lang=\"en\" data-served-by-node>";
+
+/// The same for `raft-cli ui`, which logs in by itself and asks the page for a key.
+const CLI_HTML_TAG: &str = "<html lang=\"en\" data-served-by-node data-served-by-cli>";
 
 /// A file of the page.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,6 +30,16 @@ pub(crate) struct File {
 pub struct Page(pub &'static [(&'static str, &'static [u8])]);
 
 impl Page {
+    /// Responds to a request for one of the files, for `raft-cli ui`.
+    pub async fn serve_for_cli<B>(self, request: Request<B>) -> Response<Body> {
+        let is_index = matches!(request.uri().path(), "/" | "/index.html");
+        let response = http::fallback(self, request).await;
+        match self.content("index.html").filter(|_| is_index && response.status().is_success()) {
+            Some(index) => response.map(|_| mark(index, CLI_HTML_TAG).into()),
+            None => response,
+        }
+    }
+
     /// Looks up a file by URL path; `/` is `index.html`. Returns the gzipped variant if there is
     /// one and the client accepts it.
     pub(crate) fn file(self, path: &str, accepts_gzip: bool) -> Option<File> {
@@ -40,7 +56,7 @@ impl Page {
         };
         // The index is patched at run time, so its gzipped variant is unusable. It is small anyway.
         if name == "index.html" {
-            let index = String::from_utf8_lossy(plain).replacen(HTML_TAG, SERVED_HTML_TAG, 1);
+            let index = mark(plain, SERVED_HTML_TAG);
             return Some(File { content_type, bytes: index.into(), is_gzipped: false });
         }
         let gzipped = self.content(&format!("{name}.gz")).filter(|_| accepts_gzip);
@@ -51,6 +67,10 @@ impl Page {
     fn content(self, name: &str) -> Option<&'static [u8]> {
         self.0.iter().find(|(file, _)| *file == name).map(|(_, bytes)| *bytes)
     }
+}
+
+fn mark(index: &[u8], tag: &str) -> String {
+    String::from_utf8_lossy(index).replacen(HTML_TAG, tag, 1)
 }
 
 impl fmt::Debug for Page {

@@ -12,7 +12,7 @@ use crate::api::auth::Remote;
 use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
-use crate::api::{Api, backup};
+use crate::api::{Api, backup, relay};
 use crate::budget::meter::{self, SMALL_BYTES_MAX};
 use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
@@ -24,13 +24,14 @@ use crate::transport::PEER_PATH;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
+use raft_client::ClientError;
 use raft_core::error::Error;
 use raft_core::fair::Purpose;
-use raft_core::id::Revision;
+use raft_core::id::{NodeId, Revision};
 use raft_core::request::Request;
 use raft_core::store::auth::Caller;
 use raft_core::store::watch::{WatchEvent, WatchRequest, WatchResponse};
-use raft_core::wire::{Credentials, Frame};
+use raft_core::wire::{Credentials, Frame, Welcome};
 use raft_net::websocket::{
     self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, PingLimiter, Socket, invalid,
     with_send_timeout,
@@ -96,9 +97,9 @@ pub(crate) async fn serve_client(
     mut socket: Socket,
 ) {
     let (error, encoding) = match handshake(api, &mut socket).await {
-        Ok(encoding) => {
+        Ok((welcome, encoding)) => {
             let _waiting = api.node.inbox.start_waiting();
-            let mut connection = Connection::new(api, permit, remote, account, encoding);
+            let mut connection = Connection::new(api, permit, remote, account, welcome, encoding);
             connection.renew_read_limit(&mut socket);
             loop {
                 match connection.run(&mut socket).await {
@@ -118,13 +119,13 @@ pub(crate) async fn serve_client(
     }
 }
 
-async fn handshake(api: &Api, socket: &mut Socket) -> Result<Encoding, ConnectionError> {
+async fn handshake(api: &Api, socket: &mut Socket) -> Result<(Welcome, Encoding), ConnectionError> {
     let (hello, encoding) = api.node.receive_hello(socket).await?;
     if hello.peer.is_some() {
         let reason = format!("this endpoint is for clients; peers connect to {PEER_PATH}");
         return Err(ConnectionError::Protocol(Error::Denied { reason }));
     }
-    api.node.send_welcome(socket, hello.version, encoding).await.map(|()| encoding)
+    api.node.send_welcome(socket, hello.version, encoding).await.map(|welcome| (welcome, encoding))
 }
 
 /// A client connection after the handshake.
@@ -136,6 +137,9 @@ struct Connection<'a> {
     current_account: &'a CurrentAccount,
     account: Account,
     login: Login,
+    welcome: Welcome,
+    /// Whether the client has come through a relay, and is limited to the frames for that.
+    is_relayed: bool,
     /// Set while the client has requests in flight, watches or observes.
     in_use: Option<InUse>,
     keepalive: Interval,
@@ -190,6 +194,7 @@ impl<'a> Connection<'a> {
         permit: &'a ConnectionPermit,
         remote: &'a Remote,
         current_account: &'a CurrentAccount,
+        welcome: Welcome,
         encoding: Encoding,
     ) -> Self {
         let (replies, responses) = mpsc::unbounded_channel();
@@ -203,6 +208,8 @@ impl<'a> Connection<'a> {
             current_account,
             account: current_account.get(),
             login: Login::Missing,
+            welcome,
+            is_relayed: false,
             in_use: None,
             keepalive,
             unanswered_pings: 0,
@@ -343,6 +350,11 @@ impl<'a> Connection<'a> {
                 let reason = "an observer cannot send frames; use another connection";
                 return Err(ConnectionError::Protocol(invalid(reason)));
             }
+            frame if self.is_relayed && frame.can_be_relayed() => frame,
+            _ if self.is_relayed => {
+                let reason = "this frame cannot be relayed; use another connection";
+                return Err(ConnectionError::Protocol(invalid(reason)));
+            }
             Frame::LogIn(credentials) => return Box::pin(self.log_in(socket, credentials)).await,
             // Nodes ask each other for the configuration, and are not users.
             Frame::Request { id, request: request @ Request::Status }
@@ -351,10 +363,11 @@ impl<'a> Connection<'a> {
                 let response = Box::pin(self.api.node.inbox.call(Caller::Node, request)).await;
                 return self.feed(socket, &Frame::Response { id, response }).await;
             }
-            // A follower relays these two to its leader, with the token of its own client.
+            // A node sends these on behalf of its own client, with that client's token.
             Frame::Request {
                 request: Request::Change { .. } | Request::Transfer { .. }, ..
-            } => frame,
+            }
+            | Frame::Relay { .. } => frame,
             _ if self.remote.is_at_peer_port => {
                 return Err(ConnectionError::Protocol(wrong_port(Traffic::Peers)));
             }
@@ -377,7 +390,9 @@ impl<'a> Connection<'a> {
             Frame::Request { id, request } => {
                 self.admit(id, request, bytes).map(|it| requests.push(it))
             }
-            Frame::Watch(_) | Frame::Observe | Frame::Backup if !self.permit.admit_as_client() => {
+            Frame::Watch(_) | Frame::Observe | Frame::Backup | Frame::Relay { .. }
+                if !self.permit.admit_as_client() =>
+            {
                 return Err(ConnectionError::Protocol(OVERLOADED));
             }
             Frame::Watch(request) => self.on_watch_request(request).await,
@@ -476,9 +491,19 @@ impl<'a> Connection<'a> {
         let query = match frame {
             Frame::GetHistory { since } => Ok(Query::History(since)),
             Frame::GetDiagnostics => Ok(Query::Diagnostics),
-            Frame::GetClients => {
-                self.api.auth.require_root(&self.caller).await.map(|()| Query::Clients)
+            Frame::GetMetrics => Ok(Query::Metrics),
+            Frame::GetClients => match self.api.auth.require_root(&self.caller).await {
+                Ok(()) => Ok(Query::Clients),
+                Err(error) => return self.feed(socket, &Frame::Clients(Err(error))).await,
+            },
+            Frame::Relay { .. } if !self.in_flight.is_empty() || self.watch.is_some() => {
+                Err(invalid("a connection with requests or watches cannot be relayed; use another"))
             }
+            Frame::Relay { to } if to == self.welcome.node => {
+                self.is_relayed = true;
+                return self.feed(socket, &Frame::Relayed(Ok(self.welcome.clone()))).await;
+            }
+            Frame::Relay { to } => return self.relay(socket, to).await,
             Frame::Backup => {
                 return backup::send(self.api, &self.caller, socket, self.encoding).await;
             }
@@ -498,6 +523,28 @@ impl<'a> Connection<'a> {
         let answer = monitoring::answer(self.api, &self.account, query, self.encoding).await;
         let (message, _charge) = answer.map_err(ConnectionError::Protocol)?;
         codec::feed(socket, &self.account, message, SEND_TIMEOUT).await
+    }
+
+    /// Joins the client to member `to` for the rest of the connection, unless that is unreachable.
+    async fn relay(&mut self, socket: &mut Socket, to: NodeId) -> Result<(), ConnectionError> {
+        self.pings.count()?;
+        let bytes = self.api.budget.capacity() / relay::BUDGET_DIVISOR;
+        let _charge =
+            self.account.charge(Purpose::Watch, bytes).map_err(ConnectionError::Protocol)?;
+        let mut member = match relay::open(self.api, &self.caller, to, self.encoding).await {
+            Ok(connection) => connection,
+            Err(ClientError::Api(error)) => return Err(ConnectionError::Protocol(error)),
+            Err(failure) => return self.feed(socket, &Frame::Relayed(Err(failure.reason()))).await,
+        };
+        self.feed(socket, &Frame::Relayed(Ok(member.welcome))).await?;
+        with_send_timeout(SEND_TIMEOUT, socket.flush()).await?;
+        // The socket may be in the middle of a message when this ends, so no goodbye can follow.
+        tokio::select! {
+            () = relay::join(socket, &mut member.socket) => {}
+            () = self.login.end() => {}
+            () = self.api.limits.shutting_down() => {}
+        }
+        Err(ConnectionError::Closed("the relay has ended".to_owned()))
     }
 
     /// Queues a small frame.

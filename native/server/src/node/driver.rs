@@ -324,7 +324,11 @@ impl Driver {
     /// Executes the replica's effects. Never blocks.
     fn execute(&mut self, effects: Effects) {
         let now = self.clock.now();
-        let build_report = |collector: &mut Collector| collector.take(now, &self.replica);
+        let build_report = |collector: &mut Collector| {
+            let mut report = collector.take(now, &self.replica);
+            report.status.resources = self.api.resources();
+            report
+        };
         self.api.observers.publish(&mut self.next_report, &effects, now, build_report);
         let Effects { write, load, send, reply, watch, jobs, events, dropped } = effects;
         self.publish_state();

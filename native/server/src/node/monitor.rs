@@ -8,6 +8,7 @@ use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::Raft;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::{Request, Response, Status};
+use raft_core::store::command::Read;
 use raft_core::telemetry::history::{Alarm, HistoryEvent, Sample};
 use raft_core::time::{Instant, UnixTime};
 use raft_net::clock::wall_time;
@@ -34,6 +35,8 @@ impl RequestKind {
     pub(super) fn of(request: &Request) -> Self {
         match request {
             Request::Write { .. } => Self::Write,
+            // Nodes read this themselves, to check a client's credentials.
+            Request::Read { read: Read::Auth(_), .. } => Self::Other,
             Request::Read { .. } => Self::Read,
             _ => Self::Other,
         }

@@ -7,6 +7,7 @@
 //! | `snapshot-<term>-<index>.snap` | a snapshot |
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `damaged-<name>` | a file of an earlier incarnation, kept until this one is a voter |
+//! | `raft-kv.history` | events and samples, see [`history_file`](super::history_file) |
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
 //!
 //! The lock is on the directory itself, so that a rejected start leaves no lock file behind.

@@ -60,7 +60,7 @@ pub(crate) async fn check_peer(
 }
 
 /// The members of this node's configuration or, while it has none, those known at startup.
-async fn known_members(node: &LocalNode) -> BTreeMap<NodeId, String> {
+pub(crate) async fn known_members(node: &LocalNode) -> BTreeMap<NodeId, String> {
     match node.inbox.call(Caller::Node, Request::Status).await {
         Ok(Reply::Status(status)) if !status.configuration.members.is_empty() => {
             let members = status.configuration.members.into_values();

@@ -94,6 +94,7 @@ impl LocalNode {
     }
 
     /// Sends the negotiated `version` and this node's identity, term, leader and commit index.
+    /// Returns what it has sent.
     ///
     /// # Errors
     /// The replica reports no status, or the send fails.
@@ -102,13 +103,13 @@ impl LocalNode {
         socket: &mut Socket,
         version: u8,
         encoding: Encoding,
-    ) -> Result<(), ConnectionError> {
+    ) -> Result<Welcome, ConnectionError> {
         let status = match self.inbox.call(Caller::Node, Request::Status).await {
             Ok(Reply::Status(status)) => status,
             Ok(_) => return Err(ConnectionError::Protocol(Error::OutcomeUnknown)),
             Err(error) => return Err(ConnectionError::Protocol(error)),
         };
-        let welcome = Frame::Welcome(Welcome {
+        let welcome = Welcome {
             version,
             cluster: self.identity.cluster,
             node: self.identity.node,
@@ -116,8 +117,9 @@ impl LocalNode {
             term: status.term,
             leader: status.leader,
             commit_index: Index(self.known_commit.load(Ordering::Relaxed)).max(status.commit_index),
-        });
-        let message = websocket::encode(&welcome, encoding);
-        websocket::with_send_timeout(HANDSHAKE_TIMEOUT, socket.send(message)).await
+        };
+        let message = websocket::encode(&Frame::Welcome(welcome.clone()), encoding);
+        websocket::with_send_timeout(HANDSHAKE_TIMEOUT, socket.send(message)).await?;
+        Ok(welcome)
     }
 }

@@ -1,7 +1,6 @@
 //! Times, durations and quantities as text.
 
 use crate::render::vnode::decimal;
-use raft_core::id::NodeId;
 use raft_core::time::{Instant, micros};
 use std::time::Duration;
 
@@ -48,8 +47,25 @@ impl Clock {
         format!("{}.{:03}", self.second(at), at.0 / 1_000 % 1_000)
     }
 
-    /// `Mar 14, 14:03:27`.
+    /// `UTC`, `UTC+9` or `UTC-3:30`. Empty for a trace.
+    pub fn zone(self, at: Instant) -> String {
+        let Self::Wall(local) = self else { return String::new() };
+        let minutes = local(at).utc_offset_us / 60_000_000;
+        let sign = if minutes < 0 { '-' } else { '+' };
+        match (minutes.abs() / 60, minutes.abs() % 60) {
+            (0, 0) => "UTC".to_owned(),
+            (hours, 0) => format!("UTC{sign}{hours}"),
+            (hours, minutes) => format!("UTC{sign}{hours}:{minutes:02}"),
+        }
+    }
+
+    /// `Mar 14, 14:03:27 UTC+9`.
     pub fn date_time(self, at: Instant) -> String {
+        format!("{} {}", self.day_and_second(at), self.zone(at)).trim_end().to_owned()
+    }
+
+    /// `Mar 14, 14:03:27`, for a list whose heading has the zone.
+    pub fn day_and_second(self, at: Instant) -> String {
         match self {
             Self::Wall(local) => format!("{}, {}", local(at).day, self.second(at)),
             Self::Elapsed => self.second(at),
@@ -64,7 +80,8 @@ pub fn duration(duration: Duration) -> String {
         1..10 => format!("{} s", decimal(duration.as_secs_f64(), 1)),
         seconds @ 10..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3_600),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
     }
 }
 
@@ -97,16 +114,6 @@ pub fn count(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// The start of a sentence: `Node 1 is` or `Nodes 1, 2 and 3 are`. `None` if there are no nodes.
-pub fn nodes_are(nodes: &[NodeId]) -> Option<String> {
-    let (last, others) = nodes.split_last()?;
-    if others.is_empty() {
-        return Some(format!("Node {last} is"));
-    }
-    let others: Vec<String> = others.iter().map(ToString::to_string).collect();
-    Some(format!("Nodes {} and {last} are", others.join(", ")))
-}
-
 /// Shortens untrusted text to a length that fits the page.
 pub fn truncate(text: &str) -> String {
     match text.char_indices().nth(200) {
@@ -125,7 +132,7 @@ mod tests {
             Clock::Wall(|_| LocalDate { day: "Jan 01".into(), utc_offset_us: -5_400_000_000 });
         let at = Instant(86_407_012_000);
         assert_eq!(clock.millisecond(at), "22:30:07.012");
-        assert_eq!(clock.date_time(at), "Jan 01, 22:30:07");
+        assert_eq!(clock.date_time(at), "Jan 01, 22:30:07 UTC-1:30");
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The page's copy of the nodes' histories.
 //!
-//! A node loses its history when it restarts, so the page keeps one copy per process. Each copy
-//! knows the offset that converts its times to the observer's clock.
+//! The page keeps one copy per process. A process usually has the history of its predecessors,
+//! which then replaces their copies. Each copy knows the offset that converts its times to the
+//! observer's clock.
 
 use raft_core::id::NodeId;
 use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory, Record, Sample};
@@ -21,16 +22,19 @@ const PROCESSES_MAX: usize = 32;
 /// The number of records kept per process: twice as many as a node keeps.
 const RECORDS_MAX: usize = 2_048;
 
-/// The number of samples kept per process and resolution: 25 hours of minutes.
-const SAMPLES_MAX: usize = 1_500;
+/// The number of samples kept per process and resolution: more than a node keeps.
+const SAMPLES_MAX: usize = 4_096;
 
 /// The histories of all nodes.
 #[derive(Debug, Default)]
 pub struct History {
     processes: Vec<ProcessHistory>,
+    /// The time of the latest event.
+    last_event_at: Instant,
+    revision: u64,
 }
 
-/// The history of one node between two restarts. Records and samples use the node's clock.
+/// The history that one process of a node has. Records and samples use the node's clock.
 #[derive(Debug, Default)]
 pub struct ProcessHistory {
     /// The node.
@@ -51,7 +55,14 @@ pub struct ProcessHistory {
 impl History {
     /// Adds a node's response. `round_trip` spans the request, by the observer's clock.
     pub fn add(&mut self, node: NodeId, update: NodeHistory, round_trip: RangeInclusive<Instant>) {
+        let (last_event_at, first) = (self.last_event_at, update.events.first().map(|it| it.at));
+        if self.cursor(node).is_some_and(|it| it.started_at != update.cursor.started_at)
+            && let Some(first) = first
+        {
+            self.forget_since(node, first);
+        }
         let process = self.process_mut(node, update.cursor.started_at);
+        let has_changed = first.is_some() || process.alive_at <= last_event_at;
         // The node read its clock during the round trip, which bounds the offset. Changing the
         // offset only as far as necessary leaves the times of synchronized clocks untouched.
         let ahead_of = |at: &Instant| signed(update.now.0) - signed(at.0);
@@ -72,6 +83,25 @@ impl History {
         keep_last(&mut process.records, RECORDS_MAX);
         keep_last(&mut process.seconds, SAMPLES_MAX);
         keep_last(&mut process.minutes, SAMPLES_MAX);
+        let last = process.records.last().map(|record| process.time(record.at));
+        self.last_event_at = last_event_at.max(last.unwrap_or_default());
+        self.revision += u64::from(has_changed);
+    }
+
+    /// A number that changes whenever the events, or the histories that cover them, have changed.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Removes what the earlier copies of a node's history have from `start` on.
+    fn forget_since(&mut self, node: NodeId, start: UnixTime) {
+        for process in self.processes.iter_mut().filter(|process| process.node == node) {
+            process.records.retain(|record| record.at < start);
+            process.seconds.retain(|sample| sample.at < start);
+            process.minutes.retain(|sample| sample.at < start);
+            process.alive_at = process.alive_at.min(process.time(start));
+        }
+        self.processes.retain(|process| process.node != node || !process.records.is_empty());
     }
 
     fn process_mut(&mut self, node: NodeId, started_at: UnixTime) -> &mut ProcessHistory {
@@ -121,10 +151,10 @@ impl History {
         last_heartbeat.filter(|at| same_outage.contains(at)).or(Some(noticed_at))
     }
 
-    /// Whether the node's own history covers `at`.
+    /// Whether the node's own history shows it running at `at`.
     pub fn covers(&self, node: NodeId, at: Instant) -> bool {
         let mut own = self.processes.iter().filter(|process| process.node == node);
-        own.any(|it| (it.time(it.cursor.started_at)..=it.alive_at).contains(&at))
+        own.any(|process| process.covers(at))
     }
 
     /// The length of the stall that the node's process was in at `at`, if any.
@@ -146,6 +176,16 @@ impl History {
 }
 
 impl ProcessHistory {
+    fn covers(&self, at: Instant) -> bool {
+        if at >= self.time(self.cursor.started_at) {
+            return at <= self.alive_at;
+        }
+        let earlier = self.records.partition_point(|record| self.time(record.at) <= at);
+        let last = self.records[..earlier].last();
+        at <= self.alive_at
+            && last.is_some_and(|it| !matches!(it.event, HistoryEvent::Stopped { .. }))
+    }
+
     /// Converts a reading of the node's clock to the observer's clock.
     pub fn time(&self, at: UnixTime) -> Instant {
         Instant(at.0.saturating_add_signed(-self.ahead_us).min(TIME_MAX_US))

@@ -1,16 +1,32 @@
 //! Combines the nodes' samples into one series for the cluster.
 
 use super::history::{History, ProcessHistory};
+use super::roles::Lane;
 use super::window::Window;
+use raft_core::id::NodeId;
 use raft_core::raft::event::Event;
 use raft_core::telemetry::history::{HistoryEvent, Latency, Sample};
 use raft_core::time::Instant;
+use std::ops::Range;
 use std::time::Duration;
 
 const SECOND_US: u64 = 1_000_000;
 
 /// How long nodes keep one sample per second. Longer windows use one per minute.
 const SECONDS_KEPT: Duration = Duration::from_secs(600);
+
+/// The shortest window that is shown by the minute if its seconds are gone.
+const MINUTES_WINDOW_MIN: Duration = Duration::from_secs(120);
+
+/// Whose load is wanted.
+pub struct Scope<'a> {
+    /// The members.
+    pub nodes: &'a [NodeId],
+    /// Their roles, which tell a node that was down from one whose samples are missing.
+    pub lanes: &'a [Lane],
+    /// One node, or else the whole cluster.
+    pub only: Option<NodeId>,
+}
 
 /// The cluster's load during one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -21,12 +37,16 @@ pub struct Load {
     pub samples: usize,
     /// Writes per second.
     pub writes: f64,
-    /// Reads per second.
+    /// Reads per second. It is a lower bound if a node is `missing`.
     pub reads: f64,
+    /// A member that may have served reads, but has no sample.
+    pub missing: Option<NodeId>,
     /// The leader's commit latency.
     pub commit: Option<Latency>,
     /// The slowest node's fsync latency.
     pub fsync: Option<Latency>,
+    /// That node.
+    pub slowest_disk: NodeId,
     /// The number of keys.
     pub keys: u64,
     /// The size that counts against the quota.
@@ -36,28 +56,44 @@ pub struct Load {
     commit_index: Option<u64>,
 }
 
-/// One [`Load`] per second or minute of `window`, for a cluster of `members` nodes.
-pub fn series(history: &History, window: Window, members: usize) -> Vec<Load> {
-    let uses_seconds = window.length() <= SECONDS_KEPT;
+/// One [`Load`] per second or minute of `window`.
+pub fn series(history: &History, window: Window, scope: &Scope) -> Vec<Load> {
+    let processes = history.processes().iter();
+    let processes = processes.filter(|process| scope.only.is_none_or(|node| node == process.node));
+    let has_seconds = |process: &ProcessHistory| {
+        process.seconds.iter().rev().any(|sample| window.contains(process.time(sample.at)))
+    };
+    let uses_seconds = window.length() < MINUTES_WINDOW_MIN
+        || (window.length() <= SECONDS_KEPT && processes.clone().any(has_seconds));
     let step_us = if uses_seconds { SECOND_US } else { 60 * SECOND_US };
     let steps = window.from.0 / step_us..=window.until.0 / step_us;
     let empty = |step| Load { at: Instant(step * step_us), ..Load::default() };
     let mut series: Vec<Load> = steps.clone().map(empty).collect();
-    for process in history.processes() {
-        let commit_known_at = commit_known_at(process);
+    let mut sampled = vec![Vec::new(); series.len()];
+    for process in processes {
+        let restarts = restarts(process);
         for sample in if uses_seconds { &process.seconds } else { &process.minutes } {
             let at = process.time(sample.at);
             let step = (at.0 + step_us / 2) / step_us;
             if steps.contains(&step) {
-                series[(step - steps.start()) as usize].add(sample, step_us, at >= commit_known_at);
+                let index = (step - steps.start()) as usize;
+                let is_commit_known = !restarts.iter().any(|restart| restart.contains(&at));
+                series[index].add(process.node, sample, step_us, is_commit_known);
+                sampled[index].push(process.node);
             }
         }
+    }
+    let members = if scope.only.is_some() { &[] } else { scope.nodes };
+    for (load, sampled) in series.iter_mut().zip(sampled) {
+        let start = load.at - Duration::from_micros(step_us);
+        let was_down = |node| scope.lanes.iter().any(|it| it.node == node && it.is_down_at(start));
+        load.missing = members.iter().copied().find(|it| !sampled.contains(it) && !was_down(*it));
     }
     // A node's counts die with it, but the survivors' commit index still shows its writes.
     for index in 1..series.len() {
         let (before, load) = (series[index - 1].commit_index, &mut series[index]);
         if let Some((before, after)) = before.zip(load.commit_index)
-            && load.samples < members
+            && load.samples < members.len()
         {
             let commits = after.saturating_sub(before) as f64;
             load.writes = load.writes.max(commits / (step_us / SECOND_US) as f64);
@@ -67,24 +103,33 @@ pub fn series(history: &History, window: Window, members: usize) -> Vec<Load> {
     series.split_off(series.len().min(1))
 }
 
-/// When a process has relearned its commit index. The jump before that is not load.
-fn commit_known_at(process: &ProcessHistory) -> Instant {
-    let first_leader = process.records.iter().find(|record| {
-        matches!(
-            record.event,
-            HistoryEvent::Raft(Event::BecameLeader { .. } | Event::LeaderKnown { .. })
-        )
-    });
-    first_leader.map_or(Instant::MAX, |record| process.time(record.at) + Duration::from_secs(1))
+/// The times from each start until the node has relearned its commit index. That jump is not load.
+fn restarts(process: &ProcessHistory) -> Vec<Range<Instant>> {
+    let (mut restarts, mut started_at) = (Vec::new(), Some(Instant(0)));
+    for record in &process.records {
+        let at = process.time(record.at);
+        match record.event {
+            HistoryEvent::Started { .. } => started_at = started_at.or(Some(at)),
+            HistoryEvent::Raft(Event::BecameLeader { .. } | Event::LeaderKnown { .. }) => {
+                restarts.extend(started_at.take().map(|start| start..at + Duration::from_secs(1)));
+            }
+            _ => {}
+        }
+    }
+    restarts.extend(started_at.map(|start| start..Instant::MAX));
+    restarts
 }
 
 impl Load {
-    fn add(&mut self, sample: &Sample, step_us: u64, is_commit_known: bool) {
+    fn add(&mut self, node: NodeId, sample: &Sample, step_us: u64, is_commit_known: bool) {
         let seconds = sample.duration_ms.max(step_us / 1_000) as f64 / 1_000.0;
         self.samples += 1;
         self.writes += sample.writes as f64 / seconds;
         self.reads += sample.reads as f64 / seconds;
         self.commit = slower(self.commit, sample.commit);
+        if sample.fsync.map(|it| it.p99_us) > self.fsync.map(|it| it.p99_us) {
+            self.slowest_disk = node;
+        }
         self.fsync = slower(self.fsync, sample.fsync);
         // The most up-to-date node describes the store: a stale one still counts deleted keys.
         if self.commit_index <= Some(sample.commit_index.0) {

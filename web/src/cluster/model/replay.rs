@@ -1,34 +1,44 @@
 //! The cluster's past, and a cursor that moves through it.
 
-use super::elections::{self, Election};
+use super::elections;
 use super::events::{self, ClusterEvent};
 use super::history::History;
+use super::incidents::{self, Incident};
 use super::roles::{self, Lane};
 use super::window::Window;
+use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The least time shown before and after an election.
+/// The least and the most time shown before and after an incident.
 const MARGIN_MIN: Duration = Duration::from_millis(50);
+const MARGIN_MAX: Duration = Duration::from_secs(30);
+
+/// How much further the charts reach, which is as far as the nodes keep each second.
+const CHART_MARGIN: Duration = Duration::from_secs(60);
+
+/// The longest part of a replay that the charts show.
+const CHART_LENGTH_MAX: Duration = Duration::from_mins(8);
 
 /// Everything that is derived from the nodes' events.
 #[derive(Debug, Default)]
 pub struct Past {
     /// The events in causal order.
     pub events: Vec<ClusterEvent>,
-    /// The elections, oldest first.
-    pub elections: Vec<Election>,
+    /// The elections and outages, oldest first.
+    pub incidents: Vec<Incident>,
     /// The nodes' roles.
     pub lanes: Vec<Lane>,
 }
 
 impl Past {
-    /// Merges and analyzes the nodes' histories.
-    pub fn new(history: &History) -> Self {
+    /// Merges and analyzes the histories of a cluster with these `voters`.
+    pub fn new(history: &History, voters: &[NodeId]) -> Self {
         let events = events::merge(history);
         let elections = elections::find(&events, history);
-        Self { lanes: roles::lanes(&events, history), elections, events }
+        let incidents = incidents::find(&events, elections, history, voters);
+        Self { lanes: roles::lanes(&events, history), incidents, events }
     }
 }
 
@@ -51,18 +61,34 @@ impl Replay {
         Self { position: past.events.len(), past, window, at: window.until }
     }
 
-    /// Starts just before the cause of `election`.
-    pub fn before(past: Rc<Past>, election: &Election) -> Self {
-        let margin = ((election.ended_at - election.started_at) / 4).max(MARGIN_MIN);
+    /// Starts just before the cause of `incident`.
+    pub fn before(past: Rc<Past>, incident: &Incident) -> Self {
+        let margin = ((incident.ended_at - incident.started_at) / 4).clamp(MARGIN_MIN, MARGIN_MAX);
         // The margin must not reach back beyond the old leader's own election.
-        let mut earlier = past.events.iter().filter(|event| event.at <= election.started_at);
+        let mut earlier = past.events.iter().filter(|event| event.at <= incident.started_at);
         let old = earlier.clone().filter_map(ClusterEvent::leadership).next_back();
         let old_since = earlier.find(|event| event.leadership() == old).map(|event| event.at);
-        let from = (election.started_at - margin).max(old_since.unwrap_or_default());
-        let until = election.ended_at + margin;
+        let from = (incident.started_at - margin).max(old_since.unwrap_or_default());
+        let until = incident.ended_at + margin;
         let mut replay = Self::at_end(past, Window { from, until });
         replay.scrub(0.0);
         replay
+    }
+
+    /// Starts at `at`, with some time in view on both sides.
+    pub fn around(past: Rc<Past>, at: Instant) -> Self {
+        let mut replay =
+            Self::at_end(past, Window { from: at - MARGIN_MAX, until: at + MARGIN_MAX });
+        replay.scrub(0.5);
+        replay
+    }
+
+    /// The time for the charts: the window and its surroundings, or the part around the cursor.
+    pub fn chart_window(&self) -> Window {
+        let Window { from, until } = self.window;
+        let from = from.max(self.at - CHART_LENGTH_MAX / 2);
+        let until = until.min(from + CHART_LENGTH_MAX);
+        Window { from: from - CHART_MARGIN, until: until + CHART_MARGIN }
     }
 
     /// Moves to a fraction of the window, from 0 to 1.

@@ -1,13 +1,14 @@
 //! Reconstructs each node's roles from the cluster's events.
 //!
-//! A node's own history is authoritative. Where it is missing, usually because the node has
-//! crashed since, the other nodes' events fill in.
+//! A node's own history is authoritative. Where it is missing, usually because the node is
+//! down, the other nodes' events fill in.
 
 use super::events::ClusterEvent;
 use super::history::History;
 use crate::simulation::role::Role;
+use raft_core::health::{ClusterState, Fault, Member};
 use raft_core::id::{NodeId, Term};
-use raft_core::raft::event::Event;
+use raft_core::raft::event::{Event, RoleName};
 use raft_core::telemetry::history::HistoryEvent;
 use raft_core::time::Instant;
 
@@ -41,6 +42,30 @@ impl Lane {
     pub fn after(&self, count: usize) -> Option<&RoleChange> {
         self.changes.iter().rfind(|change| change.event < count)
     }
+
+    /// Whether the node is known to have been down or cut off at `at`.
+    pub fn is_down_at(&self, at: Instant) -> bool {
+        let earlier = self.changes.partition_point(|change| change.at <= at);
+        self.changes[..earlier].last().is_some_and(|change| !change.role.is_up())
+    }
+}
+
+/// A member's present role and term: by its own report, or else as the other nodes see it.
+pub fn present(state: &ClusterState, member: &Member) -> (Role, Option<Term>) {
+    let Some(status) = member.status else {
+        return match member.fault {
+            Some(Fault::Unreachable) => (Role::Unreachable, None),
+            _ if state.leader == Some(member.id) => (Role::Leader, Some(state.reference.term)),
+            _ => (Role::Follower, Some(state.reference.term)),
+        };
+    };
+    let role = match status.role {
+        RoleName::Follower => Role::Follower,
+        RoleName::PreCandidate => Role::PreCandidate,
+        RoleName::Candidate => Role::Candidate,
+        RoleName::Leader => Role::Leader,
+    };
+    (role, Some(status.term))
 }
 
 /// The lanes of all nodes that `events` mention, sorted by ID.
@@ -69,6 +94,7 @@ impl Builder {
         let (role, term) = self.last_reachable(event.node);
         let state = match &event.event {
             HistoryEvent::Started { term, .. } => (Role::Follower, *term),
+            HistoryEvent::Stopped { .. } => (Role::Unreachable, term),
             HistoryEvent::PeerLost { node } if *node == event.node => (Role::Unreachable, term),
             HistoryEvent::PeerBack { node } if *node == event.node => (Role::Follower, term),
             HistoryEvent::Raft(raft) => match *raft {

@@ -1,17 +1,26 @@
 //! The health banner, and the icon that repeats it in the browser's tab.
 
-use crate::cluster::model::health::{Health, Level};
 use crate::render::vnode::VNode;
+use raft_core::health::{Health, Level};
 
 /// The banner.
 pub fn draw(health: &Health) -> VNode {
-    let (name, _, symbol) = style(health.level);
-    let icon = VNode::new("svg").set("viewBox", "0 0 32 32").flag("aria-hidden", true);
     VNode::of("div", "health")
-        .set("data-level", name)
-        .child(icon.child(VNode::new("path").set("d", symbol)))
+        .set("data-level", level_name(health.level))
+        .child(icon(health.level))
         .child(VNode::new("h2").text(&health.title))
         .child(VNode::new("p").text(&health.detail))
+}
+
+/// The name of a level's colour in the style sheets.
+pub fn level_name(level: Level) -> &'static str {
+    style(level).0
+}
+
+/// The symbol of a level.
+pub fn icon(level: Level) -> VNode {
+    let icon = VNode::new("svg").set("viewBox", "0 0 32 32").flag("aria-hidden", true);
+    icon.child(VNode::new("path").set("d", style(level).2))
 }
 
 /// The favicon as a data URL.
@@ -29,8 +38,9 @@ pub fn favicon(level: Level) -> String {
 fn style(level: Level) -> (&'static str, &'static str, &'static str) {
     match level {
         Level::Unknown => ("unknown", "777777", "M9 16h0m7 0h0m7 0h0"),
-        Level::Good => ("good", "1f8a3f", "M9 17l5 5 9-11"),
-        Level::Warning => ("warning", "d98a00", "M16 8v9m0 7h0"),
-        Level::Danger => ("danger", "d0212a", "M10 10l12 12m0-12L10 22"),
+        Level::Advice => ("advice", "777777", "M16 9h0m0 6v9"),
+        Level::Ok => ("good", "1f8a3f", "M9 17l5 5 9-11"),
+        Level::Warn | Level::Fail => ("warning", "d98a00", "M16 8v9m0 7h0"),
+        Level::Critical => ("danger", "d0212a", "M10 10l12 12m0-12L10 22"),
     }
 }

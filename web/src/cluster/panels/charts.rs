@@ -1,15 +1,16 @@
 //! The charts of throughput, latency and size.
 
 use super::axis::{self, percent, vertical_line};
-use crate::cluster::model::elections::Election;
 use crate::cluster::model::format::{self, Clock};
+use crate::cluster::model::incidents::Incident;
 use crate::cluster::model::load::Load;
 use crate::cluster::model::window::Window;
 use crate::render::vnode::{VNode, decimal, length};
+use raft_core::id::NodeId;
 use raft_core::telemetry::history::Latency;
 use raft_core::time::Instant;
 
-/// The maximum number of elections marked. More would merge into a block.
+/// The maximum number of incidents marked. More would merge into a block.
 const MARKERS_MAX: usize = 100;
 
 /// The width and height of the coordinate system in which lines are drawn.
@@ -25,8 +26,12 @@ pub struct Charts<'a> {
     pub series: &'a [Load],
     /// The load in the last second.
     pub latest: Option<&'a Load>,
-    /// The elections to mark.
-    pub elections: &'a [Election],
+    /// The incidents to mark.
+    pub incidents: &'a [Incident],
+    /// The node whose load this is, unless it is the cluster's.
+    pub node: Option<NodeId>,
+    /// A replay's cursor. Without a pointer, the figures are those at this time.
+    pub cursor: Option<Instant>,
     /// The pointer's position on the time axis, from 0 to 1.
     pub pointer: Option<f64>,
 }
@@ -34,16 +39,20 @@ pub struct Charts<'a> {
 #[derive(Clone, Copy)]
 enum Metric {
     Count(fn(&Load) -> f64),
+    Reads,
     Latency(fn(&Load) -> Option<Latency>),
     Size,
 }
+
+/// The chart of the slowest disk, whose title names the node.
+const FSYNC: &str = "Fsync latency";
 
 const METRICS: [(&str, Metric); 6] = [
     ("Writes per second", Metric::Count(|load| load.writes)),
     ("Commit latency", Metric::Latency(|load| load.commit)),
     ("Keys", Metric::Count(|load| load.keys as f64)),
-    ("Reads per second", Metric::Count(|load| load.reads)),
-    ("Fsync latency", Metric::Latency(|load| load.fsync)),
+    ("Reads per second", Metric::Reads),
+    (FSYNC, Metric::Latency(|load| load.fsync)),
     ("Size", Metric::Size),
 ];
 
@@ -53,6 +62,11 @@ impl Metric {
         match self {
             _ if load.samples == 0 => [None, None],
             Self::Count(count) => [Some(count(load)), None],
+            // A lower bound gets the thin line, and one of zero says nothing.
+            Self::Reads if load.missing.is_some() => {
+                [None, Some(load.reads).filter(|it| *it > 0.0)]
+            }
+            Self::Reads => [Some(load.reads), None],
             Self::Latency(latency) => latency(load).map_or([None, None], |latency| {
                 [latency.p50_us, latency.p99_us].map(|us| Some(us as f64 / 1_000.0))
             }),
@@ -66,7 +80,7 @@ impl Metric {
 
     fn format(self, value: f64) -> String {
         match self {
-            Self::Count(_) => format::number(value),
+            Self::Count(_) | Self::Reads => format::number(value),
             Self::Latency(_) => format::number(value) + " ms",
             Self::Size => format::bytes(value),
         }
@@ -90,6 +104,9 @@ impl Metric {
         };
         let [primary, secondary] = self.values(load).map(figure);
         match (self, load.quota_bytes) {
+            (Self::Reads, _) if let Some(node) = load.missing.filter(|_| load.samples > 0) => {
+                vec![VNode::new("span").text(format!("without node {node}")), secondary]
+            }
             (Self::Latency(latency), _) if latency(load).is_none() => vec![primary],
             (Self::Latency(_), _) => {
                 let legend = |name| VNode::of("span", name).text(name);
@@ -112,11 +129,18 @@ impl Charts<'_> {
     }
 
     fn chart(&self, title: &'static str, metric: Metric) -> VNode {
-        let hovered = self.pointer.and_then(|fraction| {
-            let at = self.window.time_at(fraction);
-            self.series.iter().min_by_key(|load| load.at.0.abs_diff(at.0))
-        });
-        let readout = metric.readout(&hovered.or(self.latest).copied().unwrap_or_default());
+        let marked_at = self.pointer.map(|fraction| self.window.time_at(fraction)).or(self.cursor);
+        let hovered =
+            marked_at.and_then(|at| self.series.iter().min_by_key(|load| load.at.0.abs_diff(at.0)));
+        let load = hovered.or(self.latest).copied().unwrap_or_default();
+        let readout = metric.readout(&load);
+        let title = match self.node {
+            Some(node) => format!("{title}, node {node}"),
+            None if title == FSYNC && load.fsync.is_some() => {
+                format!("{title}, node {}", load.slowest_disk)
+            }
+            None => title.to_owned(),
+        };
         let values = self.series.iter().flat_map(|load| metric.values(load)).flatten();
         let peak = values.fold(0.0, f64::max);
         let top = metric.axis_top(peak);
@@ -135,7 +159,7 @@ impl Charts<'_> {
             .child(axis::draw(self.window, self.clock))
             .child(VNode::new("text").set("y", "-4").text(metric.format(top)))
             .child(lines)
-            .child(self.election_markers())
+            .child(self.incident_markers())
             .child(note);
         let caption = VNode::new("figcaption").child(VNode::new("h2").text(title));
         VNode::of("figure", "card chart")
@@ -159,12 +183,12 @@ impl Charts<'_> {
         [area, VNode::of("path", class).set("d", line)]
     }
 
-    fn election_markers(&self) -> VNode {
-        let visible = self.elections.iter().rev().filter(|it| self.window.contains(it.at));
-        VNode::new("g").children(visible.take(MARKERS_MAX).enumerate().map(|(age, election)| {
-            let is_labelled = age == 0 && self.pointer.is_none();
-            let label = is_labelled.then(|| format!("election, term {}", election.term));
-            self.marker("election-line", election.at, label.unwrap_or_default())
+    fn incident_markers(&self) -> VNode {
+        let visible = self.incidents.iter().rev().filter(|it| self.window.contains(it.at));
+        VNode::new("g").children(visible.take(MARKERS_MAX).enumerate().map(|(age, incident)| {
+            let is_labelled = age == 0 && self.pointer.is_none() && self.cursor.is_none();
+            let label = if is_labelled { incident.kind.name() } else { "" };
+            self.marker("incident-line", incident.at, label.to_owned())
         }))
     }
 

@@ -1,8 +1,8 @@
-//! The summaries of elections, and the list of events.
+//! The summaries of incidents, and the list of events.
 
-use crate::cluster::model::elections::Election;
 use crate::cluster::model::events::ClusterEvent;
 use crate::cluster::model::format::{self, Clock};
+use crate::cluster::model::incidents::{Incident, Kind};
 use crate::cluster::model::replay::Past;
 use crate::render::vnode::VNode;
 use raft_core::time::Instant;
@@ -10,43 +10,43 @@ use raft_core::time::Instant;
 /// The maximum number of rows in a list.
 const ROWS_MAX: usize = 200;
 
-/// The summary of the latest election. `now` is `None` in a recording.
-pub fn latest_election(past: &Past, clock: Clock, now: Option<Instant>) -> Vec<VNode> {
+/// The summary of the latest incident. `now` is `None` in a recording.
+pub fn latest_incident(past: &Past, clock: Clock, now: Option<Instant>) -> Vec<VNode> {
     let heading = |title: &str, note: String| {
         let note = VNode::of("span", "muted").text(note);
         VNode::of("div", "row").child(VNode::new("h2").text(title)).child(note)
     };
-    let Some(election) = past.elections.last() else {
+    let Some(incident) = past.incidents.last() else {
         let text = past.events.first().map_or("No history is available.".to_owned(), |first| {
             format!("None since {}, when the history begins.", clock.date_time(first.at))
         });
         return vec![heading("Last failover", String::new()), VNode::new("p").text(text)];
     };
-    let mut when = clock.date_time(election.at);
+    let mut when = clock.date_time(incident.at);
     if let Some(now) = now {
-        when += &format!(" · {} ago", format::duration(now - election.at));
+        when += &format!(" · {} ago", format::duration(now - incident.at));
     }
-    let is_failover = election.old_leader.is_some();
-    let pause = pause(election).or((!is_failover).then(|| "No failover since then".to_owned()));
-    let replay = VNode::button(format!("replay:{}", past.elections.len() - 1)).class("primary");
+    let is_first = incident.kind == Kind::Election;
+    let pause = pause(incident).or(is_first.then(|| "No failover since then".to_owned()));
+    let replay = VNode::button(format!("replay:{}", past.incidents.len() - 1)).class("primary");
     vec![
-        heading(if is_failover { "Last failover" } else { "Last election" }, when),
-        VNode::of("p", "election-title").text(election.title()),
-        VNode::new("p").text(&election.reason),
+        heading(&format!("Last {}", incident.kind.name()), when),
+        VNode::of("p", "incident-title").text(&incident.title),
+        VNode::new("p").text(&incident.reason),
         VNode::of("div", "row")
             .child(VNode::new("b").text(pause.unwrap_or_default()))
             .child(replay.text("Replay")),
     ]
 }
 
-/// The elections, newest first. Each starts a replay.
-pub fn elections(elections: &[Election], clock: Clock) -> Vec<VNode> {
-    let rows = elections.iter().enumerate().rev().take(ROWS_MAX).map(|(index, election)| {
-        let pause = pause(election).map(|text| format!(" {text}.")).unwrap_or_default();
+/// The incidents, newest first. Each starts a replay.
+pub fn incidents(incidents: &[Incident], clock: Clock) -> Vec<VNode> {
+    let rows = incidents.iter().enumerate().rev().take(ROWS_MAX).map(|(index, incident)| {
+        let pause = pause(incident).map(|text| format!(" {text}.")).unwrap_or_default();
         let button = VNode::button(format!("replay:{index}"))
-            .child(VNode::of("span", "muted").text(clock.date_time(election.at)))
-            .child(VNode::new("b").text(election.title()))
-            .child(VNode::new("span").text(format!("{}{pause}", election.reason)));
+            .child(VNode::of("span", "muted").text(clock.date_time(incident.at)))
+            .child(VNode::new("b").text(&incident.title))
+            .child(VNode::new("span").text(format!("{}{pause}", incident.reason)));
         VNode::new("li").key(index as u64).child(button)
     });
     rows.collect()
@@ -57,7 +57,7 @@ pub fn events(events: &[ClusterEvent], position: Option<usize>, clock: Clock) ->
     let end = position.map_or(usize::MAX, |position| position + ROWS_MAX / 2).min(events.len());
     let rows = (end.saturating_sub(ROWS_MAX)..end).map(|index| {
         let event = &events[index];
-        let time = format!("{}.{:03}", clock.date_time(event.at), event.at.0 / 1_000 % 1_000);
+        let time = format!("{}.{:03}", clock.day_and_second(event.at), event.at.0 / 1_000 % 1_000);
         let mut text = event.text();
         if event.count > 1 {
             let count = format::integer(event.count);
@@ -74,6 +74,6 @@ pub fn events(events: &[ClusterEvent], position: Option<usize>, clock: Clock) ->
     rows.collect()
 }
 
-fn pause(election: &Election) -> Option<String> {
-    election.pause.map(|pause| format!("Writes paused for {}", format::duration(pause)))
+fn pause(incident: &Incident) -> Option<String> {
+    incident.pause.map(|pause| format!("Writes paused for {}", format::duration(pause)))
 }

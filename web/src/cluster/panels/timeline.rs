@@ -75,8 +75,8 @@ fn labels(change: &RoleChange) -> [String; 2] {
 
 /// A bar above the lanes that spans the latest pause of the writes, if it is wide enough to see.
 fn pause(replay: &Replay) -> VNode {
-    let bar = replay.past.elections.iter().rev().find_map(|election| {
-        let (end, pause) = (election.ended_at, election.pause?);
+    let bar = replay.past.incidents.iter().rev().find_map(|incident| {
+        let (end, pause) = (incident.ended_at, incident.pause?);
         let [left, right] = [end - pause, end].map(|at| replay.window.fraction(at));
         (right - left > 0.1).then(|| {
             let text = VNode::new("text").set("x", percent(left.midpoint(right))).set("y", "-7");

@@ -2,13 +2,13 @@
 
 use super::errors;
 use super::framing::{Encoded, EncodedBody, Outgoing};
-use crate::api::Api;
+use crate::api::{Api, relay};
 use crate::budget::{Charge, turns};
 use crate::inbox::{CallContext, Format};
 use crate::net::presence::Presence;
 use axum::http::HeaderMap;
 use futures_util::stream;
-use raft_client::{Client, ClientError, ConnectOptions, Login};
+use raft_client::{Client, ClientError};
 use raft_core::error::Error;
 use raft_core::fair::Purpose;
 use raft_core::id::{NodeId, Revision};
@@ -176,9 +176,7 @@ impl Backend {
         members.sort_by_key(|member| Some(member.id) != status.leader);
         let addresses = members.into_iter().map(|member| member.address).collect();
         let client = Client::new(addresses, inbox.timing().request_timeout);
-        // Without a log-in, the leader would take this node's certificate for the caller's.
-        let login = Some(Login::with_token(self.api.auth.token_for(&self.context.caller).await?));
-        let options = ConnectOptions { login, ..self.api.node.tls.connect_options() };
+        let options = relay::as_caller(&self.api, &self.context.caller).await?;
         match client.with_options(options).request(request).await {
             Ok(reply) => Ok(reply),
             Err(ClientError::Api(error)) => Err(error),

@@ -1,0 +1,239 @@
+use super::*;
+use crate::id::{Incarnation, Index, Term};
+use crate::raft::disk::DiskHealth;
+use crate::raft::event::RoleName;
+use crate::raft::membership::{Configuration, Member};
+use crate::raft::readiness::NotReady;
+use crate::request::{FollowerStatus, Status, StoreStatus};
+use crate::store::backups::{BackupRecord, Backups};
+use crate::telemetry::bundle::{
+    CertificateStatus, ClockOffset, Diagnostics, NodeReport, NodeSettings, PeerStatus,
+};
+use crate::telemetry::history::Latency;
+use std::time::Duration;
+
+const DAY_US: u64 = 86_400_000_000;
+const NOW: UnixTime = UnixTime(9 * DAY_US);
+
+fn backup_of_age(minutes: u64) -> Option<BackupRecord> {
+    let time = NOW - Duration::from_mins(minutes);
+    Some(BackupRecord { index: Index(9), revision: Default::default(), time, is_continuous: true })
+}
+
+/// The report of a healthy node with TLS, in a cluster of `size` voters.
+fn healthy(id: u64, size: u64) -> NodeReport {
+    let member =
+        |id| Member { id: NodeId(id), address: format!("db{id}:1"), incarnation: Incarnation(id) };
+    let follower =
+        |id| FollowerStatus { node: NodeId(id), match_index: Index(9), last_contact_ms: Some(10) };
+    let status = Status {
+        node: NodeId(id),
+        role: if id == 1 { RoleName::Leader } else { RoleName::Follower },
+        term: Term(1),
+        leader: Some(NodeId(1)),
+        last_index: Index(9),
+        durable_index: Index(9),
+        commit_index: Index(9),
+        applied_index: Index(9),
+        snapshot_index: Index(0),
+        keys: 1,
+        store: StoreStatus { used_bytes: 80, quota_bytes: Some(100), ..StoreStatus::default() },
+        disk: DiskHealth::Healthy,
+        configuration: Configuration::initial(&(1..=size).map(member).collect::<Vec<_>>()),
+        followers: (2..=size).filter(|_| id == 1).map(follower).collect(),
+        configuration_index: Index(1),
+        not_ready: Vec::new(),
+        state_check: Default::default(),
+        alarms: Vec::new(),
+        backups: Backups { single: None, continuous: backup_of_age(1) },
+        txn_limits: Default::default(),
+        first_cluster: Default::default(),
+        wall_time_lead_seconds: 0,
+        resources: Default::default(),
+    };
+    let (name, expires_at) = ("node".to_owned(), UnixTime(90 * DAY_US));
+    let diagnostics = Diagnostics {
+        settings: NodeSettings {
+            has_tls: true,
+            election_timeout_ms: 300,
+            heartbeat_interval_ms: 50,
+            ..NodeSettings::default()
+        },
+        peers: vec![PeerStatus { node: NodeId(id % 2 + 1), is_up: true, round_trip_us: Some(900) }],
+        certificates: vec![CertificateStatus { name, expires_at, is_due_for_renewal: false }],
+        ..Diagnostics::default()
+    };
+    NodeReport {
+        node: NodeId(id),
+        status: Some(status),
+        diagnostics: Some(diagnostics),
+        clock: Some(ClockOffset::default()),
+        ..NodeReport::default()
+    }
+}
+
+fn fsyncs(count: u64, p50_ms: u64, p99_ms: u64) -> Option<Latency> {
+    Some(Latency { count, p50_us: p50_ms * 1_000, p99_us: p99_ms * 1_000 })
+}
+
+fn cluster(size: u64) -> Vec<NodeReport> {
+    (1..=size).map(|id| healthy(id, size)).collect()
+}
+
+/// Repeats the reports until the verdict is settled, as `raft-cli` does. Returns the verdict and
+/// the number of repeats. A node without a status is unreachable, or has refused with its error.
+fn judge(nodes: &[NodeReport]) -> (Health, usize) {
+    let mut observer = Observer::default();
+    for repeats in 0..100 {
+        for NodeReport { node, error, status, diagnostics, clock, .. } in nodes.iter().cloned() {
+            observer.set_diagnostics(node, diagnostics.zip(clock));
+            let failure = error.map_or(Failure::Unreachable(String::new()), Failure::Refused);
+            match status {
+                Some(status) => observer.add(status),
+                None => observer.disconnect(node, Some(failure)),
+            }
+        }
+        let state = observer.state().unwrap();
+        if state.is_settled {
+            return (Health::of(&state, NOW).unwrap(), repeats);
+        }
+        observer.advance(Duration::from_millis(100));
+    }
+    panic!("the verdict does not settle");
+}
+
+fn names(health: &Health) -> String {
+    let problems = health.checks.iter().filter(|(_, finding)| finding.level != Level::Ok);
+    let names = problems.map(|(check, it)| format!("{:?} {check}", it.level).to_lowercase());
+    names.collect::<Vec<_>>().join(", ")
+}
+
+/// The checks that do not pass after `change` is made to node 1 of `size`.
+fn problems(size: u64, change: impl FnOnce(&mut NodeReport)) -> String {
+    let mut nodes = cluster(size);
+    change(&mut nodes[0]);
+    names(&judge(&nodes).0)
+}
+
+/// The verdict when node 2 of `size` does not report, and was last heard by its leader `ms` ago.
+fn without_node_2(size: u64, error: Option<&str>, ms: u64) -> Health {
+    let mut nodes = cluster(size);
+    nodes[0].status.as_mut().unwrap().followers[0].last_contact_ms = Some(ms);
+    nodes[1] = NodeReport { node: NodeId(2), error: error.map(Into::into), ..Default::default() };
+    judge(&nodes).0
+}
+
+#[test]
+fn healthy_cluster_is_judged_at_once() {
+    let (health, repeats) = judge(&cluster(3));
+    assert_eq!((health.level, &*health.title, repeats), (Level::Ok, "Healthy", 0));
+    assert_eq!(health.detail, "Node 1 is the leader of term 1. The cluster can lose 1 node.");
+    let (single, _) = judge(&cluster(1));
+    assert_eq!((single.level, &*names(&single)), (Level::Ok, "advice quorum"));
+}
+
+#[test]
+fn lost_voter_fails_only_if_it_was_the_last_spare() {
+    assert_eq!(names(&without_node_2(3, None, 400)), "fail quorum, warn nodes");
+    assert_eq!(names(&without_node_2(5, None, 400)), "warn quorum, warn nodes");
+    assert_eq!(without_node_2(5, None, 400).title, "Degraded: can lose 1 more node");
+}
+
+#[test]
+fn member_that_only_its_leader_hears_is_unknown() {
+    for error in [None, Some("overloaded")] {
+        let health = without_node_2(3, error, 10);
+        assert_eq!((health.level, &*health.title), (Level::Unknown, "Health unknown"));
+        assert!(health.detail.starts_with("Node 2 is not reporting"), "{health:?}");
+        let (_, disk) = health.checks.iter().find(|(name, _)| *name == "disk").unwrap();
+        assert!(disk.found.ends_with("(without node 2)"), "{disk:?}");
+    }
+    assert_eq!(problems(3, |it| it.diagnostics = None), "unknown nodes");
+}
+
+#[test]
+fn verdict_has_the_level_of_the_worst_check_and_names_the_node() {
+    let mut nodes = cluster(5);
+    nodes[2].diagnostics.as_mut().unwrap().recent.fsync = fsyncs(9, 450, 450);
+    nodes[0].status.as_mut().unwrap().store.used_bytes = 81;
+    let (health, _) = judge(&nodes);
+    assert_eq!((health.level, &*health.title), (Level::Fail, "Slow disk on node 3"));
+    assert!(health.detail.contains("The store uses 81 %"), "{health:?}");
+}
+
+#[test]
+fn voter_that_is_not_ready_takes_the_margin_but_not_the_quorum() {
+    let mut nodes = cluster(3);
+    for node in &mut nodes[1..] {
+        node.status.as_mut().unwrap().not_ready = vec![NotReady::CatchingUp];
+    }
+    assert_eq!(names(&judge(&nodes).0), "fail quorum, warn nodes");
+}
+
+#[test]
+fn follower_that_its_leader_does_not_hear_is_cut_off() {
+    let silence = |it: &mut NodeReport| {
+        it.status.as_mut().unwrap().followers[0].last_contact_ms = Some(9_000);
+    };
+    assert_eq!(problems(3, silence), "fail quorum, warn nodes");
+}
+
+#[test]
+fn each_problem_is_found_by_its_own_check() {
+    let status = |change: fn(&mut Status)| problems(3, |it| change(it.status.as_mut().unwrap()));
+    assert_eq!(status(|it| it.store.used_bytes = 81), "warn quota");
+    assert_eq!(status(|it| it.store.used_bytes = 100), "critical quota");
+    assert_eq!(status(|it| it.store.history_cut_to_seconds = Some(9)), "warn history");
+    assert_eq!(status(|it| it.applied_index = Index(8)), "fail quorum, fail nodes");
+    assert_eq!(status(|it| it.wall_time_lead_seconds = 99), "warn clocks");
+    assert_eq!(status(|it| it.disk = DiskHealth::Hung), "fail quorum, fail disk");
+    assert_eq!(status(|it| it.last_index = Index(10)), "critical quorum");
+    assert_eq!(status(|it| it.resources.connections = 1), "warn connections");
+
+    let node =
+        |change: fn(&mut Diagnostics)| problems(3, |it| change(it.diagnostics.as_mut().unwrap()));
+    assert_eq!(node(|it| it.recent.fsync = fsyncs(9, 2, 200)), "warn disk");
+    assert_eq!(node(|it| it.recent.fsync = fsyncs(9, 400, 400)), "fail disk");
+    assert_eq!(node(|it| it.recent.fsync = fsyncs(1, 400, 400)), "");
+    assert_eq!(node(|it| it.recent.failovers = (1..=5).map(Term).collect()), "");
+    assert_eq!(node(|it| it.recent.failovers = (1..=6).map(Term).collect()), "warn elections");
+    assert_eq!(node(|it| it.peers[0].is_up = false), "warn network");
+    assert_eq!(node(|it| it.peers[0].round_trip_us = Some(80_000)), "warn network");
+    assert_eq!(node(|it| it.peers[0].round_trip_us = Some(200_000)), "fail network");
+    assert_eq!(node(|it| it.settings.heartbeat_interval_ms = 200), "fail timeouts");
+    assert_eq!(node(|it| it.settings.version = "9".to_owned()), "warn versions");
+    assert_eq!(node(|it| it.certificates[0].is_due_for_renewal = true), "warn certificates");
+    assert_eq!(node(|it| it.now = UnixTime(91 * DAY_US)), "fail certificates");
+    assert_eq!(node(|it| it.settings.has_tls = false), "fail ports");
+    assert_eq!(node(|it| (it.settings.has_tls, it.settings.is_loopback_only) = (false, true)), "");
+    assert_eq!(node(|it| it.settings.allow_anonymous = true), "fail ports");
+    assert_eq!(node(|it| (it.settings.allow_anonymous, it.is_auth_enabled) = (true, true)), "");
+}
+
+#[test]
+fn single_backups_excuse_only_an_archiver_that_is_long_gone() {
+    const WEEK: u64 = 7 * 24 * 60;
+    for (single, continuous, expected) in [
+        (None, None, "advice backup"),
+        (Some(600), None, ""),
+        (Some(WEEK), None, "advice backup"),
+        (Some(WEEK), Some(2), ""),
+        (Some(1), Some(6), "warn backup"),
+        (Some(1), Some(WEEK), ""),
+    ] {
+        let [single, continuous] = [single, continuous].map(|age| age.and_then(backup_of_age));
+        let change = |it: &mut NodeReport| {
+            it.status.as_mut().unwrap().backups = Backups { single, continuous };
+        };
+        assert_eq!(problems(3, change), expected);
+    }
+}
+
+#[test]
+fn slow_response_is_not_taken_for_clock_skew() {
+    let offset = |error_us| {
+        problems(3, |it| it.clock = Some(ClockOffset { ahead_us: -3_000_000, error_us }))
+    };
+    assert_eq!(offset(1_000), "warn clocks");
+    assert_eq!(offset(2_500_000), "");
+}

@@ -1,0 +1,303 @@
+//! Connects to every node of a cluster, for the commands that ask each node about itself.
+//!
+//! A member that does not respond at its own address is reached through the nodes that do, so one
+//! forwarded port gives the same result as direct access. None of this needs a quorum.
+
+use super::error::CliError;
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use raft_client::{ClientError, ConnectOptions, Monitor};
+use raft_core::error::Error;
+use raft_core::health::{Failure, Health, Level, NODES_MAX, Observer};
+use raft_core::id::{ClusterId, NodeId};
+use raft_core::raft::event::RoleName;
+use raft_core::request::Status;
+use raft_core::telemetry::bundle::{ClockOffset, Diagnostics};
+use raft_net::clock::wall_time;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Timeout per node. A healthy node responds within milliseconds.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The head start of a direct connection over a relayed one, as in RFC 8305 §5.
+const RELAY_DELAY: Duration = Duration::from_millis(250);
+
+/// The pause between two looks at a cluster whose health is not settled.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The members, and any other node that has responded, sorted by ID.
+pub(super) struct Survey {
+    pub(super) nodes: Vec<Node>,
+}
+
+pub(super) struct Node {
+    /// If no node has responded, the 1-based position in the address list.
+    pub(super) id: NodeId,
+    pub(super) address: String,
+    pub(super) result: Result<Contact, ClientError>,
+}
+
+/// A node that has responded.
+pub(super) struct Contact {
+    pub(super) monitor: Monitor,
+    pub(super) status: Status,
+    /// Set by [`Survey::judge`].
+    pub(super) diagnostics: Option<(Diagnostics, ClockOffset)>,
+}
+
+/// One way to reach a node.
+enum Route {
+    /// An address of `--cluster`, with its 1-based position.
+    Listed(NodeId),
+    /// A member's own address.
+    Direct(NodeId),
+    /// The address of a node that relays to this member.
+    Relayed(NodeId),
+}
+
+impl Survey {
+    /// Connects to `addresses`, and to all members that those nodes know. Fails if the listed nodes
+    /// belong to different clusters, or if all refuse the credentials.
+    pub(super) async fn open(
+        addresses: &[String],
+        options: &ConnectOptions,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let attempt = |route, address| attempt(route, address, options, timeout.min(NODE_TIMEOUT));
+        let listed = (1..).map(NodeId).map(Route::Listed).zip(addresses.iter().cloned());
+        let mut attempts: FuturesUnordered<_> = listed.map(|(it, at)| attempt(it, at)).collect();
+        let mut search = Search::default();
+        let mut listed_left = addresses.len();
+        while let Some((route, address, result)) = attempts.next().await {
+            listed_left -= usize::from(matches!(route, Route::Listed(_)));
+            let further = search.add(&route, address, result)?;
+            let is_new = |(route, address): &(Route, String)| {
+                matches!(route, Route::Relayed(_)) || !addresses.contains(address)
+            };
+            attempts.extend(further.into_iter().filter(is_new).map(|(it, at)| attempt(it, at)));
+            if listed_left == 0 && search.members.keys().all(|id| search.found.contains_key(id)) {
+                break;
+            }
+        }
+        search.finish()
+    }
+
+    /// The connections to the nodes that have responded.
+    fn contacts(&self) -> impl Iterator<Item = &Contact> {
+        self.nodes.iter().filter_map(|node| node.result.as_ref().ok())
+    }
+
+    /// The leader. If several nodes claim to be, the one with the highest term.
+    pub(super) fn leader(&self) -> Option<&Status> {
+        let statuses = self.contacts().map(|contact| &contact.status);
+        statuses.filter(|status| status.role == RoleName::Leader).max_by_key(|status| status.term)
+    }
+
+    /// The most up-to-date status: the leader's, or else the one with the highest commit index.
+    pub(super) fn most_recent(&self) -> Option<&Status> {
+        most_recent(self.contacts())
+    }
+
+    /// The nodes that have not responded.
+    pub(super) fn down(&self) -> Vec<NodeId> {
+        self.nodes.iter().filter(|node| node.result.is_err()).map(|node| node.id).collect()
+    }
+
+    /// How many entries a node's log lags behind the most up-to-date node.
+    pub(super) fn lag(&self, id: NodeId) -> Option<u64> {
+        let last = self.contacts().find(|it| it.status.node == id)?.status.last_index;
+        Some(self.most_recent()?.last_index.0.saturating_sub(last.0))
+    }
+
+    /// Fails if no node has responded. Prefers a rejection to a network error.
+    pub(super) fn require_response(&self) -> Result<(), CliError> {
+        let failures = self.nodes.iter().filter_map(|node| node.result.as_ref().err());
+        let failure = failures.max_by_key(|failure| matches!(failure, ClientError::Api(_)));
+        let failure = failure.filter(|_| self.contacts().next().is_none());
+        failure.map_or(Ok(()), |failure| Err(failure.clone().into()))
+    }
+
+    /// Judges the cluster's health. One look cannot tell an election or a commit that is under way
+    /// from one that is stuck, so it may watch the nodes for up to `timeout`.
+    pub(super) async fn judge(&mut self, timeout: Duration) -> Health {
+        let contacts = self.nodes.iter_mut().filter_map(|node| node.result.as_mut().ok());
+        join_all(contacts.map(Contact::diagnose)).await;
+        let (mut observer, start) = (Observer::default(), Instant::now());
+        loop {
+            let observed_at = Instant::now();
+            self.nodes.iter().for_each(|node| node.report_to(&mut observer));
+            let is_late = observed_at - start >= timeout;
+            if is_late {
+                observer.finish();
+            }
+            let state = observer.state();
+            let Some(health) = state.as_ref().and_then(|it| Health::of(it, wall_time())) else {
+                return Health::unknown("Health unknown", "No member of a cluster has responded.");
+            };
+            if is_late || health.level == Level::Critical || state.is_some_and(|it| it.is_settled) {
+                return health;
+            }
+            sleep(POLL_INTERVAL).await;
+            join_all(self.nodes.iter_mut().map(Node::refresh)).await;
+            observer.advance(observed_at.elapsed());
+        }
+    }
+}
+
+impl Node {
+    fn report_to(&self, observer: &mut Observer) {
+        match &self.result {
+            Ok(Contact { status, diagnostics, .. }) => {
+                observer.add(status.clone());
+                observer.set_diagnostics(self.id, diagnostics.clone());
+            }
+            Err(error @ ClientError::Api(_)) => {
+                observer.disconnect(self.id, Some(Failure::Refused(error.code().to_owned())));
+            }
+            Err(error) => observer.disconnect(self.id, Some(Failure::Unreachable(error.reason()))),
+        }
+    }
+
+    async fn refresh(&mut self) {
+        let Ok(contact) = &mut self.result else { return };
+        match contact.monitor.status().await {
+            Ok(status) => {
+                contact.status = status;
+                contact.diagnose().await;
+            }
+            Err(error) => self.result = Err(error),
+        }
+    }
+}
+
+impl Contact {
+    async fn diagnose(&mut self) {
+        self.diagnostics = self.monitor.diagnostics().await.ok();
+    }
+}
+
+async fn attempt(
+    route: Route,
+    address: String,
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> (Route, String, Result<Contact, ClientError>) {
+    let relay_to = if let Route::Relayed(to) = route { Some(to) } else { None };
+    if relay_to.is_some() {
+        sleep(RELAY_DELAY).await;
+    }
+    let contact = async {
+        let mut monitor = Monitor::open(&address, relay_to, options, timeout).await?;
+        Ok(Contact { status: monitor.status().await?, monitor, diagnostics: None })
+    };
+    let result = contact.await;
+    (route, address, result)
+}
+
+fn most_recent<'a>(contacts: impl Iterator<Item = &'a Contact>) -> Option<&'a Status> {
+    contacts.map(|contact| &contact.status).max_by_key(|status| {
+        ((status.role == RoleName::Leader).then_some(status.term), status.commit_index, status.term)
+    })
+}
+
+/// What the attempts have found so far.
+#[derive(Default)]
+struct Search {
+    cluster: Option<ClusterId>,
+    /// The client address of every member that any node has named.
+    members: BTreeMap<NodeId, String>,
+    /// The nodes that have responded, each with its address.
+    found: BTreeMap<NodeId, (String, Contact)>,
+    /// The failures of the listed addresses.
+    listed: Vec<Node>,
+    /// The most telling failure of each member.
+    failures: BTreeMap<NodeId, ClientError>,
+}
+
+impl Search {
+    /// Takes the result of an attempt, and returns the routes that it has revealed.
+    fn add(
+        &mut self,
+        route: &Route,
+        address: String,
+        mut result: Result<Contact, ClientError>,
+    ) -> Result<Vec<(Route, String)>, ClientError> {
+        if let Ok(Contact { monitor, .. }) = &result {
+            let have = monitor.welcome.cluster;
+            let want = *self.cluster.get_or_insert(have);
+            if have != want {
+                let mismatch = ClientError::Api(Error::ClusterMismatch { have, want });
+                if matches!(route, Route::Listed(_)) {
+                    return Err(mismatch);
+                }
+                // Behind a tunnel, a member's address can lead to another cluster.
+                result = Err(mismatch);
+            }
+        }
+        let contact = match (result, route) {
+            (Ok(contact), _) => contact,
+            (result @ Err(_), &Route::Listed(id)) => {
+                self.listed.push(Node { id, address, result });
+                return Ok(Vec::new());
+            }
+            (Err(error), &(Route::Direct(id) | Route::Relayed(id))) => {
+                // A relay is nearer to the member, and so knows better.
+                if matches!(route, Route::Relayed(_)) || !self.failures.contains_key(&id) {
+                    self.failures.insert(id, error);
+                }
+                return Ok(Vec::new());
+            }
+        };
+        let (id, is_relayed) = (contact.status.node, matches!(route, Route::Relayed(_)));
+        let mut further = Vec::new();
+        for (member, own) in contact.status.configuration.client_addresses().take(NODES_MAX) {
+            let is_missing = member != id && !self.found.contains_key(&member);
+            if self.members.len() < NODES_MAX && !self.members.contains_key(&member) {
+                self.members.insert(member, own.to_owned());
+                further.extend(is_missing.then(|| (Route::Direct(member), own.to_owned())));
+            }
+            if is_missing && !is_relayed && !self.found.contains_key(&id) {
+                further.push((Route::Relayed(member), address.clone()));
+            }
+        }
+        let address = self.members.get(&id).filter(|_| is_relayed).cloned().unwrap_or(address);
+        self.found.entry(id).or_insert((address, contact));
+        Ok(further)
+    }
+
+    fn finish(mut self) -> Result<Survey, ClientError> {
+        let reference = most_recent(self.found.values().map(|(_, contact)| contact));
+        let mut errors = self.listed.iter().filter_map(|node| node.result.as_ref().err());
+        let denial = errors.find(|it| matches!(it, ClientError::Api(Error::Auth { .. })));
+        if let Some(denial) = denial.filter(|_| reference.is_none()) {
+            return Err(denial.clone());
+        }
+        let has_members = reference.is_some_and(|it| !it.configuration.members.is_empty());
+        let members = reference.into_iter().flat_map(|it| it.configuration.client_addresses());
+        let mut nodes = Vec::new();
+        for (id, address) in members.filter(|(id, _)| !self.found.contains_key(id)) {
+            let listed = self.listed.iter().filter(|node| node.address == address);
+            let listed = listed.filter_map(|node| node.result.as_ref().err()).cloned();
+            let other_node = || ClientError::Unreachable {
+                address: address.to_owned(),
+                reason: "another node has its address".to_owned(),
+            };
+            let errors = listed.chain(self.failures.remove(&id));
+            let error = errors.max_by_key(|error| matches!(error, ClientError::Api(_)));
+            let result = Err(error.unwrap_or_else(other_node));
+            nodes.push(Node { id, address: address.to_owned(), result });
+        }
+        // A listed address that is not a member's may be an alias, and every member has been tried.
+        if !has_members {
+            nodes = self.listed;
+        }
+        let found = self.found.into_iter();
+        nodes.extend(found.map(|(id, (address, it))| Node { id, address, result: Ok(it) }));
+        nodes.sort_by_key(|node| (node.id, node.result.is_err()));
+        nodes.dedup_by_key(|node| node.id);
+        Ok(Survey { nodes })
+    }
+}

@@ -1,0 +1,230 @@
+//! Keeps the node's [history](crate::metrics::history) in the data directory.
+//!
+//! Each line of the file is a checksum and the JSON of what has changed in one second. When the
+//! file has grown too long, the whole history replaces it as one line.
+//!
+//! The store must not depend on this file. A damaged line is skipped, an error only costs history,
+//! and a thread of its own does the writing. Lines are not synced, because that would delay the
+//! log's fsyncs. They survive a crash of the process, but a power loss can take the last of them.
+
+use super::datadir::{FILE_MODE, create_private};
+use crate::background;
+use crate::metrics::history::SharedHistory;
+use crate::transport::LocalNode;
+use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
+use raft_net::clock::wall_time;
+use rustix::fs::OFlags;
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+use tracing::warn;
+
+const NAME: &str = "raft-kv.history";
+
+/// The length at which the file is rewritten. The whole history takes less than half of it.
+const BYTES_MAX: u64 = 4 << 20;
+
+/// With less free space than this, the file waits. The last bytes of a disk belong to the log.
+const FREE_BYTES_MIN: u64 = 4 * BYTES_MAX;
+
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a node that stops waits for the last line. Its disk may be hung.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The thread that writes the history.
+#[derive(Debug)]
+pub(crate) struct Recorder {
+    /// Takes whether the stop is clean.
+    stop: Sender<bool>,
+    /// Disconnects when the thread has ended.
+    ended: Receiver<()>,
+}
+
+impl Recorder {
+    /// Restores the history of `node` from its data directory `dir`, and starts to record it there.
+    /// On failure, logs a warning and returns `None`.
+    pub(crate) fn start(dir: &Path, node: Arc<LocalNode>) -> Option<Self> {
+        let path = dir.join(NAME);
+        let ((stop, stopped), (running, ended)) = (channel(), channel());
+        let started = HistoryFile::open(&path, &node.metrics.history).and_then(|file| {
+            background::spawn("history", move || {
+                let _running: Sender<()> = running;
+                record(file, &node, &stopped);
+            })
+        });
+        started.inspect_err(|error| warn_of(&path, error)).ok().map(|_| Self { stop, ended })
+    }
+
+    /// Writes the rest of the history and, if the stop `is_clean`, a record of it.
+    pub(crate) fn stop(self, is_clean: bool) {
+        let _ = self.stop.send(is_clean);
+        let _ = self.ended.recv_timeout(STOP_TIMEOUT);
+    }
+}
+
+fn record(mut file: HistoryFile, node: &LocalNode, stop: &Receiver<bool>) {
+    let (history, mut has_warned) = (&node.metrics.history, false);
+    loop {
+        let stop = stop.recv_timeout(WRITE_INTERVAL);
+        if stop == Ok(true) {
+            history.add_event(wall_time(), HistoryEvent::Stopped { is_clean: true });
+        }
+        let has_room = node.disk_free_bytes.borrow().is_none_or(|free| free >= FREE_BYTES_MIN);
+        if has_room
+            && let Err(error) = file.write(history)
+            && !std::mem::replace(&mut has_warned, true)
+        {
+            warn_of(&file.path, &error);
+        }
+        if stop != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
+    }
+}
+
+fn warn_of(path: &Path, error: &io::Error) {
+    warn!(
+        "cannot keep the history of events in {} ({error}); the store is not affected, but check \
+         or delete that file",
+        path.display()
+    );
+}
+
+#[derive(Debug)]
+struct HistoryFile {
+    path: PathBuf,
+    file: File,
+    /// How much of the history the file has.
+    cursor: Cursor,
+}
+
+impl HistoryFile {
+    /// Opens or creates the file, and restores `history` from its intact lines.
+    fn open(path: &Path, history: &SharedHistory) -> io::Result<Self> {
+        let file = open_for_appending(path)?;
+        // The file can exceed its limit by one line.
+        let lines = BufReader::new((&file).take(2 * BYTES_MAX)).split(b'\n');
+        let cursor = history.restore(lines.map_while(Result::ok).filter_map(|line| decode(&line)));
+        Ok(Self { path: path.to_owned(), file, cursor })
+    }
+
+    /// Appends what has changed. A line is written even if nothing has, to show that the node runs.
+    fn write(&mut self, history: &SharedHistory) -> io::Result<()> {
+        if self.file.metadata()?.len() >= BYTES_MAX {
+            return self.rewrite(history);
+        }
+        let update = history.since(Some(self.cursor));
+        self.file.write_all(&encode(&update))?;
+        self.cursor = update.cursor;
+        Ok(())
+    }
+
+    fn rewrite(&mut self, history: &SharedHistory) -> io::Result<()> {
+        // If the directory was moved, whatever is at its path now is not this node's.
+        let inode = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+        if inode(fs::symlink_metadata(&self.path)?) != inode(self.file.metadata()?) {
+            return Err(io::Error::other("the file was replaced"));
+        }
+        let (all, temporary) = (history.since(None), self.path.with_added_extension("tmp"));
+        let mut file = create_private(&temporary)?;
+        file.write_all(&encode(&all))?;
+        file.sync_all()?;
+        fs::rename(&temporary, &self.path)?;
+        (self.file, self.cursor) = (file, all.cursor);
+        Ok(())
+    }
+}
+
+fn open_for_appending(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    options.read(true).append(true).create(true).mode(FILE_MODE);
+    // Opening a FIFO would block.
+    let file =
+        options.custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits() as i32).open(path)?;
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("not a regular file")) }
+}
+
+/// The line break comes first, so that a torn line does not take the next one with it.
+fn encode(update: &NodeHistory) -> Vec<u8> {
+    let json = serde_json::to_string(update).expect("a history always encodes");
+    format!("\n{:08x} {json}", crc32fast::hash(json.as_bytes())).into_bytes()
+}
+
+fn decode(line: &[u8]) -> Option<NodeHistory> {
+    let (checksum, json) = str::from_utf8(line).ok()?.split_once(' ')?;
+    let is_intact = u32::from_str_radix(checksum, 16) == Ok(crc32fast::hash(json.as_bytes()));
+    serde_json::from_str(json).ok().filter(|_| is_intact)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft_core::id::NodeId;
+    use raft_core::telemetry::history::Sample;
+
+    const KILLED: HistoryEvent = HistoryEvent::Stopped { is_clean: false };
+
+    fn lost(node: u64) -> HistoryEvent {
+        HistoryEvent::PeerLost { node: NodeId(node) }
+    }
+
+    /// Runs a process that records `events`, one line each. Returns the events that it restored.
+    fn run(path: &Path, events: &[HistoryEvent]) -> Vec<HistoryEvent> {
+        let history = SharedHistory::default();
+        let mut file = HistoryFile::open(path, &history).unwrap();
+        let restored = history.since(None).events.into_iter().map(|it| it.event).collect();
+        for event in events {
+            history.add_event(wall_time(), event.clone());
+            file.write(&history).unwrap();
+        }
+        restored
+    }
+
+    #[test]
+    fn each_stop_is_recorded_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, clean) = (dir.path().join(NAME), HistoryEvent::Stopped { is_clean: true });
+        assert_eq!(run(&path, &[lost(1)]), []);
+        assert_eq!(run(&path, &[]), [lost(1), KILLED]);
+        run(&path, &[lost(2), clean.clone()]);
+        assert_eq!(run(&path, &[]), [lost(1), KILLED, lost(2), clean]);
+    }
+
+    #[test]
+    fn damage_to_any_byte_costs_at_most_two_lines() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, events) = (dir.path().join(NAME), [1, 2, 3, 4].map(lost));
+        run(&path, &events);
+        let intact = fs::read(&path).unwrap();
+        for position in 0..intact.len() {
+            let mut damaged = intact.clone();
+            damaged[position] ^= 1;
+            fs::write(&path, damaged).unwrap();
+            let mut restored = run(&path, &[]);
+            assert_eq!(restored.pop(), Some(KILLED));
+            assert!(restored.len() >= 2 && restored.iter().all(|it| events.contains(it)));
+            fs::write(&path, &intact[..position]).unwrap();
+            run(&path, &[lost(5)]);
+            assert!(run(&path, &[]).contains(&lost(5)), "after a cut at {position}");
+        }
+    }
+
+    #[test]
+    fn file_is_bounded_and_keeps_the_whole_history() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, history) = (dir.path().join(NAME), SharedHistory::default());
+        let mut file = HistoryFile::open(&path, &history).unwrap();
+        history.add_event(wall_time(), lost(1));
+        for _ in 0..600 {
+            (0..100).for_each(|_| history.add_second(Sample::default()));
+            file.write(&history).unwrap();
+            assert!(fs::metadata(&path).unwrap().len() < BYTES_MAX + (64 << 10));
+        }
+        assert_eq!(run(&path, &[]), [lost(1), KILLED]);
+    }
+}
