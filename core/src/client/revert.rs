@@ -4,6 +4,10 @@
 //! never overwrites a later change. Keys that are already as they were do not differ, so a revert
 //! that was interrupted can be made again.
 
+mod plan;
+
+pub use plan::{Progress, Revert, Skip, Summary};
+
 use crate::bytes::Bytes;
 use crate::id::{LeaseId, Revision};
 use crate::request::TxnLimits;
@@ -28,6 +32,37 @@ pub struct Difference {
     /// The revision and the stamp of the last change, if they are known.
     #[serde(skip)]
     pub last_change: Option<(Revision, Stamp)>,
+}
+
+/// What a revert does to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// The key was deleted, and is created again.
+    Create,
+    /// The key gets its old value and lease back.
+    Change,
+    /// The key did not exist, and is deleted.
+    Delete,
+}
+
+impl Action {
+    /// The action as a verb.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Change => "change",
+            Self::Delete => "delete",
+        }
+    }
+
+    /// What has happened to the key, as a participle.
+    pub fn cause(self) -> &'static str {
+        match self {
+            Self::Create => "deleted",
+            Self::Change => "changed",
+            Self::Delete => "created",
+        }
+    }
 }
 
 /// Collects the differences between two states. Its memory grows only with the keys that differ, or
@@ -82,14 +117,23 @@ impl Difference {
         Self { key, old, new: None, last_change: None }
     }
 
+    /// What undoes this difference.
+    pub fn action(&self) -> Action {
+        match (&self.old, &self.new) {
+            (None, _) => Action::Delete,
+            (_, None) => Action::Create,
+            _ => Action::Change,
+        }
+    }
+
     /// The lease that must still exist for the key to be put back.
-    pub fn needed_lease(&self) -> Option<LeaseId> {
+    fn needed_lease(&self) -> Option<LeaseId> {
         self.old.as_ref()?.lease
     }
 
     /// Whether a transaction that reverts only this key is within `limits`. Its condition makes it
     /// longer than the put that wrote the old value.
-    pub fn fits(&self, limits: TxnLimits) -> bool {
+    fn fits(&self, limits: TxnLimits) -> bool {
         self.revert().size() as u64 <= limits.bytes_max
     }
 
@@ -113,25 +157,20 @@ impl Difference {
 
 /// The transactions that revert `differences`, in order: as few as `limits` allow. Each has one
 /// operation per key, and fails as a whole if one of its keys has changed since the comparison.
-pub fn transactions(differences: &[Difference], limits: TxnLimits) -> Vec<Txn> {
-    let (mut txns, mut bytes) = (Vec::<Txn>::new(), 0);
-    for next in differences.iter().map(Difference::revert) {
-        bytes += next.size() as u64;
-        match txns.last_mut() {
-            Some(last)
-                if (last.success.len() as u64) < limits.operations_max
-                    && bytes <= limits.bytes_max =>
-            {
-                last.compare.extend(next.compare);
-                last.success.extend(next.success);
-            }
-            _ => {
-                bytes = next.size() as u64;
-                txns.push(next);
-            }
+fn transactions(differences: &[Difference], limits: TxnLimits) -> impl Iterator<Item = Txn> {
+    let mut singles = differences.iter().map(Difference::revert).peekable();
+    std::iter::from_fn(move || {
+        let mut txn = singles.next()?;
+        let mut bytes = txn.size() as u64;
+        while (txn.success.len() as u64) < limits.operations_max
+            && let Some(next) = singles.next_if(|it| bytes + it.size() as u64 <= limits.bytes_max)
+        {
+            bytes += next.size() as u64;
+            txn.compare.extend(next.compare);
+            txn.success.extend(next.success);
         }
-    }
-    txns
+        Some(txn)
+    })
 }
 
 #[cfg(test)]

@@ -11,6 +11,9 @@ use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// A revision whose time is this far in the future was made under a wrong clock.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
+
 /// A state in the past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -67,6 +70,14 @@ pub struct ChangePage {
     pub changes: Vec<StampedChange>,
     /// The `since` and the `skip` of the next page, if there is one.
     pub next: Option<(Revision, u64)>,
+}
+
+impl Moment {
+    /// Whether this is a time that may select too old a state. `replaced_at` is the time of the
+    /// revision after that state. If it is far ahead of `now`, it says nothing about their order.
+    pub fn is_unreliable(self, replaced_at: UnixTime, now: UnixTime) -> bool {
+        matches!(self, Self::Time(_)) && replaced_at - now > CLOCK_SKEW_MAX
+    }
 }
 
 impl ChangeQuery {

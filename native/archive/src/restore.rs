@@ -14,14 +14,10 @@ use raft_core::wal::Snapshot;
 use raft_net::clock::{format_time, wall_time};
 use std::ops::ControlFlow;
 use std::pin::pin;
-use std::time::Duration;
 use tokio::task::spawn_blocking;
 
 /// How many objects are read ahead. Each takes up to about 8 MiB.
 const READ_AHEAD: usize = 12;
-
-/// A revision whose time is this far in the future was made under a wrong clock.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// A state from an archive.
 #[derive(Debug)]
@@ -86,7 +82,7 @@ impl From<ArchiveError> for Failure {
 /// # Errors
 /// That revision was made under a clock that was far ahead, so it may be older than the time.
 pub fn check_clock(moment: Option<Moment>, replaced_at: UnixTime) -> Result<(), ArchiveError> {
-    if matches!(moment, Some(Moment::Time(_))) && replaced_at - wall_time() > CLOCK_SKEW_MAX {
+    if moment.is_some_and(|moment| moment.is_unreliable(replaced_at, wall_time())) {
         return Err(ErrorKind::NotRestorable.because(format!(
             "the next revision has the time {}, so a leader's clock was ahead, or this machine's \
              is behind; give a --revision instead",

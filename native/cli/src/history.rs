@@ -298,11 +298,7 @@ fn print_difference(
     keys_only: bool,
     output: &Output,
 ) -> io::Result<()> {
-    let change = match (&difference.old, &difference.new) {
-        (None, _) => "created",
-        (_, None) => "deleted",
-        _ => "changed",
-    };
+    let change = difference.action().cause();
     for item in difference.old.iter_mut().chain(&mut difference.new) {
         item.value.take_if(|_| keys_only);
     }

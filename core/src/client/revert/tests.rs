@@ -1,8 +1,11 @@
 use super::*;
 use crate::config::Limits;
+use crate::error::Error;
 use crate::id::Index;
+use crate::request::{Reply, Request};
 use crate::store::changes::{ChangeQuery, Moment};
 use crate::store::command::{Command, Condition, Outcome, Write};
+use crate::store::txn::TxnResult;
 use crate::store::{Budget, Store};
 use crate::time::ClusterTime;
 use rand_core::{Rng as _, SeedableRng as _};
@@ -61,8 +64,9 @@ fn history_and_two_states_give_the_same_transactions() {
         let (old, new) = old_and_new(&mut Pcg32::seed_from_u64(seed));
         let mut diff = Diff::of(old.items());
         new.items().for_each(|item| diff.add_current(item));
-        let expected = transactions(&from_history(&new, old.revision()), LIMITS);
-        assert_eq!(transactions(&diff.finish(), LIMITS), expected, "seed {seed}");
+        let expected = from_history(&new, old.revision());
+        let is_equal = transactions(&diff.finish(), LIMITS).eq(transactions(&expected, LIMITS));
+        assert!(is_equal, "seed {seed}");
     }
 }
 
@@ -72,7 +76,7 @@ fn an_interrupted_revert_can_be_repeated_and_respects_the_limits() {
         let (old, mut store) = old_and_new(&mut Pcg32::seed_from_u64(seed));
         let mut planned = usize::MAX;
         while let [first, rest @ ..] =
-            &transactions(&from_history(&store, old.revision()), LIMITS)[..]
+            &transactions(&from_history(&store, old.revision()), LIMITS).collect::<Vec<_>>()[..]
         {
             assert!(first.length() <= 4 && first.size() <= 24 && rest.len() < planned);
             assert!(succeeds(&mut store, first.clone()));
@@ -92,9 +96,90 @@ fn a_change_after_the_comparison_is_never_overwritten() {
         let (differences, compared) = (from_history(&store, old.revision()), store.revision());
         write_randomly(&mut store, &mut rng, 1);
         let later: Vec<_> = from_history(&store, compared);
-        let [txn] = transactions(&differences, unlimited).try_into().unwrap();
+        let [txn] = transactions(&differences, unlimited).collect::<Vec<_>>().try_into().unwrap();
         refused += u32::from(!succeeds(&mut store, txn));
         assert!(later.iter().all(|it| store.get(&it.key) == it.new), "seed {seed}");
     }
     assert!((1..200).contains(&refused));
+}
+
+/// Serves the requests of `revert` until it has none left, or stops.
+fn drive(revert: &mut Revert, store: &mut Store) -> Result<(), Error> {
+    while let Some(request) = revert.next_request() {
+        revert.on_response(match request {
+            Request::Read { read, .. } => {
+                Budget::unlimited(|budget| store.read(&read, &Limits::default(), budget))
+            }
+            Request::Write { write, .. } => {
+                store.apply(Index(1), ClusterTime(0), &Command::new(None, write)).1.map(|outcome| {
+                    let Outcome::Txn(outcome) = outcome else { panic!("unexpected {outcome:?}") };
+                    let (revision, succeeded) = (outcome.revision, outcome.path & 1 == 1);
+                    Reply::Txn(TxnResult { revision, succeeded, results: vec![], receipt: None })
+                })
+            }
+            _ => panic!("unexpected {request:?}"),
+        })?;
+    }
+    Ok(())
+}
+
+/// The previewed revert of a delete of `k0` to `k9`. The value of `k0` is too large, and `k7` to
+/// `k9` have the leases 7 to 9, of which 7 has ended.
+fn previewed() -> (Revert, Store) {
+    let mut store = Store::default();
+    for index in 0..10 {
+        let lease = (index >= 7).then_some(LeaseId(index));
+        apply(&mut store, Write::Grant { id: lease, ttl: 60 });
+        let value = "v".repeat(if index == 0 { 21 } else { 1 });
+        let put = Put { lease, ..Put::new(format!("k{index}").into(), value.into()) };
+        succeeds(&mut store, Condition::Any.put(put));
+    }
+    let (since, keys) = (store.revision(), KeyRange::Prefix("k".into()));
+    succeeds(&mut store, Op::Delete(Delete { keys, previous: false }).into());
+    apply(&mut store, Write::Revoke { id: LeaseId(7) });
+    let mut revert = Revert::new(from_history(&store, since), LIMITS);
+    drive(&mut revert, &mut store).unwrap();
+    (revert, store)
+}
+
+fn skipped(revert: &Revert) -> Vec<(&[u8], Skip)> {
+    revert.skipped().iter().map(|(difference, reason)| (&difference.key[..], *reason)).collect()
+}
+
+#[test]
+fn a_preview_writes_nothing_and_names_the_skipped_keys() {
+    let (revert, store) = previewed();
+    assert_eq!(store.items().count(), 0);
+    assert_eq!(revert.summary(), Summary { create: 8, change: 0, delete: 0, transactions: 2 });
+    assert_eq!(skipped(&revert), [(&b"k0"[..], Skip::TooLarge), (b"k7", Skip::LeaseEnded)]);
+}
+
+#[test]
+fn a_lease_that_ends_after_the_preview_skips_only_its_keys() {
+    let (mut revert, mut store) = previewed();
+    apply(&mut store, Write::Revoke { id: LeaseId(8) });
+    revert.confirm();
+    drive(&mut revert, &mut store).unwrap();
+    assert_eq!(skipped(&revert)[2..], [(&b"k8"[..], Skip::LeaseEnded)]);
+    let expected = Progress { keys: 7, transactions: 2, revision: Some(store.revision()) };
+    assert_eq!((revert.progress(), revert.total(), store.items().count()), (expected, 7, 7));
+    assert_eq!(store.get(b"k9").unwrap().lease, Some(LeaseId(9)));
+}
+
+#[test]
+fn a_revert_stops_at_the_transaction_with_a_changed_key() {
+    let (mut revert, mut store) = previewed();
+    apply(&mut store, Write::set("k5".into(), "later".into(), Condition::Any));
+    revert.confirm();
+    assert_eq!(drive(&mut revert, &mut store), Err(Error::ConditionFailed { revision: None }));
+    assert_eq!((revert.progress().keys, revert.pending().len()), (4, 4));
+}
+
+#[test]
+fn a_missing_lease_that_no_key_accounts_for_is_not_retried_forever() {
+    let (mut revert, _) = previewed();
+    revert = Revert::new(revert.pending()[..1].to_vec(), LIMITS);
+    revert.confirm();
+    assert_eq!(revert.on_response(Err(Error::LeaseNotFound)), Ok(()));
+    assert_eq!(revert.on_response(Err(Error::LeaseNotFound)), Err(Error::LeaseNotFound));
 }
