@@ -8,6 +8,7 @@ use std::fs::{self, File};
 pub(crate) const MAIN: &[Scenario] = scenarios![
     key_browser_pages_edits_and_survives_its_node,
     key_browser_obeys_the_permissions_of_a_login,
+    key_browser_reverts_a_deleted_folder_and_links_to_its_past,
 ];
 
 const ENTER: &str = "\u{e007}";
@@ -64,9 +65,11 @@ fn edit_with_a_conflict(page: &Page, cluster: &Cluster) {
     click(page, ".key-detail", "Edit");
     page.browser.type_into("#editor-value", "mine");
     run(cluster, "set app/config theirs");
-    expect(page, ".key-feed", "app/config");
+    expect(page, ".key-feed li:nth-child(2)", "config");
     expect(page, ".key-detail pre", "theirs");
     click(page, "#keys dialog", "Save");
+    expect(page, "#editor-message", "The stored value is JSON");
+    click(page, "#keys dialog", "Save anyway");
     expect(page, "#editor-message", "Conflict");
     assert_eq!(run(cluster, "get app/config"), "theirs");
     page.assert_accessible("a conflict");
@@ -101,6 +104,36 @@ fn show_an_election(page: &Page, cluster: &Cluster) {
     page.assert_accessible("leases and locks");
 }
 
+fn key_browser_reverts_a_deleted_folder_and_links_to_its_past(page: &Page) {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.start_node(1);
+    for command in ["set app/a 1", "set app/b 2", "delete app/ --prefix", "set app/c 3"] {
+        run(&cluster, command);
+    }
+    open(page, &cluster, "cluster/keys/app/");
+    expect(page, ".key-feed li:nth-child(2)", "Deleted 2 keys");
+    click(page, ".key-feed li:nth-child(2)", "Before");
+    expect(page, ".key-folder", "2 deleted, 1 created");
+    assert_eq!(page.fragment(), "#cluster/keys/app/?at=3");
+
+    click(page, ".key-folder", "Revert");
+    expect(page, "#editor-message", "2 to create, 0 to change, 1 to delete");
+    run(&cluster, "set app/c later");
+    click(page, "#keys dialog", "Revert");
+    expect(page, "#editor-message", "Conflict");
+    assert_eq!(run(&cluster, "list app/"), "app/c\tlater");
+    click(page, "#keys dialog", "Preview again");
+    expect(page, "#editor-message", "2 to create");
+    click(page, "#keys dialog", "Revert");
+    expect(page, "#notice", "Reverted 3 keys");
+    assert_eq!(run(&cluster, "list app/"), "app/a\t1\napp/b\t2");
+
+    assert_eq!(page.fragment(), "#cluster/keys/app/");
+    page.browser.script("history.back(); return ''");
+    expect(page, ".key-folder", "as they were at revision 3");
+    leave(page);
+}
+
 fn key_browser_obeys_the_permissions_of_a_login(page: &Page) {
     let cluster = cluster_with_a_restricted_user();
     let browser = &page.browser;
@@ -126,6 +159,7 @@ fn key_browser_obeys_the_permissions_of_a_login(page: &Page) {
     click(page, ".key-tree", "motto");
     browser.type_into("#keys-prefix", &format!("private/{ENTER}"));
     expect(page, ".key-tree", "Permission denied");
+    browser.script("history.back(); return ''");
     click(page, ".key-detail", "Edit");
     browser.type_into("#editor-value", "confidential draft");
 
@@ -166,7 +200,7 @@ fn cluster_with_a_restricted_user() -> Cluster {
 }
 
 /// Runs a `raft-cli` command that must succeed, and returns its output.
-fn run(cluster: &Cluster, command: &str) -> String {
+pub(crate) fn run(cluster: &Cluster, command: &str) -> String {
     let output = cluster.cli(command.split(' '));
     let (code, stdout, stderr) = output.all();
     assert_eq!(code, 0, "{command}: {stderr}");
@@ -196,7 +230,7 @@ fn expect(page: &Page, selector: &str, text: &str) {
 }
 
 /// Waits for a visible button within `scope` whose text starts with `label`, and clicks it.
-fn click(page: &Page, scope: &str, label: &str) {
+pub(crate) fn click(page: &Page, scope: &str, label: &str) {
     let script = format!(
         "const button = [...document.querySelectorAll('{scope} button')] \
              .find((it) => it.checkVisibility() && it.textContent.startsWith({label:?})); \

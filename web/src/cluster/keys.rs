@@ -3,18 +3,26 @@
 //! `model` holds the state and exchanges frames without doing I/O, `view` turns it into virtual
 //! DOM, and [`controller`] connects both to the browser.
 
+mod access;
+mod bulk;
 mod client;
 pub mod controller;
 mod detail;
 mod editor;
 mod escape;
+mod export;
 mod feed;
+mod folder;
 mod heartbeat;
 mod leases;
 mod listing;
+mod location;
 mod locks;
 mod model;
+mod past;
 mod query;
+mod recent;
+mod search;
 mod value;
 mod view;
 

@@ -85,7 +85,10 @@ impl Tab for ClusterTab {
     }
 
     fn show(&mut self, path: &str) -> Result {
-        let Route { attach, view, replay, .. } = Route::parse(path);
+        let Route { attach, path, view, replay } = Route::parse(path);
+        if let Some(link) = path.strip_prefix("keys").map(str::to_owned) {
+            self.keys.update(move |keys| keys.open(&link));
+        }
         (self.view, self.linked_replay) = (Some(view), replay);
         self.player.stop_replay();
         if let Some(endpoint) = attach {

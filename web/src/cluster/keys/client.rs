@@ -8,6 +8,7 @@ use raft_core::client::{Call, Next, SessionPool};
 use raft_core::error::{AuthError, Error};
 use raft_core::id::Index;
 use raft_core::request::{Consistency, Request, Response};
+use raft_core::store::auth::Name;
 use raft_core::store::command::Read;
 use raft_core::store::range::{Item, RangeResult};
 use raft_core::store::watch::WatchRequest;
@@ -59,6 +60,8 @@ struct State {
     now: Instant,
     /// The commit index that the node reported in the handshake, while the connection is open.
     known_commit: Option<Index>,
+    /// Who has logged in with a password.
+    user: Option<Name>,
     should_reconnect: bool,
     last_id: u64,
     sessions: SessionPool,
@@ -79,6 +82,7 @@ impl Client {
         Self(Rc::new(RefCell::new(State {
             now: Instant(0),
             known_commit: None,
+            user: None,
             should_reconnect: false,
             last_id: 0,
             sessions: SessionPool::new(seed),
@@ -93,6 +97,11 @@ impl Client {
 
     pub(super) fn is_open(&self) -> bool {
         self.0.borrow().known_commit.is_some()
+    }
+
+    /// Who has logged in with a password.
+    pub(super) fn user(&self) -> Option<Name> {
+        self.0.borrow().user.clone()
     }
 
     /// A new ID for a request or a watch.
@@ -169,8 +178,9 @@ impl Client {
         }
     }
 
-    pub(super) fn on_opened(&self, commit_index: Index) {
-        self.0.borrow_mut().known_commit = Some(commit_index);
+    pub(super) fn on_opened(&self, user: Option<Name>, commit_index: Index) {
+        let state = &mut *self.0.borrow_mut();
+        (state.user, state.known_commit) = (user, Some(commit_index));
     }
 
     pub(super) fn on_closed(&self) {

@@ -1,16 +1,22 @@
 //! Connects the key browser to the DOM, a timer and a node.
 
 use super::editor::{Draft, Failure, Operation};
+use super::listing::folder_length;
+use super::location::Location;
 use super::model::{Action, Model};
 use super::query::TICKS_PER_SECOND;
-use super::{escape, view};
+use super::{escape, past, view};
 use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
-use crate::browser::notice;
 use crate::browser::patch::Region;
+use crate::browser::{address, files, notice};
 use crate::cluster::connection::{self, Connection, LoginState, Pool};
+use crate::cluster::model::format::Clock;
+use crate::cluster::source;
+use raft_core::store::changes::Moment;
+use raft_core::time::UnixTime;
 use wasm_bindgen::JsCast;
-use web_sys::js_sys::Math;
+use web_sys::js_sys::{Date, Math};
 use web_sys::{Element, Event, HtmlDialogElement};
 
 /// The key browser. It is connected only while it is visible.
@@ -22,6 +28,8 @@ pub struct KeyBrowser {
     /// The actions of the buttons on the screen.
     actions: Vec<Action>,
     model: Model,
+    /// The location that the address names.
+    linked: Location,
     pool: Option<Pool>,
     connection: Option<Connection>,
     is_ticking: bool,
@@ -37,7 +45,9 @@ impl KeyBrowser {
             let find = |selector| dom::find(&root, selector);
             let (dialog, search) = (find("dialog")?, find("#keys-search")?);
             let encoding = find("#editor-encoding")?;
-            handle.listen(&search, "submit", Self::on_search)?;
+            handle.listen(&search, "submit", Self::on_jump)?;
+            handle.listen(&find("#keys-find")?.into(), "click", Self::on_search)?;
+            handle.listen(&find("#keys-travel")?.into(), "submit", Self::on_travel)?;
             handle.listen(&dialog, "submit", Self::on_submit)?;
             handle.listen(&dialog, "close", |keys, _| keys.draw())?;
             handle.listen(&encoding, "change", Self::on_encoding_changed)?;
@@ -48,7 +58,8 @@ impl KeyBrowser {
                 root,
                 dialog: dialog.unchecked_into(),
                 actions: Vec::new(),
-                model: Model::new(random_seed()),
+                model: new_model(),
+                linked: Location::default(),
                 pool: None,
                 connection: None,
                 is_ticking: false,
@@ -57,13 +68,30 @@ impl KeyBrowser {
         })
     }
 
-    /// Discards everything shown, and uses `pool` from the next [`KeyBrowser::set_visible`] on.
+    /// Discards all but the location, and uses `pool` from the next [`KeyBrowser::set_visible`] on.
     pub fn attach(&mut self, pool: Option<Pool>) -> Result {
-        (self.pool, self.connection, self.model) = (pool, None, Model::new(random_seed()));
-        for field in ["#keys-prefix", "#editor-key", "#editor-value"] {
+        // After a log-out, the address must not name a key.
+        if pool.is_none() && self.connection.is_some() {
+            self.linked = Location::default();
+            address::replace("cluster/keys");
+        }
+        (self.pool, self.connection, self.model) = (pool, None, new_model());
+        self.model.open(self.linked.clone());
+        for field in ["#keys-prefix", "#keys-moment", "#editor-key", "#editor-value"] {
             dom::set_value(&self.find(field)?, "")?;
         }
         self.draw()
+    }
+
+    /// Shows what an address names. `link` is the untrusted text after `#cluster/keys`.
+    pub fn open(&mut self, link: &str) -> Result {
+        let location = Location::parse(link);
+        if location.is_none() {
+            notice::show("This link is incomplete, or from another version of the page.")?;
+        }
+        self.linked = location.unwrap_or_default();
+        self.model.open(self.linked.clone());
+        self.flush()
     }
 
     /// Connects or disconnects. The position in the tree and any draft are kept.
@@ -90,13 +118,11 @@ impl KeyBrowser {
     }
 
     fn perform(&mut self, action: Action) -> Result {
+        let Location { key: selected, at, .. } = self.model.location.clone();
         self.model.perform(action.clone());
         self.flush()?;
         self.draw()?;
         match action {
-            Action::Browse(prefix) => {
-                dom::set_value(&self.find("#keys-prefix")?, &escape::key(&prefix))?;
-            }
             Action::NextPage | Action::PreviousPage => {
                 self.find(".key-tree ul").iter().for_each(|rows| rows.set_scroll_top(0));
             }
@@ -104,7 +130,15 @@ impl KeyBrowser {
                 self.find(".key-detail pre").iter().for_each(|value| value.set_scroll_top(0));
             }
             // On a phone, the value is below the list.
-            Action::Select(_) if dom::is_narrow() => self.find(".key-detail")?.scroll_into_view(),
+            Action::Select(_) | Action::Go(Location { key: Some(_), .. })
+                if dom::is_narrow() && selected != self.model.location.key =>
+            {
+                self.find(".key-detail").iter().for_each(Element::scroll_into_view);
+            }
+            // The bar that names the moment is at the top.
+            Action::Go(_) if dom::is_narrow() && at != self.model.location.at => {
+                self.root.scroll_into_view();
+            }
             _ => {}
         }
         Ok(())
@@ -131,7 +165,7 @@ impl KeyBrowser {
         self.flush()
     }
 
-    fn on_search(&mut self, event: &Event) -> Result {
+    fn on_jump(&mut self, event: &Event) -> Result {
         event.prevent_default();
         match escape::parse_key(&dom::value(&self.find("#keys-prefix")?)) {
             Ok(prefix) => self.perform(Action::Jump(prefix.into())),
@@ -139,11 +173,42 @@ impl KeyBrowser {
         }
     }
 
+    fn on_search(&mut self, _: &Event) -> Result {
+        let location = &self.model.location;
+        let folder = location.prefix.slice(0..folder_length(&location.prefix));
+        match escape::parse_key(&dom::value(&self.find("#keys-prefix")?)) {
+            Ok(text) if text.is_empty() => notice::show("Type a part of a key’s name first."),
+            Ok(text) => {
+                let search = Some(text.into());
+                self.perform(Action::Go(Location { search, ..location.browse(folder) }))
+            }
+            Err(message) => notice::show(message),
+        }
+    }
+
+    fn on_travel(&mut self, event: &Event) -> Result {
+        event.prevent_default();
+        let (field, now) = (self.find("#keys-moment")?, unix_time(Date::now()));
+        let text = dom::value(&field);
+        let text = text.trim();
+        let Some(moment) = past::parse(text, now, self.model.clock).or_else(|| parse_date(text))
+        else {
+            return notice::show(
+                "Enter a revision, a duration such as 10m, or a time such as 14:05 or \
+                 2027-03-01 14:05.",
+            );
+        };
+        dom::set_value(&field, "")?;
+        self.perform(Action::Travel(moment, now))
+    }
+
     fn on_submit(&mut self, event: &Event) -> Result {
         event.prevent_default();
         let draft = self.read_draft()?;
         if let Some(editor) = &mut self.model.editor {
             editor.submit(&self.model.client, &draft);
+        } else if let Some(bulk) = &mut self.model.bulk {
+            bulk.confirm(&self.model.client);
         }
         self.flush()
     }
@@ -174,11 +239,16 @@ impl KeyBrowser {
         dom::set_value(&self.find("#editor-encoding")?, if draft.is_hex { "Hex" } else { "Text" })
     }
 
-    /// Sends the model's frames, and schedules a redraw.
+    /// Sends the model's frames, updates the address, and schedules a redraw.
     fn flush(&mut self) -> Result {
         let frames = self.model.poll();
         if let Some(connection) = &self.connection {
             frames.iter().for_each(|frame| connection.send(frame));
+            if self.linked != self.model.location {
+                self.linked = self.model.location.clone();
+                address::duplicate_history_entry();
+                address::replace(&format!("cluster/keys{}", self.linked.link()));
+            }
         }
         self.handle.request_frame(Self::draw)
     }
@@ -186,7 +256,7 @@ impl KeyBrowser {
     fn draw(&mut self) -> Result {
         // The browser closes the dialog on Escape.
         if self.is_dialog_shown && !self.dialog.open() {
-            self.model.perform(Action::CloseEditor);
+            self.model.perform(Action::CloseDialog);
         }
         let screen = view::render(&self.model);
         self.actions = screen.actions;
@@ -194,6 +264,9 @@ impl KeyBrowser {
             region.show(nodes)?;
         }
         self.model.notice.take().map_or(Ok(()), |text| notice::show(&text))?;
+        if let Some(text) = self.model.download.take() {
+            files::save_text("keys.jsonl", &text)?;
+        }
         self.draw_dialog()
     }
 
@@ -201,28 +274,32 @@ impl KeyBrowser {
         // A modal dialog would block the log-in form. The draft returns after the log-in.
         let needs_login = !self.model.client.is_open()
             && self.pool.as_ref().is_some_and(|pool| pool.login_state() != LoginState::Accepted);
-        let editor =
-            self.model.editor.as_mut().filter(|_| self.connection.is_some() && !needs_login);
-        let was_shown = std::mem::replace(&mut self.is_dialog_shown, editor.is_some());
-        let Some(editor) = editor else {
-            self.dialog.close();
-            return Ok(());
-        };
-        if was_shown {
+        let Model { editor, bulk, .. } = &mut self.model;
+        let is_open = editor.is_some() || bulk.is_some();
+        let is_shown = is_open && self.connection.is_some() && !needs_login;
+        let was_shown = std::mem::replace(&mut self.is_dialog_shown, is_shown);
+        if is_shown == was_shown {
             return Ok(());
         }
-        let operation = editor.operation;
-        if let Some(draft) = editor.initial_draft.take() {
+        if !is_shown {
+            self.dialog.close();
+            // The draft may be a secret.
+            return if is_open { Ok(()) } else { dom::set_value(&self.find("#editor-value")?, "") };
+        }
+        let operation = editor.as_ref().map(|editor| editor.operation);
+        if let Some(draft) = editor.as_mut().and_then(|editor| editor.initial_draft.take()) {
             self.write_draft(&draft)?;
         }
         let key = self.find("#editor-key")?;
-        key.toggle_attribute_with_force("readonly", operation != Operation::Create)?;
-        dom::set_hidden(&self.find("#editor-content")?, operation == Operation::Delete)?;
+        key.toggle_attribute_with_force("readonly", operation != Some(Operation::Create))?;
+        dom::set_hidden(&self.find("#editor-name")?, operation.is_none())?;
+        let has_value = matches!(operation, Some(Operation::Create | Operation::Edit));
+        dom::set_hidden(&self.find("#editor-content")?, !has_value)?;
         self.dialog.show_modal()?;
         dom::focus(&self.find(match operation {
-            Operation::Create => "#editor-key",
-            Operation::Edit => "#editor-value",
-            Operation::Delete => "#editor-buttons button",
+            Some(Operation::Create) => "#editor-key",
+            Some(Operation::Edit) => "#editor-value",
+            Some(Operation::Delete) | None => "#editor-buttons button",
         })?)
     }
 
@@ -231,6 +308,19 @@ impl KeyBrowser {
     }
 }
 
-fn random_seed() -> u64 {
-    Math::random().to_bits() ^ Math::random().to_bits().rotate_left(32)
+fn new_model() -> Model {
+    let seed = Math::random().to_bits() ^ Math::random().to_bits().rotate_left(32);
+    Model::new(seed, Clock::Wall(source::local_date))
+}
+
+fn unix_time(milliseconds: f64) -> UnixTime {
+    UnixTime((milliseconds * 1_000.0) as u64)
+}
+
+/// Parses a date and time as in ISO 8601. Without a zone, the time is local.
+fn parse_date(text: &str) -> Option<Moment> {
+    // Browsers read a date without a time as UTC, and guess at other formats.
+    let text = text.replacen(' ', "T", 1);
+    let milliseconds = (text.find('T') == Some(10)).then(|| Date::parse(&text))?;
+    milliseconds.is_finite().then(|| Moment::Time(unix_time(milliseconds)))
 }

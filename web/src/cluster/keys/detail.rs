@@ -1,34 +1,66 @@
-//! The selected key: its value and its history, kept current by a watch.
+//! The selected key: its value, its history and the differences between its versions, kept current
+//! by a watch.
 
-use super::client::{Client, unexpected_reply};
+use super::client::Client;
 use super::feed::Feed;
+use super::location::{Base, Location};
 use super::query::Query;
-use super::value::{Format, Formatted};
+use super::value::{Format, Formatted, Value, diff};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::Revision;
-use raft_core::request::Reply;
 use raft_core::store::command::{History, Read};
 use raft_core::store::range::{Item, KeyRange};
+use raft_core::store::stamp::Stamp;
 
 const PAGE_VERSIONS: usize = 10;
+
+/// A put or a delete.
+#[derive(Clone)]
+pub(super) struct Version {
+    pub item: Item,
+    pub stamp: Stamp,
+}
 
 pub(super) struct Versions {
     /// `None` if the key does not exist.
     pub current: Option<Item>,
-    pub history: History,
+    /// The version at the selected revision, if the key had one.
+    pub shown: Option<Version>,
+    /// The other version of the diff, if there is one.
+    pub base: Option<Version>,
+    /// A page of the history, newest first, with a summary of each version. Secrets stay masked.
+    pub page: Vec<(Version, String)>,
+    /// The cursor of the next page, if any.
+    pub next: Option<Revision>,
+    pub compact_revision: Revision,
+}
+
+/// The shown version, prepared for the screen.
+pub(super) struct Content {
+    pub value: Formatted,
+    pub diff: Option<diff::Rows>,
+    /// Whether the value or the diff has a mask, unless it is revealed.
+    pub is_secret: bool,
+}
+
+/// Which versions to load.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Selection {
+    /// The key is shown as of this revision, or else as it is now.
+    pub revision: Option<Revision>,
+    pub base: Option<Base>,
+    /// The history starts below this revision, or else at the newest version.
+    pub before: Option<Revision>,
 }
 
 pub(super) struct Detail {
     pub key: Bytes,
+    pub selection: Selection,
     pub versions: Query<Versions>,
     pub feed: Feed,
-    /// The history starts below this revision, or else at the newest version.
-    pub before: Option<Revision>,
-    /// The value of [`Detail::shown`].
-    pub value: Option<Formatted>,
-    /// The earlier version that the user has selected.
-    pinned: Option<Item>,
+    pub content: Option<Content>,
+    pub is_revealed: bool,
     format: Option<Format>,
     part: usize,
 }
@@ -38,67 +70,107 @@ impl Detail {
         Self {
             feed: Feed::new(client, KeyRange::Key(key.clone())),
             key,
+            selection: Selection::default(),
             versions: Query::default(),
-            before: None,
-            value: None,
-            pinned: None,
+            content: None,
+            is_revealed: false,
             format: None,
             part: 0,
         }
     }
 
-    pub(super) fn current(&self) -> Option<&Item> {
-        self.versions.value()?.current.as_ref()
+    /// Shows the versions that `location` selects.
+    pub(super) fn follow(&mut self, location: &Location) {
+        let (revision, base) = (location.version.or(location.at), location.diff);
+        self.select(Selection { revision, base, ..self.selection });
     }
 
-    /// The version whose value is shown.
-    pub(super) fn shown(&self) -> Option<&Item> {
-        self.pinned.as_ref().or(self.current())
-    }
-
-    /// Shows an earlier version, or follows the current one.
-    pub(super) fn pin(&mut self, version: Option<Item>) {
-        self.pinned = version;
-        self.set_part(0);
+    pub(super) fn select(&mut self, selection: Selection) {
+        if selection != self.selection {
+            (self.selection, self.part) = (selection, 0);
+            self.versions.restart();
+        }
     }
 
     pub(super) fn set_format(&mut self, format: Format) {
         self.format = Some(format);
-        self.format_value();
+        self.prepare();
     }
 
     pub(super) fn set_part(&mut self, part: usize) {
         self.part = part;
-        self.format_value();
+        self.prepare();
     }
 
-    pub(super) fn set_history_page(&mut self, before: Option<Revision>) {
-        self.before = before;
-        self.versions.restart();
+    pub(super) fn set_revealed(&mut self, is_revealed: bool) {
+        self.is_revealed = is_revealed;
+        self.prepare();
     }
 
     pub(super) fn poll(&mut self, client: &Client) {
-        if self.versions.poll(|| Box::pin(load(client.clone(), self.key.clone(), self.before))) {
-            self.format_value();
+        if self.versions.poll(|| Box::pin(load(client.clone(), self.key.clone(), self.selection))) {
+            self.prepare();
         }
     }
 
-    fn format_value(&mut self) {
-        let value = self.shown().and_then(|item| item.value.as_ref());
-        self.value = value.map(|value| Formatted::new(value, self.format, self.part));
+    fn prepare(&mut self) {
+        self.content = self.versions.value().and_then(|Versions { shown, base, .. }| {
+            let shown = &shown.as_ref()?.item;
+            let value = |item| Value::of(item).reveal_if(self.is_revealed);
+            let base = base.as_ref().map(|base| &base.item);
+            let diff = base.map(|base| {
+                let is_older = base.mod_revision < shown.mod_revision;
+                let (old, new) = if is_older { (base, shown) } else { (shown, base) };
+                diff::rows(value(old), value(new), self.format)
+            });
+            let is_secret = base.into_iter().chain([shown]).any(|it| Value::of(it).is_masked());
+            Some(Content { value: value(shown).format(self.format, self.part), diff, is_secret })
+        });
     }
 }
 
-async fn load(client: Client, key: Bytes, before: Option<Revision>) -> Result<Versions, Error> {
-    let reply = client.read(Read::History { key: key.clone(), before }).await?;
-    let Reply::History(mut history) = reply else { return Err(unexpected_reply()) };
-    if history.items.len() > PAGE_VERSIONS {
-        history.items.truncate(PAGE_VERSIONS);
-        history.next = history.items.last().map(|item| item.mod_revision);
-    }
-    let current = match before {
-        Some(_) => client.get(key).await?,
-        None => history.items.first().filter(|item| item.version > 0).cloned(),
+async fn load(client: Client, key: Bytes, selection: Selection) -> Result<Versions, Error> {
+    let read = async |before| -> Result<History, Error> {
+        client.read(Read::History { key: key.clone(), before }).await?.try_into()
     };
-    Ok(Versions { current, history })
+    let history = read(selection.before).await?;
+    let (compact_revision, has_more) = (history.compact_revision, history.next.is_some());
+    let mut versions = versions_of(history);
+    let version_before = async |before: Option<Revision>| -> Result<Option<Version>, Error> {
+        let limit = |before: Option<Revision>| before.unwrap_or(Revision(u64::MAX));
+        let in_page = versions.iter().find(|it| it.item.mod_revision < limit(before));
+        match in_page.filter(|_| limit(before) <= limit(selection.before)) {
+            Some(version) => Ok(Some(version.clone())),
+            None => Ok(versions_of(read(before).await?).into_iter().next()),
+        }
+    };
+    let current = version_before(None).await?.map(|it| it.item).filter(|it| it.value.is_some());
+    let shown = version_before(selection.revision.map(Revision::next)).await?;
+    let base = match (selection.base, &shown) {
+        (Some(Base::Previous), Some(shown)) => {
+            version_before(Some(shown.item.mod_revision)).await?
+        }
+        (Some(Base::At(revision)), Some(_)) => version_before(Some(revision.next())).await?,
+        _ => None,
+    };
+    let has_more = has_more || versions.len() > PAGE_VERSIONS;
+    versions.truncate(PAGE_VERSIONS + 1);
+    let summarized = |(index, version): (usize, &Version)| {
+        (version.clone(), summarize(&version.item, versions.get(index + 1).map(|it| &it.item)))
+    };
+    let page: Vec<_> = versions.iter().take(PAGE_VERSIONS).enumerate().map(summarized).collect();
+    let next = page.last().filter(|_| has_more).map(|(last, _)| last.item.mod_revision);
+    Ok(Versions { current, shown, base, page, next, compact_revision })
+}
+
+fn versions_of(History { items, stamps, .. }: History) -> Vec<Version> {
+    items.into_iter().zip(stamps).map(|(item, stamp)| Version { item, stamp }).collect()
+}
+
+fn summarize(item: &Item, previous: Option<&Item>) -> String {
+    if item.value.is_none() {
+        return "Deleted".to_owned();
+    }
+    let change = previous.and_then(|previous| diff::summary(Value::of(previous), Value::of(item)));
+    change.unwrap_or_else(|| Value::of(item).preview())
 }

@@ -10,6 +10,7 @@ use raft_core::request::{Reply, Request};
 use raft_core::store::command::{Condition, Write};
 use raft_core::store::range::Item;
 use raft_core::store::txn::Put;
+use serde_json::Value as Json;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
@@ -59,6 +60,8 @@ pub(super) enum Failure {
     /// The key has this other version now, or none.
     Conflict(Option<Item>),
     OutcomeUnknown,
+    /// The draft would replace JSON with something else. Saving it again confirms that.
+    InvalidJson(String),
     /// Nothing was written, for the reason in this sentence.
     Rejected(String),
 }
@@ -78,6 +81,10 @@ pub(super) struct Editor {
     pub may_have_written: bool,
     /// The form's first content, until the controller takes it.
     pub initial_draft: Option<Draft>,
+    /// Whether the value that is edited is a JSON object or array.
+    is_json: bool,
+    /// The last value about which the user was warned.
+    warned_value: Option<Bytes>,
     task: Option<Task<Outcome>>,
 }
 
@@ -93,6 +100,9 @@ impl Editor {
             base: base.map(|item| item.mod_revision),
             failure: None,
             may_have_written: false,
+            is_json: serde_json::from_slice(value)
+                .is_ok_and(|it: Json| it.is_object() || it.is_array()),
+            warned_value: None,
             task: None,
         }
     }
@@ -111,8 +121,18 @@ impl Editor {
 
     pub(super) fn submit(&mut self, client: &Client, draft: &Draft) {
         if !self.is_writing() {
-            self.failure = self.start(client, draft).err().map(Failure::Rejected);
+            self.failure = self.check_json(draft).map(Failure::InvalidJson);
+            if self.failure.is_none() {
+                self.failure = self.start(client, draft).err().map(Failure::Rejected);
+            }
         }
+    }
+
+    /// Returns the syntax error in a draft that replaces JSON, once for each value.
+    fn check_json(&mut self, draft: &Draft) -> Option<String> {
+        let value = Bytes::from(draft.value_bytes().ok().filter(|_| self.is_json)?);
+        let error = serde_json::from_slice::<Json>(&value).err()?;
+        (self.warned_value.replace(value.clone()) != Some(value)).then(|| error.to_string())
     }
 
     fn start(&mut self, client: &Client, draft: &Draft) -> Result<(), String> {

@@ -1,65 +1,37 @@
-//! The latest changes in a key range, from a watch whose rate is limited.
+//! Tells when keys in a range have changed, from a watch whose rate is limited.
 //!
 //! A browser reads a WebSocket without backpressure, so a busy cluster would flood the page. A
-//! watch that exceeds its budget is therefore canceled, and created again in the next second.
-//! After any other interruption it resumes where it was.
+//! watch that exceeds its budget is therefore canceled, and created again in the next second. No
+//! change is missed meanwhile, because each new watch counts as one.
 
 use super::client::Client;
 use super::query::TICKS_PER_SECOND;
-use raft_core::client::WatchCursor;
-use raft_core::error::Error;
-use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
-use std::sync::Arc;
-
-/// How many changes are kept.
-const CHANGES_MAX: usize = 50;
+use raft_core::store::range::KeyRange;
+use raft_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 
 const BUDGET_BYTES_PER_SECOND: usize = 64 << 10;
 
 pub(super) struct Feed {
-    /// The newest first, without their values. A delete has version 0.
-    pub changes: Vec<Item>,
-    /// Whether `changes` stays as it is, for the user to read.
-    pub is_paused: bool,
-    /// Why the node refuses the watch.
-    pub error: Option<Error>,
     client: Client,
-    cursor: WatchCursor,
+    keys: KeyRange,
     watch: Option<WatchId>,
-    /// How many changes were recorded since the last gap, if there was one.
-    changes_since_gap: Option<usize>,
     received_bytes: usize,
     ticks: u32,
 }
 
 impl Feed {
     pub(super) fn new(client: &Client, keys: KeyRange) -> Self {
-        let mut feed = Self {
-            changes: Vec::new(),
-            is_paused: false,
-            error: None,
-            client: client.clone(),
-            cursor: WatchCursor::new(Watch::new(keys)),
-            watch: None,
-            changes_since_gap: None,
-            received_bytes: 0,
-            ticks: 0,
-        };
+        let client = client.clone();
+        let mut feed = Self { client, keys, watch: None, received_bytes: 0, ticks: 0 };
         feed.start();
         feed
-    }
-
-    /// Whether changes may be missing between or after those that are kept.
-    pub(super) fn has_gap(&self) -> bool {
-        self.changes_since_gap.is_some_and(|count| count < self.changes.len())
     }
 
     /// Creates the watch, unless it exists or there is no connection.
     pub(super) fn start(&mut self) {
         if self.watch.is_none() && self.client.is_open() {
             let id = *self.watch.insert(self.client.next_id());
-            self.client.watch(WatchRequest::Create { id, watch: self.cursor.resume() });
+            self.client.watch(WatchRequest::Create { id, watch: Watch::new(self.keys.clone()) });
         }
     }
 
@@ -68,13 +40,6 @@ impl Feed {
         if let Some(id) = self.watch.take() {
             self.client.watch(WatchRequest::Cancel { id });
         }
-    }
-
-    /// Ends the watch until the next second, and gives up the changes until then.
-    fn skip(&mut self) {
-        self.interrupt();
-        self.cursor = WatchCursor::new(Watch { from_revision: None, ..self.cursor.resume() });
-        self.changes_since_gap = Some(0);
     }
 
     pub(super) fn tick(&mut self) {
@@ -90,46 +55,19 @@ impl Feed {
     pub(super) fn on_response(&mut self, response: &WatchResponse) -> bool {
         use WatchEvent::{Changes, Compacted, Created, Ended, Rejected};
         match response.event {
-            Created { id }
-            | Changes { id, .. }
-            | Compacted { id, .. }
-            | Rejected { id, .. }
-            | Ended { id, .. }
+            Created { id } | Changes { id, .. } if self.watch == Some(id) => {}
+            Compacted { id, .. } | Rejected { id, .. } | Ended { id, .. }
                 if self.watch == Some(id) =>
             {
-                self.error = None;
+                self.watch = None;
             }
             _ => return false,
         }
-        match self.cursor.accept(response.clone()) {
-            Ok(changes) if changes.is_empty() => {}
-            Ok(changes) => self.record(&changes),
-            Err(Error::Compacted { .. }) => self.skip(),
-            Err(error) => {
-                if !error.is_retriable() {
-                    self.changes.clear();
-                }
-                (self.watch, self.error) = (None, Some(error));
-            }
-        }
         self.received_bytes += response.size();
         if self.received_bytes > BUDGET_BYTES_PER_SECOND {
-            self.skip();
+            self.interrupt();
         }
         true
-    }
-
-    fn record(&mut self, changes: &[Arc<KeyChange>]) {
-        if self.is_paused {
-            self.changes_since_gap = Some(0);
-        } else {
-            for change in &changes[changes.len().saturating_sub(CHANGES_MAX)..] {
-                self.changes.insert(0, Item { value: None, ..change.item.clone() });
-            }
-            self.changes.truncate(CHANGES_MAX);
-            self.changes_since_gap =
-                self.changes_since_gap.map(|count| count.saturating_add(changes.len()));
-        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! A page of leases, and the locks and elections in which they contend.
 
 use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
-use super::{escape, locks};
+use super::locks;
+use super::value::Value;
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::LeaseId;
@@ -19,7 +20,7 @@ const SINGLE_KEYS_MAX: usize = 200;
 pub(super) const LOCKS_MAX: usize = 100;
 
 /// Which leases to show.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaseFilter {
     /// The page with this index, in the order of IDs.
     Page(usize),
@@ -104,7 +105,7 @@ async fn read_lock(client: &Client, prefix: Bytes) -> Result<Lock, Error> {
     if let Some(holder) = queue.items.first()
         && let Some(item) = client.get(holder.key.clone()).await?
     {
-        holder_value = escape::preview(&item.value.unwrap_or_default());
+        holder_value = Value::of(&item).preview();
     }
     Ok(Lock { prefix, queue, holder_value })
 }

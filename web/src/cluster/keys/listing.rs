@@ -3,15 +3,14 @@
 //! A scan that meets a folder continues after the folder's last possible key (a skip scan). A page
 //! therefore takes at most one short scan per row, however many keys the folders hold.
 
-use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
-use super::feed::Feed;
+use super::access::{self, Readable};
+use super::client::{Client, unexpected_reply};
 use super::locks;
 use super::query::Query;
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::error::Error;
-use raft_core::request::Reply;
-use raft_core::store::auth::{Access, AuthInfo, AuthQuery, Name};
+use raft_core::id::Revision;
 use raft_core::store::command::Read;
 use raft_core::store::range::{Item, KeyRange, Range};
 
@@ -41,18 +40,18 @@ pub(super) struct Page {
 /// The keys and folders that start with a prefix.
 pub(super) struct Listing {
     pub prefix: Bytes,
+    /// The revision that is listed, unless it is the current one.
+    pub at: Option<Revision>,
     pub page: Query<Page>,
     /// Counts from 1.
     pub page_number: u64,
-    pub feed: Feed,
     /// The first keys of the pages up to the current one, apart from the first page.
     cursors: Vec<Bytes>,
 }
 
 impl Listing {
-    pub(super) fn new(client: &Client, prefix: Bytes) -> Self {
-        let feed = Feed::new(client, KeyRange::Prefix(prefix.clone()));
-        Self { prefix, page: Query::default(), page_number: 1, feed, cursors: Vec::new() }
+    pub(super) fn new(prefix: Bytes, at: Option<Revision>) -> Self {
+        Self { prefix, at, page: Query::default(), page_number: 1, cursors: Vec::new() }
     }
 
     pub(super) fn next_page(&mut self) {
@@ -73,12 +72,13 @@ impl Listing {
         self.page.restart();
     }
 
-    pub(super) fn poll(&mut self, client: &Client, user: Option<&Name>) {
+    /// Returns whether there is a new result.
+    pub(super) fn poll(&mut self, client: &Client) -> bool {
         self.page.poll(|| {
             // No key is empty, so the lowest one is a single zero byte.
             let start = self.cursors.last().unwrap_or(&self.prefix).clone().max("\0".into());
-            Box::pin(load(client.clone(), user.cloned(), self.prefix.clone(), start))
-        });
+            Box::pin(load(client.clone(), self.prefix.clone(), self.at, start))
+        })
     }
 }
 
@@ -89,27 +89,18 @@ pub(super) fn folder_length(key: &[u8]) -> usize {
 
 async fn load(
     client: Client,
-    user: Option<Name>,
     prefix: Bytes,
+    at: Option<Revision>,
     start: Bytes,
 ) -> Result<Page, Error> {
-    let whole = [KeyRange::Prefix(prefix.clone())];
-    let mut page = match (scan(&client, &prefix, start.clone(), &whole).await, user) {
-        (Err(error), Some(user)) if error == PERMISSION_DENIED => {
-            let mut ranges = readable_ranges(&client, user).await?;
-            ranges.retain(|range| range.contains(&prefix) || range.start().starts_with(&prefix));
-            if ranges.is_empty() {
-                return Err(error);
-            }
-            Page { is_restricted: true, ..scan(&client, &prefix, start, &ranges).await? }
-        }
-        (result, _) => result?,
-    };
+    let Readable { ranges, is_restricted } =
+        access::readable(&client, KeyRange::Prefix(prefix.clone())).await?;
+    let mut page = Page { is_restricted, ..scan(&client, &prefix, at, start, &ranges).await? };
     let queue = page.rows.iter().find_map(|row| match row {
         Row::Key(item) => locks::queue_prefix(&item.key, item.lease?),
         Row::Folder(_) => None,
     });
-    if let Some(queue) = queue
+    if let Some(queue) = queue.filter(|_| at.is_none())
         && let Ok(queue) = locks::read_queue(&client, queue).await
     {
         page.holder = queue.items.first().map(|item| item.key.clone());
@@ -117,25 +108,23 @@ async fn load(
     Ok(page)
 }
 
-/// Reads a page from `cursor` on. `ranges` are ordered by their start, and may overlap.
+/// Reads a page from `cursor` on.
 async fn scan(
     client: &Client,
     prefix: &Bytes,
+    revision: Option<Revision>,
     mut cursor: Bytes,
     ranges: &[KeyRange],
 ) -> Result<Page, Error> {
     let mut page = Page::default();
-    let prefix_end = KeyRange::Prefix(prefix.clone()).end();
     for range in ranges {
         cursor = cursor.max(range.start().clone());
-        let end = range.end().into_iter().chain(prefix_end.clone()).min();
+        let end = range.end();
         while end.as_ref().is_none_or(|end| cursor < *end) {
-            let keys = match end.clone() {
-                Some(end) => KeyRange::Between { start: cursor.clone(), end },
-                None => KeyRange::From(cursor.clone()),
-            };
+            let keys = access::between(cursor.clone(), end.clone());
             let limit = (PAGE_ROWS + 1 - page.rows.len()) as u64;
             let read = Read::Range(Range {
+                revision,
                 keys_only: true,
                 ..Range::page(keys, limit, &Limits::default())
             });
@@ -169,22 +158,4 @@ fn row_of(item: Item, prefix: &[u8]) -> Option<(Row, KeyRange)> {
         }
         None => (Row::Key(item), KeyRange::Key(key)),
     })
-}
-
-/// The ranges that the user's roles may read, ordered by their start.
-async fn readable_ranges(client: &Client, user: Name) -> Result<Vec<KeyRange>, Error> {
-    let reply = client.read(Read::Auth(AuthQuery::User(user))).await?;
-    let Reply::Auth(AuthInfo::Names(roles)) = reply else { return Err(unexpected_reply()) };
-    let mut ranges: Vec<KeyRange> = Vec::new();
-    for role in roles {
-        let reply = client.read(Read::Auth(AuthQuery::Role(role))).await?;
-        let Reply::Auth(AuthInfo::Permissions(permissions)) = reply else {
-            return Err(unexpected_reply());
-        };
-        for permission in permissions.into_iter().filter(|it| it.access != Access::Write) {
-            let index = ranges.partition_point(|range| range.start() < permission.keys.start());
-            ranges.insert(index, permission.keys);
-        }
-    }
-    Ok(ranges)
 }

@@ -1,83 +1,113 @@
 //! The key browser's state. Its inputs are actions, frames and ticks, and its output is frames.
 
-use super::client::Client;
-use super::detail::Detail;
+use super::bulk::{Bulk, Goal, Preview};
+use super::client::{self, Client, Task};
+use super::detail::{Detail, Selection};
 use super::editor::{Editor, Operation};
+use super::export::{self, Export};
 use super::feed::Feed;
+use super::folder::Folder;
 use super::heartbeat::Heartbeat;
 use super::leases::{self, LeaseFilter, LeasePage};
-use super::listing::{Listing, Row, folder_length};
+use super::listing::folder_length;
+use super::location::Location;
+use super::past;
 use super::query::Query;
+use super::search::{self, End, Search};
 use super::value::Format;
+use crate::cluster::model::format::{self, Clock};
 use raft_core::bytes::Bytes;
+use raft_core::error::Error;
 use raft_core::id::{Index, Revision};
 use raft_core::store::auth::Name;
-use raft_core::store::range::Item;
+use raft_core::store::changes::Moment;
+use raft_core::store::range::{Item, KeyRange};
+use raft_core::time::UnixTime;
 use raft_core::wire::Frame;
 
 /// What a button does.
 #[derive(Clone)]
 pub(super) enum Action {
-    ShowKeys,
+    Go(Location),
     ShowLeases(LeaseFilter),
     /// Lists the keys with this prefix.
     Browse(Bytes),
-    /// Lists the keys with this prefix, and selects the key that equals it, if there is one.
+    Select(Bytes),
+    /// Lists the keys with this prefix, or searches for it if there have been none.
     Jump(Bytes),
+    /// Shows the keys as they were at a moment. The second field is the current time.
+    Travel(Moment, UnixTime),
     NextPage,
     PreviousPage,
     TogglePause,
-    Select(Bytes),
-    /// Shows an earlier version of the selected key, or the current one.
-    Pin(Option<Item>),
+    StopSearch,
+    Export,
     SetFormat(Format),
     ShowPart(usize),
     /// Shows the versions below this revision, or the newest.
     ShowHistory(Option<Revision>),
+    Reveal(bool),
     Create,
     /// Opens the editor on the version that was on the screen.
     Modify(Operation, Item),
     Rebase,
-    CloseEditor,
+    /// Opens the preview of a change to these keys.
+    Preview(KeyRange, Goal),
+    CloseDialog,
 }
 
 pub(super) struct Model {
     pub client: Client,
+    pub clock: Clock,
     pub heartbeat: Heartbeat,
-    pub listing: Listing,
+    /// Determines the next four fields.
+    pub location: Location,
+    pub folder: Folder,
+    pub search: Option<Search>,
     pub detail: Option<Detail>,
-    /// Set while leases are shown in place of keys.
-    pub leases: Option<(LeaseFilter, Query<LeasePage>)>,
+    pub leases: Option<Query<LeasePage>>,
+    /// The dialog shows one of these two.
     pub editor: Option<Editor>,
+    pub bulk: Option<Bulk>,
     /// A message for the controller to take and show.
     pub notice: Option<String>,
-    user: Option<Name>,
-    /// The key to select if the listing that is being loaded begins with it.
-    jump_target: Option<Bytes>,
+    /// A file for the controller to take and save.
+    pub download: Option<String>,
+    /// Finds the location for typed text.
+    destination: Option<Task<Location>>,
+    export: Option<Task<Export>>,
 }
 
 impl Model {
     /// `seed` is as for [`Client::new`].
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, clock: Clock) -> Self {
         let client = Client::new(seed);
         Self {
-            listing: Listing::new(&client, Bytes::new()),
+            folder: Folder::new(&client, Bytes::new(), None),
             client,
+            clock,
             heartbeat: Heartbeat::default(),
+            location: Location::default(),
+            search: None,
             detail: None,
             leases: None,
             editor: None,
+            bulk: None,
             notice: None,
-            user: None,
-            jump_target: None,
+            download: None,
+            destination: None,
+            export: None,
         }
     }
 
     /// `user` has logged in with a password.
     pub(super) fn on_opened(&mut self, user: Option<Name>, commit_index: Index) {
-        self.user = user;
         self.reload();
-        self.client.on_opened(commit_index);
+        // The search of a link fails until the user has logged in.
+        if let Some(Search { end: Some(End::Failed(_)), .. }) = self.search {
+            self.navigate(self.location.clone());
+        }
+        self.client.on_opened(user, commit_index);
         self.heartbeat.on_opened(&self.client);
         self.for_each_feed(Feed::start);
     }
@@ -91,8 +121,8 @@ impl Model {
         match frame {
             Frame::Response { id, response } => self.client.on_response(id, response),
             Frame::Watched(response) => {
-                if self.listing.feed.on_response(&response) {
-                    self.listing.page.invalidate();
+                if self.folder.feed.on_response(&response) {
+                    self.folder.invalidate();
                 }
                 if let Some(detail) = &mut self.detail
                     && detail.feed.on_response(&response)
@@ -107,11 +137,11 @@ impl Model {
     /// Advances the clock. Returns whether to try another node.
     pub(super) fn tick(&mut self) -> bool {
         self.for_each_feed(Feed::tick);
-        self.listing.page.tick();
+        self.folder.tick();
         if let Some(detail) = &mut self.detail {
             detail.versions.tick();
         }
-        if let Some((_, page)) = &mut self.leases {
+        if let Some(page) = &mut self.leases {
             // Leases cannot be watched.
             page.invalidate();
             page.tick();
@@ -119,35 +149,54 @@ impl Model {
         self.client.tick() || (self.client.is_open() && self.heartbeat.tick(&self.client))
     }
 
+    /// Follows a link. It masks a revealed secret, so that it cannot choose which version is seen.
+    pub(super) fn open(&mut self, location: Location) {
+        self.perform(Action::Reveal(false));
+        self.navigate(location);
+    }
+
     pub(super) fn perform(&mut self, action: Action) {
+        let (client, location) = (self.client.clone(), self.location.clone());
         match (action, &mut self.detail) {
-            (Action::ShowKeys, _) => self.leases = None,
-            (Action::ShowLeases(filter), _) => self.leases = Some((filter, Query::default())),
-            (Action::Browse(prefix), _) => {
-                (self.listing, self.leases) = (Listing::new(&self.client, prefix), None);
+            (Action::Go(location), _) => self.navigate(location),
+            (Action::ShowLeases(filter), _) => {
+                self.navigate(Location { leases: Some(filter), ..location.travel(None) });
             }
-            (Action::Jump(key), _) => {
-                self.perform(Action::Browse(key.clone()));
-                self.jump_target = Some(key);
+            (Action::Browse(prefix), _) => self.navigate(location.browse(prefix)),
+            (Action::Select(key), _) => self.navigate(location.select(key)),
+            (Action::Jump(text), _) => {
+                self.destination = Some(Box::pin(search::destination(client, location, text)));
             }
-            (Action::NextPage, _) => self.listing.next_page(),
-            (Action::PreviousPage, _) => self.listing.previous_page(),
-            (Action::TogglePause, _) => self.listing.feed.is_paused ^= true,
-            (Action::Select(key), _) => self.select(key),
+            (Action::Travel(Moment::Revision(at), _), _) => {
+                self.navigate(location.travel(Some(at)));
+            }
+            (Action::Travel(moment, now), _) => {
+                self.destination = Some(Box::pin(travel(client, location, moment, now)));
+            }
+            (Action::NextPage, _) => self.folder.listing.next_page(),
+            (Action::PreviousPage, _) => self.folder.listing.previous_page(),
+            (Action::TogglePause, _) => self.folder.is_paused ^= true,
+            (Action::StopSearch, _) => self.search.iter_mut().for_each(Search::stop),
+            (Action::Export, _) => {
+                self.notice = Some("Reading the keys…".to_owned());
+                self.export = Some(Box::pin(export::load(client, location)));
+            }
             (Action::Create, _) => {
-                let prefix = &self.listing.prefix;
-                let folder = prefix.slice(0..folder_length(prefix));
+                let folder = location.prefix.slice(0..folder_length(&location.prefix));
                 self.editor = Some(Editor::new(Operation::Create, folder, None));
             }
             (Action::Modify(operation, item), _) => {
                 self.editor = Some(Editor::new(operation, item.key.clone(), Some(&item)));
             }
             (Action::Rebase, _) => self.editor.iter_mut().for_each(Editor::rebase),
-            (Action::CloseEditor, _) => self.close_editor(),
-            (Action::Pin(version), Some(detail)) => detail.pin(version),
+            (Action::Preview(keys, goal), _) => self.bulk = Some(Bulk::new(&client, keys, goal)),
+            (Action::CloseDialog, _) => self.close_dialog(),
             (Action::SetFormat(format), Some(detail)) => detail.set_format(format),
             (Action::ShowPart(part), Some(detail)) => detail.set_part(part),
-            (Action::ShowHistory(before), Some(detail)) => detail.set_history_page(before),
+            (Action::ShowHistory(before), Some(detail)) => {
+                detail.select(Selection { before, ..detail.selection });
+            }
+            (Action::Reveal(is_revealed), Some(detail)) => detail.set_revealed(is_revealed),
             (_, None) => {}
         }
     }
@@ -156,20 +205,43 @@ impl Model {
     pub(super) fn poll(&mut self) -> Vec<Frame> {
         self.heartbeat.poll(&self.client);
         self.poll_editor();
-        self.listing.poll(&self.client, self.user.as_ref());
-        if let Some(page) = self.listing.page.value()
-            && let Some(key) = self.jump_target.take()
-            && matches!(page.rows.first(), Some(Row::Key(item)) if item.key == key)
-        {
-            self.select(key);
+        self.poll_bulk();
+        self.poll_export();
+        match client::poll(&mut self.destination) {
+            Some(Ok(location)) => self.navigate(location),
+            Some(Err(error)) => self.notice = Some(client::describe(&error)),
+            None => {}
         }
+        self.folder.poll(&self.client);
+        self.search.iter_mut().for_each(Search::poll);
         if let Some(detail) = &mut self.detail {
             detail.poll(&self.client);
         }
-        if let Some((filter, page)) = &mut self.leases {
-            page.poll(|| Box::pin(leases::load(self.client.clone(), *filter)));
+        if let Some((filter, page)) = self.location.leases.zip(self.leases.as_mut()) {
+            page.poll(|| Box::pin(leases::load(self.client.clone(), filter)));
         }
         self.client.take_frames()
+    }
+
+    /// Loads what differs at `location`, and keeps the rest.
+    fn navigate(&mut self, location: Location) {
+        let (old, new) = (std::mem::replace(&mut self.location, location), &self.location);
+        self.destination = None;
+        let is_other_folder = (&old.prefix, old.at) != (&new.prefix, new.at);
+        if is_other_folder {
+            self.folder = Folder::new(&self.client, new.prefix.clone(), new.at);
+        }
+        // Submitting a search again repeats it.
+        if is_other_folder || old.search != new.search || old == *new {
+            self.search = new.search.clone().map(|text| Search::new(&self.client, new, text));
+        }
+        if old.selected() != new.selected() {
+            self.detail = new.selected().map(|key| Detail::new(&self.client, key.clone()));
+        }
+        self.detail.iter_mut().for_each(|detail| detail.follow(new));
+        if old.leases != new.leases {
+            self.leases = new.leases.map(|_| Query::default());
+        }
     }
 
     fn poll_editor(&mut self) {
@@ -177,36 +249,93 @@ impl Model {
         let Some(Editor { operation, key, .. }) = self.editor.take() else { return };
         let verb = if operation == Operation::Delete { "Deleted" } else { "Saved" };
         self.notice = Some(format!("{verb} at revision {revision}."));
-        if operation == Operation::Create {
-            self.select(key);
-        }
-        self.reload();
+        self.show_write(self.location.select(key));
     }
 
-    fn close_editor(&mut self) {
+    fn poll_bulk(&mut self) {
+        let Some(revision) = self.bulk.as_mut().and_then(|it| it.poll(&self.client)) else {
+            return;
+        };
+        let at = revision.map(|revision| format!(" at revision {revision}")).unwrap_or_default();
+        self.notice = Some(match self.bulk.take().and_then(|bulk| bulk.preview) {
+            Some(Preview::Revert { revert, .. }) => {
+                let reverted = format::count(revert.progress().keys, "key");
+                match revert.skipped().len() {
+                    0 => format!("Reverted {reverted}{at}."),
+                    skipped => format!("Reverted {reverted}{at}, and skipped {skipped}."),
+                }
+            }
+            _ => format!("Deleted{at}. To undo this, choose Before in the list of changes."),
+        });
+        self.show_write(self.location.clone());
+    }
+
+    fn poll_export(&mut self) {
+        self.notice = Some(match client::poll(&mut self.export) {
+            None => return,
+            Some(Err(error)) => client::describe(&error),
+            Some(Ok(Export { text, keys, secrets })) => {
+                self.download = Some(text);
+                let (keys, left_out) =
+                    (format::count(keys, "key"), format::count(secrets, "secret"));
+                match secrets {
+                    0 => format!("Exported {keys}."),
+                    _ => format!("Exported {keys}, and left out {left_out}."),
+                }
+            }
+        });
+    }
+
+    fn close_dialog(&mut self) {
         if self.editor.take().is_some_and(|editor| editor.is_writing()) {
             self.notice = Some("The write was already sent, and may still take effect.".into());
         }
+        if self.bulk.take().is_some_and(|bulk| bulk.is_writing()) {
+            let text = "Stopped. What was written stays, and the last write may still take effect.";
+            self.notice = Some(text.into());
+        }
     }
 
-    fn select(&mut self, key: Bytes) {
-        (self.detail, self.leases) = (Some(Detail::new(&self.client, key)), None);
+    /// Returns to the present, where the user's own write can be seen.
+    fn show_write(&mut self, location: Location) {
+        self.navigate(location.travel(None));
+        self.reload();
     }
 
     fn reload(&mut self) {
-        self.listing.page.restart();
+        self.folder.restart();
         if let Some(detail) = &mut self.detail {
             detail.versions.restart();
         }
-        if let Some((_, page)) = &mut self.leases {
-            page.restart();
-        }
+        self.leases.iter_mut().for_each(Query::restart);
     }
 
     fn for_each_feed(&mut self, update: fn(&mut Feed)) {
-        update(&mut self.listing.feed);
+        update(&mut self.folder.feed);
         if let Some(detail) = &mut self.detail {
             update(&mut detail.feed);
         }
     }
+}
+
+/// The location at a time. It names a revision, so that its link means the same on any clock.
+async fn travel(
+    client: Client,
+    from: Location,
+    moment: Moment,
+    now: UnixTime,
+) -> Result<Location, Error> {
+    let revision = match past::resolve(client, from.prefix.clone(), moment).await {
+        Ok(page) if moment.is_unreliable(page.replaced_at, now) => {
+            let reason =
+                "a leader's clock was ahead, or this computer's is behind; enter a revision";
+            return Err(Error::Invalid { reason: reason.to_owned() });
+        }
+        // The view explains a compacted revision, and offers the oldest one.
+        Err(Error::Compacted { compact_revision }) if compact_revision > Revision(1) => {
+            compact_revision.prev()
+        }
+        result => result?.since,
+    };
+    Ok(from.travel(Some(revision)))
 }

@@ -45,6 +45,12 @@ impl<T> Query<T> {
         *self = Self { result: self.result.take(), is_restarted: true, ..Self::default() };
     }
 
+    /// Delays the next load by at least this long, after one that was expensive.
+    pub(super) fn pause(&mut self, seconds: u64) {
+        let ticks = seconds.saturating_mul(TICKS_PER_SECOND.into());
+        self.pause_ticks = self.pause_ticks.max(ticks.try_into().unwrap_or(u32::MAX));
+    }
+
     /// Whether the result predates the last restart.
     pub(super) fn is_restarted(&self) -> bool {
         self.is_restarted

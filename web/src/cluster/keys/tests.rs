@@ -1,9 +1,12 @@
 //! The key browser's behaviour, from clicks to the store and back to markup.
 
 mod fixture;
+mod past;
+pub(super) mod values;
 
 use super::escape;
 use super::listing::Row;
+use super::location::Location;
 use super::model::Action;
 use super::query::TICKS_PER_SECOND;
 use fixture::Fixture;
@@ -11,7 +14,6 @@ use raft_core::id::{Index, LeaseId};
 use raft_core::store::auth::{Access, AuthChange, Caller, Permission, Secret};
 use raft_core::store::command::Write;
 use raft_core::store::range::KeyRange;
-use raft_core::store::watch::WatchRequest;
 use raft_core::wire::Frame;
 
 fn rows(browser: &Fixture) -> Vec<String> {
@@ -19,7 +21,7 @@ fn rows(browser: &Fixture) -> Vec<String> {
         Row::Folder(prefix) => escape::key(prefix),
         Row::Key(item) => escape::key(&item.key),
     };
-    browser.model.listing.page.value().unwrap().rows.iter().map(name).collect()
+    browser.model.folder.listing.page.value().unwrap().rows.iter().map(name).collect()
 }
 
 #[test]
@@ -32,16 +34,64 @@ fn tree_groups_keys_by_slash() {
     assert_eq!(rows(&browser), ["a/", "a//", "a/b"]);
     browser.perform(Action::Browse(vec![0xff].into()));
     assert_eq!(rows(&browser), [r"\xFF/", r"\xFF\xFF"]);
+    browser.click("All keys");
     assert_eq!(browser.watches.len(), 1, "the watches of earlier prefixes are canceled");
 }
 
 #[test]
-fn jump_selects_only_an_exact_match() {
+fn typed_text_opens_a_key_or_a_prefix_or_else_a_search() {
     let mut browser = Fixture::new(&["app/color"]);
-    for (text, is_selected) in [("app/col", false), ("app/color", true)] {
+    for (text, link, shown) in [
+        ("app/col", "/app/col", ">app/col…</h2>"),
+        ("app/color", "/app/color", ">old</code></pre>"),
+        ("none/", "/none/", "No keys here"),
+        ("LOR", "?search=LOR", "Found 1 among 1 keys"),
+    ] {
         browser.perform(Action::Jump(text.into()));
-        assert_eq!(browser.model.detail.is_some(), is_selected, "{text}");
+        assert_eq!(browser.model.location.link(), link);
+        browser.assert_shows(shown);
     }
+}
+
+#[test]
+fn search_shows_its_progress_and_is_bounded() {
+    let keys: Vec<_> = (0..3_000).map(|index| format!("keys/{index:04}")).collect();
+    let mut browser = Fixture::new(&keys);
+    browser.model.open(Location::parse("?search=2999").unwrap());
+    while browser.model.search.as_ref().unwrap().findings().scanned == 0 {
+        browser.model.poll().into_iter().for_each(|frame| browser.serve(frame));
+    }
+    browser.assert_shows("Searched 1,000 of 3,000 keys");
+    browser.click("Stop");
+    browser.assert_shows("Stopped after 1,000 of");
+    browser.open("?search=2999");
+    browser.assert_shows("Found 1 among 3,000 keys");
+    browser.work = 0;
+    browser.open("?search=s");
+    browser.assert_shows("These are the first 200");
+    assert!(browser.work < 1_100, "the search cost {}", browser.work);
+}
+
+#[test]
+fn folders_have_counts_and_sizes() {
+    let browser = Fixture::new(&["a/1", "a/b/2", "c/3"]);
+    browser.assert_shows(r#">a/</code><span class="muted">2 keys · 14 B<"#);
+    browser.assert_shows(r#">c/</code><span class="muted">1 key · 6 B<"#);
+}
+
+#[test]
+fn invalid_json_replaces_valid_json_only_after_a_warning() {
+    let mut browser = Fixture::new(&["k"]);
+    browser.put("k", r#"{"n":2}"#);
+    browser.click("k");
+    browser.click("Edit");
+    for draft in ["{", r#"{"n":3"#] {
+        browser.submit("k", draft);
+        browser.assert_shows(">Save anyway<");
+        assert_eq!(browser.value("k"), Some(r#"{"n":2}"#.into()));
+    }
+    browser.submit("k", r#"{"n":3"#);
+    assert_eq!(browser.value("k"), Some(r#"{"n":3"#.into()));
 }
 
 #[test]
@@ -85,7 +135,7 @@ fn history_pages_back_to_the_compaction() {
     let mut browser = Fixture::new(&["k"]);
     browser.put("k", "oldest retained");
     browser.apply(Write::Compact { revision: browser.store.revision() });
-    (0..10).for_each(|index| browser.put("k", &format!("v{index}")));
+    (0..10).for_each(|index| browser.put("k", format!("v{index}")));
     browser.click("k");
     assert!(!browser.html().contains("compacted"));
     browser.click("Older");
@@ -103,12 +153,12 @@ fn flood_of_changes_suspends_the_watch_and_the_list_catches_up() {
     browser.advance(3);
     browser.work = 0;
     (0..5_000).for_each(|_| browser.put("k", "new"));
-    assert_eq!((browser.watches.len(), browser.model.listing.feed.changes.len()), (0, 50));
+    assert_eq!(browser.watches.len(), 0);
     assert_eq!(browser.work, 1, "the list is read once");
-    browser.assert_shows("may be skipped");
     browser.put("missed", "new");
     browser.advance(1);
     assert_eq!(rows(&browser), ["k", "missed"]);
+    assert_eq!(browser.model.folder.recent.value().unwrap().commits[0].name, "missed".into());
     assert_eq!(browser.watches.len(), 1);
 }
 
@@ -158,7 +208,7 @@ fn delete_needs_confirmation_and_is_conditional() {
     browser.perform(Action::Rebase);
     browser.submit("k", "");
     browser.assert_shows("does not exist now");
-    browser.assert_shows("Deleted at revision");
+    browser.assert_shows(">Deleted</code>");
 }
 
 #[test]
@@ -195,12 +245,9 @@ fn with_lost_response() -> Fixture {
 fn write_and_watch_continue_on_the_next_connection() {
     let mut browser = with_lost_response();
     browser.model.on_opened(None, Index(0));
-    let resumed = browser.model.poll().into_iter().filter_map(|frame| match frame {
-        Frame::Watch(WatchRequest::Create { watch, .. }) => watch.from_revision,
-        _ => None,
-    });
-    assert_eq!(resumed.collect::<Vec<_>>(), [browser.store.revision(); 2]);
+    browser.watches.clear();
     browser.advance(1);
+    assert_eq!(browser.watches.len(), 2);
     assert_eq!(browser.model.notice.as_deref(), Some("Saved at revision 3."));
     assert_eq!(browser.store.get(b"k").unwrap().version, 2);
 }
@@ -288,8 +335,12 @@ fn restricted_user_browses_the_readable_keys() {
         AuthChange::Enable { token_key: Secret::new("key") },
     ]);
     changes.for_each(|change| browser.apply(Write::Auth(change)));
+    browser.open("?search=motd");
+    browser.assert_shows("Log-in required");
     browser.caller = Caller::User { name: "ann".into(), password_revision: None };
     browser.reconnect();
+    browser.assert_shows("Found 1 among 3 keys");
+    browser.click("Close");
     assert_eq!(rows(&browser), ["app/", "motd"]);
     browser.click("motd");
     browser.click("Edit");
@@ -298,6 +349,23 @@ fn restricted_user_browses_the_readable_keys() {
     browser.click("Cancel");
     browser.click("app/");
     assert_eq!(rows(&browser), ["app/a/", "app/c/"]);
+    browser.assert_shows(r#">c/</code><span class="muted">1 key"#);
+    browser.perform(Action::Jump("/1".into()));
+    browser.assert_shows("Found 2 among 3 keys");
+    let before = browser.store.revision();
+    browser.open("/app/c/1");
+    browser.click("Edit");
+    browser.submit("app/c/1", "new");
+    browser.put("app/b/1", "new");
+    browser.open(&format!("?at={before}"));
+    browser.assert_shows("Since revision 7: 1 changed");
+    browser.assert_shows(" · ann · ");
+    browser.click("Revert…");
+    browser.confirm();
+    assert_eq!(
+        ["app/b/1", "app/c/1"].map(|it| browser.value(it).unwrap()),
+        ["new", "old"].map(Into::into)
+    );
     browser.perform(Action::Browse("inbox/".into()));
     browser.assert_shows("you may not read this prefix");
 }

@@ -1,49 +1,163 @@
-//! Shows a value as text, JSON or hex, one part at a time, so that a large one stays cheap to draw.
+//! Shows a value as text, JSON, hex or a Kubernetes object, and masks secrets.
+//!
+//! Every value on the screen comes from a [`Value`], so that no view can forget the mask.
+
+pub(super) mod diff;
+mod json;
+mod kubernetes;
+mod protobuf;
+mod schema;
+mod secret;
 
 use super::escape;
-use raft_core::bytes::Bytes;
+use kubernetes::Object;
+use raft_core::store::range::Item;
+use std::hash::{DefaultHasher, Hasher};
 use std::ops::Range;
 
-/// The size of a part, before formatting.
+/// The size of a part. A value is shown one part at a time, so that it stays cheap to draw.
 const PART_BYTES: usize = 16 << 10;
 
-/// Deeper JSON is not indented further, which bounds the output.
-const INDENT_LEVELS_MAX: usize = 20;
+/// A larger value is neither decoded nor compared. Kubernetes stores none.
+const DECODED_BYTES_MAX: usize = 2 << 20;
+
+const MASK: &str = "••••••••";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
-    Text,
+    /// The outline of a Kubernetes object, or of a masked value.
+    Decoded,
     Json,
+    Text,
     Hex,
+}
+
+/// A line of a formatted value.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Line {
+    text: String,
+    /// A hash of what the line masks, so that a diff can tell which secret has changed.
+    masked_hash: u64,
+}
+
+impl Line {
+    fn new(text: String) -> Self {
+        Self { text, masked_hash: 0 }
+    }
+
+    fn masked(label: &str, secret: &[u8]) -> Self {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(secret);
+        Self { text: format!("{label} {MASK}"), masked_hash: hasher.finish() }
+    }
+}
+
+/// A value to show.
+#[derive(Clone, Copy)]
+pub(super) struct Value<'a> {
+    bytes: &'a [u8],
+    is_masked: bool,
 }
 
 /// One formatted part of a value.
 pub(super) struct Formatted {
     pub format: Format,
-    pub is_json: bool,
+    /// The formats that apply, the most readable first.
+    pub formats: Vec<Format>,
     /// The index of this part, below `parts`.
     pub part: usize,
     pub parts: usize,
     pub text: String,
 }
 
-impl Formatted {
-    /// Uses the `preferred` format if it applies to `value`, and otherwise the most readable one.
-    pub(super) fn new(value: &Bytes, preferred: Option<Format>, part: usize) -> Self {
-        let parts = value.len().div_ceil(PART_BYTES).max(1);
+impl<'a> Value<'a> {
+    /// The value of `item`, which is masked if it is a secret. That of a delete is empty.
+    pub(super) fn of(item: &'a Item) -> Self {
+        let bytes = item.value.as_deref().unwrap_or_default();
+        Self { bytes, is_masked: !bytes.is_empty() && secret::is_secret(&item.key, bytes) }
+    }
+
+    /// Removes the mask, if the user has asked for that.
+    pub(super) fn reveal_if(self, is_revealed: bool) -> Self {
+        Self { is_masked: self.is_masked && !is_revealed, ..self }
+    }
+
+    pub(super) fn is_masked(self) -> bool {
+        self.is_masked
+    }
+
+    /// A short description, or the start of the value.
+    pub(super) fn preview(self) -> String {
+        match self.object() {
+            Some(object) => object.title(),
+            None if self.is_masked => MASK.to_owned(),
+            None => escape::preview(self.bytes),
+        }
+    }
+
+    /// Uses the `preferred` format if it applies, and otherwise the most readable one.
+    pub(super) fn format(self, preferred: Option<Format>, part: usize) -> Formatted {
+        let formats = self.formats();
+        let format = preferred.filter(|it| formats.contains(it)).unwrap_or(formats[0]);
+        let lines = if format == Format::Decoded { self.outline() } else { Vec::new() };
+        let outline = lines.into_iter().map(|line| line.text).collect::<Vec<_>>().join("\n");
+        let bytes = if format == Format::Decoded { outline.as_bytes() } else { self.bytes };
+        let parts = bytes.len().div_ceil(PART_BYTES).max(1);
         let part = part.min(parts - 1);
-        let (start, end) = (part * PART_BYTES, value.len().min((part + 1) * PART_BYTES));
-        let characters = escape::char_start(value, start)..escape::char_start(value, end);
-        let json = indent_json(value, &characters);
-        let is_text = str::from_utf8(value).is_ok() && !value.contains(&0);
-        let (format, text) = match (preferred, &json) {
-            (None | Some(Format::Json), Some(json)) => (Format::Json, escape::text(json)),
-            _ if preferred == Some(Format::Text) || (is_text && preferred != Some(Format::Hex)) => {
-                (Format::Text, escape::text(&value[characters]))
+        let window = part * PART_BYTES..bytes.len().min((part + 1) * PART_BYTES);
+        Formatted { text: format_window(bytes, format, window), format, formats, part, parts }
+    }
+
+    fn object(self) -> Option<Object<'a>> {
+        Object::parse(self.bytes).filter(|_| self.bytes.len() <= DECODED_BYTES_MAX)
+    }
+
+    fn formats(self) -> Vec<Format> {
+        use Format::{Decoded, Hex, Json, Text};
+        if self.is_masked {
+            vec![Decoded]
+        } else if self.object().is_some() {
+            vec![Decoded, Text, Hex]
+        } else if json::indent(self.bytes, &(0..0)).is_some() {
+            vec![Json, Text, Hex]
+        } else if is_text(self.bytes) {
+            vec![Text, Hex]
+        } else {
+            vec![Hex, Text]
+        }
+    }
+
+    fn outline(self) -> Vec<Line> {
+        match self.object() {
+            Some(object) => object.outline(self.is_masked),
+            None => secret::outline(self.bytes),
+        }
+    }
+
+    /// The whole value in the `preferred` format if that applies, or else in the most readable.
+    fn lines(self, preferred: Format) -> Vec<Line> {
+        let formats = self.formats();
+        match if formats.contains(&preferred) { preferred } else { formats[0] } {
+            Format::Decoded => self.outline(),
+            _ if self.bytes.is_empty() => Vec::new(),
+            format => {
+                let text = format_window(self.bytes, format, 0..self.bytes.len());
+                text.split('\n').map(|line| Line::new(line.to_owned())).collect()
             }
-            _ => (Format::Hex, hex_dump(&value[start..end], start)),
-        };
-        Self { format, is_json: json.is_some(), part, parts, text }
+        }
+    }
+}
+
+fn is_text(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_ok() && !bytes.contains(&0)
+}
+
+fn format_window(bytes: &[u8], format: Format, window: Range<usize>) -> String {
+    let characters = escape::char_start(bytes, window.start)..escape::char_start(bytes, window.end);
+    match format {
+        Format::Decoded | Format::Text => escape::text(&bytes[characters]),
+        Format::Json => escape::text(&json::indent(bytes, &characters).unwrap_or_default()),
+        Format::Hex => hex_dump(&bytes[window.clone()], window.start),
     }
 }
 
@@ -59,98 +173,5 @@ fn hex_dump(bytes: &[u8], offset: usize) -> String {
     text
 }
 
-/// Indents the `window` of a value that looks like a JSON object or array.
-///
-/// Only the white space between tokens changes, so large numbers, duplicate keys and the order of
-/// keys appear as stored. The grammar is not fully checked.
-fn indent_json(value: &[u8], window: &Range<usize>) -> Option<Vec<u8>> {
-    let is_scalar = |byte: u8| !b"{}[]:,".contains(&byte);
-    let mut rest = value.trim_ascii_start();
-    rest.first().filter(|first| b"{[".contains(first))?;
-    let (mut output, mut depth, mut previous) = (Vec::new(), 0_usize, b':');
-    while let Some(&first) = rest.first() {
-        if is_scalar(first) && is_scalar(previous) {
-            return None;
-        }
-        let start = value.len() - rest.len();
-        let end = start + token_length(rest)?;
-        let is_closing = matches!(first, b'}' | b']');
-        depth = depth.checked_sub(usize::from(is_closing))?;
-        if window.contains(&start) {
-            if previous == b',' || matches!(previous, b'{' | b'[') != is_closing {
-                output.push(b'\n');
-                output.resize(output.len() + 2 * depth.min(INDENT_LEVELS_MAX), b' ');
-            } else if previous == b':' && depth > 0 {
-                output.push(b' ');
-            }
-        }
-        let visible = start.max(window.start)..end.min(window.end);
-        output.extend_from_slice(value.get(visible).unwrap_or_default());
-        depth += usize::from(matches!(first, b'{' | b'['));
-        (previous, rest) = (first, value[end..].trim_ascii_start());
-        if depth == 0 {
-            return rest.is_empty().then_some(output);
-        }
-    }
-    None
-}
-
-/// The length of the JSON token at the start of `bytes`, if there is one.
-fn token_length(bytes: &[u8]) -> Option<usize> {
-    match bytes {
-        [b'{' | b'}' | b'[' | b']' | b':' | b',', ..] => Some(1),
-        [b'-' | b'0'..=b'9', ..] => bytes.iter().position(|it| !b"0123456789+-.eE".contains(it)),
-        [b'"', ..] => {
-            let mut index = 1;
-            while *bytes.get(index)? != b'"' {
-                index += if bytes[index] == b'\\' { 2 } else { 1 };
-            }
-            Some(index + 1)
-        }
-        _ => {
-            let mut literals = ["true", "false", "null"].into_iter();
-            literals.find(|literal| bytes.starts_with(literal.as_bytes())).map(str::len)
-        }
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn json_is_indented_with_its_tokens_unchanged() {
-        let shown = Formatted::new(&r#" {"z":[1.50e+99, null],"a\", [" : { }} "#.into(), None, 0);
-        let expected = "{\n  \"z\": [\n    1.50e+99,\n    null\n  ],\n  \"a\\\", [\": {}\n}";
-        assert_eq!((shown.format, &*shown.text), (Format::Json, expected));
-    }
-
-    #[test]
-    fn other_values_fall_back_to_text_or_hex() {
-        for text in ["", "7", "[section]", "[1 2]", "[1]]", "[[1]", "[\"a\\"] {
-            let shown = Formatted::new(&text.into(), Some(Format::Json), 0);
-            assert_eq!((shown.format, &*shown.text), (Format::Text, text));
-        }
-        let shown = Formatted::new(&b"a\xff".to_vec().into(), None, 0);
-        assert_eq!(shown.text, format!("000000  {:49}a.\n", "61 ff"));
-    }
-
-    #[test]
-    fn parts_cover_the_value_without_splitting_characters() {
-        let euros = "€".repeat(20_000);
-        let value = Bytes::from(format!("[\"{euros}\"]"));
-        let join = |format| -> String {
-            (0..4).map(|part| Formatted::new(&value, Some(format), part).text).collect()
-        };
-        assert_eq!(join(Format::Text).as_bytes(), &value[..]);
-        assert_eq!(join(Format::Json), format!("[\n  \"{euros}\"\n]"));
-        assert_eq!(Formatted::new(&value, None, 9).part, 3);
-    }
-
-    #[test]
-    fn deep_json_has_bounded_output() {
-        let value = "[".repeat(750_000) + &"]".repeat(750_000);
-        let shown = Formatted::new(&value.into(), None, 40);
-        assert!(shown.is_json && shown.text.len() < 1 << 20);
-    }
-}
+mod tests;

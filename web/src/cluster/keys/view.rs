@@ -1,22 +1,29 @@
 //! Turns the model into virtual DOM.
 
+mod bulk;
 mod detail;
 mod editor;
+mod folder;
 mod leases;
 mod listing;
+mod recent;
 mod widgets;
 
 use super::leases::LeaseFilter;
+use super::location::Location;
 use super::model::{Action, Model};
 use crate::render::vnode::VNode;
-use widgets::Buttons;
+use raft_core::error::Error;
+use raft_core::id::Revision;
+use widgets::{Buttons, text};
 
 /// The selectors of the elements that [`Screen::regions`] fill, in the same order.
-pub(super) const REGIONS: [&str; 6] = [
+pub(super) const REGIONS: [&str; 7] = [
     "#keys-modes",
     "#keys-status",
     "#keys-panes",
     "#editor-heading",
+    "#editor-preview",
     "#editor-message",
     "#editor-buttons",
 ];
@@ -27,48 +34,99 @@ pub(super) struct Screen {
     pub actions: Vec<Action>,
 }
 
+/// The parts of the dialog around its fields.
+#[derive(Default)]
+struct Dialog {
+    heading: Vec<VNode>,
+    preview: Vec<VNode>,
+    message: Vec<VNode>,
+    controls: Vec<VNode>,
+}
+
 pub(super) fn render(model: &Model) -> Screen {
     let mut buttons = Buttons::default();
-    let modes = modes(model, &mut buttons);
-    let editor = model.editor.as_ref();
-    let [heading, message, controls] = editor
-        .map(|editor| editor::render(editor, model.detail.as_ref(), &mut buttons))
-        .unwrap_or_default();
-    let panes = vec![panes(model, &mut buttons)];
-    let regions = [modes, status(model), panes, heading, message, controls];
+    // The first controls keep their indexes while the panes change.
+    let Dialog { heading, preview, message, controls } = match (&model.editor, &model.bulk) {
+        (Some(editor), _) => editor::render(editor, model.detail.as_ref(), &mut buttons),
+        (_, Some(bulk)) => bulk::render(bulk, model, &mut buttons),
+        _ => Dialog::default(),
+    };
+    let modes = modes(&model.location, &mut buttons);
+    let status = connection(model).into_iter().chain(moment(model, &mut buttons)).collect();
+    let panes = panes(model, &mut buttons).into_iter().collect();
+    let regions = [modes, status, panes, heading, preview, message, controls];
     Screen { regions, actions: buttons.actions }
 }
 
-fn modes(model: &Model, buttons: &mut Buttons) -> Vec<VNode> {
-    let shows_leases = model.leases.is_some();
+fn modes(location: &Location, buttons: &mut Buttons) -> Vec<VNode> {
+    let shows_leases = location.leases.is_some();
+    let keys = Action::Go(Location { leases: None, ..location.clone() });
     let leases = Action::ShowLeases(LeaseFilter::Page(0));
     vec![
-        buttons.add("quiet", "Browse", Action::ShowKeys).flag("aria-pressed", !shows_leases),
+        buttons.add("quiet", "Browse", keys).flag("aria-pressed", !shows_leases),
         buttons.add("quiet", "Leases and locks", leases).flag("aria-pressed", shows_leases),
-        buttons.add("primary", "New key", Action::Create),
+        buttons.add_if("primary", "New key", location.at.is_none().then_some(Action::Create)),
     ]
 }
 
-fn status(model: &Model) -> Vec<VNode> {
-    let page = &model.listing.page;
+fn connection(model: &Model) -> Option<VNode> {
+    let page = &model.folder.listing.page;
     let was_connected = page.value().is_some() || page.error().is_some();
     let text = if was_connected && !model.client.is_open() {
         "Reconnecting. The keys shown may be out of date."
     } else if model.heartbeat.is_failing {
         "The node is unresponsive or has no quorum. The keys shown may be out of date."
     } else {
-        return Vec::new();
+        return None;
     };
-    vec![widgets::warning(text)]
+    Some(widgets::warning(text))
 }
 
-fn panes(model: &Model, buttons: &mut Buttons) -> VNode {
-    if let Some((filter, page)) = &model.leases {
-        return leases::render(*filter, page, buttons);
+/// The oldest readable revision, if the selected one is compacted.
+fn compacted(model: &Model) -> Option<Revision> {
+    match model.folder.listing.page.error() {
+        Some(Error::Compacted { compact_revision }) => Some(*compact_revision),
+        _ => None,
     }
-    let selected = model.detail.as_ref().map(|detail| &detail.key);
-    VNode::of("div", "key-panes")
-        .child(listing::render(&model.listing, selected, buttons))
-        .child(detail::render(model.detail.as_ref(), buttons))
-        .child(listing::render_feed(&model.listing.feed, buttons))
+}
+
+/// Names the earlier moment that is shown.
+fn moment(model: &Model, buttons: &mut Buttons) -> Option<VNode> {
+    let at = model.location.at?;
+    let go_to = |at| Action::Go(model.location.travel(at));
+    let bar = VNode::of("div", "row key-moment");
+    let bar = if let Some(oldest) = compacted(model) {
+        let explanation = format!(
+            "This moment has been compacted: the cluster’s history starts at revision {oldest}. If \
+             you keep an archive, raft-cli diff and revert read older moments from it with --from."
+        );
+        let oldest = buttons.add("small", "Show the oldest", go_to(Some(oldest)));
+        bar.child(text("p", "", &explanation)).child(oldest)
+    } else {
+        let time = model.folder.moment.value().map(|moment| moment.since_time);
+        let time = time.and_then(|time| widgets::time(time, model.clock));
+        let time = time.map(|time| format!(", written {time}")).unwrap_or_default();
+        bar.child(text("p", "", &format!("The keys as they were at revision {at}{time}")))
+    };
+    Some(bar.child(buttons.add("small", "Back to now", go_to(None))))
+}
+
+fn panes(model: &Model, buttons: &mut Buttons) -> Option<VNode> {
+    if let Some((filter, page)) = model.location.leases.zip(model.leases.as_ref()) {
+        return Some(leases::render(filter, page, buttons));
+    }
+    if compacted(model).is_some() {
+        return None;
+    }
+    // A prefix is shown as a key only if there has been one of that name.
+    let detail = model.detail.as_ref().filter(|detail| {
+        let is_unknown = detail.versions.value().is_some_and(|it| it.page.is_empty());
+        model.location.key.is_some() || !is_unknown
+    });
+    let panes = VNode::of("div", "key-panes").child(listing::render(model, buttons));
+    let panes = panes.child(match detail {
+        Some(detail) => detail::render(detail, model, buttons),
+        None => folder::render(model, buttons),
+    });
+    Some(panes.child(recent::render(model, buttons)))
 }

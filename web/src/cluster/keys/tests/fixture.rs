@@ -1,22 +1,26 @@
 //! Runs the model and its view against a real store.
 
 use crate::cluster::keys::editor::Draft;
+use crate::cluster::keys::location::Location;
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::keys::query::TICKS_PER_SECOND;
 use crate::cluster::keys::view;
+use crate::cluster::model::format::Clock;
 use crate::render::vnode::VNode;
+use crate::simulation::run::Run;
+use crate::simulation::session::Session;
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::id::{Index, LeaseId};
-use raft_core::request::{Consistency, Reply, Request, Response};
+use raft_core::request::{Consistency, Reply, Request, Response, Status};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, Outcome, Read, Write};
 use raft_core::store::range::KeyRange;
-use raft_core::store::txn::{Op, Put, TxnResult};
+use raft_core::store::txn::{Delete, Op, Put, TxnResult};
 use raft_core::store::watch::{KeyChange, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_core::store::{Budget, Store};
-use raft_core::time::ClusterTime;
+use raft_core::time::{ClusterTime, UnixTime};
 use raft_core::wire::Frame;
 use std::sync::Arc;
 
@@ -25,8 +29,11 @@ pub(super) struct Fixture {
     pub store: Store,
     pub caller: Caller,
     pub has_quorum: bool,
+    pub operations_max: u64,
+    /// The time of the last write. Each write takes a second.
+    pub time: UnixTime,
     pub watches: Vec<(WatchId, KeyRange)>,
-    /// The store's work for all reads. A range costs 1 for each key that it visits.
+    /// The store's work for all range reads. A range costs 1 for each key that it visits.
     pub work: usize,
 }
 
@@ -34,10 +41,12 @@ impl Fixture {
     /// A connected key browser. Each key has the value `old`.
     pub(super) fn new(keys: &[impl AsRef<[u8]>]) -> Self {
         let mut fixture = Self {
-            model: Model::new(0),
+            model: Model::new(0, Clock::Elapsed),
             store: Store::default(),
             caller: Caller::Anonymous,
             has_quorum: true,
+            operations_max: 128,
+            time: UnixTime(0),
             watches: Vec::new(),
             work: 0,
         };
@@ -55,22 +64,30 @@ impl Fixture {
 
     /// Applies another client's write, without notifying any watch.
     pub(super) fn apply(&mut self, write: Write) {
-        self.apply_command(&Command::of(Caller::Node, None, write)).unwrap();
+        self.apply_command(Command::of(Caller::Node, None, write)).unwrap();
     }
 
-    fn apply_command(&mut self, command: &Command) -> Result<Outcome, Error> {
-        self.store.apply(Index(1), ClusterTime(0), command).1
+    fn apply_command(&mut self, command: Command) -> Result<Outcome, Error> {
+        self.time.0 += 1_000_000;
+        self.store.apply(Index(1), ClusterTime(0), &Command { time: self.time, ..command }).1
     }
 
     /// Applies another client's put, and notifies the watches.
-    pub(super) fn put(&mut self, key: impl AsRef<[u8]>, value: &str) {
-        let key = Bytes::copy_from_slice(key.as_ref());
-        self.apply(Write::Txn(Op::Put(Put::new(key.clone(), value.into())).into()));
+    pub(super) fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        let [key, value] = [key.as_ref(), value.as_ref()].map(Bytes::copy_from_slice);
+        self.apply(Write::Txn(Op::Put(Put::new(key.clone(), value)).into()));
         let change = Arc::new(KeyChange { item: self.store.get(&key).unwrap(), previous: None });
         for (id, _) in self.watches.clone().into_iter().filter(|(_, keys)| keys.contains(&key)) {
             self.notify(WatchEvent::Changes { id, changes: vec![change.clone()], partial: false });
         }
         self.settle();
+    }
+
+    /// Deletes a prefix as another client, and makes the browser reload.
+    pub(super) fn delete(&mut self, prefix: &str) {
+        let keys = KeyRange::Prefix(prefix.into());
+        self.apply(Write::Txn(Op::Delete(Delete { keys, previous: false }).into()));
+        self.reconnect();
     }
 
     pub(super) fn put_leased(&mut self, key: &str, value: &str, lease: u64) {
@@ -95,18 +112,23 @@ impl Fixture {
                 Err(Error::NoQuorum)
             }
             Request::Read { read, .. } => {
-                if let Read::Range(range) = &read {
-                    self.store.auth().require_read(&self.caller, &range.keys)?;
-                }
+                let keys = match &read {
+                    Read::Range(range) => Some(range.keys.clone()),
+                    Read::Changes(query) => Some(query.keys.clone()),
+                    Read::History { key, .. } => Some(KeyRange::Key(key.clone())),
+                    Read::Usage { prefix, .. } => Some(KeyRange::Prefix(prefix.clone())),
+                    _ => None,
+                };
+                keys.map_or(Ok(()), |keys| self.store.auth().require_read(&self.caller, &keys))?;
                 Budget::unlimited(|budget| {
                     let found = self.store.read(&read, &Limits::default(), budget);
-                    self.work += budget.spent();
+                    self.work += if matches!(read, Read::Range(_)) { budget.spent() } else { 0 };
                     found
                 })
             }
             Request::Write { session, write, .. } => {
                 let outcome =
-                    self.apply_command(&Command::of(self.caller.clone(), session, write))?;
+                    self.apply_command(Command::of(self.caller.clone(), session, write))?;
                 let Outcome::Txn(outcome) = outcome else { panic!("unexpected {outcome:?}") };
                 let (revision, succeeded) = (outcome.revision, outcome.path == 1);
                 Ok(Reply::Txn(TxnResult {
@@ -116,11 +138,22 @@ impl Fixture {
                     receipt: None,
                 }))
             }
+            Request::Status => Ok(Reply::Status(Box::new(self.status()))),
             _ => panic!("unexpected {request:?}"),
         }
     }
 
-    fn serve(&mut self, frame: Frame) {
+    /// The status of a simulated node, with the fields that the key browser reads replaced.
+    fn status(&self) -> Status {
+        let run = Run::new(Session::from_link("v1.seed=1.nodes=1").unwrap());
+        let mut status = run.sim().nodes().find_map(|node| node.replica()).unwrap().status();
+        status.store.revision = self.store.revision();
+        status.store.compact_revision = self.store.compact_revision();
+        status.txn_limits.operations_max = self.operations_max;
+        status
+    }
+
+    pub(super) fn serve(&mut self, frame: Frame) {
         match frame {
             Frame::Request { id, request } => {
                 let response = self.execute(request);
@@ -156,6 +189,18 @@ impl Fixture {
 
     pub(super) fn perform(&mut self, action: Action) {
         self.model.perform(action);
+        self.settle();
+    }
+
+    /// Follows a link, given as what follows `#cluster/keys`.
+    pub(super) fn open(&mut self, link: &str) {
+        self.model.open(Location::parse(link).unwrap());
+        self.settle();
+    }
+
+    /// Submits the form of a preview.
+    pub(super) fn confirm(&mut self) {
+        self.model.bulk.as_mut().unwrap().confirm(&self.model.client);
         self.settle();
     }
 

@@ -1,101 +1,192 @@
 //! The selected key's metadata, value and history.
 
-use super::widgets::{Buttons, note, placeholder, text};
-use crate::cluster::keys::detail::Detail;
+use super::widgets::{self, Buttons, fact, note, placeholder, text};
+use crate::cluster::keys::bulk::Goal;
+use crate::cluster::keys::detail::{Content, Detail, Version, Versions};
 use crate::cluster::keys::editor::Operation;
 use crate::cluster::keys::escape;
-use crate::cluster::keys::model::Action;
+use crate::cluster::keys::location::{Base, Location};
+use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::keys::value::{Format, Formatted};
+use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_core::store::command::History;
-use raft_core::store::range::Item;
+use raft_core::id::Revision;
+use raft_core::store::range::{Item, KeyRange};
 
-pub(super) fn render(detail: Option<&Detail>, buttons: &mut Buttons) -> VNode {
+pub(super) fn render(detail: &Detail, model: &Model, buttons: &mut Buttons) -> VNode {
     let pane = VNode::of("section", "card scroll key-detail");
-    let Some(detail) = detail else {
-        return pane.child(note("Select a key to see its value and history."));
-    };
-    let pane = pane.child(heading(detail, buttons));
+    let heading = VNode::of("header", "row").child(text("h2", "", &escape::label(&detail.key)));
     let Some(versions) = detail.versions.value() else {
-        return pane.child(placeholder(detail.versions.error(), "you may not read this key."));
+        let placeholder = placeholder(detail.versions.error(), "you may not read this key.");
+        return pane.child(heading).child(placeholder);
     };
-    let pane = match detail.shown().zip(detail.value.as_ref()) {
-        Some((item, shown)) => pane.child(metadata(item, buttons)).child(value(shown, buttons)),
-        None => pane.child(note("This key does not exist now.")),
+    let pane = pane.child(heading.children(controls(detail, versions, &model.location, buttons)));
+    let shown = versions.shown.as_ref().filter(|shown| shown.item.value.is_some());
+    let pane = match shown.zip(detail.content.as_ref()) {
+        Some((shown, content)) => pane.child(metadata(shown, model, buttons)).child(value(
+            detail,
+            versions,
+            content,
+            &model.location,
+            buttons,
+        )),
+        None => pane.child(note(&absence(detail, versions))),
     };
-    pane.child(history(detail, &versions.history, buttons))
+    pane.child(history(detail, versions, model, buttons))
 }
 
-fn revision_matches(version: Option<&Item>, item: &Item) -> bool {
-    version.is_some_and(|version| version.mod_revision == item.mod_revision)
+fn revision_of(version: Option<&Version>) -> Option<Revision> {
+    version.map(|version| version.item.mod_revision)
 }
 
-fn heading(detail: &Detail, buttons: &mut Buttons) -> VNode {
-    let row = VNode::of("header", "row").child(text("h2", "", &escape::label(&detail.key)));
-    match detail.shown() {
-        Some(item) if revision_matches(detail.current(), item) => row
-            .child(buttons.add("small", "Edit", Action::Modify(Operation::Edit, item.clone())))
-            .child(buttons.add("small", "Delete", Action::Modify(Operation::Delete, item.clone()))),
-        Some(_) => {
-            let back = buttons.add("small", "Show current", Action::Pin(None));
-            row.child(note("An earlier version")).child(back)
+fn is_current(item: &Item, versions: &Versions) -> bool {
+    versions.current.as_ref().is_some_and(|current| current.mod_revision == item.mod_revision)
+}
+
+fn absence(detail: &Detail, versions: &Versions) -> String {
+    let oldest = versions.compact_revision;
+    match detail.selection.revision {
+        Some(revision) if revision < oldest => {
+            format!("Revision {revision} has been compacted. The history starts at {oldest}.")
         }
-        None => row,
+        Some(revision) => format!("This key did not exist at revision {revision}."),
+        None => "This key does not exist now.".to_owned(),
     }
 }
 
-fn metadata(item: &Item, buttons: &mut Buttons) -> VNode {
-    let field = |name, value| VNode::new("div").child(text("dt", "muted", name)).child(value);
-    let number = |name, value: u64| field(name, text("dd", "", &value.to_string()));
-    let lease = match item.lease {
-        Some(id) => buttons.lease_link(id),
-        None => text("span", "", "None"),
+fn controls(
+    detail: &Detail,
+    versions: &Versions,
+    location: &Location,
+    buttons: &mut Buttons,
+) -> Vec<VNode> {
+    let restore = |item: &Item| {
+        let goal = Goal::Revert(item.mod_revision.max(versions.compact_revision));
+        Action::Preview(KeyRange::Key(item.key.clone()), goal)
     };
-    VNode::new("dl")
-        .child(number("Revision", item.mod_revision.0))
-        .child(number("Created at revision", item.create_revision.0))
-        .child(number("Version", item.version))
-        .child(number("Bytes", item.value.as_ref().map_or(0, |value| value.len() as u64)))
-        .child(field("Lease", VNode::new("dd").child(lease)))
+    let is_masked = detail.content.as_ref().is_some_and(|it| it.is_secret && !detail.is_revealed);
+    match versions.shown.as_ref().map(|shown| &shown.item).filter(|item| item.value.is_some()) {
+        Some(item) if is_current(item, versions) && location.at.is_some() => {
+            vec![note("Still the current version")]
+        }
+        Some(item) if is_current(item, versions) => {
+            let edit = if is_masked { "Reveal and edit" } else { "Edit" };
+            let operations = [(edit, Operation::Edit), ("Delete", Operation::Delete)];
+            let button =
+                |(label, it)| buttons.add("small", label, Action::Modify(it, item.clone()));
+            operations.map(button).into()
+        }
+        Some(item) => vec![
+            buttons.add("small", "Show current", Action::Go(location.travel(None))),
+            buttons.add("small", "Restore this version…", restore(item)),
+        ],
+        None => {
+            let is_deleted = versions.current.is_none() && detail.selection == Default::default();
+            let last = versions.page.get(1).filter(|_| is_deleted);
+            let button =
+                |(it, _): &(Version, _)| buttons.add("small", "Restore…", restore(&it.item));
+            last.map(button).into_iter().collect()
+        }
+    }
 }
 
-fn value(value: &Formatted, buttons: &mut Buttons) -> VNode {
-    let mut heading = VNode::of("div", "row").child(text("h3", "", "Value"));
-    for (format, label) in [(Format::Text, "Text"), (Format::Json, "JSON"), (Format::Hex, "Hex")] {
-        let action = (format != Format::Json || value.is_json).then_some(Action::SetFormat(format));
-        let button = buttons.add_if("small quiet", label, action);
-        heading = heading.child(button.flag("aria-pressed", format == value.format));
+fn metadata(Version { item, stamp }: &Version, model: &Model, buttons: &mut Buttons) -> VNode {
+    let bytes = item.value.as_ref().map_or(0, |value| value.len());
+    let lease = item.lease.map(|id| {
+        let link = VNode::new("dd").child(buttons.lease_link(id));
+        VNode::new("div").child(text("dt", "muted", "Lease")).child(link)
+    });
+    // A version without a time was imported, and its user is unknown.
+    let user = widgets::author(stamp).or((stamp.time.0 > 0).then(|| "Anonymous".to_owned()));
+    VNode::new("dl")
+        .child(fact("Revision", &item.mod_revision.to_string()))
+        .children(widgets::time(stamp.time, model.clock).map(|time| fact("Written", &time)))
+        .children(user.map(|user| fact("User", &user)))
+        .child(fact("Version", &item.version.to_string()))
+        .child(fact("Created at revision", &item.create_revision.to_string()))
+        .child(fact("Size", &format::bytes(bytes as f64)))
+        .children(lease)
+}
+
+fn value(
+    detail: &Detail,
+    versions: &Versions,
+    content: &Content,
+    location: &Location,
+    buttons: &mut Buttons,
+) -> VNode {
+    let mut modes = VNode::of("div", "row");
+    for (label, diff) in [("Value", None), ("Diff", location.diff.or(Some(Base::Previous)))] {
+        let button =
+            buttons.add("small quiet", label, Action::Go(Location { diff, ..location.clone() }));
+        modes = modes.child(button.flag("aria-pressed", diff == location.diff));
     }
+    let Formatted { format, formats, .. } = &content.value;
+    let choices = formats.iter().filter(|_| formats.len() > 1).map(|choice| {
+        let label = match choice {
+            Format::Decoded => "Decoded",
+            Format::Json => "JSON",
+            Format::Text => "Text",
+            Format::Hex => "Hex",
+        };
+        let button = buttons.add("small quiet", label, Action::SetFormat(*choice));
+        button.flag("aria-pressed", choice == format)
+    });
+    let choices = VNode::of("div", "row").children(choices);
+    let reveal = content.is_secret.then(|| {
+        let label = if detail.is_revealed { "Mask" } else { "Reveal" };
+        buttons.add("small", label, Action::Reveal(!detail.is_revealed))
+    });
+    let heading = VNode::of("div", "row spread").child(modes).child(choices.children(reveal));
+    let section = VNode::of("div", "stack key-value").child(heading);
+    let revisions = revision_of(versions.base.as_ref()).zip(revision_of(versions.shown.as_ref()));
+    match (location.diff, content.diff.as_ref().zip(revisions)) {
+        (None, _) => section.children(part(&content.value, buttons)),
+        (_, Some((rows, (base, shown)))) => {
+            let range = format!("From revision {} to {}", base.min(shown), base.max(shown));
+            section.child(note(&range)).child(widgets::diff(rows))
+        }
+        (_, None) if detail.versions.is_restarted() => section.child(note("Loading…")),
+        (_, None) => section.child(note("The history has no earlier version to compare with.")),
+    }
+}
+
+fn part(value: &Formatted, buttons: &mut Buttons) -> impl Iterator<Item = VNode> + use<> {
     let class = if value.format == Format::Hex { "scroll hex" } else { "scroll" };
     // HTML drops a line break directly after `<pre>`, but not after `<code>`.
     let content = VNode::of("pre", class).set("tabindex", "0").child(text("code", "", &value.text));
     let previous = value.part.checked_sub(1).map(Action::ShowPart);
     let next = (value.part + 1 < value.parts).then_some(Action::ShowPart(value.part + 1));
-    let pager =
-        buttons.pager(previous, &format!("Part {} of {}", value.part + 1, value.parts), next);
-    VNode::of("div", "stack").child(heading).child(content).children(pager)
+    let position = format!("Part {} of {}", value.part + 1, value.parts);
+    [content].into_iter().chain(buttons.pager(previous, &position, next))
 }
 
-fn history(detail: &Detail, history: &History, buttons: &mut Buttons) -> VNode {
+fn history(detail: &Detail, versions: &Versions, model: &Model, buttons: &mut Buttons) -> VNode {
+    let location = &model.location;
     let mut heading = VNode::of("div", "row").child(text("h3", "", "History"));
-    if detail.before.or(history.next).is_some() {
-        let newest = detail.before.map(|_| Action::ShowHistory(None));
-        let older = history.next.map(|next| Action::ShowHistory(Some(next)));
+    if detail.selection.before.or(versions.next).is_some() {
+        let newest = detail.selection.before.map(|_| Action::ShowHistory(None));
+        let older = versions.next.map(|next| Action::ShowHistory(Some(next)));
         heading = heading
             .child(buttons.add_if("small", "Newest", newest))
             .child(buttons.add_if("small", "Older", older));
     }
-    let rows = history.items.iter().map(|item| {
-        let remark = format!("revision {}", item.mod_revision);
-        let Some(value) = &item.value else {
-            return text("li", "key-row muted", &format!("Deleted at {remark}"));
-        };
-        let pinned = (!revision_matches(detail.current(), item)).then(|| item.clone());
-        let (preview, is_shown) = (escape::preview(value), revision_matches(detail.shown(), item));
-        buttons.entry("key-row", [&preview, &remark], is_shown, Action::Pin(pinned))
+    let (shown, base) = (revision_of(versions.shown.as_ref()), revision_of(versions.base.as_ref()));
+    let has_value = versions.shown.as_ref().is_some_and(|shown| shown.item.value.is_some());
+    let rows = versions.page.iter().map(|(Version { item, stamp }, summary)| {
+        let revision = Some(item.mod_revision);
+        let version = revision.filter(|_| location.at.is_some() || !is_current(item, versions));
+        let diff = location.diff.and(Some(Base::Previous));
+        let show = Action::Go(Location { version, diff, ..location.clone() });
+        let remark = widgets::stamp(item.mod_revision, stamp, model.clock);
+        let row = buttons.entry("key-row", [summary, &remark], revision == shown, show);
+        let compare = (has_value && revision != shown)
+            .then(|| Action::Go(Location { diff: revision.map(Base::At), ..location.clone() }));
+        let compare = buttons.add_if("small quiet", "Compare", compare);
+        row.child(compare.flag("aria-pressed", revision == base && revision != shown))
     });
-    let compacted = history.compact_revision;
-    let end = (history.next.is_none() && compacted.0 > 0)
+    let compacted = versions.compact_revision;
+    let end = (versions.next.is_none() && compacted.0 > 0)
         .then(|| note(&format!("History before revision {compacted} has been compacted.")));
     let rows = VNode::new("ul").children(rows);
     VNode::of("section", "stack key-history").child(heading).child(rows).children(end)

@@ -1,36 +1,37 @@
 //! The parts of the editor's dialog around its fields.
 
+use super::Dialog;
 use super::widgets::{Buttons, note, text, warning};
 use crate::cluster::keys::detail::Detail;
 use crate::cluster::keys::editor::{Editor, Failure, Operation};
-use crate::cluster::keys::escape;
 use crate::cluster::keys::model::Action;
+use crate::cluster::keys::value::Value;
 use crate::render::vnode::VNode;
 use raft_core::store::range::Item;
 
-/// Returns the heading, the message and the buttons.
-pub(super) fn render(
-    editor: &Editor,
-    detail: Option<&Detail>,
-    buttons: &mut Buttons,
-) -> [Vec<VNode>; 3] {
+pub(super) fn render(editor: &Editor, detail: Option<&Detail>, buttons: &mut Buttons) -> Dialog {
     let (title, verb) = match editor.operation {
         Operation::Create => ("New key", "Create"),
         Operation::Edit => ("Edit key", "Save"),
         Operation::Delete => ("Delete this key?", "Delete"),
     };
+    let is_warned = matches!(editor.failure, Some(Failure::InvalidJson(_)));
+    let verb = if is_warned { "Save anyway" } else { verb };
     let condition = match editor.base {
         Some(revision) => format!("Applies only if the key is still at revision {revision}."),
         None => "Applies only if the key does not exist.".to_owned(),
     };
     let submit = text("button", "primary", verb).flag("aria-disabled", editor.is_writing());
-    let controls = vec![buttons.add("", "Cancel", Action::CloseEditor), submit];
+    let controls = vec![buttons.add("", "Cancel", Action::CloseDialog), submit];
     let message = match &editor.failure {
         Some(Failure::Conflict(current)) => conflict(editor, current.as_ref(), buttons),
         Some(Failure::OutcomeUnknown) => vec![warning(
             "Outcome unknown: the write may or may not take effect. Check the key's history, or \
              retry under the same condition.",
         )],
+        Some(Failure::InvalidJson(error)) => vec![warning(&format!(
+            "The stored value is JSON, but this one is not: {error}. Nothing was written."
+        ))],
         Some(Failure::Rejected(reason)) => vec![warning(reason)],
         None if editor.is_writing() => vec![note("Waiting for the cluster…")],
         None if is_outdated(editor, detail) => {
@@ -38,7 +39,8 @@ pub(super) fn render(
         }
         None => Vec::new(),
     };
-    [vec![text("h2", "", title), note(&condition)], message, controls]
+    let heading = vec![text("h2", "", title), note(&condition)];
+    Dialog { heading, preview: Vec::new(), message, controls }
 }
 
 fn is_outdated(editor: &Editor, detail: Option<&Detail>) -> bool {
@@ -59,9 +61,9 @@ fn conflict(editor: &Editor, current: Option<&Item>, buttons: &mut Buttons) -> V
         (Some(revision), _) => format!("{author} changed the key at revision {revision}"),
     };
     let mut message = vec![warning(&format!("Conflict: {cause}. This attempt changed nothing."))];
-    if let Some(value) = current.and_then(|item| item.value.as_ref()) {
+    if let Some(current) = current {
         message.push(note("The stored value is now:"));
-        message.push(text("pre", "", &escape::preview(value)));
+        message.push(text("pre", "", &Value::of(current).preview()));
     }
     let label = match (editor.operation, current) {
         (Operation::Create, _) | (Operation::Delete, None) => return message,

@@ -1,6 +1,6 @@
 //! Leases, locks and elections.
 
-use super::widgets::{Buttons, note, placeholder, text};
+use super::widgets::{Buttons, note, placeholder, remainder, table, text};
 use crate::cluster::keys::escape;
 use crate::cluster::keys::leases::{LOCKS_MAX, Lease, LeaseFilter, LeasePage, Lock};
 use crate::cluster::keys::model::Action;
@@ -16,12 +16,6 @@ pub(super) fn render(filter: LeaseFilter, page: &Query<LeasePage>, buttons: &mut
     };
     let is_single = matches!(filter, LeaseFilter::Single(_));
     panes.child(leases(page, is_single, buttons)).child(locks(page, is_single, buttons))
-}
-
-fn table(columns: &[&str], rows: Vec<VNode>) -> VNode {
-    let header = VNode::new("tr").children(columns.iter().map(|name| text("th", "muted", name)));
-    let body = VNode::new("tbody").children(rows);
-    VNode::new("table").child(VNode::new("thead").child(header)).child(body)
 }
 
 fn leases(page: &LeasePage, is_single: bool, buttons: &mut Buttons) -> VNode {
@@ -53,11 +47,6 @@ fn lease_row(Lease { info, key_count }: &Lease, buttons: &mut Buttons) -> VNode 
         .child(VNode::new("td").child(buttons.lease_link(info.id)))
         .child(text("td", "", &format!("{} of {} s", info.remaining, info.ttl)))
         .child(keys.children(rest))
-}
-
-fn remainder(total: u64, shown: usize) -> Option<VNode> {
-    let rest = total.saturating_sub(shown as u64);
-    (rest > 0).then(|| note(&format!("and {rest} more")))
 }
 
 fn locks(page: &LeasePage, is_single: bool, buttons: &mut Buttons) -> VNode {

@@ -1,59 +1,136 @@
-//! The prefix tree and its live changes.
+//! The prefix tree, or the results of a search in its place.
 
-use super::widgets::{Buttons, note, placeholder, text};
-use crate::cluster::keys::client::{PERMISSION_DENIED, describe};
-use crate::cluster::keys::feed::Feed;
-use crate::cluster::keys::listing::{Listing, Page, Row, folder_length};
-use crate::cluster::keys::model::Action;
+use super::widgets::{self, Buttons, note, placeholder, text};
+use crate::cluster::keys::folder::Folder;
+use crate::cluster::keys::listing::{Page, Row, folder_length};
+use crate::cluster::keys::location::Location;
+use crate::cluster::keys::model::{Action, Model};
+use crate::cluster::keys::search::{End, Search};
 use crate::cluster::keys::{escape, locks};
+use crate::cluster::model::format;
 use crate::render::vnode::VNode;
 use raft_core::bytes::Bytes;
-use raft_core::store::range::Item;
+use raft_core::store::range::{Item, KeyRange};
 
 /// A deeper path shows its first folders as one.
 const PATH_SEGMENTS_MAX: usize = 8;
 
-pub(super) fn render(listing: &Listing, selected: Option<&Bytes>, buttons: &mut Buttons) -> VNode {
+/// How many deleted keys and folders follow the others.
+const DELETED_MAX: usize = 50;
+
+const IF_DENIED: &str = "you may not read this prefix. Enter one that your roles allow.";
+
+pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
+    let (Model { location, folder, .. }, listing) = (model, &model.folder.listing);
     let pane = VNode::of("section", "card key-tree").child(path(&listing.prefix, buttons));
+    if let Some(search) = &model.search {
+        return pane.children(results(search, location, buttons));
+    }
     let Some(page) = listing.page.value() else {
-        let if_denied = "you may not read this prefix. Enter one that your roles allow.";
-        return pane.child(placeholder(listing.page.error(), if_denied));
+        return pane.child(placeholder(listing.page.error(), IF_DENIED));
     };
-    let name = |key: &Bytes| match &key[folder_length(&listing.prefix)..] {
-        [] => escape::label(key),
-        name => escape::label(name),
+    let name = |key: &Bytes| widgets::relative(key, &listing.prefix);
+    let mut rows = Vec::new();
+    for row in &page.rows {
+        rows.push(match row {
+            Row::Folder(prefix) => {
+                let (remark, action) =
+                    (folder_remark(prefix, folder), Action::Browse(prefix.clone()));
+                buttons.entry("key-row folder", [&name(prefix), &remark], false, action)
+            }
+            Row::Key(item @ Item { key, .. }) => {
+                let labels = [&name(key), key_remark(item, page, folder)];
+                let is_selected = location.selected() == Some(key);
+                buttons.entry("key-row", labels, is_selected, Action::Select(key.clone()))
+            }
+        });
+    }
+    // The sizes are refreshed less often than the rows.
+    let is_listed = |name: &Bytes| {
+        let is_named =
+            |row: &Row| matches!(row, Row::Folder(key) | Row::Key(Item { key, .. }) if key == name);
+        page.rows.iter().any(is_named)
     };
-    let rows = page.rows.iter().map(|row| match row {
-        Row::Folder(prefix) => {
-            let action = Action::Browse(prefix.clone());
-            buttons.entry("key-row folder", [&name(prefix), ""], false, action)
-        }
-        Row::Key(item @ Item { key, .. }) => {
-            let action = Action::Select(key.clone());
-            buttons.entry(
-                "key-row",
-                [&name(key), remark(item, page)],
-                selected == Some(key),
-                action,
-            )
-        }
-    });
-    let rows = VNode::of("ul", "scroll").children(rows);
+    let usage = folder.sizes.value().and_then(|it| it.usage.as_ref());
+    let parts = usage.filter(|_| page.next.is_none()).into_iter().flat_map(|usage| &usage.parts);
+    let mut deleted: Vec<_> = parts.filter(|it| it.keys == 0 && !is_listed(&it.prefix)).collect();
+    deleted.sort_by_key(|part| &part.prefix);
+    for part in deleted.iter().take(DELETED_MAX) {
+        let is_selected = location.selected() == Some(&part.prefix);
+        let (labels, open) =
+            ([&name(&part.prefix), "deleted"], widgets::open(part, &listing.prefix));
+        rows.push(buttons.entry("key-row deleted", labels, is_selected, open));
+    }
+    let rest = (deleted.len() > DELETED_MAX).then(|| note("More were deleted. See the changes."));
     let previous = (listing.page_number > 1).then_some(Action::PreviousPage);
     let next = page.next.as_ref().map(|_| Action::NextPage);
     pane.children(page.is_restricted.then(|| note("Only the keys that you may read are listed.")))
-        .children(page.rows.is_empty().then(|| note("No keys here.")))
-        .child(rows)
+        .children(rows.is_empty().then(|| note("No keys here.")))
+        .child(VNode::of("ul", "scroll").children(rows))
+        .children(rest)
         .children(buttons.pager(previous, &format!("Page {}", listing.page_number), next))
 }
 
-fn remark(item: &Item, page: &Page) -> &'static str {
+fn folder_remark(prefix: &Bytes, folder: &Folder) -> String {
+    if let Some(comparison) = folder.comparison.value() {
+        return widgets::causes(comparison.within(&KeyRange::Prefix(prefix.clone())));
+    }
+    let Some(size) = folder.sizes.value().and_then(|it| it.of(prefix)) else {
+        return String::new();
+    };
+    let noun = if size.keys == 1 { "key" } else { "keys" };
+    format!("{} {noun} · {}", format::integer(size.keys), format::bytes(size.bytes as f64))
+}
+
+fn key_remark(item: &Item, page: &Page, folder: &Folder) -> &'static str {
+    let since = folder.comparison.value().map(|it| it.within(&KeyRange::Key(item.key.clone())));
+    if let Some([difference]) = since {
+        return difference.action().cause();
+    }
     match (item.lease, &page.holder) {
         (_, Some(holder)) if *holder == item.key => "holder",
         (Some(lease), Some(_)) if locks::queue_prefix(&item.key, lease).is_some() => "waiting",
         (Some(_), _) => "leased",
         (None, _) => "",
     }
+}
+
+fn results(search: &Search, location: &Location, buttons: &mut Buttons) -> Vec<VNode> {
+    let found = search.findings();
+    let name = escape::label(location.search.as_deref().unwrap_or_default());
+    let (label, action) = match search.end {
+        None => ("Stop", Action::StopSearch),
+        Some(_) => ("Close", Action::Go(Location { search: None, ..location.clone() })),
+    };
+    let heading = VNode::of("div", "row spread")
+        .child(text("h2", "", &format!("Names with “{name}”")))
+        .child(buttons.add("small", label, action));
+    let [matches, scanned, total] =
+        [found.matches.len() as u64, found.scanned, found.total].map(format::integer);
+    let state = match &search.end {
+        None => note(&format!("Searched {scanned} of {total} keys…")),
+        Some(End::Complete) => note(&format!("Found {matches} among {scanned} keys.")),
+        Some(End::Stopped) => note(&format!("Stopped after {scanned} of {total} keys.")),
+        Some(End::TooManyMatches) => {
+            note(&format!("These are the first {matches}. Type more, or search in a folder."))
+        }
+        Some(End::Failed(error)) => placeholder(Some(error), IF_DENIED),
+    };
+    let progress = search.end.is_none().then(|| {
+        let bar = VNode::new("progress").set("aria-label", "Keys searched");
+        bar.set("max", found.total.max(1).to_string()).set("value", found.scanned.to_string())
+    });
+    let everywhere = (!location.prefix.is_empty()).then(|| {
+        let location = Location { prefix: Bytes::new(), ..location.clone() };
+        buttons.add("small", "Search all keys", Action::Go(location))
+    });
+    let rows = found.matches.iter().map(|key| {
+        let (name, action) =
+            (widgets::relative(key, &location.prefix), Action::Select(key.clone()));
+        buttons.entry("key-row", [&name, ""], location.key.as_ref() == Some(key), action)
+    });
+    let rows = VNode::of("ul", "scroll").children(rows);
+    [heading, state].into_iter().chain(progress).chain([rows]).chain(everywhere).collect()
 }
 
 /// A button for each folder from the root down to `prefix`.
@@ -68,26 +145,4 @@ fn path(prefix: &Bytes, buttons: &mut Buttons) -> VNode {
     }
     let root = buttons.add("key-link", "All keys", Action::Browse(Bytes::new()));
     VNode::of("nav", "key-path").set("aria-label", "Prefix").child(root).children(segments)
-}
-
-pub(super) fn render_feed(feed: &Feed, buttons: &mut Buttons) -> VNode {
-    let label = if feed.is_paused { "Resume" } else { "Pause" };
-    let heading = VNode::of("div", "row spread")
-        .child(text("h2", "", "Live changes"))
-        .child(buttons.add("small", label, Action::TogglePause));
-    let state = match &feed.error {
-        Some(error) if *error == PERMISSION_DENIED => "Open a prefix that you may read in full.",
-        Some(error) => &describe(error),
-        None if feed.is_paused => "Paused.",
-        None if feed.has_gap() => "Some changes may be skipped.",
-        None if feed.changes.is_empty() => "None under this prefix yet.",
-        None => "The latest under this prefix.",
-    };
-    let rows = feed.changes.iter().map(|item| {
-        let verb = if item.version == 0 { "delete" } else { "put" };
-        let (name, remark) = (escape::label(&item.key), format!("{verb} · {}", item.mod_revision));
-        buttons.entry("key-row", [&name, &remark], false, Action::Select(item.key.clone()))
-    });
-    let rows = VNode::of("ul", "scroll").children(rows);
-    VNode::of("section", "card key-feed").child(heading).child(note(state)).child(rows)
 }

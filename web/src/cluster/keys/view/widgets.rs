@@ -3,11 +3,21 @@
 use crate::cluster::keys::client::{PERMISSION_DENIED, describe};
 use crate::cluster::keys::escape;
 use crate::cluster::keys::leases::LeaseFilter;
+use crate::cluster::keys::listing::folder_length;
 use crate::cluster::keys::model::Action;
+use crate::cluster::keys::value::diff::{Mark, Rows};
+use crate::cluster::model::format::{self, Clock};
 use crate::render::vnode::VNode;
 use raft_core::bytes::Bytes;
+use raft_core::client::revert::{self, Difference};
 use raft_core::error::Error;
-use raft_core::id::LeaseId;
+use raft_core::id::{LeaseId, Revision};
+use raft_core::store::stamp::{Author, Stamp};
+use raft_core::store::usage::{NAME_BYTES_MAX, PrefixUsage};
+use raft_core::time::{Instant, UnixTime};
+
+pub(super) const TOO_MANY_CHANGES: &str = "Too much has changed for the page to compare. Choose a \
+    smaller folder or a later moment, or use raft-cli diff and revert.";
 
 /// Makes buttons, and collects their actions.
 #[derive(Default)]
@@ -89,4 +99,78 @@ pub(super) fn placeholder(error: Option<&Error>, if_denied: &str) -> VNode {
         }
         Some(error) => warning(&describe(error)),
     }
+}
+
+/// An entry of a `<dl>`.
+pub(super) fn fact(name: &str, value: &str) -> VNode {
+    VNode::new("div").child(text("dt", "muted", name)).child(text("dd", "", value))
+}
+
+pub(super) fn table(columns: &[&str], rows: Vec<VNode>) -> VNode {
+    let header = VNode::new("tr").children(columns.iter().map(|name| text("th", "muted", name)));
+    let body = VNode::new("tbody").children(rows);
+    VNode::new("table").child(VNode::new("thead").child(header)).child(body)
+}
+
+/// Ends a list that shows only the first of `total` entries.
+pub(super) fn remainder(total: u64, shown: usize) -> Option<VNode> {
+    let rest = total.saturating_sub(shown as u64);
+    (rest > 0).then(|| note(&format!("and {} more", format::integer(rest))))
+}
+
+pub(super) fn diff(rows: &Rows) -> VNode {
+    let rows = rows.iter().map(|(mark, line)| match mark {
+        Mark::Context => text("span", "", &format!("  {line}")),
+        Mark::Removed => text("del", "", &format!("- {line}")),
+        Mark::Added => text("ins", "", &format!("+ {line}")),
+        Mark::Note => text("span", "muted", line),
+    });
+    VNode::of("pre", "scroll key-diff").set("tabindex", "0").children(rows)
+}
+
+/// The name of a key within the folder of `prefix`, or the whole key if that name is empty.
+pub(super) fn relative(key: &[u8], prefix: &[u8]) -> String {
+    let name = key.strip_prefix(&prefix[..folder_length(prefix)]);
+    escape::label(name.filter(|name| !name.is_empty()).unwrap_or(key))
+}
+
+/// Opens a part of `prefix`. A name that was cut is only the start of some keys.
+pub(super) fn open(part: &PrefixUsage, prefix: &[u8]) -> Action {
+    let name = part.prefix.clone();
+    let is_prefix = name.ends_with(b"/") || name.len() >= prefix.len() + NAME_BYTES_MAX;
+    if is_prefix && *name != *prefix { Action::Browse(name) } else { Action::Select(name) }
+}
+
+/// Returns `None` if the time is unknown.
+pub(super) fn time(time: UnixTime, clock: Clock) -> Option<String> {
+    (time.0 > 0).then(|| clock.date_time(Instant(time.0)))
+}
+
+pub(super) fn author(stamp: &Stamp) -> Option<String> {
+    Some(match stamp.author.as_deref()? {
+        Author::User(name) => escape::label(name.as_bytes()),
+        Author::LeaseExpiry => "lease expired".to_owned(),
+    })
+}
+
+/// What is known about a revision: `Mar 14, 14:03:27 · ann · rev 17`.
+pub(super) fn stamp(revision: Revision, stamp: &Stamp, clock: Clock) -> String {
+    let parts = [time(stamp.time, clock), author(stamp), Some(format!("rev\u{a0}{revision}"))];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(" · ")
+}
+
+/// What has happened to a key, when, and by whom.
+pub(super) fn last_change(difference: &Difference, clock: Clock) -> String {
+    let last = difference.last_change.as_ref().map(|(revision, it)| stamp(*revision, it, clock));
+    format!("{} {}", difference.action().cause(), last.unwrap_or_default())
+}
+
+/// Counts what has happened to keys: `3 deleted, 1 changed`.
+pub(super) fn causes(differences: &[Difference]) -> String {
+    use revert::Action::{Change, Create, Delete};
+    let counts = [Create, Change, Delete].into_iter().filter_map(|action| {
+        let count = differences.iter().filter(|it| it.action() == action).count() as u64;
+        (count > 0).then(|| format!("{} {}", format::integer(count), action.cause()))
+    });
+    counts.collect::<Vec<_>>().join(", ")
 }

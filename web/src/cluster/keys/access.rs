@@ -1,0 +1,97 @@
+//! Finds the part of a prefix that the user may read, and scans it.
+
+use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
+use raft_core::bytes::Bytes;
+use raft_core::client::Pages;
+use raft_core::config::Limits;
+use raft_core::error::Error;
+use raft_core::request::Reply;
+use raft_core::store::auth::{Access, AuthInfo, AuthQuery, Name};
+use raft_core::store::command::Read;
+use raft_core::store::range::{Item, KeyRange, Range};
+use std::ops::ControlFlow;
+
+/// The readable part of some keys.
+pub(super) struct Readable {
+    /// Disjoint, in key order, and at least one.
+    pub ranges: Vec<KeyRange>,
+    /// Whether the ranges leave out any of the keys.
+    pub is_restricted: bool,
+}
+
+/// The keys from `start` on, up to `end` if there is one.
+pub(super) fn between(start: Bytes, end: Option<Bytes>) -> KeyRange {
+    match end {
+        Some(end) => KeyRange::Between { start, end },
+        None => KeyRange::From(start),
+    }
+}
+
+/// Fails with [`PERMISSION_DENIED`] if the user may read none of `keys`, or if the user's roles are
+/// unknown and do not cover all of them.
+pub(super) async fn readable(client: &Client, keys: KeyRange) -> Result<Readable, Error> {
+    // This read costs the node nothing but the check of the permission.
+    let probe = Range { count_only: true, skip_count: true, ..Range::new(keys.clone()) };
+    let user = match (client.read(Read::Range(probe)).await, client.user()) {
+        (Err(error), Some(user)) if error == PERMISSION_DENIED => user,
+        (result, _) => {
+            return result.map(|_| Readable { ranges: vec![keys], is_restricted: false });
+        }
+    };
+    let (mut ranges, mut cursor) = (Vec::new(), Some(keys.start().clone()));
+    for permitted in permitted_ranges(client, user).await? {
+        let Some(start) = cursor.as_ref().map(|it| it.max(permitted.start()).clone()) else {
+            break;
+        };
+        let range = between(start, permitted.end().into_iter().chain(keys.end()).min());
+        if !range.is_empty() {
+            cursor = range.end();
+            ranges.push(range);
+        }
+    }
+    if ranges.is_empty() {
+        return Err(PERMISSION_DENIED);
+    }
+    Ok(Readable { ranges, is_restricted: true })
+}
+
+/// The ranges that the user's roles may read, ordered by their start.
+async fn permitted_ranges(client: &Client, user: Name) -> Result<Vec<KeyRange>, Error> {
+    let reply = client.read(Read::Auth(AuthQuery::User(user))).await?;
+    let Reply::Auth(AuthInfo::Names(roles)) = reply else { return Err(unexpected_reply()) };
+    let mut ranges: Vec<KeyRange> = Vec::new();
+    for role in roles {
+        let reply = client.read(Read::Auth(AuthQuery::Role(role))).await?;
+        let Reply::Auth(AuthInfo::Permissions(permissions)) = reply else {
+            return Err(unexpected_reply());
+        };
+        for permission in permissions.into_iter().filter(|it| it.access != Access::Write) {
+            let index = ranges.partition_point(|range| range.start() < permission.keys.start());
+            ranges.insert(index, permission.keys);
+        }
+    }
+    Ok(ranges)
+}
+
+impl Readable {
+    /// Passes each item to `visit`, until that breaks. `options` applies to each of the ranges.
+    /// Only one page is in flight, so a scan takes bounded memory and yields to other clients.
+    pub(super) async fn scan(
+        &self,
+        client: &Client,
+        options: &Range,
+        mut visit: impl FnMut(Item) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Error> {
+        for keys in &self.ranges {
+            let range = Range { keys: keys.clone(), skip_count: true, ..options.clone() };
+            let mut pages = Pages::new(range, &Limits::default()).expect("it is in key order");
+            while let Some(read) = pages.next_read() {
+                let page = pages.on_page(client.read_range(Read::Range(read)).await?);
+                if page.items.into_iter().try_for_each(&mut visit).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+}

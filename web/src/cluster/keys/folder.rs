@@ -1,0 +1,136 @@
+//! Everything that is shown about a prefix, kept current by a watch.
+
+use super::client::{Client, PERMISSION_DENIED};
+use super::feed::Feed;
+use super::listing::{Listing, Row};
+use super::past::{self, Comparison};
+use super::query::Query;
+use super::recent::{self, Recent};
+use raft_core::bytes::Bytes;
+use raft_core::error::Error;
+use raft_core::id::Revision;
+use raft_core::request::Consistency;
+use raft_core::store::changes::{ChangePage, Moment};
+use raft_core::store::command::Read;
+use raft_core::store::range::KeyRange;
+use raft_core::store::usage::{PrefixUsage, Usage};
+use raft_core::time::UnixTime;
+
+/// A measurement visits every key and version. These rates limit the load of a page that stays open
+/// on a busy cluster.
+const MEASURED_VERSIONS_PER_SECOND: u64 = 20_000;
+const COMPARED_BYTES_PER_SECOND: usize = 128 << 10;
+
+/// The counts and sizes under a prefix, as `raft-cli usage` reports them. Writes count as far back
+/// as the history reaches, so the parts include deleted keys and folders.
+pub(super) struct Sizes {
+    /// `None` if the user may read only a part of the prefix.
+    pub usage: Option<Usage>,
+    /// The listed folders that are not among the parts of `usage`.
+    others: Vec<PrefixUsage>,
+}
+
+pub(super) struct Folder {
+    pub listing: Listing,
+    pub feed: Feed,
+    pub recent: Query<Recent>,
+    /// Whether `recent` stays as it is, for the user to read.
+    pub is_paused: bool,
+    /// Loaded only for the current revision.
+    pub sizes: Query<Sizes>,
+    /// These two are loaded only for an earlier revision.
+    pub moment: Query<ChangePage>,
+    pub comparison: Query<Comparison>,
+}
+
+impl Folder {
+    pub(super) fn new(client: &Client, prefix: Bytes, at: Option<Revision>) -> Self {
+        Self {
+            feed: Feed::new(client, KeyRange::Prefix(prefix.clone())),
+            listing: Listing::new(prefix, at),
+            recent: Query::default(),
+            is_paused: false,
+            sizes: Query::default(),
+            moment: Query::default(),
+            comparison: Query::default(),
+        }
+    }
+
+    pub(super) fn invalidate(&mut self) {
+        self.listing.page.invalidate();
+        self.recent.invalidate();
+        self.comparison.invalidate();
+    }
+
+    pub(super) fn restart(&mut self) {
+        self.listing.page.restart();
+        self.recent.restart();
+        self.sizes.restart();
+        self.comparison.restart();
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.listing.page.tick();
+        self.recent.tick();
+        self.sizes.tick();
+        self.moment.tick();
+        self.comparison.tick();
+    }
+
+    pub(super) fn poll(&mut self, client: &Client) {
+        if self.listing.poll(client) {
+            self.sizes.invalidate();
+        }
+        let Listing { prefix, at, page, .. } = &self.listing;
+        if !self.is_paused {
+            let known = self.recent.value().cloned().unwrap_or_default();
+            self.recent.poll(|| Box::pin(recent::load(client.clone(), prefix.clone(), known)));
+        }
+        if let Some(at) = *at {
+            let (keys, moment) = (KeyRange::Prefix(prefix.clone()), Moment::Revision(at));
+            self.moment.poll(|| Box::pin(past::resolve(client.clone(), prefix.clone(), moment)));
+            let compare = || past::compare(client.clone(), keys, at, Consistency::Local);
+            if self.comparison.poll(|| Box::pin(compare())) {
+                let bytes = self.comparison.value().map_or(0, |it| it.bytes);
+                self.comparison.pause((bytes / COMPARED_BYTES_PER_SECOND) as u64);
+            }
+        } else if let Some(page) = page.value() {
+            let folders = page.rows.iter().filter_map(|row| match row {
+                Row::Folder(folder) => Some(folder.clone()),
+                Row::Key(_) => None,
+            });
+            let measure = || measure(client.clone(), prefix.clone(), folders.collect());
+            if self.sizes.poll(|| Box::pin(measure())) {
+                let versions = self.sizes.value().map_or(0, Sizes::versions);
+                self.sizes.pause(versions / MEASURED_VERSIONS_PER_SECOND);
+            }
+        }
+    }
+}
+
+impl Sizes {
+    /// What a listed folder or key takes.
+    pub(super) fn of(&self, name: &Bytes) -> Option<&PrefixUsage> {
+        let parts = self.usage.iter().flat_map(|usage| &usage.parts);
+        parts.chain(&self.others).find(|part| part.prefix == *name)
+    }
+
+    fn versions(&self) -> u64 {
+        let totals = self.usage.iter().map(|usage| &usage.total).chain(&self.others);
+        totals.map(|total| total.keys + total.writes).sum()
+    }
+}
+
+async fn measure(client: Client, prefix: Bytes, folders: Vec<Bytes>) -> Result<Sizes, Error> {
+    let read = async |prefix| match client.read(Read::Usage { prefix, since: UnixTime(0) }).await {
+        Err(error) if error == PERMISSION_DENIED => Ok(None),
+        response => Usage::try_from(response?).map(Some),
+    };
+    let mut sizes = Sizes { usage: read(prefix).await?, others: Vec::new() };
+    for folder in folders {
+        if sizes.of(&folder).is_none() {
+            sizes.others.extend(read(folder).await?.map(|usage| usage.total));
+        }
+    }
+    Ok(sizes)
+}

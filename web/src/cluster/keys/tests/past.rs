@@ -1,0 +1,194 @@
+//! Earlier moments, diffs, reverts and deleted keys.
+
+use super::fixture::Fixture;
+use super::rows;
+use super::values::{DEPLOYMENTS, SECRETS};
+use crate::cluster::keys::model::Action;
+use raft_core::id::{LeaseId, Revision};
+use raft_core::store::changes::Moment;
+use raft_core::store::command::Write;
+use raft_core::time::UnixTime;
+
+/// `app/` has lost `a`, changed `b` and gained `d` since revision 5.
+fn with_changes() -> Fixture {
+    let mut browser = Fixture::new(&["app/a", "app/b", "app/c", "other"]);
+    browser.delete("app/a");
+    browser.put("app/b", "new");
+    browser.put("app/d", "new");
+    browser.put("other", "new");
+    browser
+}
+
+#[test]
+fn earlier_tree_has_the_deleted_keys_and_says_what_has_changed() {
+    let mut browser = with_changes();
+    browser.open("?at=5");
+    browser.assert_shows("at revision 5, written 00:00:04");
+    browser.assert_shows(r#">app/</code><span class="muted">1 deleted, 1 changed, 1 created<"#);
+    browser.click("app/");
+    assert_eq!(rows(&browser), ["app/a", "app/b", "app/c"]);
+    browser.assert_shows("deleted 00:00:05 · rev\u{a0}6");
+    browser.click("b");
+    browser.assert_shows(">old</code></pre>");
+    assert!(!browser.html().contains(">Edit<"));
+    assert_eq!(browser.model.location.link(), "/app/?at=5&key=app/b");
+}
+
+#[test]
+fn time_becomes_a_revision_unless_a_clock_was_ahead() {
+    let mut browser = with_changes();
+    let (moment, now) = (Moment::Time(UnixTime(4_500_000)), UnixTime(9_000_000));
+    browser.perform(Action::Travel(moment, now));
+    assert_eq!(browser.model.location.link(), "?at=5");
+    browser.time = UnixTime(3_600_000_000);
+    browser.put("other", "from the future");
+    browser.perform(Action::Travel(Moment::Time(now), now));
+    assert!(browser.model.notice.as_ref().unwrap().contains("clock was ahead"));
+}
+
+#[test]
+fn compacted_moment_is_explained() {
+    let mut browser = with_changes();
+    browser.apply(Write::Compact { revision: Revision(7) });
+    for moment in [Moment::Revision(Revision(5)), Moment::Time(UnixTime(1))] {
+        browser.perform(Action::Travel(moment, browser.time));
+        browser.assert_shows("history starts at revision 7");
+        browser.click("Show the oldest");
+        assert_eq!(rows(&browser), ["app/", "other"]);
+    }
+    browser.open("/app/b?version=3");
+    browser.assert_shows("Revision 3 has been compacted");
+}
+
+#[test]
+fn revert_writes_only_after_its_preview_and_only_under_its_prefix() {
+    let mut browser = with_changes();
+    browser.open("/app/?at=5");
+    browser.click("Revert…");
+    browser.assert_shows("1 to create, 1 to change, 1 to delete. This is one transaction.");
+    assert_eq!(browser.store.revision(), Revision(9));
+    browser.confirm();
+    let values = ["app/a", "app/b", "app/d", "other"].map(|key| browser.value(key));
+    assert_eq!(values, [Some("old".into()), Some("old".into()), None, Some("new".into())]);
+    assert_eq!(browser.model.notice.as_deref(), Some("Reverted 3 keys at revision 10."));
+    assert_eq!(browser.model.location.link(), "/app/");
+}
+
+#[test]
+fn revert_stops_at_a_later_change_and_needs_a_new_preview() {
+    let mut browser = with_changes();
+    browser.operations_max = 1;
+    browser.open("/app/?at=5");
+    browser.click("Revert…");
+    browser.put("app/b", "theirs");
+    for _ in 0..2 {
+        browser.confirm();
+        browser.assert_shows("since the preview. The revert has stopped after 1 of 3 keys.");
+        assert_eq!(browser.value("app/b"), Some("theirs".into()));
+    }
+    browser.click("Preview again");
+    browser.assert_shows("0 to create, 1 to change, 1 to delete");
+}
+
+#[test]
+fn key_whose_lease_has_ended_is_not_restored() {
+    let mut browser = Fixture::new(&["other"]);
+    browser.put_leased("k", "v", 7);
+    browser.apply(Write::Revoke { id: LeaseId(7) });
+    browser.open("/k");
+    browser.click("Restore…");
+    browser.assert_shows("its lease has ended");
+    assert!(!browser.model.bulk.as_ref().unwrap().can_confirm());
+}
+
+#[test]
+fn deleted_key_is_found_by_its_name_and_restored_even_from_before_the_compaction() {
+    let mut browser = Fixture::new(&["gone/a", "other"]);
+    browser.apply(Write::Compact { revision: Revision(3) });
+    browser.delete("gone/a");
+    browser.advance(2);
+    browser.assert_shows(r#">gone/</code><span class="muted">deleted"#);
+    browser.perform(Action::Jump("gone/a".into()));
+    browser.click("Restore…");
+    browser.confirm();
+    assert_eq!(browser.value("gone/a"), Some("old".into()));
+}
+
+#[test]
+fn prefix_is_deleted_only_as_previewed_and_can_be_brought_back() {
+    let mut browser = Fixture::new(&["app/a", "app/b/c", "apple"]);
+    assert!(!browser.html().contains("Delete keys"));
+    browser.click("app/");
+    browser.click("Delete keys…");
+    browser.put("app/unseen", "new");
+    browser.confirm();
+    browser.assert_shows("Nothing was written");
+    browser.click("Preview again");
+    browser.assert_shows("3 to delete");
+    browser.confirm();
+    assert_eq!(browser.store.items().count(), 1);
+    browser.assert_shows("Deleted 3 keys");
+    browser.click("Before");
+    browser.click("Revert…");
+    browser.confirm();
+    assert_eq!(browser.store.items().count(), 4);
+}
+
+#[test]
+fn latest_changes_are_found_among_many_others() {
+    let mut browser = Fixture::new(&["quiet/old"]);
+    let bulk: Vec<_> = (0..3_000).map(|index| format!("busy/{index}")).collect();
+    bulk.iter().for_each(|key| browser.put(key, "new"));
+    browser.delete("busy/");
+    let mut latest = |link| {
+        browser.open(link);
+        let commits = &browser.model.folder.recent.value().unwrap().commits;
+        commits.iter().map(|commit| commit.revision.0).collect::<Vec<_>>()
+    };
+    assert_eq!(latest("/quiet/"), [2]);
+    assert_eq!(latest("/busy/"), (2_954..=3_003).rev().collect::<Vec<_>>());
+    browser.assert_shows("Deleted 1,000+ keys");
+}
+
+#[test]
+fn any_two_versions_can_be_compared() {
+    let mut browser = Fixture::new(&["k"]);
+    DEPLOYMENTS.iter().for_each(|value| browser.put("k", value));
+    browser.click("k");
+    browser.assert_shows(">replicas: 3 → 5<");
+    browser.click("Diff");
+    browser.assert_shows(r#">-   replicas: 3</del><ins class="">+   replicas: 5</ins>"#);
+    (0..30).for_each(|index| browser.put("k", format!("v{index}")));
+    browser.open("/k?version=5&diff=2");
+    browser.assert_shows(r#">- old</del><ins class="">+ v0</ins>"#);
+}
+
+#[test]
+fn secret_appears_only_after_a_click() {
+    let mut browser = Fixture::new(&["other"]);
+    SECRETS.iter().for_each(|value| browser.put("db", value));
+    let is_masked =
+        |browser: &Fixture| ["hunter2", "swordfish"].map(|it| !browser.html().contains(it));
+    for link in ["", "?at=3", "/db", "/db?diff=previous", "/db?version=3"] {
+        browser.open(link);
+        assert_eq!(is_masked(&browser), [true; 2], "{link}");
+    }
+    browser.click("Restore this version…");
+    browser.assert_shows("+   password: •");
+    assert_eq!(is_masked(&browser), [true; 2]);
+    browser.click("Cancel");
+    browser.click("Reveal");
+    assert_eq!(is_masked(&browser), [false, true]);
+    browser.open("/db");
+    assert_eq!(is_masked(&browser), [true; 2]);
+
+    browser.click("Reveal and edit");
+    browser.put("db", SECRETS[0]);
+    browser.submit("db", "mine");
+    browser.assert_shows("The stored value is now");
+    assert_eq!(is_masked(&browser), [true; 2]);
+    browser.open("");
+    browser.click("Export");
+    assert_eq!(browser.model.notice.as_deref(), Some("Exported 1 key, and left out 1 secret."));
+    assert!(browser.model.download.unwrap().starts_with(r#"{"key":"other","value":"old","#));
+}

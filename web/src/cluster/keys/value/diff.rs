@@ -1,0 +1,148 @@
+//! Compares two values line by line.
+
+use super::{DECODED_BYTES_MAX, Format, Line, Value};
+use crate::cluster::keys::escape;
+use similar::{Algorithm, DiffOp, DiffTag, capture_diff_slices, group_diff_ops};
+
+/// How many unchanged lines are shown around a change.
+const CONTEXT_LINES: usize = 2;
+
+/// Myers' algorithm can take quadratic time. If more lines lie between the first and the last
+/// change, they count as replaced.
+const COMPARED_LINES_MAX: usize = 4_000;
+
+/// A diff ends after this many rows, and a longer line takes several.
+const ROWS_MAX: usize = 1_000;
+const ROW_BYTES_MAX: usize = 1_000;
+
+/// Larger values get no summary, because a page of the history has one for each version.
+const SUMMARIZED_BYTES_MAX: usize = 64 << 10;
+
+/// What a row of a diff is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster::keys) enum Mark {
+    Context,
+    Removed,
+    Added,
+    /// A gap between changes, or a remark.
+    Note,
+}
+
+/// The rows of a unified diff.
+pub(in crate::cluster::keys) type Rows = Vec<(Mark, String)>;
+
+/// Compares two values in `format`. One to which that does not apply has its most readable format.
+pub(in crate::cluster::keys) fn rows(
+    old: Value<'_>,
+    new: Value<'_>,
+    format: Option<Format>,
+) -> Rows {
+    let note = |text: &str| (Mark::Note, text.to_owned());
+    if old.bytes == new.bytes {
+        return vec![note("The values are equal.")];
+    }
+    if old.bytes.len().max(new.bytes.len()) > DECODED_BYTES_MAX {
+        return vec![note("The values differ, but are too large to compare. Show each by itself.")];
+    }
+    // If one version is a secret, the other may be a damaged copy of it.
+    let is_masked = old.is_masked || new.is_masked;
+    let [old, new] = [old, new].map(|value| {
+        let value = Value { is_masked: is_masked && !value.bytes.is_empty(), ..value };
+        wrap(value.lines(format.unwrap_or(Format::Decoded)))
+    });
+    let mut rows = Vec::new();
+    for hunk in group_diff_ops(compare(&old, &new), CONTEXT_LINES) {
+        rows.extend((!rows.is_empty()).then(|| note("⋯")));
+        for (tag, removed, added) in hunk.iter().map(DiffOp::as_tag_tuple) {
+            let marks = match tag {
+                DiffTag::Equal => [(Mark::Context, &old[removed]), (Mark::Context, &[][..])],
+                _ => [(Mark::Removed, &old[removed]), (Mark::Added, &new[added])],
+            };
+            for (mark, lines) in marks {
+                let room = ROWS_MAX.saturating_sub(rows.len());
+                rows.extend(lines.iter().take(room).map(|line| (mark, line.text.clone())));
+            }
+        }
+        if rows.len() >= ROWS_MAX {
+            rows.push(note("The rest of the diff is too long. Show each version by itself."));
+            break;
+        }
+    }
+    if rows.is_empty() {
+        rows.push(note("The values differ only in bytes that this format does not show."));
+    }
+    rows
+}
+
+/// The first changed field of a structured value, such as `replicas: 3 → 5`. Kubernetes changes the
+/// metadata in most writes, so other changes come first.
+pub(in crate::cluster::keys) fn summary(old: Value<'_>, new: Value<'_>) -> Option<String> {
+    let lines = |value: Value<'_>| {
+        let format = (value.bytes.len() <= SUMMARIZED_BYTES_MAX).then(|| value.formats()[0])?;
+        matches!(format, Format::Decoded | Format::Json).then(|| value.lines(format))
+    };
+    let (old, new) = lines(old).zip(lines(new)).filter(|_| old.is_masked == new.is_masked)?;
+    first_change(&without_metadata(&old), &without_metadata(&new))
+        .or_else(|| first_change(&old, &new))
+}
+
+fn first_change(old: &[Line], new: &[Line]) -> Option<String> {
+    let mut changes = compare(old, new);
+    changes.retain(|change| change.tag() != DiffTag::Equal);
+    let (_, removed, added) = changes.first()?.as_tag_tuple();
+    let text = |line: &Line| escape::preview(line.text.trim().trim_end_matches(',').as_bytes());
+    let first = match (old[removed].first().map(text), new[added].first().map(text)) {
+        (Some(old), Some(new)) if old == new => format!("{new} changed"),
+        (Some(old), Some(new)) => match (old.split_once(": "), new.split_once(": ")) {
+            (Some((name, _)), Some((same, value))) if name == same => format!("{old} → {value}"),
+            _ => format!("{old} → {new}"),
+        },
+        (None, new) => format!("+ {}", new?),
+        (old, None) => format!("− {}", old?),
+    };
+    let lines = changes.iter().map(|it| it.old_range().len().max(it.new_range().len()));
+    Some(match lines.sum::<usize>() - 1 {
+        0 => first,
+        others => format!("{first}, and {others} more"),
+    })
+}
+
+fn without_metadata(lines: &[Line]) -> Vec<Line> {
+    let starts = ["metadata:", "  \"metadata\": {"];
+    let indent = |line: &Line| line.text.len() - line.text.trim_start().len();
+    let mut lines = lines.to_vec();
+    if let Some(start) = lines.iter().position(|line| starts.contains(&&*line.text)) {
+        let fields = lines[start + 1..].iter().take_while(|it| indent(it) > indent(&lines[start]));
+        lines.drain(start..=start + fields.count());
+    }
+    lines
+}
+
+fn wrap(lines: Vec<Line>) -> Vec<Line> {
+    let mut wrapped = Vec::with_capacity(lines.len());
+    for Line { text, masked_hash } in lines {
+        let mut rest = &text[..];
+        while rest.len() > ROW_BYTES_MAX {
+            let row;
+            (row, rest) = rest.split_at(rest.floor_char_boundary(ROW_BYTES_MAX));
+            wrapped.push(Line::new(row.to_owned()));
+        }
+        wrapped.push(Line { text: rest.to_owned(), masked_hash });
+    }
+    wrapped
+}
+
+fn compare(old: &[Line], new: &[Line]) -> Vec<DiffOp> {
+    let start = old.iter().zip(new).take_while(|(old, new)| old == new).count();
+    let ends = old[start..].iter().rev().zip(new[start..].iter().rev());
+    let end = ends.take_while(|(old, new)| old == new).count();
+    let (old_len, new_len) = (old.len() - start - end, new.len() - start - end);
+    if old_len + new_len <= COMPARED_LINES_MAX {
+        return capture_diff_slices(Algorithm::Myers, old, new);
+    }
+    vec![
+        DiffOp::Equal { old_index: 0, new_index: 0, len: start },
+        DiffOp::Replace { old_index: start, old_len, new_index: start, new_len },
+        DiffOp::Equal { old_index: start + old_len, new_index: start + new_len, len: end },
+    ]
+}

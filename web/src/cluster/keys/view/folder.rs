@@ -1,0 +1,111 @@
+//! What a prefix takes now, or what has changed under it since an earlier moment.
+
+use super::widgets::{self, Buttons, fact, note, placeholder, table, text};
+use crate::cluster::keys::bulk::Goal;
+use crate::cluster::keys::escape;
+use crate::cluster::keys::location::{Base, Location};
+use crate::cluster::keys::model::{Action, Model};
+use crate::cluster::model::format;
+use crate::render::vnode::VNode;
+use raft_core::client::revert;
+use raft_core::id::Revision;
+use raft_core::store::range::KeyRange;
+use raft_core::store::usage::{PrefixUsage, Usage};
+use std::cmp::Reverse;
+
+/// How many of the largest parts, and how many changed keys, are listed.
+const PARTS_MAX: usize = 15;
+const DIFFERENCES_MAX: usize = 200;
+
+const IF_DENIED: &str = "you may not read this prefix.";
+
+pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
+    let Location { prefix, at, .. } = &model.location;
+    let name = match prefix.last() {
+        None => "All keys".to_owned(),
+        Some(b'/') => escape::label(prefix),
+        Some(_) => escape::label(prefix) + "…",
+    };
+    let preview = |goal| Action::Preview(KeyRange::Prefix(prefix.clone()), goal);
+    let heading = VNode::of("header", "row")
+        .child(text("h2", "", &name))
+        .child(buttons.add("small", "Export", Action::Export))
+        .children(match *at {
+            Some(at) => Some(buttons.add("small primary", "Revert…", preview(Goal::Revert(at)))),
+            // As in the CLI, deleting every key is not one click away.
+            None if prefix.is_empty() => None,
+            None => Some(buttons.add("small", "Delete keys…", preview(Goal::Delete))),
+        });
+    let pane = VNode::of("section", "card scroll key-detail key-folder").child(heading);
+    let sizes = &model.folder.sizes;
+    pane.children(match (*at, sizes.value().map(|sizes| &sizes.usage)) {
+        (Some(at), _) => vec![differences(model, at, buttons)],
+        (_, Some(Some(measured))) => usage(measured, model, buttons),
+        (_, Some(None)) => vec![note("Open a folder that you may read in full to see its size.")],
+        (_, None) => {
+            vec![placeholder(model.folder.listing.page.error().or(sizes.error()), IF_DENIED)]
+        }
+    })
+}
+
+fn usage(
+    Usage { total, parts, since, .. }: &Usage,
+    model: &Model,
+    buttons: &mut Buttons,
+) -> Vec<VNode> {
+    let since = widgets::time(*since, model.clock).map(|time| format!("Writes since {time}"));
+    let facts = VNode::new("dl")
+        .child(fact("Keys", &format::integer(total.keys)))
+        .child(fact("Size", &format::bytes(total.bytes as f64)))
+        .child(fact("Quota used", &format::bytes(total.quota_bytes as f64)))
+        .child(fact(since.as_deref().unwrap_or("Writes"), &format::integer(total.writes)));
+    let mut largest: Vec<&PrefixUsage> = parts.iter().filter(|part| part.keys > 0).collect();
+    largest.sort_by_key(|part| Reverse(part.bytes));
+    let rows = largest.into_iter().take(PARTS_MAX).map(|part| {
+        let name = widgets::relative(&part.prefix, &total.prefix);
+        let link = buttons.add("key-link", &name, widgets::open(part, &total.prefix));
+        let share = VNode::new("progress")
+            .set("aria-label", "Share of the size")
+            .set("max", total.bytes.to_string())
+            .set("value", part.bytes.to_string());
+        VNode::new("tr")
+            .child(VNode::new("td").child(link).child(share))
+            .child(text("td", "", &format::integer(part.keys)))
+            .child(text("td", "", &format::bytes(part.bytes as f64)))
+            .child(text("td", "", &format::integer(part.writes)))
+    });
+    let deleted = "These keys are deleted. To see them or bring them back, choose Before in the \
+                   list of changes.";
+    match (total.keys, total.writes) {
+        (0, 0) => vec![facts],
+        (0, _) => vec![facts, note(deleted)],
+        _ => vec![facts, table(&["Largest", "Keys", "Size", "Writes"], rows.collect())],
+    }
+}
+
+fn differences(model: &Model, at: Revision, buttons: &mut Buttons) -> VNode {
+    let comparison = &model.folder.comparison;
+    let differences = match comparison.value().map(|it| it.differences.as_deref()) {
+        None => return placeholder(comparison.error(), IF_DENIED),
+        Some(None) => return note(widgets::TOO_MANY_CHANGES),
+        Some(Some([])) => return note(&format!("These keys are as they were at revision {at}.")),
+        Some(Some(differences)) => differences,
+    };
+    let rows = differences.iter().take(DIFFERENCES_MAX).map(|difference| {
+        let mut location = model.location.select(difference.key.clone());
+        let last = difference.last_change.as_ref().map(|(revision, _)| *revision);
+        match difference.action() {
+            revert::Action::Create => {}
+            revert::Action::Change => location.diff = last.map(Base::At),
+            revert::Action::Delete => location.version = last,
+        }
+        let name = widgets::relative(&difference.key, &model.location.prefix);
+        let remark = widgets::last_change(difference, model.clock);
+        buttons.entry("key-row", [&name, &remark], false, Action::Go(location))
+    });
+    let title = format!("Since revision {at}: {}", widgets::causes(differences));
+    VNode::of("section", "stack key-history")
+        .child(text("h3", "", &title))
+        .child(VNode::new("ul").children(rows))
+        .children(widgets::remainder(differences.len() as u64, DIFFERENCES_MAX))
+}
