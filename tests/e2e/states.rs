@@ -2,6 +2,7 @@
 //! possible a state is defined by a step count, so that it is the same on every machine.
 
 use crate::browser::key::ESCAPE;
+use crate::keys;
 use crate::page::{Page, TIMEOUT};
 use raft_launcher::{Cluster, WAIT_TIMEOUT};
 
@@ -111,7 +112,39 @@ fn cluster_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     page.activate("[href='#cluster/keys']");
     browser.wait_for_text("#keys", "greeting", WAIT_TIMEOUT);
     visit("cluster-keys");
+    key_states(page, &cluster, visit);
     // Discard the failed connections to the killed node, which the browser logs.
     browser.open("about:blank");
     browser.console();
+}
+
+/// Continues in the key browser of a cluster at revision 2.
+fn key_states(page: &Page, cluster: &Cluster, visit: &mut dyn FnMut(&str)) {
+    for command in [
+        r#"set app/config {"color":"blue"}"#,
+        "set app/secrets/db hunter2",
+        "set app/old gone",
+        r#"set app/config {"color":"green"}"#,
+        "delete app/old",
+    ] {
+        keys::run(cluster, command);
+    }
+    let mut show = |name: &str, link: &str, button: Option<&str>, text: &str| {
+        page.browser.script(&format!("location.hash = 'cluster/keys{link}'; return ''"));
+        button.inspect(|button| keys::click(page, ".key-detail", button));
+        page.browser.wait_for_text("#keys", text, WAIT_TIMEOUT);
+        visit(name);
+        if button.is_some() {
+            keys::click(page, "#keys dialog", "Cancel");
+        }
+    };
+    show("keys-folder", "/app/", None, "Largest");
+    show("keys-delete-prefix", "/app/", Some("Delete keys"), "2 to delete");
+    show("keys-search", "?search=con", None, "Found 1");
+    show("keys-diff", "/app/config?diff=previous", None, "From revision 3 to 6");
+    show("keys-secret", "/app/secrets/db", None, "masked");
+    show("keys-earlier", "/app/?at=5", None, "1 deleted, 1 changed");
+    show("keys-revert", "/app/?at=5", Some("Revert"), "1 to create");
+    keys::run(cluster, "compact 6");
+    show("keys-compacted", "?at=5", None, "has been compacted");
 }
