@@ -95,7 +95,10 @@ impl Tab for ClusterTab {
             match Seed::parse(endpoint, is_page_secure()?) {
                 Some(seed)
                     if self.feed().is_some_and(|feed| feed.pool.seed().url() == seed.url()) => {}
-                Some(seed) => return self.attach(Some(seed)),
+                Some(seed) => {
+                    let own = Seed::of_page()?.filter(|own| own.url() == seed.url());
+                    return self.attach(own.or(Some(seed)));
+                }
                 None => notice::show("This link must end like #cluster/attach=ws://host:8001.")?,
             }
         }

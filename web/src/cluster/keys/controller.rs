@@ -317,10 +317,12 @@ fn unix_time(milliseconds: f64) -> UnixTime {
     UnixTime((milliseconds * 1_000.0) as u64)
 }
 
-/// Parses a date and time as in ISO 8601. Without a zone, the time is local.
+/// Parses a date and time as in ISO 8601. Without a zone, it is in the one that is shown.
 fn parse_date(text: &str) -> Option<Moment> {
     // Browsers read a date without a time as UTC, and guess at other formats.
     let text = text.replacen(' ', "T", 1);
-    let milliseconds = (text.find('T') == Some(10)).then(|| Date::parse(&text))?;
+    let (_, time) = text.split_once('T').filter(|(date, _)| date.len() == 10)?;
+    let zone = if source::USES_UTC.get() && !time.contains(['Z', '+', '-']) { "Z" } else { "" };
+    let milliseconds = Date::parse(&format!("{text}{zone}"));
     milliseconds.is_finite().then(|| Moment::Time(unix_time(milliseconds)))
 }
