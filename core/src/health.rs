@@ -83,7 +83,8 @@ impl Health {
             .first()
             .map_or((Level::Ok, "Healthy"), |worst| (worst.level, worst.title.as_str()));
         // While there is a leader, the title says all that the check of the quorum has found.
-        let is_available = state.leader.is_some() && quorum.level < Level::Critical;
+        let is_available =
+            state.leader.is_some() && quorum.level < Level::Critical && !state.may_be_stuck;
         problems.retain(|finding| **finding != quorum || !is_available);
         let mut sentences: Vec<String> =
             problems.iter().take(DETAILS_MAX).map(|finding| finding.sentence()).collect();

@@ -42,7 +42,7 @@ fn health_follows_failures_and_recovery(page: &Page) {
     let successor = cluster.leader();
     cluster.kill(successor);
     wait_for_health(page, "No quorum", "danger");
-    browser.wait_for_text("#health", "start stopped nodes", TIMEOUT);
+    browser.wait_for_text("#health", "with their data directories", TIMEOUT);
     browser.wait_for_text("#cluster-events", "times until", TIMEOUT);
     page.assert_accessible("a lost quorum");
 

@@ -92,8 +92,8 @@ fn nothing_is_acknowledged_without_a_quorum_and_service_resumes_with_one() {
         assert_eq!((get.code, get.stdout.as_str()), (5, ""), "{get:?}");
         let status = cluster.cli(["status"]);
         assert_eq!(status.code, 0, "{status:?}");
-        let verdict = "\n  No quorum. 1 of 3 voters works, so writes fail; start stopped nodes";
-        assert!(status.stdout.contains(verdict), "{status:?}");
+        let verdict = format!("\n  No quorum. Seen from node {survivor}, 1 of 3 voters works");
+        assert!(status.stdout.contains(&verdict), "{status:?}");
         assert_eq!(call(cluster.address(survivor), "GET /readyz", "", "").0, 503);
 
         dead.iter().for_each(|id| cluster.start_node(*id));

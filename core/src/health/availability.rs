@@ -24,6 +24,11 @@ pub(super) fn quorum(state: &ClusterState) -> Finding {
             "a majority is running, but writes fail",
             "check the network between the nodes, and their disks",
         ),
+        _ if state.may_be_stuck && !state.is_stuck => Level::Fail.because(
+            if state.leader.is_some() { "Writes may be stalled" } else { "No leader" },
+            "writes have waited for as long as the cluster was watched",
+            "check the nodes' disks and the network, and retry with a longer --timeout",
+        ),
         None => Level::Warn.because("No leader", "writes wait for an election", "retry shortly"),
         Some(leader) if state.is_stuck => Level::Critical.because(
             "Writes are stalled",
@@ -45,7 +50,8 @@ const LOADING: Fault = Fault::NotReady(NotReady::Loading);
 fn no_quorum(state: &ClusterState, Tally { counted, voters }: Tally) -> Finding {
     let has = |fault| state.with_fault(fault).next().is_some();
     let mut advice = vec![if has(Fault::Unreachable) {
-        "start stopped nodes with their data directories, and nothing is lost"
+        "if the others run, ask one of them, since this side may be cut off; otherwise start them \
+         with their data directories, and nothing is lost"
     } else {
         "repair the others"
     }];
@@ -53,7 +59,11 @@ fn no_quorum(state: &ClusterState, Tally { counted, voters }: Tally) -> Finding 
         advice.push("if their data is gone, see \"Lost quorum\" in docs/operations.md");
     }
     let verb = if counted == 1 { "works" } else { "work" };
-    let found = format!("{counted} of {voters} voters {verb}, so writes fail");
+    // A minority cannot tell a partition from an outage.
+    let reporting = list_nodes(state.statuses().map(|status| status.node));
+    let view = reporting.filter(|_| has(Fault::Unreachable)).map(|it| format!("seen from {it}, "));
+    let view = view.unwrap_or_default();
+    let found = format!("{view}{counted} of {voters} voters {verb}, so writes fail");
     Level::Critical.because("No quorum", found, &advice.join("; "))
 }
 

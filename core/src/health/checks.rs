@@ -37,12 +37,8 @@ pub(super) fn run(state: &ClusterState, now: UnixTime) -> Vec<(&'static str, Fin
         }
         finding
     };
-    let if_diagnosed = |finding: Finding| {
-        let unknown = || Level::Unknown.because("Health unknown", "no node has told", "retry");
-        state
-            .expects_diagnostics
-            .then(|| if has_diagnostics { of_each(finding) } else { unknown() })
-    };
+    let if_diagnosed =
+        |finding| (has_diagnostics && state.expects_diagnostics).then(|| of_each(finding));
     let checks = [
         ("disk", Some(of_each(disk(state)))),
         ("network", if_diagnosed(network(state))),

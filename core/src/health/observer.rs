@@ -46,6 +46,7 @@ pub struct Observer {
     /// The leader's term and commit index.
     commits: Progress<(Term, Index)>,
     is_finished: bool,
+    has_timed_out: bool,
     has_only_statuses: bool,
 }
 
@@ -110,11 +111,21 @@ impl Observer {
         self.is_finished = true;
     }
 
+    /// Like [`Observer::finish`], for an observer that has waited in vain for the state to settle.
+    /// An election or a commit that it has not seen end then counts against the cluster.
+    pub fn time_out(&mut self) {
+        (self.is_finished, self.has_timed_out) = (true, true);
+    }
+
     /// Records a node's status.
     pub fn add(&mut self, status: Status) {
         let now = self.now;
         if !self.nodes.iter().any(|node| self.is_current(node)) {
             (self.connected_at, self.commits) = (now, Progress::starting(now));
+            // After a silence of all nodes, the others are probably back too.
+            if !self.nodes.is_empty() {
+                self.failures.clear();
+            }
         }
         let previous = self.reporting(status.node);
         let reporting_since = previous.map_or(now, |node| node.reporting_since);
@@ -175,6 +186,7 @@ impl Observer {
                 && (is_stuck || (leader.is_some() && self.commits.is_seen)),
             is_current: self.is_current(reference),
             is_stuck,
+            may_be_stuck: self.has_timed_out && (leader.is_none() || !self.commits.is_seen),
             are_losses_certain: leader.is_some()
                 || members.iter().all(is_certain)
                 || !self.is_recent(self.commits.at),

@@ -24,6 +24,8 @@ pub struct ClusterState<'a> {
     pub(super) is_current: bool,
     /// Whether the cluster has had no leader, or uncommitted entries and no commit, for too long.
     pub(super) is_stuck: bool,
+    /// Whether that was so for as long as the observer could wait.
+    pub(super) may_be_stuck: bool,
     /// Whether the members that seem lost have had the time to show otherwise.
     pub(super) are_losses_certain: bool,
     /// Whether the source has diagnostics. A trace does not.

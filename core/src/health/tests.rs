@@ -171,6 +171,17 @@ fn voter_that_is_not_ready_takes_the_margin_but_not_the_quorum() {
 }
 
 #[test]
+fn commit_that_outlasts_the_observer_is_not_healthy() {
+    let mut status = healthy(1, 1).status.unwrap();
+    status.last_index = Index(10);
+    let mut observer = Observer::of_statuses();
+    observer.add(status);
+    observer.time_out();
+    let health = Health::of(&observer.state().unwrap(), NOW).unwrap();
+    assert_eq!((health.level, &*health.title), (Level::Fail, "Writes may be stalled"));
+}
+
+#[test]
 fn follower_that_its_leader_does_not_hear_is_cut_off() {
     let silence = |it: &mut NodeReport| {
         it.status.as_mut().unwrap().followers[0].last_contact_ms = Some(9_000);

@@ -29,7 +29,8 @@ pub(super) async fn run(
         }
     }
     // Without any check, nothing has shown that the cluster works.
-    let has_failed = health.level >= Level::Fail || health.checks.is_empty();
+    let has_failed =
+        health.checks.is_empty() || health.checks.iter().any(|(_, it)| name(it.level) == "fail");
     if output.json {
         let checks = health.checks.iter().map(|(check, Finding { level, found, advice, .. })| {
             json!({ "check": check, "level": name(*level), "found": found, "advice": advice })
@@ -52,7 +53,8 @@ pub(super) async fn run(
 fn name(level: Level) -> &'static str {
     match level {
         Level::Ok => "ok",
-        Level::Advice | Level::Unknown | Level::Warn => "warn",
-        Level::Fail | Level::Critical => "fail",
+        Level::Advice | Level::Warn => "warn",
+        // A script that stops a node after this command must not do so on a guess.
+        Level::Unknown | Level::Fail | Level::Critical => "fail",
     }
 }

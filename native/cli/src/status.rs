@@ -69,6 +69,9 @@ fn print_nodes(survey: &Survey) -> io::Result<()> {
                     };
                     writeln!(out, "  Node {id}: {role:<9} ({log}){mark}")?;
                 }
+                Err(ClientError::Unreachable { .. }) if survey.silent.contains(&id) => {
+                    writeln!(out, "  Node {id}: {:<9} (reached only by its peers)", "UNKNOWN")?;
+                }
                 Err(ClientError::Unreachable { .. }) => {
                     writeln!(out, "  Node {id}: {:<9} (unreachable)", "DOWN")?;
                 }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use raft_client::{ClientError, ConnectOptions, Monitor};
 use raft_core::error::Error;
-use raft_core::health::{Failure, Health, Level, NODES_MAX, Observer};
+use raft_core::health::{Failure, Fault, Health, Level, NODES_MAX, Observer};
 use raft_core::id::{ClusterId, NodeId};
 use raft_core::raft::event::RoleName;
 use raft_core::request::Status;
@@ -31,6 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The members, and any other node that has responded, sorted by ID.
 pub(super) struct Survey {
     pub(super) nodes: Vec<Node>,
+    /// The members that do not respond, but seem to run. Set by [`Survey::judge`].
+    pub(super) silent: Vec<NodeId>,
 }
 
 pub(super) struct Node {
@@ -75,7 +77,8 @@ impl Survey {
             listed_left -= usize::from(matches!(route, Route::Listed(_)));
             let further = search.add(&route, address, result)?;
             let is_new = |(route, address): &(Route, String)| {
-                matches!(route, Route::Relayed(_)) || !addresses.contains(address)
+                matches!(route, Route::Relayed(_))
+                    || (options.may_dial_members() && !addresses.contains(address))
             };
             attempts.extend(further.into_iter().filter(is_new).map(|(it, at)| attempt(it, at)));
             if listed_left == 0 && search.members.keys().all(|id| search.found.contains_key(id)) {
@@ -131,9 +134,12 @@ impl Survey {
             self.nodes.iter().for_each(|node| node.report_to(&mut observer));
             let is_late = observed_at - start >= timeout;
             if is_late {
-                observer.finish();
+                observer.time_out();
             }
             let state = observer.state();
+            let members = state.iter().flat_map(|state| &state.members);
+            self.silent =
+                members.filter(|it| it.fault == Some(Fault::Unknown)).map(|it| it.id).collect();
             let Some(health) = state.as_ref().and_then(|it| Health::of(it, wall_time())) else {
                 return Health::unknown("Health unknown", "No member of a cluster has responded.");
             };
@@ -298,6 +304,6 @@ impl Search {
         nodes.extend(found.map(|(id, (address, it))| Node { id, address, result: Ok(it) }));
         nodes.sort_by_key(|node| (node.id, node.result.is_err()));
         nodes.dedup_by_key(|node| node.id);
-        Ok(Survey { nodes })
+        Ok(Survey { nodes, silent: Vec::new() })
     }
 }

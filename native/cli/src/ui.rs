@@ -22,6 +22,7 @@ use raft_client::{CLIENT_PATH, ConnectOptions};
 use raft_net::password::random_bytes;
 use raft_server::Page;
 use serde_json::json;
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
@@ -29,8 +30,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq as _;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 
 pub(super) const EXAMPLES: &str = "\
@@ -41,9 +42,8 @@ Prints an address to open in a browser, and runs until Ctrl-C. The page reaches 
 this command, with its certificate and user, so the browser needs neither. The address has a key:
 anyone on this machine who sees it can act as you until the command ends.";
 
-/// The maximum number of connections that have not shown the key, and how long each may last.
+/// The maximum number of connections that have not shown the key. The oldest makes way.
 const CONNECTIONS_MAX: usize = 128;
-const CONNECTION_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The pause after a connection could not be accepted, for example for lack of a descriptor.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -82,23 +82,25 @@ pub(super) async fn run(
 
     let bridge = Bridge::new(addresses, options);
     let site = Arc::new(Site { page, key, bridge });
-    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut connections: VecDeque<JoinHandle<()>> = VecDeque::new();
     loop {
-        let slot = slots.clone().acquire_owned().await;
         let Ok((stream, _)) = listener.accept().await else {
             sleep(ACCEPT_RETRY).await;
             continue;
         };
         let _ = stream.set_nodelay(true);
         let site = site.clone();
-        tokio::spawn(async move {
+        connections.retain(|connection| !connection.is_finished());
+        if connections.len() == CONNECTIONS_MAX {
+            connections.pop_front().inspect(JoinHandle::abort);
+        }
+        connections.push_back(tokio::spawn(async move {
             let service = service_fn(|request| site.clone().respond(request));
             let mut builder = http1::Builder::new();
             builder.timer(TokioTimer::new()).keep_alive(false);
             let connection = builder.serve_connection(TokioIo::new(stream), service);
-            let _ = timeout(CONNECTION_AGE_MAX, connection.with_upgrades()).await;
-            drop(slot);
-        });
+            let _ = connection.with_upgrades().await;
+        }));
     }
 }
 

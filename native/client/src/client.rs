@@ -160,7 +160,10 @@ impl Client {
                             relay_to = Some(node);
                         } else {
                             let address = timeout_at(answer_by, address_of(&link, node)).await;
-                            leader = address.ok().flatten();
+                            leader = address.ok().flatten().filter(|address| {
+                                self.options().may_dial_members()
+                                    || self.endpoints.addresses().contains(address)
+                            });
                         }
                     }
                     response.map_err(|reason| unreachable(&link.address, reason))

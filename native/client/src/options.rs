@@ -32,6 +32,12 @@ impl ConnectOptions {
     pub fn with_tls(paths: &CertificatePaths) -> Result<Self, TlsError> {
         Ok(Some(Connector::new(&paths.read_for_client()?)?).into())
     }
+
+    /// Whether an address that a node has named may be dialled without the user's consent. Behind
+    /// a tunnel it can lead to another program, which only TLS keeps from getting the password.
+    pub fn may_dial_members(&self) -> bool {
+        self.tls.is_some() || self.login.is_none()
+    }
 }
 
 impl From<Option<Connector>> for ConnectOptions {

@@ -174,10 +174,15 @@ impl Pool {
 
     /// The addresses that a connection tries, in order. There is at least one.
     fn addresses(&self, mode: &Mode) -> Vec<String> {
-        let (Seed { address: seed, key, .. }, members) = (&self.0.seed, self.0.members.borrow());
+        let (Seed { address: seed, key, is_secure, .. }, members) =
+            (&self.0.seed, self.0.members.borrow());
         let mut others = match mode {
             // Only `raft-cli ui` has the credentials, and it finds the nodes by itself.
             _ if key.is_some() => Vec::new(),
+            // Behind a tunnel, a member's address can lead to another program. Only TLS keeps that
+            // from getting the token.
+            _ if !is_secure && !members.contains(seed) && self.user().is_some() => Vec::new(),
+            Mode::Login if !is_secure && !members.contains(seed) => Vec::new(),
             Mode::Member(_, own) => vec![own.clone()],
             Mode::Failover | Mode::Login => members.clone(),
         };

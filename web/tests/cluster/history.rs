@@ -1,14 +1,15 @@
 //! Merging the nodes' histories: order, elections, roles and load.
 
 use crate::support::{NOW, failover_events, follows, node_history, past_of, record, run, sample};
-use raft_core::id::{NodeId, Term};
+use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::event::{Event, StepDownReason};
+use raft_core::raft::membership::{Configuration, Member};
 use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Sample};
 use raft_core::time::{Instant, UnixTime};
 use raft_web::cluster::model::history::History;
 use raft_web::cluster::model::incidents::Kind;
 use raft_web::cluster::model::load;
-use raft_web::cluster::model::replay::Replay;
+use raft_web::cluster::model::replay::{Past, Replay};
 use raft_web::cluster::model::window::Window;
 use raft_web::simulation::role::Role;
 use std::rc::Rc;
@@ -233,4 +234,30 @@ fn only_the_loss_of_a_majority_is_an_outage() {
     };
     assert_eq!(outages([(10, 12), (20, 22), (30, 32)]), [""; 0]);
     assert_eq!(outages([(10, 25), (20, 28), (30, 32)]), ["Nodes 1 and 2 were down for 5 s"]);
+}
+
+#[test]
+fn outage_is_judged_by_the_voters_of_its_time() {
+    let mut history = restarts([(10, 12), (20, 22), (30, 32)], true);
+    let member =
+        |id| Member { id: NodeId(id), address: String::new(), incarnation: Incarnation(id) };
+    let configuration = Box::new(Configuration::initial(&[member(1), member(2)]));
+    let removal =
+        HistoryEvent::Raft(Event::ConfigurationAdopted { index: Index(9), configuration });
+    let mut update = node_history(0, &[(55_000, removal)]);
+    update.events[0].id = 9;
+    history.add(NodeId(2), update, NOW..=NOW);
+    let incidents = Past::new(&history, &[NodeId(1), NodeId(2)]).incidents;
+    assert!(incidents.iter().all(|it| it.kind != Kind::Outage), "{incidents:#?}");
+}
+
+#[test]
+fn node_that_is_still_down_counts_towards_an_outage() {
+    let mut history = History::default();
+    let started = HistoryEvent::Started { version: "1".into(), term: Term(1) };
+    let lost = HistoryEvent::PeerLost { node: NodeId(3) };
+    let stopped = HistoryEvent::Stopped { is_clean: false };
+    history.add(NodeId(1), node_history(0, &[(10_000, stopped), (20_000, started)]), NOW..=NOW);
+    history.add(NodeId(2), node_history(0, &[(1_000, follows(1, 1)), (5_000, lost)]), NOW..=NOW);
+    assert_eq!(past_of(&history).incidents[0].title, "Nodes 1 and 3 were out of reach for 10 s");
 }

@@ -112,6 +112,7 @@ impl Bridge {
             if node.welcome.node != to
                 && let Status { configuration, .. } = node.status(address).await?
                 && let Some((_, own)) = configuration.client_addresses().find(|it| it.0 == to)
+                && (self.options.may_dial_members() || self.addresses().iter().any(|it| it == own))
                 && let Ok(member) = self.open(own, DIRECT_TIMEOUT).await
                 && (member.welcome.cluster, member.welcome.node) == (node.welcome.cluster, to)
             {

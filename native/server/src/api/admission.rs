@@ -142,5 +142,5 @@ pub(crate) fn is_probe(path: &str) -> bool {
 
 /// Whether `path` is a probe or a file of the page. They reveal no data.
 fn is_public(api: &Api, path: &str) -> bool {
-    is_probe(path) || path == "/grpc.health.v1.Health/Check" || api.page.file(path, false).is_some()
+    is_probe(path) || path == "/grpc.health.v1.Health/Check" || api.page.has_file(path)
 }

@@ -64,6 +64,11 @@ impl Page {
         Some(File { content_type, bytes, is_gzipped: gzipped.is_some() })
     }
 
+    /// Whether a URL path names one of the files.
+    pub(crate) fn has_file(self, path: &str) -> bool {
+        self.file(path, false).is_some()
+    }
+
     fn content(self, name: &str) -> Option<&'static [u8]> {
         self.0.iter().find(|(file, _)| *file == name).map(|(_, bytes)| *bytes)
     }

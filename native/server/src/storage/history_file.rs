@@ -8,12 +8,14 @@
 //! log's fsyncs. They survive a crash of the process, but a power loss can take the last of them.
 
 use super::datadir::{FILE_MODE, create_private};
+use super::name::IDENTITY;
 use crate::background;
 use crate::metrics::history::SharedHistory;
 use crate::transport::LocalNode;
 use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
+use raft_core::time::UnixTime;
 use raft_net::clock::wall_time;
-use rustix::fs::OFlags;
+use rustix::fs::{OFlags, Timespec, Timestamps, UTIME_NOW, futimens};
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -30,6 +32,9 @@ const BYTES_MAX: u64 = 4 << 20;
 
 /// With less free space than this, the file waits. The last bytes of a disk belong to the log.
 const FREE_BYTES_MIN: u64 = 4 * BYTES_MAX;
+
+/// The last line while the file waits. Its modification time then shows how long the node has run.
+const PAUSED: &[u8] = b"paused";
 
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -75,8 +80,8 @@ fn record(mut file: HistoryFile, node: &LocalNode, stop: &Receiver<bool>) {
             history.add_event(wall_time(), HistoryEvent::Stopped { is_clean: true });
         }
         let has_room = node.disk_free_bytes.borrow().is_none_or(|free| free >= FREE_BYTES_MIN);
-        if has_room
-            && let Err(error) = file.write(history)
+        let written = if has_room || stop.is_ok() { file.write(history) } else { file.pause() };
+        if let Err(error) = written
             && !std::mem::replace(&mut has_warned, true)
         {
             warn_of(&file.path, &error);
@@ -99,8 +104,11 @@ fn warn_of(path: &Path, error: &io::Error) {
 struct HistoryFile {
     path: PathBuf,
     file: File,
+    /// The device and inode number of the directory.
+    directory: (u64, u64),
     /// How much of the history the file has.
     cursor: Cursor,
+    is_paused: bool,
 }
 
 impl HistoryFile {
@@ -109,13 +117,20 @@ impl HistoryFile {
         let file = open_for_appending(path)?;
         // The file can exceed its limit by one line.
         let lines = BufReader::new((&file).take(2 * BYTES_MAX)).split(b'\n');
-        let cursor = history.restore(lines.map_while(Result::ok).filter_map(|line| decode(&line)));
-        Ok(Self { path: path.to_owned(), file, cursor })
+        let modified = UnixTime(file.metadata()?.mtime().unsigned_abs().saturating_mul(1_000_000));
+        let cursor = history.restore(lines.map_while(Result::ok).filter_map(|line| {
+            let is_paused = line == PAUSED;
+            decode(&line).or(is_paused.then(|| NodeHistory { now: modified, ..Default::default() }))
+        }));
+        let directory = directory_of(path)?;
+        Ok(Self { path: path.to_owned(), file, directory, cursor, is_paused: false })
     }
 
     /// Appends what has changed. A line is written even if nothing has, to show that the node runs.
     fn write(&mut self, history: &SharedHistory) -> io::Result<()> {
-        if self.file.metadata()?.len() >= BYTES_MAX {
+        self.is_paused = false;
+        let metadata = self.file.metadata()?;
+        if metadata.len() >= BYTES_MAX || metadata.nlink() == 0 {
             return self.rewrite(history);
         }
         let update = history.since(Some(self.cursor));
@@ -124,11 +139,21 @@ impl HistoryFile {
         Ok(())
     }
 
+    /// Shows that the node runs, without taking more space.
+    fn pause(&mut self) -> io::Result<()> {
+        if !std::mem::replace(&mut self.is_paused, true) {
+            self.file.write_all(&[b"\n", PAUSED].concat())?;
+        }
+        let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+        Ok(futimens(&self.file, &Timestamps { last_access: now, last_modification: now })?)
+    }
+
     fn rewrite(&mut self, history: &SharedHistory) -> io::Result<()> {
-        // If the directory was moved, whatever is at its path now is not this node's.
-        let inode = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-        if inode(fs::symlink_metadata(&self.path)?) != inode(self.file.metadata()?) {
-            return Err(io::Error::other("the file was replaced"));
+        // A directory that was replaced or emptied is no longer this node's.
+        if directory_of(&self.path)? != self.directory
+            || !self.path.with_file_name(IDENTITY).exists()
+        {
+            return Err(io::Error::other("the data directory is gone"));
         }
         let (all, temporary) = (history.since(None), self.path.with_added_extension("tmp"));
         let mut file = create_private(&temporary)?;
@@ -138,6 +163,10 @@ impl HistoryFile {
         (self.file, self.cursor) = (file, all.cursor);
         Ok(())
     }
+}
+
+fn directory_of(path: &Path) -> io::Result<(u64, u64)> {
+    fs::metadata(path.with_file_name(".")).map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
 fn open_for_appending(path: &Path) -> io::Result<File> {
@@ -215,11 +244,26 @@ mod tests {
     }
 
     #[test]
-    fn file_is_bounded_and_keeps_the_whole_history() {
+    fn kill_during_a_pause_is_dated_by_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let (path, history) = (dir.path().join(NAME), SharedHistory::default());
+        fs::write(&path, encode(&NodeHistory::default())).unwrap();
+        let start = wall_time() - Duration::from_secs(2);
+        HistoryFile::open(&path, &SharedHistory::default()).unwrap().pause().unwrap();
+        HistoryFile::open(&path, &history).unwrap();
+        let stop = history.since(None).events.remove(0);
+        assert!(stop.event == KILLED && stop.at >= start, "{stop:?}");
+    }
+
+    #[test]
+    fn file_is_bounded_and_keeps_the_whole_history_even_if_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, history) = (dir.path().join(NAME), SharedHistory::default());
+        fs::write(dir.path().join(IDENTITY), "").unwrap();
         let mut file = HistoryFile::open(&path, &history).unwrap();
         history.add_event(wall_time(), lost(1));
+        file.write(&history).unwrap();
+        fs::remove_file(&path).unwrap();
         for _ in 0..600 {
             (0..100).for_each(|_| history.add_second(Sample::default()));
             file.write(&history).unwrap();

@@ -121,7 +121,8 @@ fn cause(
         _ => None,
     });
     let silence = |at| {
-        let restart = after.iter().find(|it| it.node == old && is_start(it));
+        let restart =
+            before.iter().chain(after).find(|it| it.node == old && is_start(it) && it.at >= at);
         match (history.stall_at(old, at), restart) {
             (Some(stall), _) => suspended(stall),
             (None, Some(restart)) => format!(

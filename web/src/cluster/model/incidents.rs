@@ -11,7 +11,7 @@ use raft_core::id::NodeId;
 use raft_core::raft::event::Event;
 use raft_core::telemetry::history::HistoryEvent;
 use raft_core::time::Instant;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// An outage names the load of this much time before it.
@@ -67,20 +67,20 @@ impl Kind {
 /// A time in which the running voters were no majority.
 struct Outage<'a> {
     window: Window,
-    /// Each stopped voter, with the index of its stop in the events.
+    /// Each stopped voter, with the event that shows its stop, and that event's index.
     stops: BTreeMap<NodeId, (usize, &'a ClusterEvent)>,
-    /// The longest time in which none of them ran.
-    all_down: Duration,
+    /// The longest time in which no voter ran, if there was one.
+    all_down: Option<Duration>,
 }
 
-/// The incidents of a cluster with these `voters`, oldest first.
+/// The incidents of a cluster that now has these `voters`, oldest first.
 pub fn find(
     events: &[ClusterEvent],
     mut elections: Vec<Election>,
     history: &History,
     voters: &[NodeId],
 ) -> Vec<Incident> {
-    let (outages, mut incidents) = (outages(events, voters), Vec::new());
+    let (outages, mut incidents) = (outages(events, history, voters), Vec::new());
     for (index, outage) in outages.iter().enumerate().rev().take(OUTAGES_MAX) {
         let next = outages.get(index + 1).map_or(Instant::MAX, |next| next.window.from);
         // An election of which the outage is the cause has begun by the outage's end.
@@ -89,7 +89,7 @@ pub fn find(
                 && (it.pause.is_none() || it.started_at <= outage.window.until)
         };
         let election = elections.iter().position(ends_it).map(|index| elections.remove(index));
-        incidents.push(outage.describe(election, events, history, voters));
+        incidents.push(outage.describe(election, events, history));
     }
     incidents.extend(elections.into_iter().map(|election| Incident {
         kind: if election.old_leader.is_some() { Kind::Failover } else { Kind::Election },
@@ -104,24 +104,42 @@ pub fn find(
     incidents
 }
 
-fn outages<'a>(events: &'a [ClusterEvent], voters: &[NodeId]) -> Vec<Outage<'a>> {
+fn outages<'a>(
+    events: &'a [ClusterEvent],
+    history: &History,
+    voters: &[NodeId],
+) -> Vec<Outage<'a>> {
     let (mut outages, mut down, mut current) = (Vec::new(), BTreeMap::new(), None::<Outage>);
-    let mut stopped_at = Instant(0);
-    for (index, event) in events.iter().enumerate().filter(|it| voters.contains(&it.1.node)) {
-        match event.event {
-            HistoryEvent::Stopped { .. } => {
-                down.insert(event.node, (index, event));
-                stopped_at = event.at;
+    let (mut voters, mut changed_at) = (first_voters(events, voters), Instant(0));
+    // A new cluster that waits for its members has no outage.
+    let first_leader = events.iter().position(|event| event.leadership().is_some());
+    for (index, event) in events.iter().enumerate() {
+        let down_before = down.len();
+        // Any event shows that its node runs, even if the record of the start is lost.
+        down.remove(&event.node);
+        match &event.event {
+            HistoryEvent::Stopped { .. } => _ = down.insert(event.node, (index, event)),
+            // Without a node's own history, the others' view of it stands in.
+            HistoryEvent::PeerLost { node }
+                if first_leader.is_some_and(|first| first < index)
+                    && !history.covers(*node, event.at) =>
+            {
+                down.entry(*node).or_insert((index, event));
             }
-            HistoryEvent::Started { .. } => {
-                if let Some(outage) = current.as_mut().filter(|it| it.stops.len() == down.len()) {
-                    outage.all_down = outage.all_down.max(event.at - stopped_at);
-                }
-                down.remove(&event.node);
+            HistoryEvent::PeerBack { node } => _ = down.remove(node),
+            HistoryEvent::Raft(Event::ConfigurationAdopted { configuration, .. }) => {
+                voters.clone_from(&configuration.voters);
             }
-            _ => continue,
+            _ => {}
         }
-        if voters.len() - down.len() > voters.len() / 2 {
+        down.retain(|node, _| voters.contains(node));
+        if down.len() != down_before {
+            let elapsed = event.at - std::mem::replace(&mut changed_at, event.at);
+            if let Some(outage) = current.as_mut().filter(|_| down_before == voters.len()) {
+                outage.all_down = outage.all_down.max(Some(elapsed));
+            }
+        }
+        if down.is_empty() || voters.len() - down.len() > voters.len() / 2 {
             outages.extend(current.take().map(|mut outage| {
                 outage.window.until = event.at;
                 outage
@@ -131,7 +149,7 @@ fn outages<'a>(events: &'a [ClusterEvent], voters: &[NodeId]) -> Vec<Outage<'a>>
         let outage = current.get_or_insert_with(|| Outage {
             window: Window { from: event.at, until: event.at },
             stops: BTreeMap::new(),
-            all_down: Duration::ZERO,
+            all_down: None,
         });
         for (node, stop) in &down {
             outage.stops.entry(*node).or_insert(*stop);
@@ -140,32 +158,48 @@ fn outages<'a>(events: &'a [ClusterEvent], voters: &[NodeId]) -> Vec<Outage<'a>>
     outages
 }
 
+/// The voters before the first recorded configuration: those of it, and any node that ran by then.
+fn first_voters(events: &[ClusterEvent], present: &[NodeId]) -> BTreeSet<NodeId> {
+    let mut earlier = BTreeSet::new();
+    for event in events {
+        if let HistoryEvent::Raft(Event::ConfigurationAdopted { configuration, .. }) = &event.event
+        {
+            earlier.retain(|node| !configuration.learners.contains_key(node));
+            return &earlier | &configuration.voters;
+        }
+        earlier.insert(event.node);
+    }
+    present.iter().copied().collect()
+}
+
 impl Outage<'_> {
     fn describe(
         &self,
         election: Option<Election>,
         events: &[ClusterEvent],
         history: &History,
-        voters: &[NodeId],
     ) -> Incident {
         let Window { from, until } = self.window;
-        let title = match list_nodes(self.stops.keys().copied()).unwrap_or_default() {
-            _ if self.stops.len() == voters.len() && voters.len() > 1 => {
-                format!("All nodes were down for {}", format::duration(self.all_down))
-            }
-            nodes => {
-                let verb = if self.stops.len() == 1 { "was" } else { "were" };
-                format!("{} {verb} down for {}", capitalize(&nodes), format::duration(until - from))
-            }
+        let stopped = |event: &dyn Fn(NodeId) -> HistoryEvent| {
+            let matching = self.stops.iter().filter(|(node, (_, it))| it.event == event(**node));
+            list_nodes(matching.map(|(node, _)| *node)).map(|nodes| capitalize(&nodes))
         };
-        let stopped = |is_clean| {
-            let stops = self.stops.values().map(|(_, stop)| stop);
-            let matching = stops.filter(|stop| stop.event == HistoryEvent::Stopped { is_clean });
-            list_nodes(matching.map(|stop| stop.node)).map(|nodes| capitalize(&nodes))
+        let unrecorded = stopped(&|node| HistoryEvent::PeerLost { node });
+        let stopped = |is_clean| stopped(&|_| HistoryEvent::Stopped { is_clean });
+        let title = match self.all_down.filter(|_| self.stops.len() > 1 && unrecorded.is_none()) {
+            Some(length) => format!("All nodes were down for {}", format::duration(length)),
+            None => format!(
+                "{} {} {} for {}",
+                capitalize(&list_nodes(self.stops.keys().copied()).unwrap_or_default()),
+                if self.stops.len() == 1 { "was" } else { "were" },
+                if unrecorded.is_some() { "out of reach" } else { "down" },
+                format::duration(until - from)
+            ),
         };
         let sentences = [
             stopped(false).map(|nodes| format!("{nodes} stopped without a shutdown.")),
             stopped(true).map(|nodes| format!("{nodes} shut down.")),
+            unrecorded.map(|nodes| format!("{nodes} left no history of that time.")),
             load_before(history, from),
             Some(self.event_before(events)),
         ];

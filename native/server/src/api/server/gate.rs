@@ -60,6 +60,11 @@ impl Connection {
         {
             route.access = Access::Probe;
         }
+        // A browser names the origin when it loads a script. Behind a proxy that may be unknown
+        // here, and only a page that has loaded can say so.
+        if route.access == Access::Public && api.page.has_file(request.uri().path()) {
+            request.headers_mut().remove(header::ORIGIN);
+        }
         self.check_connection(request, route).inspect_err(|error| self.log.rejected(error))?;
         let caller = match self.identify(request, route, upload).await {
             Err(Error::Incomplete) if matches!(route.access, Access::Status | Access::Metrics) => {

@@ -93,7 +93,7 @@ impl Routes {
             "/v1/login" | CLIENT_PATH | PEER_PATH => Access::Public,
             "/v1/status" => Access::Status,
             "/metrics" => Access::Metrics,
-            _ if self.page.file(path, false).is_some() => Access::Public,
+            _ if self.page.has_file(path) => Access::Public,
             _ => Access::Closed,
         };
         let (is_key, is_stream) = (path.starts_with("/v1/kv/"), path.starts_with("/v1/watch/"));
