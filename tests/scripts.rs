@@ -28,6 +28,7 @@
 //!     read_lease_drift=10        enables read leases, assuming this clock drift in percent
 //!     bootstrap                  nodes start without knowing each other's incarnations
 //!     no_duplicates              nodes assume that the network never duplicates messages
+//!     no_pre_vote                turns pre-vote off; likewise `no_check_quorum`
 //!   node 1 log=1,1,4 term=5      sets the initial log (entry terms), term and vote (`vote=2`)
 //!
 //! Time

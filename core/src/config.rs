@@ -23,6 +23,8 @@ pub struct Config {
     /// Seeds the random election timeouts and the IDs of the sessions that this node opens for
     /// forwarded writes. Must differ between nodes and between restarts.
     pub seed: u64,
+    /// The additions to the paper's elections that are in use.
+    pub extensions: Extensions,
     /// Timeouts and intervals.
     pub timing: Timing,
     /// Bounds on sizes and counts.
@@ -41,6 +43,34 @@ pub struct Member {
     pub incarnation: Incarnation,
 }
 
+/// Additions to the rules of Figure 2 that keep a cluster available under partial faults. Safety
+/// depends on neither of them. The default enables both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extensions {
+    /// Whether a node polls the voters before it increments its term (thesis §9.6). Otherwise a
+    /// node that returns from a partition deposes the leader.
+    ///
+    /// A node that is about to bootstrap a cluster polls them in any case, because the replies tell
+    /// it whether the cluster already exists.
+    pub pre_vote: bool,
+    /// Whether a leader steps down when no quorum responds (thesis §6.2).
+    ///
+    /// As in etcd, this also enables leader stickiness: a node that hears from a leader rejects
+    /// RequestVote (thesis §4.2.3). That would otherwise protect a leader that cannot commit.
+    pub check_quorum: bool,
+}
+
+impl Extensions {
+    /// Elections as in Figure 2.
+    pub const NONE: Self = Self { pre_vote: false, check_quorum: false };
+}
+
+impl Default for Extensions {
+    fn default() -> Self {
+        Self { pre_vote: true, check_quorum: true }
+    }
+}
+
 /// Timeouts and intervals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
@@ -48,10 +78,10 @@ pub struct Timing {
     /// that one lost heartbeat does not start an election.
     pub heartbeat_interval: Duration,
     /// The minimum time without leader contact before a follower campaigns. For this long after
-    /// hearing from a leader, a node also rejects vote requests (thesis §4.2.3).
+    /// hearing from a leader, a node also rejects vote requests; see [`Extensions`].
     pub election_timeout_min: Duration,
     /// The maximum election timeout. Choosing randomly between the two resolves split votes (§5.2).
-    /// A leader steps down if it hears from no quorum for this long.
+    /// With CheckQuorum, a leader steps down if it hears from no quorum for this long.
     pub election_timeout_max: Duration,
     /// The longest time a leader batches entries for a follower that is too slow to be part of the
     /// commit quorum. An fsync costs about the same for one entry as for many, so this saves work,

@@ -81,10 +81,6 @@ pub enum Bug {
     TornTailStays,
     /// The leader serves reads without confirming that it is still the leader.
     ReadsLocally,
-    /// A node starts an election without a pre-vote.
-    NoPreVote,
-    /// A leader that has lost contact with its quorum does not step down.
-    NoCheckQuorum,
     /// A learner is promoted before it has caught up.
     PromotesAtOnce,
 }
@@ -128,6 +124,7 @@ const fn not_injected(
 }
 
 const TOO_INVASIVE: &str = "it would put a second, wrong algorithm into production code";
+const IS_AN_OPTION: &str = "it is Raft as in the paper, which `Extensions` selects";
 
 /// All known bugs, in order of their numbers.
 pub const CATALOG: &[KnownBug] = &[
@@ -229,8 +226,8 @@ pub const CATALOG: &[KnownBug] = &[
         TOO_INVASIVE,
     ),
     injectable("B43", "etcd#741", Bug::ReadsLocally),
-    injectable("B44", "etcd#9333", Bug::NoPreVote),
-    injectable("B45", "openraft#2080", Bug::NoCheckQuorum),
+    not_injected("B44", "etcd#9333", "an election starts without a pre-vote", IS_AN_OPTION),
+    not_injected("B45", "openraft#2080", "a leader without a quorum stays leader", IS_AN_OPTION),
     injectable("B46", "redisraft#125, etcd#8568", Bug::PromotesAtOnce),
 ];
 

@@ -4,7 +4,7 @@ mod limits;
 
 use crate::random::{Purpose, Random, mix};
 use crate::workload::requests::TTL_MAX;
-use raft_core::config::{Limits, Timing};
+use raft_core::config::{Extensions, Limits, Timing};
 use raft_core::id::NodeId;
 use raft_core::store::auth::Caller;
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,8 @@ pub struct Options {
     /// Whether the initial members know each other's incarnations at bootstrap. Otherwise the first
     /// leader learns them.
     pub known_incarnations: bool,
+    /// The additions to the paper's elections that the replicas use.
+    pub extensions: Extensions,
     /// The replicas' timeouts and intervals.
     pub timing: Timing,
     /// The replicas' size limits.
@@ -313,6 +315,7 @@ impl Options {
             spares: PLAYGROUND_NODES_MAX.saturating_sub(nodes),
             spares_run: false,
             known_incarnations: true,
+            extensions: Extensions::default(),
             timing: Timing {
                 heartbeat_interval: ms(500),
                 election_timeout_min: ms(2_000),
@@ -373,6 +376,7 @@ impl Options {
             spares: random.pick(&[0, 0, 1, 2, 3]),
             spares_run: true,
             known_incarnations: random.chance(300_000),
+            extensions: extensions(&mut Random::new(seed, Purpose::Extensions)),
             limits: limits::draw(random, store_random, has_store_clients),
             input_delay_max: random.pick(&[
                 Duration::ZERO,
@@ -569,6 +573,15 @@ impl Options {
         }
         options
     }
+}
+
+/// Most seeds use both extensions, as real nodes do.
+fn extensions(random: &mut Random) -> Extensions {
+    if !random.chance(120_000) {
+        return Extensions::default();
+    }
+    let (pre_vote, check_quorum) = random.pick(&[(false, false), (false, true), (true, false)]);
+    Extensions { pre_vote, check_quorum }
 }
 
 fn timing(random: &mut Random, clock_skew_ppm: u32) -> Timing {

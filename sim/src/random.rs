@@ -28,6 +28,8 @@ pub(crate) enum Purpose {
     StoreOptions = 22,
     // With this value, the seeds that the page's tests use get no authentication.
     AuthOptions = 51,
+    // With this value, those seeds and the lessons' get both extensions.
+    Extensions = 53,
 }
 
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 //! itself. Its purpose is to give other tests nodes in realistic, reachable states.
 
 use crate::tape::Tape;
-use raft_core::config::{Config, Limits, Timing};
+use raft_core::config::{Config, Extensions, Limits, Timing};
 use raft_core::fair::Flow;
 use raft_core::id::{Incarnation, Index, NodeId, Ticket};
 use raft_core::raft::HardState;
@@ -64,6 +64,7 @@ impl Cluster {
             initial_members: if id > initial_members { Vec::new() } else { members.clone() },
             no_duplicates: false,
             seed: id,
+            extensions: Extensions::default(),
             timing: Timing::default(),
             limits: Limits {
                 snapshot_log_entries: 8,

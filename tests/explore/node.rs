@@ -6,7 +6,7 @@ use crate::disk::{Disk, StoredSnapshot, Write};
 use crate::fingerprint::Origin;
 use crate::node_checks::{self, Check, PriorState, violation};
 use raft_core::bytes::Bytes;
-use raft_core::config::{Config, Limits, Timing};
+use raft_core::config::{Config, Extensions, Limits, Timing};
 use raft_core::id::{Incarnation, Index, NodeId, WriteSeq};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::event::Event;
@@ -142,6 +142,7 @@ impl Node {
             initial_members: members,
             no_duplicates: false,
             seed: seed(id, 0),
+            extensions: Extensions::default(),
             timing: Timing {
                 heartbeat_interval: STEP,
                 election_timeout_min: STEP,

@@ -4,7 +4,7 @@
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
-use raft_core::config::{Config, Limits, Timing};
+use raft_core::config::{Config, Extensions, Limits, Timing};
 use raft_core::fair::Flow;
 use raft_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_core::raft::disk::Durable;
@@ -249,6 +249,7 @@ fn replica() -> Replica {
         initial_members: vec![Member { id, address: ADDRESS.to_owned(), incarnation }],
         no_duplicates: true,
         seed: 1,
+        extensions: Extensions::default(),
         timing: Timing::default(),
         limits: Limits::default(),
     };

@@ -3,7 +3,7 @@
 
 use crate::disk::Disk;
 use crate::show;
-use raft_core::config::{Config, Limits, Timing};
+use raft_core::config::{Config, Extensions, Limits, Timing};
 use raft_core::fair::{Accounts, Demand, Flow, Holder};
 use raft_core::id::{Incarnation, NodeId, Ticket};
 use raft_core::raft::membership::Member;
@@ -35,6 +35,7 @@ pub(crate) struct Cluster {
     stepped: BTreeSet<NodeId>,
     /// Each client request, for printing with its response.
     requests: BTreeMap<Ticket, Request>,
+    extensions: Extensions,
     timing: Timing,
     limits: Limits,
     /// Whether the nodes may assume that the network never duplicates a message.
@@ -86,6 +87,7 @@ impl Cluster {
         size: u64,
         knows_incarnations: bool,
         no_duplicates: bool,
+        extensions: Extensions,
         timing: Timing,
         limits: Limits,
     ) -> Self {
@@ -105,6 +107,7 @@ impl Cluster {
             cut: BTreeSet::new(),
             stepped: BTreeSet::new(),
             requests: BTreeMap::new(),
+            extensions,
             timing,
             limits,
             no_duplicates,
@@ -129,6 +132,7 @@ impl Cluster {
             initial_members: members,
             no_duplicates: self.no_duplicates,
             seed: id.0,
+            extensions: self.extensions,
             timing: self.timing.clone(),
             limits: self.limits.clone(),
         };

@@ -3,7 +3,7 @@
 use crate::args::{Args, duration, parse};
 use crate::cluster::Cluster;
 use crate::show;
-use raft_core::config::{Limits, Timing};
+use raft_core::config::{Extensions, Limits, Timing};
 use raft_core::fair::Flow;
 use raft_core::id::{Index, NodeId, Term, Ticket, WriteSeq};
 use raft_core::raft::HardState;
@@ -18,7 +18,8 @@ use std::time::Duration;
 
 /// Runs the commands in `script` and returns the script with freshly generated output.
 pub(crate) fn run(script: &str) -> Result<String, String> {
-    let mut cluster = Cluster::new(0, true, false, Timing::default(), Limits::default());
+    let (extensions, timing) = (Extensions::default(), Timing::default());
+    let mut cluster = Cluster::new(0, true, false, extensions, timing, Limits::default());
     let mut out = String::new();
     for (number, line) in (1..).zip(script.lines()) {
         if line.starts_with(' ') {
@@ -124,7 +125,12 @@ fn setup(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
     timing.read_lease_drift_percent = args.named("read_lease_drift")?;
     let knows_incarnations = !args.flag("bootstrap");
     let no_duplicates = args.flag("no_duplicates");
-    *cluster = Cluster::new(size, knows_incarnations, no_duplicates, timing, args.limits()?);
+    let extensions = Extensions {
+        pre_vote: !args.flag("no_pre_vote"),
+        check_quorum: !args.flag("no_check_quorum"),
+    };
+    let limits = args.limits()?;
+    *cluster = Cluster::new(size, knows_incarnations, no_duplicates, extensions, timing, limits);
     if let Some(leader) = leader {
         for step in ["timeout", "heartbeat"] {
             execute(cluster, &format!("{step} {leader}"))?;

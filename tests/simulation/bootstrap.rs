@@ -4,7 +4,7 @@
 //! The main simulator checks one cluster's log, so it cannot run two clusters side by side. This
 //! one has instant disks and no crashes, and checks only which cluster stops.
 
-use raft_core::config::{Config, Limits, Member, Timing};
+use raft_core::config::{Config, Extensions, Limits, Member, Timing};
 use raft_core::fair::Flow;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term, Ticket};
 use raft_core::raft::Raft;
@@ -59,6 +59,7 @@ impl World {
             initial_members: (1..=initial_members).map(unknown).collect(),
             no_duplicates: true,
             seed: self.rng.next_u64(),
+            extensions: Extensions::default(),
             timing: Timing::default(),
             limits: Limits::default(),
         };
@@ -209,6 +210,7 @@ fn node_with_the_only_copy_of_a_write_says_so_when_it_stops() {
         initial_members: (1..=3).map(|id| member(NodeId(id), Incarnation(id))).collect(),
         no_duplicates: true,
         seed: 1,
+        extensions: Extensions::default(),
         timing: Timing::default(),
         limits: Limits::default(),
     };

@@ -41,6 +41,7 @@ fn correct_code_passes_every_check_in_every_demo() {
 #[cfg(injected_bugs)]
 mod injected {
     use super::*;
+    use raft_core::config::Extensions;
     use raft_core::injected::{Bug, inject};
     use raft_sim::replay::{Failure, Replay};
     use raft_sim::{HarmKind, Property, linearizability};
@@ -67,8 +68,6 @@ mod injected {
         ("counts-old-terms", Property::CommitRule, HarmKind::LostWrite),
         ("reads-early", Property::FreshReads, HarmKind::StaleRead),
         ("reads-locally", Property::FreshReads, HarmKind::StaleRead),
-        ("no-pre-vote", Property::Stability, HarmKind::Stall),
-        ("no-check-quorum", Property::CheckQuorum, HarmKind::Stall),
         ("applies-twice", Property::ExactlyOnce, HarmKind::AppliedTwice),
         ("two-changes", Property::Membership, HarmKind::LostWrite),
         ("votes-at-once", Property::Membership, HarmKind::Stall),
@@ -182,7 +181,8 @@ mod injected {
             hasher.write_u64(seed);
             hasher.finish() as usize % limit
         };
-        let mut run = play(demo(name).session);
+        let extensions = if seed % 3 == 2 { Extensions::NONE } else { Extensions::default() };
+        let mut run = play(Session { extensions, ..demo(name).session });
         run.seek(run.steps() - below(run.steps() as usize / 2) as u64);
         let mut run = run.fork();
         let templates: Vec<_> = RANDOM_COMMANDS.split(' ').filter(|_| below(3) > 0).collect();

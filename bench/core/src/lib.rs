@@ -2,7 +2,7 @@
 //! codec and WAL encoder, but has no sockets, disks or threads.
 
 use raft_core::bytes::Bytes;
-use raft_core::config::{Config, Limits, Timing};
+use raft_core::config::{Config, Extensions, Limits, Timing};
 use raft_core::fair::Flow;
 use raft_core::id::{ClientId, ClusterId, Incarnation, Index, NodeId, Revision, Sequence, Ticket};
 use raft_core::raft::disk::Durable;
@@ -139,6 +139,7 @@ impl Node {
             initial_members: members.collect(),
             no_duplicates: true,
             seed: id,
+            extensions: Extensions::default(),
             timing: Timing::default(),
             limits: Limits::default(),
         };

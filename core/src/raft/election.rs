@@ -3,7 +3,8 @@
 //!
 //! A node whose election timeout expires first campaigns in a pre-vote, which changes no persistent
 //! state. It increments its term and starts the real election only if a quorum would vote for it.
-//! The voter's rules are in `Raft::check_vote`.
+//! The voter's rules are in `Raft::check_vote`. Pre-vote and stickiness are optional; see
+//! [`Extensions`](crate::config::Extensions).
 //!
 //! An election needs two fsyncs in sequence, and each may take longer than the election timeout.
 //! Three rules let it finish regardless: a candidate keeps counting votes during its next pre-vote,
@@ -56,7 +57,8 @@ impl Raft {
         // An uninitialized node with a pre-vote quorum has now waited long enough for the other
         // members to object (see `tally_votes`).
         let has_won_pre_vote = self.is_uninitialized() && self.has_vote_quorum();
-        if has_won_pre_vote || injected(Bug::NoPreVote) {
+        let needs_pre_vote = self.config.extensions.pre_vote || self.is_uninitialized();
+        if has_won_pre_vote || !needs_pre_vote {
             self.become_candidate(Campaign::Election);
         } else {
             self.become_candidate(Campaign::PreVote);
@@ -388,8 +390,9 @@ impl Raft {
 
     /// The leader that `request` would disrupt: this node, or one heard from within the minimum
     /// election timeout (thesis §4.2.3). A transfer disrupts no leader, since the leader started
-    /// it.
+    /// it. Without CheckQuorum, a leader is protected only from pre-votes.
     fn live_leader(&self, request: VoteRequest) -> Option<NodeId> {
+        let is_sticky = request.pre_vote || self.config.extensions.check_quorum;
         let leader = match &self.role {
             Role::Leader(_) => Some(self.id()),
             Role::Candidate(_) => None,
@@ -398,7 +401,7 @@ impl Raft {
                 follower.leader.filter(|_| silence < self.config.timing.election_timeout_min)
             }
         };
-        leader.filter(|_| !request.transfer && !injected(Bug::NoStickiness))
+        leader.filter(|_| is_sticky && !request.transfer && !injected(Bug::NoStickiness))
     }
 
     /// Whether a leader may still hold a read lease that relies on this node (thesis §6.4.1). After

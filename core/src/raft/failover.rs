@@ -3,7 +3,7 @@
 //! The driver reports a peer whose connections have closed, and whose host refuses new ones. Its
 //! followers then skip their election timeout. The report may be false, so it only starts a
 //! pre-vote: a voter that has had no such report still rejects that, and a read lease is waited out
-//! as usual.
+//! as usual. A node that does not use pre-vote ignores the report.
 //!
 //! All followers get the report at about the same time, so no random timeout separates them. They
 //! agree on a candidate instead: the one with the most up-to-date log, and then the lowest ID. If
@@ -20,7 +20,8 @@ impl Raft {
     /// Reports that the process of `node` seems to have ended.
     pub fn peer_gone(&mut self, now: Instant, node: NodeId) {
         let before = self.begin_step(now);
-        if self.leader() != Some(node) || node == self.id() || self.is_bound_by_read_lease() {
+        let is_own_leader = self.leader() == Some(node) && node != self.id();
+        if !is_own_leader || !self.config.extensions.pre_vote || self.is_bound_by_read_lease() {
             return;
         }
         if self.disk.is_full {

@@ -301,6 +301,12 @@ impl LeaderReads {
         now - self.quorum_at > timeout
     }
 
+    /// Drops the start times of rounds that began more than `timeout` ago, and so can grant no read
+    /// lease. A leader that stays without a quorum would otherwise collect them without bound.
+    pub(super) fn forget_old_rounds(&mut self, now: Instant, timeout: Duration) {
+        while self.unconfirmed.pop_front_if(|began| now - *began > timeout).is_some() {}
+    }
+
     /// Queues a read. The queue is bounded in case the leader cannot commit. The oldest reads are
     /// dropped: their callers have given up, or will retry.
     fn add(&mut self, read: PendingRead, requests_max: usize) {
@@ -362,6 +368,14 @@ mod tests {
             assert!(reads.new.len() <= 20);
             assert!(reads.new.ends_with(&Vec::from_iter(token.saturating_sub(9)..=token)));
         }
+    }
+
+    #[test]
+    fn only_rounds_older_than_the_timeout_are_forgotten() {
+        let mut reads = LeaderReads::new(Instant(0));
+        (1..=10).for_each(|time| reads.begin_round(Instant(time)));
+        reads.forget_old_rounds(Instant(10), Duration::from_micros(3));
+        assert_eq!(reads.unconfirmed.front(), Some(&(Round(7), Instant(7))));
     }
 
     #[test]

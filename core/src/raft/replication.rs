@@ -155,12 +155,16 @@ impl Raft {
         leader.reads.update_quorum_round(configuration, id, &leader.followers);
         let timeout = self.config.timing.election_timeout_max;
         let round_timed_out = leader.reads.quorum_timed_out(self.now, timeout);
+        let check_quorum = self.config.extensions.check_quorum;
+        if !check_quorum {
+            leader.reads.forget_old_rounds(self.now, timeout);
+        }
 
         if is_stalled {
             // The followers can commit without this disk, but the stall may never end
             // (hashicorp/raft #503).
             self.become_follower(self.term(), StepDownReason::DiskStalled);
-        } else if round_timed_out && !has_active_quorum && !injected(Bug::NoCheckQuorum) {
+        } else if check_quorum && round_timed_out && !has_active_quorum {
             // CheckQuorum (thesis §6.2): followers that still hear this leader would never elect
             // another (openraft #2080). A round can be queued behind many entries, so recent
             // replies to older rounds count too.

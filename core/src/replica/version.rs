@@ -101,7 +101,7 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Limits, Member, Timing};
+    use crate::config::{Config, Extensions, Limits, Member, Timing};
     use crate::id::{EntryId, Incarnation, Index, Term, Ticket};
     use crate::raft::HardState;
     use crate::raft::disk::Durable;
@@ -120,6 +120,7 @@ mod tests {
             initial_members: vec![Member { id, address: "a:1".to_owned(), incarnation }],
             no_duplicates: true,
             seed: 1,
+            extensions: Extensions::default(),
             timing: Timing::default(),
             limits: Limits::default(),
         };

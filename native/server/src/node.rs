@@ -41,7 +41,7 @@ use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use driver::Driver;
 use futures_util::future::OptionFuture;
-use raft_core::config::{Config, Limits};
+use raft_core::config::{Config, Extensions, Limits};
 use raft_core::id::Incarnation;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::Replica;
@@ -415,6 +415,7 @@ fn restore(
         initial_members: initial_members.collect(),
         no_duplicates: true,
         seed: random()?,
+        extensions: Extensions::default(),
         timing: options.timing.clone(),
         limits,
     };

@@ -89,6 +89,14 @@ pub(crate) enum Exemption {
     /// Stability is not checked if a heartbeat's round trip can exceed the election timeout,
     /// because nodes then cannot tell a slow leader from a dead one.
     SlowNetwork,
+    /// Without pre-vote, stability is not checked: a node that misses heartbeats raises its term,
+    /// and the leader has to step down (thesis §9.6).
+    NoPreVote,
+    /// Without CheckQuorum, a leader need not step down when no quorum responds.
+    NoCheckQuorum,
+    /// Unless both extensions are on, one partly connected node can block the cluster for good. A
+    /// node that fails permanently then crashes, and no node falls sick.
+    PartialFailureWithoutExtensions,
     /// The stability phase restarts, a bounded number of times, if an effect of the fault phase
     /// arrives during it: a delayed message, a leadership transfer or a detected stale directory.
     LateEffectOfFault,

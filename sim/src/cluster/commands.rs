@@ -1,6 +1,6 @@
 //! Executes [`Command`]s: crashes, partitions, disk and clock faults, and scripted client requests.
 
-use crate::checker::Check;
+use crate::checker::{Check, Exemption};
 use crate::clock::{Clock, TRUE_RATE_PPM};
 use crate::cluster::Sim;
 use crate::faults::{Command, DELAY_MAX, MessageAction, RATE_PPM_MAX, RATE_PPM_MIN};
@@ -11,6 +11,7 @@ use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use raft_core::bytes::Bytes;
+use raft_core::config::Extensions;
 use raft_core::id::NodeId;
 use raft_core::raft::membership::Configuration;
 use raft_core::replica::Input;
@@ -427,7 +428,11 @@ impl Sim {
         let are_enough =
             |now: &Configuration| now.has_quorum(|voter| [id, neighbour].contains(&voter));
         let may_lead = can_receive && can_send && self.checker.configurations().any(are_enough);
-        if !self.nodes[index].is_up() || (!can_receive && !can_send) || may_lead {
+        if !self.nodes[index].is_up()
+            || (!can_receive && !can_send)
+            || may_lead
+            || !self.tolerates_partial_failure()
+        {
             return self.crash(index);
         }
         for other in self.nodes.iter().map(|node| node.id).filter(|other| *other != id) {
@@ -440,6 +445,12 @@ impl Sim {
             }
         }
         Ok(())
+    }
+
+    /// Whether the cluster must stay available beside a node that runs but is partly connected.
+    pub(super) fn tolerates_partial_failure(&self) -> bool {
+        let lacks_extension = self.options.extensions != Extensions::default();
+        !Exemption::PartialFailureWithoutExtensions.applies_if(lacks_extension)
     }
 
     /// Queues an operation for the scripted client.

@@ -76,6 +76,7 @@ impl Sim {
             },
             no_duplicates: self.options.network.no_duplicates,
             seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),
+            extensions: self.options.extensions,
             timing: self.options.timing.clone(),
             limits: self.options.limits_of(node.id),
         };
@@ -214,7 +215,10 @@ impl Sim {
         };
         self.coverage.sometimes.hit_if(count < waiting, Point::PartialBatch);
         node.work(self.now, count, wake, self.what_if.is_some())?;
-        if wake && let Some(replica) = &node.replica {
+        if wake
+            && !Exemption::NoCheckQuorum.applies_if(!self.options.extensions.check_quorum)
+            && let Some(replica) = &node.replica
+        {
             let check =
                 check_quorum_active(&View::of(replica), node.time(self.now), &self.options.timing);
             self.tolerate(check)?;
@@ -372,7 +376,7 @@ impl Sim {
             RaftEvent::StateDiffers { .. } | RaftEvent::Diverged { .. } => {
                 ensure(false, Property::SameState, || format!("node {id} {event}"))
             }
-            _ => self.check_disruption(replica.raft(), event),
+            _ => Ok(()),
         }
     }
 

@@ -37,6 +37,7 @@ impl Sim {
     /// Starts the phase in a converged cluster, or ends the run if it cannot have one.
     pub(super) fn begin_sick_phase(&mut self) -> Check {
         let sickness = self.options.faults.as_ref().and_then(|faults| faults.sickness);
+        let sickness = sickness.filter(|_| self.tolerates_partial_failure());
         let leader = self.leader().map(|it| (it.raft().id(), it.store().revision()));
         let node = sickness.and_then(|_| self.pick_dispensable_member());
         let (Some(sickness), Some((leader, revision)), Some(node)) = (sickness, leader, node)

@@ -30,11 +30,13 @@ pub(super) struct StabilityPhase {
 
 impl Sim {
     /// Starts the stability phase. If the network is too slow for nodes to tell a slow leader from
-    /// a dead one, stability cannot be expected and the run ends here.
+    /// a dead one, or pre-vote is off, stability cannot be expected and the run ends here.
     pub(super) fn begin_stability_phase(&mut self) -> Check {
         let is_half_connected = self.nodes.iter().any(|node| node.abandoned && node.is_up());
         self.coverage.sometimes.hit_if(is_half_connected, Point::HalfConnected);
-        if Exemption::SlowNetwork.applies_if(!is_network_timely(&self.options)) {
+        if Exemption::SlowNetwork.applies_if(!is_network_timely(&self.options))
+            || Exemption::NoPreVote.applies_if(!self.options.extensions.pre_vote)
+        {
             return self.check_final_state().map(|()| self.pass());
         }
         let timeout = self.options.timing.election_timeout_max;

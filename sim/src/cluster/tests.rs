@@ -2,7 +2,8 @@
 
 use crate::faults::{MessageAction, RATE_PPM_MAX};
 use crate::trace::TraceEvent;
-use crate::{Command, Endpoint, Flight, Options, Packet, Sim};
+use crate::{Command, Endpoint, Flight, Options, Packet, Property, Sim};
+use raft_core::config::Extensions;
 use raft_core::id::NodeId;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::Goal;
@@ -319,4 +320,20 @@ fn started_spare_can_be_added_as_a_voter() {
     sim.command(Command::Add { node: id(77), goal: Goal::Vote });
     sim.run_until(sim.now() + Duration::from_secs(5));
     assert_eq!(sim.violation(), None);
+}
+
+#[test]
+fn leader_without_a_quorum_is_a_violation_only_if_check_quorum_is_promised() {
+    for (promised, expected) in
+        [(Extensions::NONE, None), (Extensions::default(), Some(Property::CheckQuorum))]
+    {
+        let options = Options { extensions: Extensions::NONE, ..Options::playground(2, 3) };
+        let mut sim = Sim::new(options);
+        run_until(&mut sim, |sim| leader(sim).is_some());
+        // The running nodes keep the configuration that they started with.
+        sim.options.extensions = promised;
+        sim.command(Command::DeafenLeader);
+        sim.run_until(sim.now() + Duration::from_secs(30));
+        assert_eq!(sim.violation().map(|violation| violation.property), expected);
+    }
 }

@@ -1,26 +1,22 @@
 //! What-if mode: a playground run with an injected bug continues past the first violation, until
 //! the scripted client observes [`Harm`].
 
-use crate::checker::{Check, CheckFailure, Property, ensure};
+use crate::checker::{Check, CheckFailure};
 use crate::cluster::Sim;
 use crate::faults::Command;
 use crate::harm::Harm;
 use crate::linearizability::Operation;
 use crate::node::Node;
 use raft_core::bytes::Bytes;
-use raft_core::id::{Index, NodeId};
+use raft_core::id::Index;
 use raft_core::injected::Bug;
 #[cfg(injected_bugs)]
 use raft_core::injected::inject;
 use raft_core::raft::Raft;
-use raft_core::raft::event::{Event, StepDownReason};
 use raft_core::replica::Replica;
 use raft_core::request::{Reply, Response};
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
-
-/// The bugs that cost availability but never cause a wrong response.
-const LIVENESS_BUGS: [Bug; 3] = [Bug::NoPreVote, Bug::NoCheckQuorum, Bug::PromotesAtOnce];
 
 /// The state of what-if mode.
 #[derive(Clone, Debug)]
@@ -41,7 +37,8 @@ impl Sim {
     /// The invariant checker stops at the first violation, because its model no longer describes
     /// the cluster. [`Sim::committed_term`] and [`Sim::effects`] then stop growing.
     pub fn continue_until_harm(&mut self, bug: Bug) {
-        let control = LIVENESS_BUGS.contains(&bug).then(|| {
+        // Only this bug costs availability without causing a wrong response.
+        let control = (bug == Bug::PromotesAtOnce).then(|| {
             let mut control = Box::new(self.clone());
             control.trace.turn_off();
             control
@@ -123,26 +120,6 @@ impl Sim {
         let is_same = (&served.key, &served.call) == (&pending.key, &pending.call);
         (is_same && served.result.is_some() && self.now - Instant(pending.invoked) >= limit)
             .then(|| Harm::of_stall(pending, self.now, expected))
-    }
-
-    /// Fails if `event` deposes a leader that a quorum still follows, with a term that a node has
-    /// raised repeatedly on its own (thesis §9.6). Test runs check Stability in a final phase
-    /// instead, which a playground never reaches.
-    pub(super) fn check_disruption(&self, raft: &Raft, event: &Event) -> Check {
-        let Event::BecameFollower { term, reason: StepDownReason::LaterTerm { from } } = event
-        else {
-            return Ok(());
-        };
-        let id = raft.id();
-        let follows = |voter: NodeId| {
-            let voter = self.nodes[self.index_of(voter)].replica().map(Replica::raft);
-            voter.is_some_and(|voter| voter.leader() == Some(id) && voter.term().next() < *term)
-        };
-        let is_disrupted = self.what_if.as_ref().is_some_and(|mode| mode.bug == Bug::NoPreVote)
-            && raft.configuration().has_quorum(|voter| voter == id || follows(voter));
-        ensure(!is_disrupted, Property::Stability, || {
-            format!("node {from} in term {term} deposes leader {id}, which a majority follows")
-        })
     }
 }
 

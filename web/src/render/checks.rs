@@ -53,6 +53,7 @@ fn check(check: &Check) -> VNode {
 
 fn label(status: Status) -> VNode {
     let (class, text) = match status {
+        Status::Off => ("check-status", "Not in the paper’s Raft"),
         Status::TestsOnly => ("check-status", "In tests only"),
         Status::Stopped => ("check-status", "No longer checked"),
         Status::Holds => ("check-status holds", "Holds"),

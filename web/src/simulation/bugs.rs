@@ -170,34 +170,6 @@ pub const ALL: &[InjectedBug] = &[
         },
     },
     InjectedBug {
-        name: "no-pre-vote",
-        bug: Bug::NoPreVote,
-        title: "A node starts an election without PreVote",
-        rule: "A node that reconnects must not depose a healthy leader (thesis §9.6).",
-        scenario: Scenario {
-            summary: "Node 3 raises its term while it is partitioned, and then reconnects.",
-            cluster: "seed=2.nodes=3",
-            start_ms: 3_000,
-            speed_percent: 80,
-            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-split-3 10500000-healall \
-                       11300000-set-x-2",
-        },
-    },
-    InjectedBug {
-        name: "no-check-quorum",
-        bug: Bug::NoCheckQuorum,
-        title: "The leader does not step down when a majority stops replying",
-        rule: "It cannot commit, and its heartbeats prevent a new election (thesis §6.2).",
-        scenario: Scenario {
-            summary: "Leader 1 can send messages to the other nodes, but receives none from them.",
-            cluster: "seed=1.nodes=3",
-            start_ms: 3_000,
-            speed_percent: 80,
-            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-cut-2-1 4000000-cut-3-1 \
-                       9000000-ask-2 9000000-set-x-2",
-        },
-    },
-    InjectedBug {
         name: "applies-twice",
         bug: Bug::AppliesTwice,
         title: "A retried write is applied again",

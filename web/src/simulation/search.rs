@@ -16,7 +16,6 @@ pub use trial::Found;
 use crate::simulation::bugs::InjectedBug;
 use crate::simulation::session::{Cluster, Session};
 use generate::SESSION_END;
-use raft_core::injected::Bug;
 use std::fmt;
 
 /// The number of seeds after which a search gives up. A browser plays them in a few minutes.
@@ -79,13 +78,7 @@ impl Search {
     pub fn try_next_seed(&mut self) -> Option<Found> {
         let Task { target, nodes, seed, bug } = self.task;
         let seed = seed.wrapping_add(self.effort.runs);
-        // Raft is safe without pre-vote, but its leaders are unstable. Only swarm runs check that.
-        let needs_stability_check = bug.is_some_and(|bug| bug.bug == Bug::NoPreVote);
-        let session = if needs_stability_check && target.is_violation() {
-            Session::new(seed, Cluster::Swarm)
-        } else {
-            random_session(seed, nodes, target)
-        };
+        let session = random_session(seed, nodes, target);
         trial::first_match(Session { bug, ..session }, target, SESSION_END, &mut self.effort)
     }
 }

@@ -2,12 +2,16 @@
 //! so this is all that a link needs to reproduce the run.
 
 mod codec;
+mod timing;
 
 pub use codec::parse_command;
+pub use timing::Timing;
 
 use crate::simulation::bugs::{self, InjectedBug};
 use crate::simulation::injection;
 use codec::format_command;
+use raft_core::config::Extensions;
+use raft_core::id::NodeId;
 use raft_core::injected::Bug;
 use raft_core::time::Instant;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
@@ -46,11 +50,10 @@ pub struct Session {
     /// Enables read leases in a playground, with this bound on clock drift in percent
     /// (thesis §6.4.1).
     pub lease: Option<u32>,
-    /// Whether elections start with a pre-vote (thesis §9.6), or directly as in the paper.
-    ///
-    /// Real nodes always use pre-vote, so turning it off relies on bug injection. The core injects
-    /// only one bug at a time, and `bug` takes precedence.
-    pub pre_vote: bool,
+    /// The additions to the paper's elections that a playground uses.
+    pub extensions: Extensions,
+    /// The timeouts and the latency of a playground.
+    pub timing: Timing,
     /// Whether an AppendEntries in a playground carries at most one entry.
     pub single_entry_appends: bool,
     /// The bug injected into every node. A playground then runs until the client observes harm.
@@ -82,21 +85,27 @@ impl Session {
             setup: 0,
             replay: None,
             lease: None,
-            pre_vote: true,
+            extensions: Extensions::default(),
+            timing: Timing::DEFAULT,
             single_entry_appends: false,
             bug: None,
         }
     }
 
     /// Whether this build plays the session as defined. Without [`injection::AVAILABLE`], it
-    /// ignores `bug` and `pre_vote`.
+    /// ignores `bug`.
     pub fn is_supported(&self) -> bool {
-        injection::AVAILABLE || self.injected().is_none()
+        injection::AVAILABLE || self.bug.is_none()
+    }
+
+    /// Whether `node` is one of the nodes with which a playground begins.
+    pub fn is_initial_member(&self, node: NodeId) -> bool {
+        matches!(self.cluster, Cluster::Playground(nodes) if node.0 <= nodes)
     }
 
     /// The bug to activate in the core while this session is played.
     pub(super) fn injected(&self) -> Option<Bug> {
-        self.bug.map(|bug| bug.bug).or((!self.pre_vote).then_some(Bug::NoPreVote))
+        self.bug.map(|bug| bug.bug)
     }
 
     /// Creates the cluster in its initial state.
@@ -105,6 +114,8 @@ impl Session {
             (Some(replay), _) => replay.parse::<Replay>().expect("validated when parsed").start(),
             (None, Cluster::Playground(nodes)) => {
                 let mut options = Options::playground(self.seed, nodes);
+                options.extensions = self.extensions;
+                self.timing.apply(&mut options);
                 options.timing.read_lease_drift_percent = self.lease;
                 if self.single_entry_appends {
                     options.limits.append_entries_max = 1;
@@ -129,8 +140,14 @@ impl Session {
         if let Some(percent) = self.lease {
             link.push_str(&format!(".lease={percent}"));
         }
-        if !self.pre_vote {
+        if !self.extensions.pre_vote {
             link.push_str(".prevote=0");
+        }
+        if !self.extensions.check_quorum {
+            link.push_str(".checkquorum=0");
+        }
+        if self.timing != Timing::DEFAULT {
+            link.push_str(&format!(".timing={}", self.timing.to_link()));
         }
         if self.single_entry_appends {
             link.push_str(".batch=1");
@@ -160,6 +177,7 @@ impl Session {
 
     /// Applies one field of a link. Returns `None` if it is invalid or unknown.
     pub(super) fn set_field(&mut self, name: &str, value: &str) -> Option<()> {
+        let is_flag = matches!(value, "0" | "1");
         match name {
             "seed" => self.seed = value.parse().ok()?,
             "nodes" => {
@@ -169,7 +187,9 @@ impl Session {
             "run" if value == "swarm" => self.cluster = Cluster::Swarm,
             "replay" if value.parse::<Replay>().is_ok() => self.replay = Some(value.to_owned()),
             "lease" => self.lease = Some(value.parse().ok().filter(|percent| *percent < 100)?),
-            "prevote" if matches!(value, "0" | "1") => self.pre_vote = value == "1",
+            "prevote" if is_flag => self.extensions.pre_vote = value == "1",
+            "checkquorum" if is_flag => self.extensions.check_quorum = value == "1",
+            "timing" => self.timing = Timing::parse(value)?,
             "batch" if value == "1" => self.single_entry_appends = true,
             // Links from earlier versions use the second name.
             "bug" | "mistake" => self.bug = Some(bugs::named(value)?),
@@ -240,7 +260,6 @@ fn parse_timed_command(text: &str) -> Option<(Instant, Command)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::id::NodeId;
     use raft_core::raft::membership::Goal;
     use raft_core::store::command::Condition;
     use raft_sim::MessageAction;
@@ -325,7 +344,8 @@ mod tests {
             commands,
             replay: None,
             lease: Some(10),
-            pre_vote: false,
+            extensions: Extensions::NONE,
+            timing: Timing { timeout_min: 150, timeout_max: 300, heartbeat: 75, latency: 10 },
             setup: 3,
             single_entry_appends: true,
             bug: bugs::ALL.first(),
@@ -383,6 +403,11 @@ mod tests {
             "v1.speed=1",
             "v1.bug=none",
             "v1.prevote=2",
+            "v1.timing=300-150-75-10",
+            "v1.timing=150-300-0-10",
+            "v1.timing=150-300-75",
+            "v1.timing=150-300-75-10-1",
+            "v1.timing=150-99999999999-75-10",
             "v1.setup=-1",
             "v1.lease=100",
             "v1.do=",

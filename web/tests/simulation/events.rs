@@ -54,7 +54,6 @@ fn test_run_distinguishes_planned_faults_from_the_users() {
 }
 
 #[test]
-#[cfg(injected_bugs)]
 fn election_without_pre_vote_starts_with_a_candidate() {
     for (link, has_pre_votes) in [("v1.nodes=3.prevote=0", false), ("v1.nodes=3", true)] {
         let run = played(link, 20);

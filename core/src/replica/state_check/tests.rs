@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::{Config, Limits, Member, Timing};
+use crate::config::{Config, Extensions, Limits, Member, Timing};
 use crate::id::Ticket;
 use crate::raft::disk::Durable;
 use crate::replica::{Effects, Envelope, Input};
@@ -35,6 +35,7 @@ impl Cluster {
                 initial_members: (1..=size).map(member).collect(),
                 no_duplicates: true,
                 seed: id,
+                extensions: Extensions::default(),
                 timing: Timing { state_check_interval: Some(INTERVAL), ..Timing::default() },
                 limits: Limits::default(),
             };

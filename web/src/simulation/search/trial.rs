@@ -4,7 +4,7 @@ use crate::simulation::link::{Link, Moment};
 use crate::simulation::play::Play;
 use crate::simulation::search::progress::Effort;
 use crate::simulation::search::target::{Detector, Target};
-use crate::simulation::session::{Cluster, STEPS_MAX, Session};
+use crate::simulation::session::{STEPS_MAX, Session};
 use raft_core::time::Instant;
 
 /// A run that reaches a target.
@@ -27,9 +27,7 @@ impl Found {
     /// The size of the run as text: `5 nodes, 12 commands, 23.4 s`.
     pub fn size(&self) -> String {
         let seconds = self.at.0 as f64 / 1e6;
-        let Cluster::Playground(nodes) = self.session.cluster else {
-            return format!("{seconds:.1} s of random faults");
-        };
+        let nodes = self.session.start().options().nodes;
         let commands = self.session.commands.len() as u64;
         format!("{}, {}, {seconds:.1} s", count(nodes, "node"), count(commands, "command"))
     }

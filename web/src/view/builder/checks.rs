@@ -42,6 +42,8 @@ pub struct Check {
 /// The status of a check. A group has the greatest status of its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Status {
+    /// The nodes do not use the extension that the check is about.
+    Off,
     /// The check runs only in a simulation test, mostly at its end.
     TestsOnly,
     /// The check no longer runs, because another has failed.
@@ -206,6 +208,8 @@ fn status(property: Property, sim: &Sim) -> Status {
         return Status::Violated;
     }
     match property {
+        Property::Stability if !sim.options().extensions.pre_vote => Status::Off,
+        Property::CheckQuorum if !sim.options().extensions.check_quorum => Status::Off,
         Property::Linearizability if sim.options().faults.is_none() => Status::Holds,
         Property::Frames if !sim.options().network.frames => Status::TestsOnly,
         Property::Linearizability

@@ -101,6 +101,9 @@ fn timer_deadline(sim: &Sim, raft: &Raft, now: Instant) -> Option<Instant> {
         return raft.can_campaign().then_some(deadline);
     }
     let raft::Role::Leader(leader) = raft.role() else { return None };
+    if !sim.options().extensions.check_quorum {
+        return None;
+    }
     let last_contact = |voter: NodeId| match leader.followers.get(&voter) {
         Some(progress) => progress.heard_at.unwrap_or_default(),
         None => now,
