@@ -22,6 +22,7 @@ pub mod play;
 pub mod playback;
 pub mod record;
 pub mod role;
+pub mod rule;
 pub mod run;
 pub mod search;
 pub mod selection;

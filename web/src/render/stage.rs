@@ -16,6 +16,9 @@ use crate::render::svg::group;
 use crate::render::vnode::VNode;
 use crate::view::scene::Scene;
 
+/// From this many nodes on, the stage is crowded.
+const CROWDED_NODES_MIN: usize = 7;
+
 /// Everything that determines one picture of the stage.
 #[derive(Clone, Debug)]
 pub struct StageFrame {
@@ -39,7 +42,7 @@ pub fn draw(frame: &StageFrame, previous: Option<&StageFrame>) -> Vec<VNode> {
     let decorative = |class, children| group(class, children).set("aria-hidden", "true");
     let messages = messages::draw(scene, previous, *mode, options);
     let is_moving = *mode == MessageMode::DenseMoving;
-    vec![
+    let layers = [
         decorative("stage-sides", partition::draw(scene)),
         decorative("stage-links", links::draw(scene, previous, options)),
         group("stage-client", client::draw(scene, options)),
@@ -47,7 +50,13 @@ pub fn draw(frame: &StageFrame, previous: Option<&StageFrame>) -> Vec<VNode> {
         group("stage-nodes", nodes::draw(scene, previous, options)),
         group("stage-labels", labels::draw(scene, options)),
         decorative(if is_moving { "stage-messages moving" } else { "stage-messages" }, messages),
-    ]
+    ];
+    let mut layers: Vec<VNode> = (0..).zip(layers).map(|(key, layer)| layer.key(key)).collect();
+    // On a crowded stage, links cross the nodes' labels, so the messages pass behind those.
+    if scene.nodes.len() >= CROWDED_NODES_MIN {
+        layers[4..].rotate_right(1);
+    }
+    layers
 }
 
 /// The markup of the whole stage, with the default options.

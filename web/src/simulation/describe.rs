@@ -72,7 +72,7 @@ impl Description {
                     && follows_failed_election(event, before, others)
                 {
                     description.kind = EventKind::NoWinner;
-                    description.reason = format!("no candidate won term {}", before.term);
+                    description.reason = format!("no candidate has won term {}", before.term);
                 }
             }
             Event::BecameLeader { .. } => {
@@ -136,7 +136,8 @@ fn event_text(event: &Event, was_leader: bool) -> String {
 fn event_reason(event: &Event, was_leader: bool) -> String {
     match event {
         Event::VoteGranted { pre_vote: true, .. } => {
-            "the candidate's log is up-to-date, and no leader is active (thesis §9.6)".to_owned()
+            "the candidate's log is up-to-date, and the voter hears no leader (thesis §9.6)"
+                .to_owned()
         }
         Event::VoteGranted { .. } => {
             "the candidate's log is up-to-date, and no other candidate has this vote (§5.4.1)"
@@ -147,7 +148,9 @@ fn event_reason(event: &Event, was_leader: bool) -> String {
         }
         Event::VoteRejected { reason, .. } => Readable(reason).to_string(),
         Event::BecameFollower { reason, .. } => reason.to_string(),
-        Event::Committed { .. } => "a majority has stored the entry (§5.3)".to_owned(),
+        Event::Committed { .. } => {
+            "a majority has stored this entry of the leader's term (§5.4.2)".to_owned()
+        }
         Event::ConfigurationAdopted { configuration, .. } => format!("{configuration} (§6)"),
         _ => String::new(),
     }
@@ -274,7 +277,11 @@ impl StepContext<'_> {
         let others = self.sim.nodes().map(Node::id).filter(|other| *other != id);
         let others = others.filter_map(|other| Some((other, (self.before)(other)?)));
         let mut description = Description::of_event(event, before, others);
-        if description.kind == EventKind::Voted && node.slow_sync().is_some() {
+        // These reasons cite the rule that correct code applies, which a bug may have skipped.
+        let cites_rule = matches!(event, Event::Committed { .. } | Event::VoteGranted { .. });
+        if cites_rule && self.sim.violation().is_some() {
+            description.reason.clear();
+        } else if description.kind == EventKind::Voted && node.slow_sync().is_some() {
             description.reason.push_str("; the vote is sent once it is on disk");
         }
         Some(description)

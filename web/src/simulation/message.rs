@@ -39,6 +39,20 @@ impl MessageKind {
             Self::Forward => "forward",
         }
     }
+
+    /// The name on the stage. `None` for messages that are too common or too varied to need one.
+    pub fn label(self, is_reply: bool) -> Option<String> {
+        let name = match self {
+            Self::PreVote => "PreVote",
+            Self::Vote => "RequestVote",
+            Self::TimeoutNow => "TimeoutNow",
+            Self::Heartbeat if !is_reply => "Heartbeat",
+            Self::Append(_) => "AppendEntries",
+            Self::Snapshot => "InstallSnapshot",
+            Self::Heartbeat | Self::Forward => return None,
+        };
+        Some(if is_reply { format!("{name} reply") } else { name.to_owned() })
+    }
 }
 
 /// Returns a message's kind, whether it reports success (`None` unless it is a reply), and its

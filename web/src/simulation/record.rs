@@ -1,9 +1,10 @@
-//! The history of a run: roles over time, messages, client requests and events.
+//! The history of a run: roles over time, messages, client requests, applied rules and events.
 
 mod arrows;
 mod lane;
 mod requests;
 mod retention;
+mod rules;
 mod suspects;
 
 pub use crate::simulation::role::RoleSpan;
@@ -11,17 +12,20 @@ pub use arrows::Arrow;
 pub use lane::{Lane, spans_between};
 pub use requests::{REQUEST_ROWS, RequestSpan};
 pub use retention::trim_oldest;
+pub use rules::AppliedRule;
 
 use crate::simulation::describe::{self, SETUP, SIMULATOR, StepContext, USER};
 use crate::simulation::event::{EventKind, RunEvent};
 use crate::simulation::role::Role;
 use crate::simulation::selection::Selection;
 use arrows::Arrows;
+use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use raft_sim::trace::Line;
 use raft_sim::{Sim, Violation};
 use requests::Requests;
 use retention::ITEMS_MAX;
+use rules::Rules;
 use std::rc::Rc;
 
 /// The history of a run, up to the furthest step ever played. Seeking back does not shorten it.
@@ -33,6 +37,7 @@ pub struct Record {
     lanes: Vec<Lane>,
     arrows: Arrows,
     requests: Requests,
+    rules: Rules,
     events: Vec<Rc<RunEvent>>,
     violation: Option<(u64, Violation)>,
     suspects: Vec<Selection>,
@@ -48,10 +53,12 @@ impl Record {
             lanes: sim.nodes().map(|node| Lane::new(node, sim.now())).collect(),
             arrows: Arrows::default(),
             requests: Requests::default(),
+            rules: Rules::default(),
             events: Vec::new(),
             violation: None,
             suspects: Vec::new(),
         };
+        record.rules.truncate(0, sim);
         for line in sim.trace().lines() {
             record.push_line(sim, line, SIMULATOR);
         }
@@ -112,6 +119,11 @@ impl Record {
     /// The recorded client requests that overlap `from..=until`. See [`REQUEST_ROWS`].
     pub fn requests(&self, from: Instant, until: Instant) -> impl Iterator<Item = &RequestSpan> {
         self.requests.between(from, until)
+    }
+
+    /// The retained uses of rules up to and including `step`, oldest first.
+    pub fn rules_until(&self, step: u64) -> &[AppliedRule] {
+        self.rules.until(step)
     }
 
     /// The first failed check, with its step.
@@ -180,6 +192,7 @@ impl Record {
             self.arrows.push(arrow);
         }
         self.requests.update(step, sim);
+        self.rules.update(step, sim, &lines);
         if self.violation.is_none()
             && let Some(violation) = sim.violation()
         {
@@ -197,6 +210,7 @@ impl Record {
         self.lanes.iter_mut().for_each(|lane| lane.truncate(step));
         self.arrows.truncate(step, sim.now());
         self.requests.truncate(step, sim);
+        self.rules.truncate(step, sim);
         self.events.retain(|event| event.step <= step);
         if self.violation.take_if(|(failed_at, _)| *failed_at > step).is_some() {
             self.suspects.clear();
@@ -218,6 +232,16 @@ impl Record {
             self.events.pop();
             event.text = text;
         }
+        // A resumed leader may step down and then commit as a follower, all in one step.
+        let has_stepped_down =
+            |it: &Rc<RunEvent>| (it.node, it.kind) == (line.node, EventKind::SteppedDown);
+        if event.kind == EventKind::Committed && self.events_at(self.steps).any(has_stepped_down) {
+            return;
+        }
+        // A node that missed the winner's messages times out too, and the winner may be gone.
+        if event.kind == EventKind::NoWinner && self.has_had_leader(line.node) {
+            (event.kind, event.reason) = (EventKind::Campaign, String::new());
+        }
         // Several nodes notice a failed election. Only the first report counts as one.
         if event.kind == EventKind::NoWinner {
             let previous = self.events.iter().rfind(|other| other.kind == EventKind::NoWinner);
@@ -227,6 +251,12 @@ impl Record {
         }
         self.events.push(Rc::new(event));
         trim_oldest(&mut self.events, ITEMS_MAX);
+    }
+
+    /// Whether any node has led the term that `node` was in before the current step.
+    fn has_had_leader(&self, node: Option<NodeId>) -> bool {
+        let lane = self.lanes.iter().find(|lane| Some(lane.node) == node);
+        lane.is_some_and(|own| self.lanes.iter().any(|lane| lane.has_led(own.latest().term)))
     }
 
     /// One sentence for `event` and the last event, if they change both directions of a link.

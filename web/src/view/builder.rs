@@ -1,20 +1,24 @@
 //! Builds the scene from a run at its current moment.
 
 pub mod checks;
+pub mod events;
 pub mod inspector;
 mod logs;
 mod menu;
 pub mod message;
+mod message_fields;
 mod message_text;
 mod network;
 mod node;
 mod requests;
+pub mod rules;
 pub mod timeline;
 
 pub use crate::view::options::ViewOptions;
 
 use crate::simulation::record::newest;
 use crate::simulation::run::Run;
+use crate::simulation::selection::Selection;
 use crate::view::layout::Layout;
 use crate::view::scene::menu::Menu;
 use crate::view::scene::{Node, Outlook, Scene};
@@ -41,8 +45,15 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
         network: network::degradation(sim.network_degradation()),
         sides,
         joint: members.and_then(query::joint),
+        extensions: sim.options().extensions,
+        is_network_too_slow: is_network_too_slow(sim),
+        is_unsafe: sim.violation().is_some(),
         outlook: outlook(sim),
         messages: message::build(sim, options, &layout),
+        selected_message: match options.selection {
+            Some(Selection::Message(id)) => message::details(sim, id),
+            _ => None,
+        },
         shows_traffic: options.fast,
         logs: logs::build(run, options, &nodes),
         requests: Vec::new(),
@@ -70,10 +81,16 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
 fn failure_headline(run: &Run) -> Option<String> {
     let finding = checks::finding(run.sim()).filter(|finding| finding.is_final)?;
     Some(if run.session().bug.is_some() {
-        "The run has stopped. Rewind, or turn the bug off to compare.".to_owned()
+        "The run has stopped. Rewind to see what led to this.".to_owned()
     } else {
         format!("{} {}", finding.title, finding.detail)
     })
+}
+
+fn is_network_too_slow(sim: &Sim) -> bool {
+    let (options, (extra_delay, _)) = (sim.options(), sim.network_degradation());
+    let round_trip = 2 * (options.network.delay_max + extra_delay);
+    options.timing.heartbeat_interval + round_trip >= options.timing.election_timeout_min
 }
 
 fn outlook(sim: &Sim) -> Outlook {

@@ -45,7 +45,8 @@ fn cluster_state(scene: &Scene) -> String {
         return text;
     }
     if scene.is_in_flight(|kind| kind == MessageKind::TimeoutNow) {
-        return "The leader sends TimeoutNow. Its successor will start an election.".to_owned();
+        return "The leader sends TimeoutNow. Its successor starts an election on receiving it."
+            .to_owned();
     }
     match scene.leader() {
         Some(leader) => leader::describe(scene, leader),

@@ -10,7 +10,7 @@ mod node;
 mod request;
 pub mod timeline;
 
-pub use message::Message;
+pub use message::{Message, MessageDetails};
 pub use network::{Degradation, Link, Side};
 pub use node::{Ballot, BallotState, LeaderWait, Machine, Membership, Node};
 pub use request::Request;
@@ -22,6 +22,7 @@ use crate::simulation::selection::{Group, Selection};
 use crate::view::layout::Layout;
 use logs::Logs;
 use menu::Menu;
+use raft_core::config::Extensions;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::quorum;
 use raft_core::time::Instant;
@@ -50,10 +51,18 @@ pub struct Scene {
     pub sides: Vec<Side>,
     /// The old and the new voters during joint consensus (§6).
     pub joint: Option<[Vec<NodeId>; 2]>,
+    /// The additions to the paper's elections that the nodes use.
+    pub extensions: Extensions,
+    /// Whether a heartbeat and its reply may take longer than an election timeout (§5.6).
+    pub is_network_too_slow: bool,
+    /// Whether a check has failed, so that Raft's guarantees no longer hold.
+    pub is_unsafe: bool,
     /// Whether an election can be won.
     pub outlook: Outlook,
     /// The messages in flight. Only held messages if `shows_traffic` is set.
     pub messages: Vec<Message>,
+    /// The contents of the selected message.
+    pub selected_message: Option<MessageDetails>,
     /// Whether playback is too fast for single messages, so that links show their traffic instead.
     pub shows_traffic: bool,
     /// The visible part of each node's log.

@@ -6,6 +6,7 @@ use raft_core::time::Instant;
 use raft_web::simulation::describe::VOTER_IS_LEADER;
 use raft_web::simulation::event::{EventKind, PauseWhen, RunEvent};
 use raft_web::simulation::run::Run;
+use raft_web::view::builder::events::key_events;
 
 /// The events whose text contains `part`, oldest first.
 fn events(run: &Run, part: &str) -> Vec<RunEvent> {
@@ -84,4 +85,20 @@ fn denied_vote_gives_the_voters_reason() {
 fn first_start_is_distinguished_from_a_restart() {
     let starts = events(&five("restart-6 crash-6 1 restart-6"), "start node");
     assert!(starts.iter().map(|event| &event.text).eq(["start node 6", "restart node 6"]));
+}
+
+#[test]
+fn repeated_pre_votes_share_one_line() {
+    let listed = key_events(&five("split-1-2 30"), 30);
+    assert_eq!(listed[2].text, "partition nodes 1 and 2 from the rest");
+    assert!(listed[..2].iter().all(|it| it.reason.ends_with("times in a row")), "{listed:?}");
+}
+
+#[test]
+fn election_is_not_called_undecided_after_its_winner_has_crashed() {
+    let mut run = open("seed=42.nodes=3.prevote=0.do=0-cut-1-3~0-cut-3-2~0-fire-1~0-fire-3", 0);
+    until(&mut run, |scene| scene.leader().is_some());
+    play(&mut run, "crash-1 fire-3");
+    assert_eq!(scene(&run).events[0].text, "becomes a candidate in term 2 (§5.2)");
+    assert_eq!(scene(&run).events[0].kind, EventKind::Campaign);
 }

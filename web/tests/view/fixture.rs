@@ -1,5 +1,6 @@
 //! Prepared runs, and helpers that drive them as a user would.
 
+use raft_core::config::Extensions;
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use raft_web::simulation::run::Run;
@@ -19,6 +20,13 @@ pub(crate) fn options(selection: Option<Selection>) -> ViewOptions {
 
 pub(crate) fn playground(seed: u64, nodes: u64) -> Run {
     Run::new(Session::new(seed, Cluster::Playground(nodes)))
+}
+
+/// A playground whose extensions depend on the seed. Most have both, or neither.
+pub(crate) fn varied_playground(seed: u64, nodes: u64) -> Run {
+    let choice = seed % 7;
+    let extensions = Extensions { pre_vote: choice < 4, check_quorum: choice < 3 || choice == 4 };
+    Run::new(Session { extensions, ..Session::new(seed, Cluster::Playground(nodes)) })
 }
 
 /// The run of a link (without its version), at a time in microseconds.

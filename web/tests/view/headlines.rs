@@ -87,6 +87,7 @@ fn faulty_links_of_the_leader_are_named() {
             ("cut-2-4 cut-3-4 cut-5-4 set-x-2 1", "Leader 4 gets replies from only 1 follower"),
             ("cut-4-1", "Node 1 gets no heartbeats from leader 4. It will time out"),
             ("cut-1-4 cut-4-1 8", "reject its PreVote"),
+            ("split-1-2 8", "Its side cannot elect a leader: 2 of 5 is no majority"),
             ("split-1 8", "Its PreVote requests reach no voter"),
             ("lose-1000000 1", "loses 100 % of all messages"),
             ("lossy-4-1-100000 lossy-2-4-500000 lossy-4-5-200000", "from 2 to 4 loses 50 %"),
@@ -99,7 +100,7 @@ fn faulty_links_of_the_leader_are_named() {
 #[test]
 fn timeout_is_not_predicted_for_a_node_without_a_timer() {
     let mut scene = scene(&five("cut-4-1"));
-    scene.nodes[0].timer_fraction = None;
+    scene.nodes[0].timer_us = None;
     assert_eq!(narration::headline(&scene), "Node 1 gets no heartbeats from leader 4.");
 }
 
@@ -109,7 +110,7 @@ fn election_forecast_accounts_for_the_network() {
         five,
         &[
             ("crash-4 1 lose-300000", "With 30 % message loss"),
-            ("crash-4 1 slow-720000", "With 720 ms of extra delay"),
+            ("crash-4 1 slow-720000", "slow for these timeouts"),
             ("crash-4 1 slow-180000", "needs 3 votes"),
             ("crash-4 split-5 1", "On the majority side"),
         ],
@@ -144,6 +145,14 @@ fn election_without_a_winner_is_reported() {
     let mut run = open("seed=42.nodes=3.do=13947000-cut-2-1~13947000-cut-3-1", 0);
     assert!(run.advance(Instant(60_000_000), u64::MAX, Some(PauseWhen::NoWinner)));
     assert_contains(&headline(&run), "The election had no winner");
+}
+
+#[test]
+fn vote_is_split_once_every_node_has_voted() {
+    let mut run = open("seed=42.nodes=3.prevote=0.do=0-fire-1~0-fire-2", 1);
+    assert_contains(&headline(&run), "The vote may split");
+    play(&mut run, "fire-3");
+    assert_contains(&headline(&run), "The vote is split");
 }
 
 #[test]

@@ -5,7 +5,8 @@ use raft_core::id::NodeId;
 use raft_sim::Endpoint;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
-use raft_web::view::builder::{self, ViewOptions, message::tooltip};
+use raft_web::view::builder::message::{details, tooltip};
+use raft_web::view::builder::{self, ViewOptions};
 
 /// Asserts that messages with these texts are sent, in this order.
 #[track_caller]
@@ -116,4 +117,25 @@ fn messages_on_one_link_do_not_overlap_with_reduced_motion() {
         }
     }
     assert!(pairs > 0);
+}
+
+#[test]
+fn fields_have_the_names_of_figure_2() {
+    let mut run = open("seed=42.nodes=3.prevote=0.do=0-fire-1~0-ask-1~3000000-set-x-1", 0);
+    let mut sent = Vec::new();
+    while run.sim().now().0 < 4_000_000 && run.step() {
+        for message in run.sim().flights().filter_map(|flight| details(run.sim(), flight.id)) {
+            let fields = message.fields.iter().map(|(name, value)| format!(" {name}={value}"));
+            sent.push(message.title + &fields.collect::<String>());
+        }
+    }
+    for expected in [
+        "RequestVote from node 1 to node 2 term=1 candidateId=1 lastLogIndex=0 lastLogTerm=0",
+        "RequestVote reply from node 2 to node 1 term=1 voteGranted=true",
+        "AppendEntries from node 1 to node 3 term=1 leaderId=1 prevLogIndex=1 prevLogTerm=1 \
+         entries=[x=1] leaderCommit=1",
+        "AppendEntries reply from node 3 to node 1 term=1 success=true matchIndex=2",
+    ] {
+        assert!(sent.iter().any(|message| message == expected), "{expected}");
+    }
 }

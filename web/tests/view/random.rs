@@ -3,8 +3,6 @@
 
 use crate::fixture::*;
 use raft_core::time::Instant;
-use raft_web::simulation::event::EventKind;
-use raft_web::simulation::message::MessageKind;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
 use raft_web::simulation::session::{Cluster, Session};
@@ -16,7 +14,7 @@ use std::collections::BTreeSet;
 const PAUSES_US: [u64; 5] = [0, 20_000, 150_000, 600_000, 5_000_000];
 
 /// Holds the state of a linear congruential generator, with Knuth's MMIX constants.
-struct RandomUser(u64);
+pub(crate) struct RandomUser(pub(crate) u64);
 
 impl RandomUser {
     fn below(&mut self, bound: u64) -> u64 {
@@ -29,13 +27,13 @@ impl RandomUser {
         choices.get(self.below(choices.len().max(1) as u64) as usize)
     }
 
-    fn wait(&mut self, run: &mut Run) {
+    pub(crate) fn wait(&mut self, run: &mut Run) {
         let bound = *self.choose(&PAUSES_US).unwrap();
         run.advance(Instant(run.sim().now().0 + self.below(bound + 1)), u64::MAX, None);
     }
 
     /// Sends a request, or selects and inspects something and clicks one of its items.
-    fn act(&mut self, run: &mut Run) {
+    pub(crate) fn act(&mut self, run: &mut Run) {
         let scene = scene(run);
         let selection = match self.below(10) {
             0 => return play(run, "get-x"),
@@ -59,7 +57,7 @@ impl RandomUser {
     }
 }
 
-fn location(run: &Run) -> String {
+pub(crate) fn location(run: &Run) -> String {
     format!("{} at {}", run.session().to_link(), run.sim().now())
 }
 
@@ -67,7 +65,7 @@ fn location(run: &Run) -> String {
 fn checks_pass_headlines_are_short_and_the_link_replays_the_run() {
     let mut links = String::new();
     for seed in 0..60 {
-        let (mut user, mut run) = (RandomUser(seed), playground(seed, 1 + seed % 9));
+        let (mut user, mut run) = (RandomUser(seed), varied_playground(seed, 1 + seed % 9));
         for _ in 0..100 {
             user.wait(&mut run);
             let headline = headline(&run);
@@ -89,50 +87,26 @@ fn checks_pass_headlines_are_short_and_the_link_replays_the_run() {
 }
 
 #[test]
-fn events_that_the_headline_rules_out_do_not_happen() {
-    let election = &[EventKind::Elected, EventKind::SecondLeader][..];
-    let claims = [
-        ("No leader can be elected", election),
-        ("No other node can win", election),
-        ("prevent new elections", election),
-        ("Nothing can be committed", &[EventKind::Committed]),
-    ];
-    let mut checked = BTreeSet::new();
-    for seed in 0..240 {
-        let (mut user, mut run) = (RandomUser(seed), playground(seed, 2 + seed % 4));
-        play(&mut run, "6");
-        for _ in 0..9 {
-            user.act(&mut run);
+fn checks_pass_at_the_limits_of_the_timing() {
+    let timings = ["50-50-20-1000", "50-50-60000-1", "60000-60000-20-1000", "50-60000-20-1"];
+    for (seed, timing) in (0..8).zip(timings.into_iter().cycle()) {
+        let extensions = if seed < 4 { "" } else { ".prevote=0.checkquorum=0" };
+        let link = format!("seed={seed}.nodes=3.timing={timing}{extensions}");
+        let (mut user, mut run) = (RandomUser(seed), open(&link, 0));
+        play(&mut run, "fire-1");
+        for _ in 0..12 {
             user.wait(&mut run);
-            let headline = headline(&run);
-            // A request in flight may be a leadership transfer.
-            let has_request = scene(&run).is_in_flight(|kind| kind == MessageKind::Forward);
-            if has_request && headline.contains("prevent new elections") {
-                continue;
-            }
-            for (claim, kinds) in claims.iter().filter(|(claim, _)| headline.contains(claim)) {
-                assert!(!happens(&run, kinds), "{}: {headline}", location(&run));
-                checked.insert(claim);
-            }
+            user.act(&mut run);
+            assert_eq!(run.sim().violation(), None, "{}", location(&run));
         }
     }
-    assert_eq!(checked.len(), claims.len(), "{checked:?}");
-}
-
-/// Whether such an event occurs within 30 s after the messages in flight have arrived.
-fn happens(run: &Run, kinds: &[EventKind]) -> bool {
-    let mut run = run.fork();
-    play(&mut run, "3");
-    let start = run.sim().now();
-    play(&mut run, "30");
-    run.record().events().iter().any(|event| event.at > start && kinds.contains(&event.kind))
 }
 
 #[test]
 fn pending_request_always_has_a_specific_and_true_reason() {
     let mut patterns = BTreeSet::new();
     for seed in 0..200 {
-        let (mut user, mut run) = (RandomUser(seed), playground(seed, 3 + seed % 3));
+        let (mut user, mut run) = (RandomUser(seed), varied_playground(seed, 3 + seed % 3));
         play(&mut run, "6 set-x-1 get-x set-x-2 get-x set-x-3");
         for _ in 0..12 {
             user.act(&mut run);

@@ -46,7 +46,7 @@ fn write_forwarded_into_a_partition_is_explained_and_completes_after_heal() {
     assert_eq!(request(&run).status, "Node 1 cannot reach node 4");
     assert_eq!(
         request(&run).reason.unwrap(),
-        "The network lost the write that node 1 forwarded to leader 4. Node 1 cannot reach node 4. \
+        "Lost: the write that node 1 forwarded to leader 4. Node 1 cannot reach node 4. \
          The client times out in 8 s, and retries."
     );
     assert_contains(&headline(&run), "The request is waiting: node 1 cannot reach node 4.");
@@ -82,11 +82,7 @@ fn stalled_request_names_the_fault() {
         ("ask-1 pause-4 set-x-2 1", "Node 4 is paused", "received the request"),
         ("ask-1 crash-4 set-x-2 1", "Node 4 is down", "node 1 forwarded to leader 4"),
         ("ask-1 split-1 5 set-x-2 0.24", "Node 1 knows no leader", "will have to retry"),
-        (
-            "ask-1 split-1 set-x-2 0.5 healall",
-            "No reply; retry within 8 s",
-            "network lost the write",
-        ),
+        ("ask-1 split-1 set-x-2 0.5 healall", "No reply; retry within 8 s", "Lost: the write"),
         ("ask-1 cut-4-1 set-x-2 1.3", "Node 4 cannot reach node 1", "response from node 4"),
         ("ask-4 split-4-5 set-x-2 1", "Stored on 2 of 5 nodes; needs 3", "Needs 3 to commit"),
         ("ask-4 deafenleader set-x-2 1", "Leader needs more acks", "cannot reach a majority"),

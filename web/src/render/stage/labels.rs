@@ -1,14 +1,18 @@
-//! Labels for network faults, positioned so that they cover neither nodes nor each other.
+//! Labels for network faults and messages, positioned so that they cover neither nodes nor each
+//! other.
 
 use super::options::StageOptions;
 use super::{links, partition};
 use crate::render::svg;
 use crate::render::vnode::VNode;
 use crate::view::geometry::{Point, Rect};
-use crate::view::scene::{Degradation, Link, Scene};
+use crate::view::scene::{Degradation, Link, Message, Scene};
 
 /// Steps away from a label's ideal position, in order of preference.
 const STEPS: [f64; 11] = [0.0, -1.0, 1.0, -2.0, 2.0, -3.0, 3.0, -4.0, 4.0, -5.0, 5.0];
+
+/// The radius of the space that a message's symbol takes.
+const SYMBOL_RADIUS: f64 = 10.0;
 
 pub(super) fn draw(scene: &Scene, options: &StageOptions) -> Vec<VNode> {
     let layout = &scene.layout;
@@ -29,6 +33,26 @@ pub(super) fn draw(scene: &Scene, options: &StageOptions) -> Vec<VNode> {
             // Without space for its label, the link is still dashed and can be inspected.
             let label = space.insert("pill fault", from.lerp(to, 0.5), &text);
             labels.extend(label.map(|label| options.with_action(label, links::action(link))));
+        }
+    }
+    if options.names_messages {
+        labels.extend(message_names(&mut space));
+    }
+    labels
+}
+
+/// Names one message of each kind: the selected one, or else the oldest with free space beside it.
+fn message_names(space: &mut FreeSpace<'_>) -> Vec<VNode> {
+    let mut messages: Vec<&Message> = space.scene.messages.iter().filter(|it| !it.lost).collect();
+    messages.sort_by_key(|message| (!message.selected, message.id));
+    let symbols = messages.iter().map(|message| Rect::circle(message.position, SYMBOL_RADIUS));
+    space.occupied().extend(symbols);
+    let (mut names, mut labels) = (Vec::new(), Vec::new());
+    for message in messages {
+        let name = message.kind.label(message.reply.is_some()).filter(|it| !names.contains(it));
+        if let Some(label) = name.as_ref().and_then(|name| space.insert_beside(message, name)) {
+            labels.push(label);
+            names.extend(name);
         }
     }
     labels
@@ -62,11 +86,39 @@ struct FreeSpace<'a> {
 }
 
 impl FreeSpace<'_> {
-    /// Draws a label at the free position nearest to `ideal`, if there is one.
-    fn insert(&mut self, class: &'static str, ideal: Point, text: &str) -> Option<VNode> {
+    fn occupied(&mut self) -> &mut Vec<Rect> {
         if self.occupied.is_empty() {
             self.occupied = obstacles(self.scene);
         }
+        &mut self.occupied
+    }
+
+    /// Draws a label that touches `message`, if there is space on any side of it.
+    fn insert_beside(&mut self, message: &Message, text: &str) -> Option<VNode> {
+        let (layout, bounds) = (&self.scene.layout, svg::pill_bounds(message.position, text));
+        let gap = SYMBOL_RADIUS + 7.0;
+        let (dx, dy) = (bounds.width / 2.0 + gap, bounds.height / 2.0 + gap);
+        // The side away from the link comes first.
+        let Point { x, y } = message.heading.left();
+        let (dx, dy) = (dx.copysign(x), dy.copysign(y));
+        let (beside, above) = ((dx, 0.0), (0.0, dy));
+        let sides = if x.abs() > y.abs() { [beside, above] } else { [above, beside] };
+        let offsets = sides.into_iter().chain(sides.map(|(dx, dy)| (-dx, -dy)));
+        let mut places =
+            offsets.map(|(dx, dy)| Rect { center: bounds.center.offset(dx, dy), ..bounds });
+        let place = places.find(|place| {
+            let Point { x, y } = place.origin();
+            (0.0..=layout.width - place.width).contains(&x)
+                && (0.0..=layout.height - place.height).contains(&y)
+                && !self.occupied.iter().any(|other| other.overlaps(*place))
+        })?;
+        self.occupied.push(place);
+        Some(svg::pill("pill message-name", place.center, text))
+    }
+
+    /// Draws a label at the free position nearest to `ideal`, if there is one.
+    fn insert(&mut self, class: &'static str, ideal: Point, text: &str) -> Option<VNode> {
+        self.occupied();
         let (layout, bounds) = (&self.scene.layout, svg::pill_bounds(ideal, text));
         let mut best: Option<Rect> = None;
         for (column, row) in STEPS.iter().flat_map(|column| STEPS.map(|row| (column, row))) {

@@ -63,8 +63,10 @@ pub(super) fn draw(
     let draw_message = |message: &Message| {
         if previous.iter().any(|old| old.id == message.id && old.looks_like(message)) {
             VNode::unchanged("g", message.id).at(message.position)
+        } else if options.interactive || options.selectable_messages {
+            individual(message).set("data-action", format!("message:{}", message.id))
         } else {
-            options.with_action(individual(message), format!("message:{}", message.id))
+            individual(message)
         }
     };
     let draw_group = |((is_individual, key), messages): ((bool, u64), Vec<&Message>)| {

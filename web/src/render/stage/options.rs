@@ -3,11 +3,16 @@
 use crate::render::vnode::VNode;
 use raft_core::id::NodeId;
 
-/// The parts of the stage to show. By default, everything is shown and can be selected.
+/// The parts of the stage to show. By default, all but the names of messages are shown, and can be
+/// selected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StageOptions {
     /// Whether nodes, links, messages and the client are controls.
     pub interactive: bool,
+    /// Whether messages are controls, even if the stage is not interactive.
+    pub selectable_messages: bool,
+    /// Whether one message of each kind carries its name.
+    pub names_messages: bool,
     /// Whether to show the client and its latest request.
     pub show_client: bool,
     /// Whether to show the election timers.
@@ -28,6 +33,8 @@ impl Default for StageOptions {
     fn default() -> Self {
         Self {
             interactive: true,
+            selectable_messages: false,
+            names_messages: false,
             show_client: true,
             show_timers: true,
             show_terms: true,

@@ -30,6 +30,10 @@ impl Lane {
         spans_between(&self.spans, from, until)
     }
 
+    pub(super) fn has_led(&self, term: Term) -> bool {
+        self.spans.iter().any(|span| (span.role, span.term) == (Role::Leader, term))
+    }
+
     pub(super) fn latest(&self) -> RoleSpan {
         *self.spans.last().expect("a lane is never empty")
     }

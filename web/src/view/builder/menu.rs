@@ -22,7 +22,8 @@ pub(super) fn for_selection(run: &Run, scene: &Scene) -> Option<Menu> {
         }
         Selection::Message(id) => {
             let message = scene.messages.iter().find(|message| message.id == id)?;
-            Some(network::message_menu(message, query::delay_unit(run)))
+            let title = scene.selected_message.as_ref()?.title.clone();
+            Some(Menu { title, items: network::message_items(message, query::delay_unit(run)) })
         }
         Selection::Entry(_) => None,
     }

@@ -1,12 +1,12 @@
 //! Builds the scene's messages.
 
-use super::message_text;
+use super::{message_fields, message_text};
 use crate::simulation::message::classify;
 use crate::simulation::selection::Selection;
 use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::query;
-use crate::view::scene::Message;
+use crate::view::scene::{Message, MessageDetails};
 use raft_sim::{Endpoint, Flight, Packet, Sim};
 
 pub(super) fn build(sim: &Sim, options: &ViewOptions, layout: &Layout) -> Vec<Message> {
@@ -18,9 +18,13 @@ pub(super) fn build(sim: &Sim, options: &ViewOptions, layout: &Layout) -> Vec<Me
 /// A one-line description of a message. `None` if it is not in flight.
 pub fn tooltip(sim: &Sim, id: u64) -> Option<String> {
     let flight = sim.flights().find(|flight| flight.id == id)?;
-    let (name, content) =
-        (message_text::name(&flight.packet), message_text::content(&flight.packet));
-    Some(format!("{name} from {} to {}: {content}", flight.from, flight.to))
+    let title = message_fields::details(flight).title;
+    Some(format!("{title}: {}", message_text::content(&flight.packet)))
+}
+
+/// The name and the fields of a message. `None` if it is not in flight.
+pub fn details(sim: &Sim, id: u64) -> Option<MessageDetails> {
+    sim.flights().find(|flight| flight.id == id).map(message_fields::details)
 }
 
 /// Returns `None` once a lost message has disappeared.

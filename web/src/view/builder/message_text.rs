@@ -18,8 +18,8 @@ const ENTRIES_MAX: usize = 4;
 /// The message's type, as the paper and the thesis name it.
 pub(super) fn name(packet: &Packet) -> &'static str {
     let body = match packet {
-        Packet::Request { .. } => return "Client request",
-        Packet::Response { .. } => return "Client response",
+        Packet::Request { .. } => return "Request",
+        Packet::Response { .. } => return "Response",
         Packet::Peer(envelope) => &envelope.body,
     };
     match body {
@@ -34,7 +34,9 @@ pub(super) fn name(packet: &Packet) -> &'static str {
             Body::RequestVoteReply { pre_vote: true, .. } => "PreVote reply",
             Body::RequestVote { .. } => "RequestVote",
             Body::RequestVoteReply { .. } => "RequestVote reply",
-            Body::AppendEntries { entries, .. } if entries.is_empty() => "Heartbeat",
+            Body::AppendEntries { entries, .. } if entries.is_empty() => {
+                "AppendEntries (heartbeat)"
+            }
             Body::AppendEntries { .. } => "AppendEntries",
             Body::AppendEntriesReply { .. } => "AppendEntries reply",
             Body::InstallSnapshot { .. } => "InstallSnapshot",
@@ -128,13 +130,18 @@ fn raft_content(sender: NodeId, body: &Body) -> String {
     }
 }
 
-fn append_content(prev: EntryId, commit: Index, entries: &[Entry]) -> String {
+/// The contents of the first entries, separated by commas.
+pub(super) fn entry_list(entries: &[Entry]) -> String {
     let mut labels: Vec<String> = entries.iter().take(ENTRIES_MAX).map(entry_label).collect();
     if entries.len() > ENTRIES_MAX {
         labels.push(format!("and {} more", entries.len() - ENTRIES_MAX));
     }
+    labels.join(", ")
+}
+
+fn append_content(prev: EntryId, commit: Index, entries: &[Entry]) -> String {
     let request = if !entries.is_empty() {
-        format!("Append {} {}.", labels.join(", "), position_after(prev))
+        format!("Append {} {}.", entry_list(entries), position_after(prev))
     } else if prev.index > Index(0) {
         format!("I am the leader. Your log should contain {}.", Readable(&prev))
     } else {
@@ -216,7 +223,7 @@ fn raft_rule(body: &Body) -> &'static str {
             "A leader that sees a higher term steps down (§5.1)."
         }
         Body::AppendEntriesReply { .. } => {
-            "The leader commits an entry of its term once a majority has acknowledged it (§5.3)."
+            "The leader commits an entry of its term once a majority has stored it (§5.4.2)."
         }
         Body::InstallSnapshot { .. } | Body::InstallSnapshotReply { .. } => {
             "The leader sends its snapshot to a follower that needs compacted entries (§7)."

@@ -3,13 +3,14 @@
 use crate::simulation::event::EventKind;
 use crate::simulation::message::MessageKind;
 use crate::simulation::role::Role;
-use crate::view::scene::{BallotState, Degradation, Node, Outlook, Scene};
-
-/// With this extra delay, a round trip takes half of the sandbox's minimum election timeout.
-const SLOW_NETWORK_MS: u64 = 500;
+use crate::view::scene::{Ballot, BallotState, Node, Outlook, Scene};
+use raft_core::id::Term;
 
 /// The headline for a cluster without a leader.
 pub(super) fn describe(scene: &Scene) -> String {
+    if let Some(candidate) = winner_in_flight(scene) {
+        return campaign(scene, candidate);
+    }
     if scene.no_side_has_quorum() {
         return "No side of the partition has a majority. No leader can be elected.".to_owned();
     }
@@ -36,22 +37,34 @@ fn before_election(scene: &Scene) -> String {
     if scene.nodes.len() > 1 && scene.nodes.iter().all(|node| node.term.0 == 0) {
         return "There is no leader yet. The ring is each node's election timeout.".to_owned();
     }
-    let Degradation { delay_ms, loss_percent } = scene.network;
-    let is_append = |kind| matches!(kind, MessageKind::Heartbeat | MessageKind::Append(_));
-    let explanation = if scene.is_in_flight(is_append) {
-        "The last leader's messages are still in flight".to_owned()
+    let loss_percent = scene.network.loss_percent;
+    let may_reset_timer = |kind| !matches!(kind, MessageKind::PreVote | MessageKind::Forward);
+    let explanation = if scene.is_in_flight(may_reset_timer) {
+        "Earlier messages are still in flight".to_owned()
     } else if scene.majority() == 1 {
         format!("Node {next} will elect itself when it times out")
     } else if loss_percent > 0 {
         format!("With {loss_percent} % message loss, an election may take many tries")
-    } else if delay_ms >= SLOW_NETWORK_MS {
-        format!("With {delay_ms} ms of extra delay, votes may keep splitting (§5.6)")
+    } else if scene.is_network_too_slow {
+        "Messages are slow for these timeouts, so elections may keep failing (§5.6)".to_owned()
     } else if scene.sides.is_empty() {
         format!("Node {next} will time out first, and needs {} votes", scene.majority())
     } else {
         format!("On the majority side, node {next} will time out first")
     };
     format!("There is no leader. {explanation}.")
+}
+
+/// A candidate that already has enough votes, if those in flight are counted. It can win although
+/// its voters have failed since.
+pub(super) fn winner_in_flight(scene: &Scene) -> Option<&Node> {
+    scene.nodes.iter().filter(|node| node.role == Role::Candidate && node.is_running()).find(|it| {
+        let is_coming = |ballot: &&Ballot| match ballot.state {
+            BallotState::InFlight => scene.can_send(ballot.voter, it.id),
+            state => state == BallotState::Granted,
+        };
+        it.majority.is_some_and(|majority| it.ballots.iter().filter(is_coming).count() >= majority)
+    })
 }
 
 /// The candidate or pre-candidate that is closest to winning.
@@ -76,7 +89,9 @@ pub(super) fn campaign(scene: &Scene, candidate: &Node) -> String {
     }
     let is_candidate = |node: &&Node| node.role == Role::Candidate && node.term == term;
     if let count @ 2.. = scene.nodes.iter().filter(is_candidate).count() {
-        return format!("{count} candidates compete in term {term}. The vote may split.");
+        let outlook =
+            if is_split(scene, term) { "is split, so none can win this term" } else { "may split" };
+        return format!("{count} candidates compete in term {term}. The vote {outlook}.");
     }
     let votes = count_ballots(candidate, BallotState::Granted);
     let progress = match candidate.majority {
@@ -85,6 +100,14 @@ pub(super) fn campaign(scene: &Scene, candidate: &Node) -> String {
         None => format!("It has {votes} of the votes it needs"),
     };
     format!("Node {id} is a candidate in term {term}. {progress}.")
+}
+
+/// Whether no node could win `term`, even with all the votes that have not been cast.
+fn is_split(scene: &Scene, term: Term) -> bool {
+    let possible_votes = |id| {
+        scene.count_voters(&|voter| voter.term != term || voter.vote.is_none_or(|vote| vote == id))
+    };
+    scene.joint.is_none() && scene.nodes.iter().all(|it| possible_votes(it.id) < scene.majority())
 }
 
 /// Whether no election can be won. A current candidate may hold votes from nodes that have failed

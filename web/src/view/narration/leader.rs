@@ -1,12 +1,18 @@
 //! Headlines for a cluster that has a leader.
 
 use super::{election, replication};
+use crate::simulation::event::EventKind;
 use crate::simulation::role::Role;
 use crate::view::scene::{LeaderWait, Link, Membership, Node, Outlook, Scene};
+use raft_core::raft::event::Event;
+use raft_core::raft::message::VoteRejection;
 use raft_core::raft::quorum;
 
 /// Returns a headline if its situation applies to the scene and its leader.
 type Situation = fn(&Scene, &Node) -> Option<String>;
+
+/// A timer below this fraction of the longest election timeout is about to expire.
+const LOW_TIMER: f64 = 0.25;
 
 /// The situations, most important first.
 const SITUATIONS: &[Situation] = &[
@@ -27,6 +33,7 @@ const SITUATIONS: &[Situation] = &[
     unreachable_follower,
     message_loss,
     pending_promotion,
+    unreliable_heartbeats,
 ];
 
 pub(super) fn describe(scene: &Scene, leader: &Node) -> String {
@@ -42,12 +49,14 @@ fn stale_leader(scene: &Scene, leader: &Node) -> Option<String> {
     let stale =
         scene.nodes.iter().find(|node| node.role == Role::Leader && node.id != leader.id)?;
     let (new, old, term) = (leader.id, stale.id, stale.term);
-    // A paused leader may stay stale for long, so a write in progress is more interesting.
-    (stale.is_running() || leader.last_index == leader.commit).then(|| {
-        format!(
-            "Nodes {old} and {new} both act as leader. Node {old} is still in term {term}, and \
-             cannot commit new writes."
-        )
+    let fact = format!("Nodes {old} and {new} both act as leader.");
+    if scene.is_unsafe {
+        return Some(fact);
+    }
+    // A leader that does not step down may stay for long, so a write in progress comes first.
+    let is_brief = stale.is_running() && scene.extensions.check_quorum;
+    (is_brief || leader.last_index == leader.commit).then(|| {
+        format!("{fact} Node {old} is still in term {term}, and cannot commit new writes.")
     })
 }
 
@@ -68,7 +77,12 @@ fn partitioned(scene: &Scene, leader: &Node) -> Option<String> {
         1 => "replies from only 1 follower".to_owned(),
         count => format!("replies from only {count} followers"),
     };
-    Some(format!("Leader {id} gets {replies}. Without a majority, it will step down."))
+    Some(format!("Leader {id} gets {replies}. Without a majority, it {}.", without_quorum(scene)))
+}
+
+/// What becomes of a leader without a quorum. In the paper, it stays until it sees a higher term.
+fn without_quorum(scene: &Scene) -> &'static str {
+    if scene.extensions.check_quorum { "will step down" } else { "cannot commit new writes" }
 }
 
 fn challenged(scene: &Scene, leader: &Node) -> Option<String> {
@@ -113,8 +127,9 @@ fn too_few_voters(scene: &Scene, leader: &Node) -> Option<String> {
     } else {
         (scene.majority(), "reply")
     };
-    (voting < needed).then(|| {
-        format!("Only {voting} of {total} voters can {verb}. Leader {} will step down.", leader.id)
+    (voting < needed && leader.is_running()).then(|| {
+        let (id, consequence) = (leader.id, without_quorum(scene));
+        format!("Only {voting} of {total} voters can {verb}. Leader {id} {consequence}.")
     })
 }
 
@@ -152,14 +167,38 @@ fn unreachable_follower(scene: &Scene, leader: &Node) -> Option<String> {
     let running = || scene.voters().filter(|node| node.is_running());
     let follower = running().find(|node| !scene.can_send(leader.id, node.id))?;
     let id = follower.id;
-    let is_isolated = !running().any(|node| node.id != id && scene.can_send(id, node.id));
-    let consequence = match follower.role {
-        Role::PreCandidate if is_isolated => " Its PreVote requests reach no voter.",
-        Role::PreCandidate => " Nodes that do get them reject its PreVote.",
-        _ if follower.timer_fraction.is_some() => " It will time out and try to become leader.",
-        _ => "",
+    let is_cut_off = |node: &Node| !scene.can_send(leader.id, node.id);
+    let request = if follower.role == Role::PreCandidate { "PreVote" } else { "vote" };
+    let is_campaigning = matches!(follower.role, Role::PreCandidate | Role::Candidate);
+    // Without pre-vote, a vote for another node that is cut off restarts its timer.
+    let will_time_out = follower.role == Role::Follower
+        && follower.timer_us.is_some()
+        && follower.machine.can_store()
+        && (scene.extensions.pre_vote || running().filter(|it| is_cut_off(it)).count() == 1);
+    let consequence = if will_time_out {
+        " It will time out and try to become leader.".to_owned()
+    } else if is_campaigning && !running().any(|it| it.id != id && scene.can_send(id, it.id)) {
+        format!(" Its {request} requests reach no voter.")
+    } else if is_campaigning && is_rejected_for_leader(scene, follower, leader) {
+        format!(" Nodes that do get them reject its {request} requests.")
+    } else if let Some(side) = scene.side_of(id).filter(|side| !side.has_quorum) {
+        let size = scene.count_voters(&|node| node.can_vote() && side.nodes.contains(&node.id));
+        let total = scene.voters().count();
+        format!(" Its side cannot elect a leader: {size} of {total} is no majority.")
+    } else {
+        String::new()
     };
     Some(format!("Node {id} gets no heartbeats from leader {}.{consequence}", leader.id))
+}
+
+/// Whether a follower has rejected `candidate` because it hears `leader`, since the last command.
+fn is_rejected_for_leader(scene: &Scene, candidate: &Node, leader: &Node) -> bool {
+    let events = scene.events.iter().take_while(|event| event.kind != EventKind::Fault);
+    let expected = (candidate.id, VoteRejection::LeaderAlive { leader: leader.id });
+    events.filter(|event| event.node != Some(leader.id)).any(|event| {
+        matches!(event.raft_event(), Some(&Event::VoteRejected { candidate, reason, .. })
+            if (candidate, reason) == expected)
+    })
 }
 
 /// Reports the loss on all links, or else on the leader's worst link.
@@ -180,4 +219,27 @@ fn message_loss(scene: &Scene, leader: &Node) -> Option<String> {
 fn pending_promotion(_: &Scene, leader: &Node) -> Option<String> {
     let LeaderWait::Learner(id) = leader.waiting_for? else { return None };
     Some(format!("Node {id} is a learner. It becomes a voter once it has caught up."))
+}
+
+/// The remaining reasons why the leader's heartbeats may not prevent an election.
+fn unreliable_heartbeats(scene: &Scene, leader: &Node) -> Option<String> {
+    let mut others = scene.nodes.iter().filter(|node| node.id != leader.id && node.is_running());
+    let detail = if scene.is_network_too_slow {
+        "Its heartbeats may come too late for these timeouts (§5.6)".to_owned()
+    } else {
+        others.find_map(|node @ Node { id, .. }| {
+            // A node without a timer never campaigns.
+            let timer = node.timer_fraction?;
+            Some(if node.machine.has_fast_clock() {
+                format!("Node {id} has a fast clock, and may time out between heartbeats")
+            } else if node.leader != Some(leader.id) || node.membership == Membership::NonMember {
+                format!("Node {id} does not follow it")
+            } else if timer < LOW_TIMER {
+                format!("Node {id} may time out before the next heartbeat")
+            } else {
+                return None;
+            })
+        })?
+    };
+    Some(introduce(leader, &detail))
 }

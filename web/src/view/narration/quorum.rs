@@ -1,5 +1,6 @@
 //! Headlines about the quorum itself: too few usable voters, or joint consensus.
 
+use super::election;
 use crate::view::scene::{Node, Outlook, Scene};
 use raft_core::id::NodeId;
 use raft_core::raft::quorum;
@@ -32,13 +33,16 @@ fn joint_consensus(scene: &Scene) -> Option<String> {
 
 fn too_few_voters(scene: &Scene) -> Option<String> {
     let total = Some(scene.voters().count()).filter(|total| *total > 0)?;
-    let (majority, has_leader) = (scene.majority(), scene.leader().is_some());
+    let majority = scene.majority();
+    let has_leader = scene.leader().or(election::winner_in_flight(scene)).is_some();
     let up = scene.count_voters(&|node| node.role.is_up());
     let running = scene.count_voters(&Node::is_running);
     let voting = scene.count_voters(&Node::can_vote);
     let noun = if total == scene.nodes.len() { "nodes" } else { "voters" };
     Some(if up == 0 {
-        format!("All {noun} are down. Nothing can be committed, but the data on disk is safe.")
+        format!(
+            "All {noun} are down. Nothing can be committed, and only their disks keep any data."
+        )
     } else if up < majority {
         let verb = if up == 1 { "is" } else { "are" };
         format!("Only {up} of {total} {noun} {verb} up. New writes need {majority} to commit.")

@@ -78,7 +78,9 @@ pub(super) fn new_commit(scene: &Scene, leader: &Node) -> Option<String> {
         Some("no-op") | None => String::new(),
         Some(label) => format!(" ({label})"),
     };
-    Some(format!("Entry {commit}{content} is committed. Leader {id} sends the new commit index."))
+    Some(format!(
+        "Entry {commit}{content} is committed. The followers learn that from leader {id}."
+    ))
 }
 
 /// The running followers and learners that are connected to the leader.

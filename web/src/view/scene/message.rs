@@ -38,3 +38,12 @@ impl Message {
         *self == Self { id, position, can_duplicate, ..*other }
     }
 }
+
+/// What a message contains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MessageDetails {
+    /// The message's name and route: "RequestVote from node 3 to node 2".
+    pub title: String,
+    /// The names of its fields as in the paper, and their values.
+    pub fields: Vec<(&'static str, String)>,
+}

@@ -1,13 +1,12 @@
 //! The inspector's contents for a link or a message.
 
-use crate::simulation::message::classify;
 use crate::simulation::record::newest;
 use crate::simulation::run::Run;
-use crate::view::builder::message_text;
 use crate::view::builder::network::degradation;
+use crate::view::builder::{message_fields, message_text};
 use crate::view::query;
-use crate::view::scene::Degradation;
 use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector};
+use crate::view::scene::{Degradation, MessageDetails};
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use raft_sim::{Command, Endpoint, Flight, Sim};
@@ -62,24 +61,18 @@ fn may_affect_link(command: &Command, a: NodeId, b: NodeId) -> bool {
 pub(super) fn inspect_message(run: &Run, id: u64) -> Option<Inspector> {
     let sim = run.sim();
     let flight = sim.flights().find(|flight| flight.id == id)?;
-    let Flight { from, to, packet, sent_at, .. } = flight;
-    let mut facts = vec![
-        Fact::new("Content", message_text::content(packet)),
-        Fact::new("Rule", message_text::rule(packet)),
-    ];
-    let (_, _, term) = classify(sim, flight);
-    if term.0 > 0 {
-        facts.push(Fact::new("Term", term.to_string()));
-    }
+    let Flight { from, packet, sent_at, .. } = flight;
+    let MessageDetails { title, fields } = message_fields::details(flight);
+    let mut facts: Vec<_> = fields.into_iter().map(|(name, it)| Fact::new(name, it)).collect();
     facts.extend([
+        Fact::new("Meaning", message_text::content(packet)),
+        Fact::new("Rule", message_text::rule(packet)),
         Fact::new("Sent", format!("{} ms ago", ms_between(*sent_at, sim.now()))),
         Fact::new("Arrives", arrival(run, flight)),
-        Fact::new("Trace", packet.to_string()),
     ]);
     let events = newest(query::past_events(run), SENDER_EVENTS, &|event| {
         event.node.map(Endpoint::Node) == Some(*from) && event.at <= *sent_at
     });
-    let title = format!("{} from {from} to {to}", message_text::name(packet));
     Some(Inspector { title, facts, events, related: Vec::new() })
 }
 

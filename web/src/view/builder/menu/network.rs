@@ -48,7 +48,7 @@ fn cut_or_reconnect(link: &Link) -> Item {
     item.with_shortcut('X')
 }
 
-pub(super) fn message_menu(message: &Message, mean_delay: Duration) -> Menu {
+pub(super) fn message_items(message: &Message, mean_delay: Duration) -> Vec<Item> {
     let id = message.id;
     let item = |label, description, action| {
         Item::new(label, description, vec![Command::Message { id, action }])
@@ -59,7 +59,7 @@ pub(super) fn message_menu(message: &Message, mean_delay: Duration) -> Menu {
     } else {
         item("Hold", "Stop the message until you release it", MessageAction::Hold)
     };
-    let items = vec![
+    vec![
         item("Drop", "Lose the message silently", MessageAction::Drop).with_shortcut('D'),
         hold.with_shortcut('Z'),
         item("Delay", "Delay the message by one round trip", MessageAction::Delay(mean_delay * 2)),
@@ -67,6 +67,5 @@ pub(super) fn message_menu(message: &Message, mean_delay: Duration) -> Menu {
             .with_shortcut('U')
             .require(message.can_duplicate, "Only messages between nodes can be duplicated"),
         item("Deliver now", "Deliver the message immediately", MessageAction::Deliver),
-    ];
-    Menu { title: format!("Message {id}"), items }
+    ]
 }

@@ -5,6 +5,7 @@
 
 use crate::simulation::role::Role;
 use crate::simulation::run::Run;
+use crate::view::builder::message_fields::endpoint as name;
 use crate::view::log::Log;
 use crate::view::query;
 use crate::view::scene::{Node, Scene};
@@ -87,7 +88,7 @@ impl Context<'_> {
         let (status, cause) = match self.pending.error {
             None => ("Node was down", "The client tried a node that was down"),
             Some("not_leader") => ("No leader found", "The request did not reach a leader"),
-            Some("no_quorum") => ("No majority", "The leader could not reach a majority"),
+            Some("no_quorum") => ("No majority", "Too few nodes were able to reply or to store it"),
             Some("disk_full") => ("Disk full", "The write was rejected because disks are full"),
             Some("outcome_unknown") => (
                 "Outcome unknown",
@@ -160,7 +161,7 @@ impl Context<'_> {
         Diagnosis {
             status: obstacle.unwrap_or_else(|| format!("No reply; retry within {seconds} s")),
             reason: format!(
-                "The network lost {}.{cause} The client times out in {seconds} s, and retries.",
+                "Lost: {}.{cause} The client times out in {seconds} s, and retries.",
                 route(from, to, contact)
             ),
             severity: Severity::Lost,
@@ -203,7 +204,7 @@ impl Context<'_> {
                 ),
             )
         } else if is_leader {
-            self.replication(raft)
+            self.replication(raft).or_else(|| self.congestion(raft))
         } else if id != contact {
             let reason = format!(
                 "Node {contact} forwarded the write to node {id}, which is no longer the leader. \
@@ -243,6 +244,17 @@ impl Context<'_> {
             diagnosis.blocked_by("Too many disks are full or hung.")
         } else {
             diagnosis
+        })
+    }
+
+    /// Diagnoses a write that a leader does not append, because its earlier entries are stuck.
+    fn congestion(&self, leader: &Raft) -> Option<Diagnosis> {
+        let (id, sim) = (leader.id(), self.run.sim());
+        leader.is_congested(query::node(sim, id)?.time(sim.now())).then(|| {
+            let reason = format!(
+                "Leader {id} holds the write back, because its earlier entries are not committed."
+            );
+            Diagnosis::stalled(format!("Leader {id} has a backlog"), reason)
         })
     }
 
@@ -303,13 +315,6 @@ impl Context<'_> {
             self.scene.are_connected(leader.id(), id)
                 && self.scene.node(id).is_some_and(|node| node.can_vote() && predicate(node))
         })
-    }
-}
-
-fn name(endpoint: Endpoint) -> String {
-    match endpoint {
-        Endpoint::Node(id) => format!("node {id}"),
-        Endpoint::Client(_) => "the client".to_owned(),
     }
 }
 
