@@ -16,6 +16,8 @@ pub(crate) const FULL: &[Scenario] = scenarios![
     learn_every_lesson_can_be_completed_on_a_phone,
     learn_share_and_sandbox_keep_the_moment,
     learn_menu_remembers_completed_lessons,
+    learn_returning_reader_continues_at_the_same_step,
+    learn_message_shows_its_fields_when_clicked,
 ];
 
 const PHONE: (u32, u32) = (390, 844);
@@ -85,7 +87,7 @@ fn learn_tasks_and_questions_respond_to_clicks(page: &Page) {
 }
 
 fn learn_shows_logs_and_next_on_small_screens(page: &Page) {
-    for (size, query) in [(PHONE, ""), ((720, 520), "?embed=1")] {
+    for (size, query) in [(PHONE, ""), ((844, 390), ""), ((720, 520), "?embed=1")] {
         page.browser.set_viewport(size);
         page.open(&format!("/{query}#learn/network-partition/7/answer=1"));
         assert_eq!(page.count("#logs-panel:not([hidden]) tbody tr"), 5);
@@ -118,7 +120,7 @@ fn learn_every_lesson_can_be_completed_on_a_phone(page: &Page) {
     page.browser.set_viewport(PHONE);
     page.open("/#learn/elections");
     let names = page.browser.script(
-        "return [...document.querySelectorAll('#lesson-menu a')] \
+        "return [...document.querySelectorAll('#lesson-menu li a')] \
          .map((link) => link.hash.split('/')[1]).join(' ')",
     );
     for name in names.split(' ') {
@@ -142,7 +144,7 @@ fn learn_share_and_sandbox_keep_the_moment(page: &Page) {
 }
 
 fn learn_menu_remembers_completed_lessons(page: &Page) {
-    page.open("/#learn/why-replicate/6");
+    page.open("/#learn/why-replicate/8");
     page.open("/#learn/no-such-lesson");
     page.browser.wait_for_text("#notice", "Choose a lesson", TIMEOUT);
     page.browser.click("#lesson-button");
@@ -153,6 +155,24 @@ fn learn_menu_remembers_completed_lessons(page: &Page) {
     assert_eq!(page.count(":popover-open"), 0);
     page.browser.keys(" ");
     assert_eq!(page.fragment(), "#learn/elections/2");
+}
+
+fn learn_returning_reader_continues_at_the_same_step(page: &Page) {
+    page.open("/#learn/elections/4");
+    page.open("/");
+    assert_eq!(page.fragment(), "#learn/elections/4");
+    page.browser.script("localStorage.setItem('raft-kv-current-step', 'elections/99'); return ''");
+    page.open("/");
+    assert_eq!(page.fragment(), "#learn/why-replicate/1");
+}
+
+fn learn_message_shows_its_fields_when_clicked(page: &Page) {
+    page.open("/#learn/election-restriction/3/at=999999");
+    page.browser.wait_for_text(".message-card", "from node 3 to node 2", TIMEOUT);
+    assert!(page.browser.text(".message-fields").contains("lastLogTerm1"));
+    assert_eq!(page.browser.text(".message-name"), "RequestVote");
+    page.browser.press_at(page.browser.point_of(".message:not(.selected) .symbol", 0.5), "mouse");
+    page.browser.wait_for_text(".message-card", "from node 3 to node 1", TIMEOUT);
 }
 
 fn wait_for_animation(page: &Page) {

@@ -82,7 +82,7 @@ fn pictures_of_learn_and_sandbox(page: &Page) {
     browser.hide_scrollbars(true);
     browser.set_viewport(WIDE);
     browser.emulate_media(&[("prefers-reduced-motion", "reduce")]);
-    page.open("/#learn/log-replication/5");
+    page.open("/#learn/log-replication/6");
     browser.screenshot(&readme_image("learn.png"));
     let commands = "5000000-set-x-1~7000000-split-4-5~7000000-set-x-2";
     page.open_at_step(&format!("/#sandbox/v1.seed=42.nodes=5.do={commands}"), 225);

@@ -7,6 +7,8 @@ pub mod files;
 pub mod handle;
 pub mod notice;
 pub mod patch;
+pub mod presentation;
 pub mod stage;
+pub mod storage;
 pub mod tab;
 pub mod timeline;

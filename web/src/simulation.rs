@@ -24,6 +24,7 @@ pub mod record;
 pub mod role;
 pub mod rule;
 pub mod run;
+pub mod script;
 pub mod search;
 pub mod selection;
 pub mod session;

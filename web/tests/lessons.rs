@@ -5,8 +5,9 @@ mod player;
 
 use raft_web::learn::clip::Clip;
 use raft_web::learn::lesson::{Lesson, Step};
-use raft_web::learn::{catalog, condition, messages, parser};
+use raft_web::learn::{catalog, parser};
 use raft_web::simulation::run::Run;
+use raft_web::simulation::script::{condition, messages};
 use std::{env, fs};
 
 // The wasm build always has injected bugs, so the main test also runs in the browser.
@@ -18,7 +19,7 @@ const TEXT_WORDS_MAX: usize = 30;
 const CHOICE_WORDS_MAX: usize = 8;
 const PRINTED_EVENTS_MAX: usize = 40;
 
-/// Without `--cfg injected_bugs`, this omits the lessons that inject a bug or turn pre-vote off.
+/// Without `--cfg injected_bugs`, this omits the lessons that inject a bug.
 fn supported_lessons() -> impl Iterator<Item = &'static Lesson> {
     catalog::lessons().filter(|lesson| lesson.is_supported())
 }
@@ -55,7 +56,7 @@ fn core_course_explains_each_standard_term_once() {
     }
     let terms = "replication, consensus, leader, candidate, term, election timeout, RequestVote, \
                  quorum, log, AppendEntries, committed, commit index, state machine, \
-                 network partition, election restriction";
+                 network partition, election restriction, consistency check, Election Safety";
     for term in terms.split(", ") {
         assert_eq!(text.matches(&format!("**{term}**")).count(), 1, "{term}");
     }
@@ -112,6 +113,9 @@ fn check_clip(step: &Step, clip: &Clip) -> Vec<String> {
         && !step.expectations.iter().any(|it| it.text.contains("violated"))
     {
         problems.push(format!("unexpected violation of {:?}", violation.property));
+    }
+    if step.message.as_ref().is_some_and(|filter| filter.find(clip.end.sim()).is_empty()) {
+        problems.push("no message matches the `message` line".to_owned());
     }
     let mut replay = clip.replay();
     while replay.steps() < clip.end.steps() && replay.step() {}

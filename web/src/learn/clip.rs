@@ -1,9 +1,8 @@
 //! The part of a run that one step shows.
 
-use super::condition::Baseline;
 use super::lesson::Lesson;
-use super::script;
 use crate::simulation::run::Run;
+use crate::simulation::script::{self, condition::Baseline};
 
 /// The first and last moment of a step. Both depend only on the lesson file, so a step looks the
 /// same however the reader reaches it.

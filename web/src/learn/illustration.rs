@@ -11,6 +11,7 @@ use crate::browser::timeline::TimelineView;
 use crate::render::logs;
 use crate::render::stage::StageOptions;
 use crate::simulation::branches::Branches;
+use crate::simulation::selection::Selection;
 use crate::view::builder::{self, ViewOptions};
 use crate::view::scene::Scene;
 use raft_sim::display::Abbreviated;
@@ -59,6 +60,8 @@ impl Illustration {
         dom::set_class(&self.root, "no-progress-markers", !lesson.mentions_follower_progress())?;
         self.stage.options = StageOptions {
             interactive: matches!(player.phase(), Phase::Waiting(Task::Node(_))),
+            selectable_messages: !lesson.hides_protocol,
+            names_messages: !lesson.hides_protocol,
             show_client: !lesson.hides_client,
             show_timers: !lesson.hides_protocol,
             show_terms: !lesson.hides_protocol,
@@ -88,7 +91,8 @@ impl Illustration {
             let watched = run.sim().watcher().node().map(|node| (node, "watch".to_owned()));
             self.stage.options.captions = Vec::from_iter(watched);
         }
-        let mut options = ViewOptions::DEFAULT;
+        let selection = player.message().map(Selection::Message);
+        let mut options = ViewOptions { selection, ..ViewOptions::DEFAULT };
         self.stage.measure(&mut options);
         // Short logs are easier to read in the few, wide columns of a narrow screen.
         let mut replicas = player.clip().end.sim().nodes().filter_map(Node::replica);

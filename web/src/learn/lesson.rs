@@ -1,7 +1,8 @@
 //! The contents of a lesson file.
 
-use super::condition::Condition;
-use super::script::Instruction;
+use crate::simulation::script::Instruction;
+use crate::simulation::script::condition::Condition;
+use crate::simulation::script::messages::MessageFilter;
 use crate::simulation::session::Session;
 use raft_core::id::NodeId;
 
@@ -51,6 +52,8 @@ pub struct Step {
     pub panels: Vec<Panel>,
     /// If not empty, all other nodes are dimmed.
     pub spotlight: Vec<NodeId>,
+    /// Selects the message whose fields are shown at the end of the step.
+    pub message: Option<MessageFilter>,
     /// Runs before the step is shown.
     pub setup: Vec<Instruction>,
     /// Runs as the step's animation.

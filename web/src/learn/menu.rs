@@ -2,6 +2,7 @@
 
 use super::catalog::{SECTIONS, Section};
 use super::lesson::Lesson;
+use crate::render::text::check_mark;
 use crate::render::vnode::VNode;
 
 /// The core course, then the further topics. `completed` holds the names of finished lessons.
@@ -15,8 +16,12 @@ pub(super) fn render(current: &Lesson, completed: &[&str]) -> Vec<VNode> {
             .child(VNode::new("ol").children(items))
     };
     let topics = SECTIONS[1..].iter().map(|topic| section(topic, "h3"));
+    let challenges = VNode::of("a", "practice")
+        .set("href", "#sandbox/challenges")
+        .child(VNode::new("span").text("Challenges"))
+        .child(VNode::of("p", "muted").text("Practise in the Sandbox, which judges the result."));
     vec![
-        section(&SECTIONS[0], "h2").class("core-course"),
+        section(&SECTIONS[0], "h2").class("core-course").child(challenges),
         VNode::new("section")
             .child(VNode::new("h2").text("Further topics"))
             .child(VNode::of("div", "topics").children(topics)),
@@ -24,15 +29,12 @@ pub(super) fn render(current: &Lesson, completed: &[&str]) -> Vec<VNode> {
 }
 
 fn item(lesson: &Lesson, is_current: bool, is_completed: bool) -> VNode {
-    let check_mark = is_completed.then(|| {
-        VNode::of("span", "completed").set("role", "img").set("aria-label", "completed").text("✓")
-    });
     let link = VNode::new("a")
         .set("href", format!("#learn/{}", lesson.name))
         .set("title", lesson.summary)
         .flag("aria-current", is_current)
         .child(VNode::new("span").text(lesson.title))
-        .children(check_mark)
+        .children(is_completed.then(check_mark))
         .child(VNode::of("p", "muted").text(lesson.summary));
     VNode::new("li").child(link)
 }

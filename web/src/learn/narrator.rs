@@ -3,10 +3,13 @@
 use super::catalog;
 use super::lesson::{Choice, Task};
 use super::player::{Phase, Player};
+use crate::render::message::fields;
+use crate::render::text::markup;
 use crate::render::vnode::VNode;
-use crate::view::narration::bind_numbers;
+use crate::view::builder::message::details;
+use crate::view::scene::MessageDetails;
 
-/// The step's text, followed by its task or choices and the feedback on them.
+/// The step's text, followed by its task or choices, the feedback on them, and any message.
 pub fn render(player: &Player) -> Vec<VNode> {
     let label = player.step().label.map(|label| VNode::of("span", "step-label").text(label));
     let mut nodes =
@@ -16,7 +19,22 @@ pub fn render(player: &Player) -> Vec<VNode> {
         nodes.push(VNode::of("div", "row step-controls").children(controls));
     }
     nodes.extend(feedback(player).map(|text| VNode::of("p", "feedback").children(markup(&text))));
+    nodes.extend(message(player).map(|message| {
+        let title = VNode::new("figcaption").text(&*message.title);
+        VNode::of("figure", "message-card").child(title).children(fields(&message))
+    }));
     nodes
+}
+
+fn message(player: &Player) -> Option<MessageDetails> {
+    details(player.run().sim(), player.message()?)
+}
+
+/// What a screen reader announces when a message is selected.
+pub fn message_announcement(player: &Player) -> String {
+    message(player).map_or_else(String::new, |MessageDetails { title, fields }| {
+        fields.iter().fold(title, |text, (name, value)| format!("{text}, {name} {value}"))
+    })
 }
 
 /// What a screen reader announces: the feedback if there is any, or else the step.
@@ -74,10 +92,4 @@ fn feedback(player: &Player) -> Option<String> {
     let (_, choice) = player.answer()?;
     let verdict = if choice.is_correct { "Correct." } else { "Not quite." };
     Some(format!("{verdict} {}", choice.explanation))
-}
-
-/// Splits a text at `**` into plain and bold spans.
-fn markup(text: &str) -> Vec<VNode> {
-    let parts = text.split("**").zip(["span", "strong"].into_iter().cycle());
-    parts.map(|(part, tag)| VNode::new(tag).text(bind_numbers(part))).collect()
 }

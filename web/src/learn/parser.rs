@@ -1,11 +1,9 @@
 //! Parses lesson files. web/lessons/README.md describes the format.
 
-use super::condition::{Condition, parse_nodes};
 use super::lesson::{Choice, Lesson, Panel, Step, Task};
-use super::script;
-use crate::simulation::bugs;
-use crate::simulation::demos::Demo;
-use crate::simulation::session::Session;
+use crate::simulation::script::condition::{Condition, parse_nodes};
+use crate::simulation::script::messages::MessageFilter;
+use crate::simulation::script::{self, parse_session};
 use raft_core::id::NodeId;
 
 /// Parses the file of the lesson `name`.
@@ -14,21 +12,16 @@ use raft_core::id::NodeId;
 /// Names the first malformed line, or the part that is missing.
 pub fn parse(name: &'static str, source: &'static str) -> Result<Lesson, String> {
     let mut lesson = Lesson { name, ..Lesson::default() };
-    for (number, line) in (1..).zip(source.lines().map(str::trim)) {
-        if !line.is_empty() && !line.starts_with('#') {
-            parse_line(&mut lesson, line)
-                .ok_or_else(|| format!("cannot parse line {number}: {line}"))?;
-        }
-    }
+    script::parse_lines(source, &mut |key, value| parse_line(&mut lesson, key, value))?;
     if lesson.steps.first().is_none_or(|step| step.session.is_none()) {
         return Err("the first step needs a `session` line".to_owned());
     }
     Ok(lesson)
 }
 
-fn parse_line(lesson: &mut Lesson, line: &'static str) -> Option<()> {
+fn parse_line(lesson: &mut Lesson, key: &str, value: &'static str) -> Option<()> {
     let steps = &mut lesson.steps;
-    match line.split_once(": ")? {
+    match (key, value) {
         ("title", title) => lesson.title = title,
         ("summary", summary) => lesson.summary = summary,
         ("hide", "client") => lesson.hides_client = true,
@@ -54,6 +47,7 @@ fn parse_step_line(step: &mut Step, key: &str, value: &'static str) -> Option<()
         "panels" if value == "none" => step.panels.clear(),
         "panels" => step.panels = value.split(' ').map(Panel::parse).collect::<Option<_>>()?,
         "spotlight" => step.spotlight = parse_nodes(value)?,
+        "message" => step.message = Some(MessageFilter::parse(value)?),
         "setup" => step.setup.extend(script::parse(value)?),
         "do" => step.script.extend(script::parse(value)?),
         "seconds" => step.seconds = Some(value.parse().ok().filter(|seconds| *seconds > 0)?),
@@ -72,13 +66,6 @@ fn parse_step_line(step: &mut Step, key: &str, value: &'static str) -> Option<()
         _ => return None,
     }
     Some(())
-}
-
-fn parse_session(text: &str) -> Option<Session> {
-    match text.strip_prefix("bug ") {
-        Some(name) => Some(Demo::of(bugs::named(name)?).session),
-        None => Session::from_link(&format!("v1.{text}")).ok(),
-    }
 }
 
 #[cfg(test)]

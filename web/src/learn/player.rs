@@ -40,6 +40,8 @@ pub struct Player {
     phase: Phase,
     answer: Option<usize>,
     wrong_node: Option<NodeId>,
+    /// The ID of the message that the reader has selected.
+    message: Option<u64>,
 }
 
 impl Player {
@@ -52,7 +54,8 @@ impl Player {
             None => Phase::Playing,
         };
         let (replay, playback) = (clip.replay(), Playback::new(speed(&lesson.steps[index], &clip)));
-        Self { lesson, index, clip, replay, playback, phase, answer: None, wrong_node: None }
+        let (answer, wrong_node, message) = (None, None, None);
+        Self { lesson, index, clip, replay, playback, phase, answer, wrong_node, message }
     }
 
     /// Opens an untrusted path of the form `LESSON[/STEP[/at=MICROSECONDS][/answer=INDEX]]`.
@@ -144,6 +147,31 @@ impl Player {
     /// The node that the reader last clicked instead of the task's node.
     pub fn wrong_node(&self) -> Option<NodeId> {
         self.wrong_node
+    }
+
+    /// The ID of the message whose fields are shown: the reader's choice, or else the step's. There
+    /// is none while messages move.
+    pub fn message(&self) -> Option<u64> {
+        let sim = self.run().sim();
+        let chosen = self.message.filter(|id| sim.flights().any(|flight| flight.id == *id));
+        match self.phase {
+            Phase::Playing => None,
+            Phase::Waiting(_) | Phase::Paused => chosen,
+            Phase::Finished => chosen.or_else(|| self.step().message.as_ref()?.find(sim).pop()),
+        }
+    }
+
+    /// Pauses, and selects a message. Selecting it again clears the selection.
+    pub fn select_message(&mut self, id: Option<u64>) {
+        self.message = id.filter(|_| id != self.message());
+        self.pause();
+    }
+
+    /// Selects the message in flight with the next higher ID, wrapping around.
+    pub fn select_next_message(&mut self) {
+        let ids = || self.run().sim().flights().filter(|it| !it.lost).map(|it| it.id);
+        self.message = ids().filter(|id| Some(*id) > self.message()).min().or(ids().min());
+        self.pause();
     }
 
     /// Whether the step is a question whose right answer is not shown.

@@ -7,8 +7,9 @@ use super::{catalog, menu, narrator};
 use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
 use crate::browser::patch::Region;
+use crate::browser::storage::{self, Completed};
 use crate::browser::tab::Tab;
-use crate::browser::{address, notice};
+use crate::browser::{address, notice, presentation};
 use crate::simulation::link::Link;
 use raft_core::id::NodeId;
 use wasm_bindgen::JsCast;
@@ -17,13 +18,16 @@ use web_sys::{Element, HtmlElement};
 /// The key in local storage for the space-separated names of the completed lessons.
 const COMPLETED_KEY: &str = "raft-kv-completed-lessons";
 
+/// The key in local storage for the path of the step that the reader saw last.
+const PLACE_KEY: &str = "raft-kv-current-step";
+
 /// The Learn tab.
 pub struct LearnTab {
     handle: Handle<Self>,
     root: Element,
     player: Player,
-    /// The names of the lessons whose last step the reader has reached.
-    completed: Vec<&'static str>,
+    /// The lessons whose last step the reader has reached.
+    completed: Completed,
     illustration: Illustration,
     narration: Region,
     progress: Region,
@@ -33,10 +37,11 @@ pub struct LearnTab {
 impl Tab for LearnTab {
     fn mount(root: Element, handle: Handle<Self>) -> Result<Self> {
         let region = |selector| dom::find(&root, selector).map(Region::new);
+        let place = storage::load(PLACE_KEY).and_then(|path| Player::from_path(&path));
         Ok(Self {
             handle,
-            player: Player::new(&catalog::core_course()[0], 0),
-            completed: load_completed().unwrap_or_default(),
+            player: place.unwrap_or_else(|| Player::new(&catalog::core_course()[0], 0)),
+            completed: Completed::load(COMPLETED_KEY, catalog::lessons().map(|it| it.name)),
             illustration: Illustration::new(&root)?,
             narration: region("#narration")?,
             progress: region("#progress")?,
@@ -82,6 +87,14 @@ impl Tab for LearnTab {
                 self.player.toggle();
                 return self.draw();
             }
+            ("message", _) => {
+                self.player.select_message(argument.parse().ok());
+                return self.present_message();
+            }
+            ("present", _) => {
+                presentation::toggle(&self.root)?;
+                return self.draw();
+            }
             ("sandbox", _) => return self.open_in_sandbox(),
             _ => return Ok(()),
         }
@@ -92,6 +105,11 @@ impl Tab for LearnTab {
         match (key, key.parse::<usize>()) {
             (" " | "Enter" | "ArrowRight" | "PageDown", _) => self.action("next", ""),
             ("ArrowLeft" | "PageUp", _) => self.action("back", ""),
+            ("m", _) => {
+                self.player.select_next_message();
+                self.present_message()
+            }
+            ("Escape", _) if presentation::is_on(&self.root) => self.action("present", ""),
             ("r", _) => self.action("toggle", ""),
             (_, Ok(1..)) if self.player.step().choices.is_empty() => self.action("select", key),
             (_, Ok(number @ 1..)) => self.action("answer", &(number - 1).to_string()),
@@ -131,15 +149,20 @@ impl LearnTab {
             self.player.skip_animation();
         }
         let lesson = self.player.lesson();
-        if self.player.is_last_step() && !self.completed.contains(&lesson.name) {
-            self.completed.push(lesson.name);
-            save_completed(&self.completed);
+        if self.player.is_last_step() {
+            self.completed.insert(lesson.name);
         }
+        storage::save(PLACE_KEY, &self.player.path());
         address::replace(&format!("learn/{}", self.player.path()));
         dom::set_text(&self.find("#lesson-title")?, lesson.title);
-        self.menu.show(menu::render(lesson, &self.completed))?;
+        self.menu.show(menu::render(lesson, self.completed.names()))?;
         self.progress.show(menu::progress(lesson, self.player.index()))?;
         notice::announce(&narrator::announcement(&self.player))?;
+        self.draw()
+    }
+
+    fn present_message(&mut self) -> Result {
+        notice::announce(&narrator::message_announcement(&self.player))?;
         self.draw()
     }
 
@@ -182,24 +205,13 @@ impl LearnTab {
             return Ok(());
         }
         self.player.tick(dom::now_ms());
-        self.illustration.draw(&self.player)?;
         if self.player.phase() == Phase::Playing {
-            self.handle.request_frame(Self::frame)
+            self.handle.request_frame(Self::frame)?;
         } else {
-            self.draw_controls()
+            // The end of a step may show the fields of a message, which can resize the stage.
+            self.narration.show(narrator::render(&self.player))?;
+            self.draw_controls()?;
         }
-    }
-}
-
-fn load_completed() -> Option<Vec<&'static str>> {
-    let stored = dom::window().local_storage().ok()??.get_item(COMPLETED_KEY).ok()??;
-    let names = catalog::lessons().map(|lesson| lesson.name);
-    Some(names.filter(|name| stored.split(' ').any(|it| it == *name)).collect())
-}
-
-/// Where storage is blocked, as in some frames, progress lasts until the page is closed.
-fn save_completed(names: &[&str]) {
-    if let Ok(Some(storage)) = dom::window().local_storage() {
-        let _ = storage.set_item(COMPLETED_KEY, &names.join(" "));
+        self.illustration.draw(&self.player)
     }
 }

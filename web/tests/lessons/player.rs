@@ -81,8 +81,9 @@ fn link_restores_a_moment_within_an_animation() {
 fn navigation_crosses_lessons_and_stops_at_both_ends() {
     let mut player = open("elections");
     player.back();
-    assert_eq!(player.path(), "why-replicate/6");
-    assert!(player.forward());
+    assert_eq!(player.path(), "why-replicate/8");
+    // The first press answers the step's question.
+    assert!(player.forward() && player.forward());
     assert_eq!(player.path(), "elections/1");
 
     let mut player = open("why-replicate");
@@ -100,4 +101,18 @@ fn malformed_paths_are_rejected_and_offsets_are_clamped() {
         assert!(Player::from_path(&format!("why-replicate{suffix}")).is_none(), "{suffix}");
     }
     assert_eq!(open(&format!("why-replicate/2/at={}", u64::MAX)).phase(), Phase::Finished);
+}
+
+#[test]
+fn step_ends_with_the_fields_of_its_message_and_the_reader_can_select_another() {
+    let mut player = open("election-restriction/3");
+    player.start_task();
+    assert_eq!(player.message(), None);
+    play(&mut player, 10_000);
+    let fields = "term 2, candidateId 3, lastLogIndex 1, lastLogTerm 1";
+    for to in [2, 1, 2] {
+        let expected = format!("RequestVote from node 3 to node {to}, {fields}");
+        assert_eq!(narrator::message_announcement(&player), expected);
+        player.select_next_message();
+    }
 }

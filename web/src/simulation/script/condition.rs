@@ -1,11 +1,12 @@
-//! Conditions on a run's typed events and state. Scripts wait for them, and tests assert them.
+//! Conditions on a run's typed events and state. Scripts wait for them, tests assert them, and
+//! challenges have them as goals.
 
 use super::messages::MessageFilter;
 use crate::simulation::run::Run;
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::Raft;
+use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::raft::log::Log;
+use raft_core::raft::{HardState, Raft, Role};
 use raft_core::replica::Replica;
 use raft_sim::linearizability::Outcome;
 use raft_sim::trace::TraceEvent;
@@ -21,7 +22,7 @@ pub struct Condition {
 }
 
 impl Condition {
-    pub(super) fn parse(text: &'static str) -> Option<Self> {
+    pub(crate) fn parse(text: &'static str) -> Option<Self> {
         Some(Self { text, clauses: text.split(" and ").map(Clause::parse).collect::<Option<_>>()? })
     }
 
@@ -41,7 +42,7 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    pub(super) fn of(run: &Run) -> Self {
+    pub(crate) fn of(run: &Run) -> Self {
         Self { steps: run.steps(), writes: write_count(run.sim()), reads: reads(run.sim()).count() }
     }
 }
@@ -65,6 +66,9 @@ enum Clause {
     Returned(Option<&'static str>),
     Pending,
     Converged,
+    /// At least this many nodes act as leader.
+    Leaders(usize),
+    SplitVote,
     Sent(MessageFilter),
     TimeMs(u64),
     Watching(NodeId),
@@ -91,6 +95,8 @@ impl Clause {
             ("returned", value) => Self::Returned((value != "nothing").then_some(value)),
             ("pending", "") => Self::Pending,
             ("converged", "") => Self::Converged,
+            ("leaders", count) => Self::Leaders(count.parse().ok()?),
+            ("split-vote", "") => Self::SplitVote,
             ("sent", filter) => Self::Sent(MessageFilter::parse(filter)?),
             ("time", ms) => Self::TimeMs(ms.parse().ok()?),
             ("watching", node) => Self::Watching(NodeId(node.parse().ok()?)),
@@ -146,6 +152,8 @@ impl Clause {
             Self::Returned(value) => reads(sim).last() == Some(value.map(str::as_bytes)),
             Self::Pending => sim.history().iter().any(|operation| operation.returned.is_none()),
             Self::Converged => has_converged(sim),
+            Self::Leaders(count) => sim.nodes().filter(|node| node.is_leader()).count() >= *count,
+            Self::SplitVote => is_vote_split(run),
             Self::Sent(filter) => !filter.find(sim).is_empty(),
             Self::TimeMs(ms) => sim.now().0 / 1_000 >= *ms,
             Self::Watching(node) => sim.watcher().node() == Some(*node),
@@ -196,6 +204,8 @@ enum NodeState {
     Down,
     Term(u64),
     Log(Vec<u64>),
+    /// The log has an entry with this index and term.
+    Entry(u64, u64),
     Last(u64),
     Stored(u64),
     Commit(u64),
@@ -216,6 +226,10 @@ impl NodeState {
             "down" => Self::Down,
             "term" => Self::Term(number?),
             "log" => Self::Log(parse_numbers(argument)?),
+            "entry" => match *parse_numbers(argument)? {
+                [index, term] => Self::Entry(index, term),
+                _ => return None,
+            },
             "last" => Self::Last(number?),
             "stored" => Self::Stored(number?),
             "commit" => Self::Commit(number?),
@@ -238,6 +252,7 @@ impl NodeState {
             Self::Down => false,
             Self::Term(term) => raft.term().0 == *term,
             Self::Log(terms) => log_terms(run, node) == *terms,
+            Self::Entry(index, term) => raft.log().term_at(Index(*index)) == Some(Term(*term)),
             Self::Last(index) => raft.log().last_index().0 >= *index,
             Self::Stored(index) => raft.log().durable().0 >= *index,
             Self::Commit(index) => raft.commit_index().0 >= *index,
@@ -279,6 +294,29 @@ fn has_converged(sim: &Sim) -> bool {
     })
 }
 
+/// Whether all running nodes have voted in one term, nobody has a majority of those votes, and at
+/// least two candidates have been refused a vote.
+fn is_vote_split(run: &Run) -> bool {
+    let running = || run.sim().nodes().filter_map(Node::replica).map(Replica::raft);
+    let Some(term) = running().map(Raft::term).max() else { return false };
+    let has_voted_for = |voter: NodeId, candidate: NodeId| {
+        let state = match running().find(|raft| raft.id() == voter) {
+            Some(raft) => Some(HardState { term: raft.term(), vote: raft.vote() }),
+            None => run.on_disk(voter).map(|disk| disk.hard_state),
+        };
+        state == Some(HardState { term, vote: Some(candidate) })
+    };
+    let is_refused = |raft: &&Raft| match raft.role() {
+        Role::Candidate(own) => !own.pre_vote && own.votes.values().any(|granted| !granted),
+        Role::Follower(_) | Role::Leader(_) => false,
+    };
+    running().filter(is_refused).count() >= 2
+        && running().all(|raft| {
+            let wins = raft.configuration().has_quorum(|voter| has_voted_for(voter, raft.id()));
+            raft.term() == term && raft.vote().is_some() && !wins
+        })
+}
+
 /// The number of writes that clients have seen succeed.
 fn write_count(sim: &Sim) -> usize {
     sim.history().iter().filter(|it| matches!(it.result, Some(Outcome::Written { .. }))).count()
@@ -299,7 +337,7 @@ pub(super) fn split_keyword(text: &str) -> (&str, &str) {
 }
 
 /// Parses a space-separated list of node IDs.
-pub(super) fn parse_nodes(text: &str) -> Option<Vec<NodeId>> {
+pub(crate) fn parse_nodes(text: &str) -> Option<Vec<NodeId>> {
     Some(parse_numbers(text)?.into_iter().map(NodeId).collect())
 }
 

@@ -1,9 +1,15 @@
-//! The instructions with which a lesson drives the simulator.
+//! The language in which lessons and challenges drive the simulator. web/lessons/README.md
+//! describes it.
 
-use super::condition::{Baseline, Condition, split_keyword};
-use super::messages::MessageFilter;
+pub mod condition;
+pub mod messages;
+
+use crate::simulation::bugs;
+use crate::simulation::demos::Demo;
 use crate::simulation::run::Run;
-use crate::simulation::session;
+use crate::simulation::session::{self, Session};
+use condition::{Baseline, Condition, split_keyword};
+use messages::MessageFilter;
 use raft_sim::{Command, MessageAction};
 use std::time::Duration;
 
@@ -27,13 +33,39 @@ enum Operation {
 }
 
 /// Parses instructions that are separated by commas.
-pub(super) fn parse(text: &'static str) -> Option<Vec<Instruction>> {
+pub(crate) fn parse(text: &'static str) -> Option<Vec<Instruction>> {
     let instruction = |text| Some(Instruction { text, operation: Operation::parse(text)? });
     text.split(',').map(str::trim).map(instruction).collect()
 }
 
-/// Runs a script to its end. An error names the instruction that failed.
-pub(super) fn execute(script: &[Instruction], run: &mut Run) -> Result<(), String> {
+/// Passes each `key: value` line of a file to `parse_line`, which returns `None` to reject it.
+/// Skips empty lines and comments. An error names the first malformed line.
+pub(crate) fn parse_lines(
+    source: &'static str,
+    parse_line: &mut dyn FnMut(&str, &'static str) -> Option<()>,
+) -> Result<(), String> {
+    for (number, line) in (1..).zip(source.lines().map(str::trim)) {
+        if !line.is_empty() && !line.starts_with('#') {
+            (line.split_once(": ").and_then(|(key, value)| parse_line(key, value)))
+                .ok_or_else(|| format!("cannot parse line {number}: {line}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Parses the fields of a link, or `bug NAME` for the demonstration of that bug.
+pub(crate) fn parse_session(text: &str) -> Option<Session> {
+    match text.strip_prefix("bug ") {
+        Some(name) => Some(Demo::of(bugs::named(name)?).session),
+        None => Session::from_link(&format!("v1.{text}")).ok(),
+    }
+}
+
+/// Runs a script to its end.
+///
+/// # Errors
+/// Names the instruction that failed.
+pub fn execute(script: &[Instruction], run: &mut Run) -> Result<(), String> {
     script.iter().try_for_each(|Instruction { text, operation }| {
         operation.execute(run).map_err(|error| format!("`{text}`: {error}"))
     })

@@ -53,7 +53,7 @@ pub struct MessageFilter {
 }
 
 impl MessageFilter {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (text, to) = split_endpoint(text, " to ")?;
         let (text, from) = split_endpoint(text, " from ")?;
         let (_, kind) = KINDS.into_iter().find(|(name, _)| *name == text)?;
@@ -61,7 +61,7 @@ impl MessageFilter {
     }
 
     /// The IDs of the matching messages, except those already dropped.
-    pub(super) fn find(&self, sim: &Sim) -> Vec<u64> {
+    pub fn find(&self, sim: &Sim) -> Vec<u64> {
         sim.flights().filter(|flight| self.matches(flight)).map(|flight| flight.id).collect()
     }
 

@@ -1,0 +1,44 @@
+//! The reader's progress in the browser's local storage. Where storage is blocked, as in some
+//! frames, nothing is kept.
+
+use super::dom;
+
+/// The text stored under `key`. It is outside input.
+pub fn load(key: &str) -> Option<String> {
+    dom::window().local_storage().ok()??.get_item(key).ok()?
+}
+
+/// Stores `text` under `key`.
+pub fn save(key: &str, text: &str) {
+    if let Ok(Some(storage)) = dom::window().local_storage() {
+        let _ = storage.set_item(key, text);
+    }
+}
+
+/// The names of the lessons or challenges that the reader has completed.
+#[derive(Debug)]
+pub struct Completed {
+    key: &'static str,
+    names: Vec<&'static str>,
+}
+
+impl Completed {
+    /// Loads the names stored under `key`, and ignores those that are not among the `known` ones.
+    pub fn load(key: &'static str, known: impl Iterator<Item = &'static str>) -> Self {
+        let stored = load(key).unwrap_or_default();
+        Self { key, names: known.filter(|name| stored.split(' ').any(|it| it == *name)).collect() }
+    }
+
+    /// The names.
+    pub fn names(&self) -> &[&'static str] {
+        &self.names
+    }
+
+    /// Adds a name, and stores all of them.
+    pub fn insert(&mut self, name: &'static str) {
+        if !self.names.contains(&name) {
+            self.names.push(name);
+            save(self.key, &self.names.join(" "));
+        }
+    }
+}
