@@ -17,6 +17,7 @@ mod accessibility;
 mod axe;
 mod browser;
 mod budget;
+mod challenges;
 mod cluster;
 mod embedding;
 mod exports;
@@ -78,6 +79,7 @@ fn main() -> ExitCode {
         (Tier::Main, Parallel, learn::MAIN),
         (Tier::Main, Parallel, parity::MAIN),
         (Tier::Main, Parallel, sandbox::MAIN),
+        (Tier::Main, Parallel, challenges::MAIN),
         (Tier::Main, Parallel, accessibility::MAIN),
         (Tier::Main, Exclusive, cluster::MAIN),
         (Tier::Full, Parallel, imports::FULL),

@@ -19,6 +19,7 @@ pub(crate) const FULL: &[Scenario] = scenarios![
     message_is_dropped_by_a_click,
     link_is_cut_by_mouse_touch_and_keyboard,
     loss_and_delay_apply_to_all_links,
+    lab_switches_to_the_papers_raft_and_sets_the_timing,
     run_too_long_for_a_link_is_not_shared,
     page_works_when_history_updates_are_rejected,
     patched_stage_equals_a_fresh_render,
@@ -51,7 +52,7 @@ fn write_commits_and_can_be_read(page: &Page) {
     browser.click("#write");
     browser.wait_for(".request-list .succeeded", TIMEOUT);
     browser.wait_for_text("#logs", "x=blue", TIMEOUT);
-    browser.click("[data-action=read]");
+    browser.click("#client-forms [data-action=read]");
     browser.wait_for(".request-list .succeeded + .succeeded", TIMEOUT);
     assert!(browser.text(".request-list li:first-child span").contains("blue"));
 }
@@ -141,6 +142,28 @@ fn what_if_runs_until_the_client_sees_the_harm(page: &Page) {
     assert!(browser.text("#stage .client").contains("Returned 1"));
     browser.click("#bug-banner [data-action=bug]");
     assert!(!page.fragment().contains("bug="));
+}
+
+fn lab_switches_to_the_papers_raft_and_sets_the_timing(page: &Page) {
+    let browser = &page.browser;
+    page.open(FIVE_NODES);
+    browser.click("#open-lab");
+    browser.click("[data-action='protocol:paper']");
+    browser.click("#lab-timing summary");
+    let set = |field: &str, ms: u32| {
+        browser.script(&format!(
+            "const field = document.querySelector({field:?}); field.value = {ms}; \
+             field.dispatchEvent(new Event('change', {{ bubbles: true }})); return ''"
+        ));
+    };
+    set("#timeout-min", 5_000);
+    browser.wait_for_text("#notice", "the shorter one first", TIMEOUT);
+    set("#timeout-max", 6_000);
+    assert!(page.fragment().contains(".prevote=0.checkquorum=0.timing=5000-6000-500-180"));
+    page.perform("next-key-event");
+    browser.wait_for(".node.candidate", TIMEOUT);
+    page.perform("panel:rules");
+    assert!(browser.text(".rules .applied").contains("become a candidate"));
 }
 
 fn acting_in_the_past_creates_a_branch(page: &Page) {

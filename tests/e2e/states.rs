@@ -31,6 +31,7 @@ pub(crate) fn visit_every_state(page: &Page, visit: &mut dyn FnMut(&str)) {
     learn_states(page, visit);
     sandbox_states(page, visit);
     lab_states(page, visit);
+    challenge_states(page, visit);
     cluster_states(page, visit);
 }
 
@@ -41,6 +42,11 @@ fn learn_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     visit("learn-lessons");
     page.open("/#learn/figure-8/3");
     visit("learn-logs");
+    page.open("/#learn/log-replication/4/at=999999");
+    page.browser.wait_for(".message-card", TIMEOUT);
+    visit("learn-message");
+    page.activate("#present");
+    visit("learn-presentation");
 }
 
 fn sandbox_states(page: &Page, visit: &mut dyn FnMut(&str)) {
@@ -58,6 +64,8 @@ fn sandbox_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     browser.wait_for_text("#details h3", "Entry 2", TIMEOUT);
     visit("sandbox-entry");
     browser.keys(&ESCAPE.to_string());
+    page.activate("#show-rules");
+    visit("sandbox-rules");
     page.perform("go:100");
     page.perform("partition");
     visit("sandbox-branches");
@@ -80,10 +88,24 @@ fn lab_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     page.browser.wait_for("#play[data-playing=false]", TIMEOUT);
     visit("sandbox-harm");
     page.activate("#open-lab");
-    for section in ["lab-bugs", "lab-search", "lab-checks", "lab-files"] {
+    for section in ["lab-timing", "lab-bugs", "lab-search", "lab-checks", "lab-files"] {
         page.activate(&format!("#{section} summary"));
         visit(section);
     }
+}
+
+fn challenge_states(page: &Page, visit: &mut dyn FnMut(&str)) {
+    page.open("/#sandbox/challenges");
+    page.perform("start");
+    visit("challenges");
+    page.activate("[data-action='challenge:lost-write']");
+    page.activate("[data-action=hint]");
+    visit("challenge");
+    page.open("/#sandbox/challenges/choose-the-leader");
+    page.perform("do:fire-3");
+    page.activate("#play");
+    page.browser.wait_for("#verdict.solved", TIMEOUT);
+    visit("challenge-solved");
 }
 
 fn cluster_states(page: &Page, visit: &mut dyn FnMut(&str)) {

@@ -20,10 +20,10 @@ pub(crate) fn run(arguments: &[&str]) -> run::Result {
     run_with_bugs(cargo(binary).args(arguments))
 }
 
-/// Tests the page's what-if scenarios and lessons with their bugs enabled.
+/// Tests the page's what-if scenarios, lessons and challenges with their bugs enabled.
 pub(crate) fn in_page() -> run::Result {
-    let tests = ["--test", "whatif", "--test", "lessons", "--test", "simulation"];
-    run_with_bugs(cargo(["test", "--release", "-q", "-p", "raft-web"]).args(tests))
+    let tests = ["whatif", "lessons", "challenges", "simulation"].map(|name| ["--test", name]);
+    run_with_bugs(cargo(["test", "--release", "-q", "-p", "raft-web"]).args(tests.concat()))
 }
 
 /// Uses a separate target directory, because changing `RUSTFLAGS` rebuilds everything.

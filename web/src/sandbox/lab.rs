@@ -8,12 +8,16 @@ use crate::render::vnode::VNode;
 use crate::simulation::event::PauseWhen;
 use crate::simulation::run::Run;
 use crate::simulation::search::{self, Task};
-use crate::simulation::session::{Cluster, Session};
+use crate::simulation::session::{Cluster, Session, Timing};
 use crate::view::builder;
 use crate::view::scene::Scene;
+use raft_core::config::Extensions;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
 use web_sys::Element;
 use web_sys::js_sys::Math;
+
+/// The fields of a [`Timing`], in its order.
+const TIMING_FIELDS: [&str; 4] = ["#timeout-min", "#timeout-max", "#heartbeat", "#latency"];
 
 pub(super) struct Lab {
     root: Element,
@@ -57,6 +61,17 @@ impl Lab {
     pub(super) fn show_setup(&self, run: &Run) -> Result {
         let options = run.sim().options();
         dom::set_value(&dom::find(&self.root, "#nodes")?, &options.nodes.to_string())?;
+        let Timing { timeout_min, timeout_max, heartbeat, latency } = run.session().timing;
+        for (field, ms) in TIMING_FIELDS.iter().zip([timeout_min, timeout_max, heartbeat, latency])
+        {
+            dom::set_value(&dom::find(&self.root, field)?, &ms.to_string())?;
+        }
+        // The seed of a test run determines its timing.
+        dom::set_hidden(&dom::find(&self.root, "#lab-timing")?, options.faults.is_some())?;
+        for name in ["paper", "raft-kv"] {
+            let button = dom::find(&self.root, &format!("[data-action='protocol:{name}']"))?;
+            dom::set_flag(&button, "aria-pressed", protocol(name) == Some(options.extensions))?;
+        }
         dom::set_value(&dom::find(&self.root, "#seed")?, &options.seed.to_string())
     }
 
@@ -65,13 +80,19 @@ impl Lab {
         self.field("#seed").trim().parse().ok()
     }
 
-    /// A new session of the size in the form. It keeps the injected bug of the `current` run.
+    /// The timing in the form, if it is valid.
+    pub(super) fn timing(&self) -> Option<Timing> {
+        Timing::parse(&TIMING_FIELDS.map(|field| self.field(field)).join("-"))
+    }
+
+    /// A new session of the size in the form, with the `current` run's protocol, timing and bug.
     pub(super) fn session(&self, seed: u64, current: &Run) -> Session {
         let nodes = self.nodes();
         let is_swarm =
             current.session().cluster == Cluster::Swarm && current.sim().options().nodes == nodes;
         let cluster = if is_swarm { Cluster::Swarm } else { Cluster::Playground(nodes) };
-        Session { bug: current.session().bug, ..Session::new(seed, cluster) }
+        let &Session { extensions, timing, bug, .. } = current.session();
+        Session { extensions, timing, bug, ..Session::new(seed, cluster) }
     }
 
     pub(super) fn search_task(&self, current: &Run) -> Option<Task> {
@@ -97,6 +118,15 @@ impl Lab {
 
     fn field(&self, selector: &str) -> String {
         dom::find(&self.root, selector).map(|field| dom::value(&field)).unwrap_or_default()
+    }
+}
+
+/// The extensions of the protocol with this name.
+pub(super) fn protocol(name: &str) -> Option<Extensions> {
+    match name {
+        "paper" => Some(Extensions::NONE),
+        "raft-kv" => Some(Extensions::default()),
+        _ => None,
     }
 }
 

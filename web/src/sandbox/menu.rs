@@ -3,8 +3,10 @@
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
 use crate::browser::stage::StageView;
+use crate::render::message;
 use crate::render::vnode::{VNode, length};
 use crate::view::geometry::Point;
+use crate::view::scene::Scene;
 use crate::view::scene::menu::{Item, Menu, Section};
 use wasm_bindgen::JsCast;
 use web_sys::{Element, HtmlElement};
@@ -52,13 +54,14 @@ impl Popover {
         let scene = stage.scene().filter(|it| self.is_open && !it.selection_menu.items.is_empty());
         dom::set_hidden(&self.element, scene.is_none())?;
         let Some(scene) = scene else { return Ok(()) };
-        self.content.show(self.sections(&scene.selection_menu))?;
+        self.content.show(self.sections(scene))?;
         // A group's menu stays in a corner, so that it does not move while nodes are toggled.
         let anchored = scene.selection.filter(|_| scene.group().is_none());
         self.position(anchored.and_then(|selection| stage.anchor(selection)))
     }
 
-    fn sections(&self, menu: &Menu) -> Vec<VNode> {
+    fn sections(&self, scene: &Scene) -> Vec<VNode> {
+        let menu = &scene.selection_menu;
         let section = |section| menu.section(section).map(button);
         let close = VNode::button("deselect").class("icon").set("aria-label", "Close").text("✕");
         let more = menu.section(Section::Advanced).next().map(|_| {
@@ -69,6 +72,8 @@ impl Popover {
         });
         vec![
             VNode::new("header").child(VNode::new("h3").text(menu.title.clone())).child(close),
+            VNode::of("div", "contents")
+                .children(scene.selected_message.as_ref().and_then(message::fields)),
             VNode::of("div", "members").children(section(Section::Members)),
             VNode::of("div", "items").children(section(Section::Common)).children(more),
             VNode::of("div", "items advanced")

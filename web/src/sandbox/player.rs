@@ -1,5 +1,7 @@
-//! The Sandbox's model: the branches of one session, their playback, and the selection.
+//! The Sandbox's model: the branches of one session, their playback, the selection, and any
+//! challenge.
 
+use super::challenge::{Attempt, Challenge, Verdict};
 use crate::simulation::branches::{BRANCHES_MAX, Branches};
 use crate::simulation::event::{EventKind, PauseWhen};
 use crate::simulation::link::{Link, STEPS_MAX};
@@ -9,6 +11,9 @@ use crate::simulation::selection::Selection;
 use crate::simulation::session::Session;
 use raft_sim::Command;
 
+/// The extra field of a link that names its challenge.
+pub(super) const CHALLENGE: &str = "challenge";
+
 /// A message for the user about the outcome of an operation, if one is needed.
 pub(super) type Notice = Option<String>;
 
@@ -17,6 +22,7 @@ pub(super) struct Player {
     pub(super) playback: Playback,
     pub(super) selection: Option<Selection>,
     pub(super) pause_when: Option<PauseWhen>,
+    pub(super) attempt: Option<Attempt>,
 }
 
 impl Player {
@@ -24,7 +30,7 @@ impl Player {
     pub(super) fn new() -> Self {
         let branches = Branches::new(Session::default());
         let playback = Playback::new(Speed::for_run(branches.run()));
-        Self { branches, playback, selection: None, pause_when: None }
+        Self { branches, playback, selection: None, pause_when: None, attempt: None }
     }
 
     pub(super) fn run(&self) -> &Run {
@@ -37,6 +43,10 @@ impl Player {
         let (branches, warning) = link.restore();
         self.branches = branches;
         self.selection = link.selection;
+        self.attempt = link.extra(CHALLENGE).and_then(Challenge::named).map(Attempt::new);
+        if let (Some(attempt), None) = (&self.attempt, link.moment) {
+            attempt.resume(self.branches.run_mut());
+        }
         // The user's speed is kept, unless the new run has another time scale.
         let default = Speed::for_run(self.run());
         let speed = if default == previous_default { self.playback.speed } else { default };
@@ -48,7 +58,31 @@ impl Player {
     pub(super) fn link_to_moment(&self) -> Link {
         let mut link = Link::to_moment(&self.branches);
         link.selection = self.selection;
-        link
+        self.with_challenge(link)
+    }
+
+    /// A link to the start of the session.
+    pub(super) fn link_to_start(&self) -> Link {
+        self.with_challenge(Link::to_start(&self.branches))
+    }
+
+    fn with_challenge(&self, link: Link) -> Link {
+        match &self.attempt {
+            Some(attempt) => link.with_extra(CHALLENGE, attempt.challenge.name),
+            None => link,
+        }
+    }
+
+    /// The state of the challenge at the current step, if there is one.
+    pub(super) fn verdict(&mut self) -> Option<Verdict> {
+        Some(self.attempt.as_mut()?.judge(self.branches.run()))
+    }
+
+    /// Plays the reader's attempt from the end of the challenge's setup.
+    pub(super) fn replay_attempt(&mut self) {
+        let Some(start) = self.attempt.as_ref().map(Attempt::start) else { return };
+        self.branches.run_mut().seek(start.steps());
+        self.playback.set_playing(true);
     }
 
     /// Pauses, and returns the run for a seek.
@@ -93,6 +127,14 @@ impl Player {
         if self.run().sim().has_failed() {
             return Some("The run has ended here. Rewind to try something else.".to_owned());
         }
+        if let Some(attempt) = &self.attempt {
+            if attempt.is_in_setup(self.run()) {
+                return Some("The challenge begins later. Go forward in time first.".to_owned());
+            }
+            if !commands.iter().all(|command| attempt.challenge.allows(command)) {
+                return Some("This challenge does not allow that.".to_owned());
+            }
+        }
         let evicted = commands.into_iter().filter_map(|it| self.branches.issue(it)).last()?;
         Some(format!("Branch {evicted} was removed, because only {BRANCHES_MAX} are kept."))
     }
@@ -100,7 +142,16 @@ impl Player {
     /// Plays the simulated time that is due by `clock_ms`.
     pub(super) fn advance(&mut self, clock_ms: &dyn Fn() -> f64) -> Notice {
         let run = self.branches.run_mut();
+        let before = run.steps();
         let has_paused = self.playback.frame(run, clock_ms(), self.pause_when, clock_ms);
+        // A goal may hold only briefly, so playback stops at the step that solves the challenge.
+        if let Some(Verdict::Solved(step)) = self.verdict()
+            && step > before
+        {
+            self.seek(step);
+            return None;
+        }
+        let run = self.run();
         if !has_paused || self.pause_when != Some(PauseWhen::Fault) {
             return None;
         }

@@ -1,5 +1,6 @@
 //! Draws the Sandbox.
 
+use super::challenge::{Control, Verdict, panel};
 use super::headline::Headline;
 use super::lab::Lab;
 use super::menu::{self, Popover};
@@ -26,7 +27,7 @@ const EVENTS_MAX: usize = 30;
 const FRAMES_PER_ROUND: usize = 8;
 
 /// The views of the details card, by their names in actions and links.
-const PANELS: [&str; 3] = ["events", "client", "inspector"];
+const PANELS: [&str; 4] = ["events", "client", "rules", "inspector"];
 
 /// Why the screen is drawn.
 #[derive(Clone, Copy, PartialEq)]
@@ -66,6 +67,8 @@ pub(super) struct Screen {
 
 struct Regions {
     banner: Region,
+    challenge: Region,
+    challenges: Region,
     toolbar: Region,
     logs: Region,
     details: Region,
@@ -85,6 +88,8 @@ impl Screen {
             headline: Headline::default(),
             regions: Regions {
                 banner: region("#bug-banner")?,
+                challenge: region("#challenge")?,
+                challenges: region("#challenge-list")?,
                 toolbar: region("#toolbar")?,
                 logs: region("#logs")?,
                 details: region("#details")?,
@@ -101,6 +106,11 @@ impl Screen {
         self.headline = Headline::default();
         self.popover.is_open = false;
         self.timeline.reset();
+        let challenge = player.attempt.as_ref().map(|attempt| attempt.challenge);
+        let has_client = challenge.is_none_or(|it| it.controls.contains(&Control::Client));
+        dom::set_class(&self.root, "in-challenge", challenge.is_some())?;
+        dom::set_class(&self.root, "without-client", !has_client)?;
+        self.stage.options.show_client = has_client || !player.run().sim().history().is_empty();
         self.lab.show_setup(player.run())
     }
 
@@ -113,15 +123,6 @@ impl Screen {
         self.panel = PANELS.into_iter().find(|panel| *panel == name).unwrap_or(self.panel);
     }
 
-    pub(super) fn is_presenting(&self) -> bool {
-        self.root.class_list().contains("presenting")
-    }
-
-    pub(super) fn set_presenting(&self, is_presenting: bool) -> Result {
-        dom::set_class(&self.root, "presenting", is_presenting)?;
-        dom::set_flag(&self.find("#present")?, "aria-pressed", is_presenting)
-    }
-
     pub(super) fn draw(&mut self, player: &Player, cause: Cause) -> Result {
         let (run, playback) = (player.run(), &player.playback);
         let flight_ms = typical_latency_us(run) as f64 / 1_000.0 / playback.speed.factor();
@@ -131,7 +132,13 @@ impl Screen {
             ..ViewOptions::DEFAULT
         };
         self.stage.measure(&mut options);
-        let scene = builder::scene(run, &options);
+        self.stage.options.names_messages = !playback.is_playing();
+        let mut scene = builder::scene(run, &options);
+        if let Some(attempt) = &player.attempt {
+            for menu in [&mut scene.toolbar, &mut scene.selection_menu] {
+                menu.items.retain(|it| it.commands.iter().all(|it| attempt.challenge.allows(it)));
+            }
+        }
         self.turn = (self.turn + 1) % FRAMES_PER_ROUND;
         let parts = if cause == Cause::Input {
             &PARTS[..]
@@ -149,6 +156,19 @@ impl Screen {
         }
         self.stage.draw(scene, playback.is_playing())?;
         self.popover.draw(&self.stage)
+    }
+
+    /// Draws the current challenge, and the list of all with the `solved` ones marked.
+    pub(super) fn draw_challenge(
+        &mut self,
+        player: &Player,
+        verdict: Option<Verdict>,
+        solved: &[&str],
+    ) -> Result {
+        let card = (player.attempt.as_ref().zip(verdict))
+            .map(|(attempt, verdict)| panel::card(attempt, verdict, player.playback.is_playing()));
+        self.regions.challenge.show(card.unwrap_or_default())?;
+        self.regions.challenges.show(panel::list(solved))
     }
 
     fn draw_headline(&mut self, player: &Player, scene: &Scene, cause: Cause) -> Result {
@@ -176,15 +196,14 @@ impl Screen {
         }
         dom::set_hidden(&self.find("#show-inspector")?, player.selection.is_none())?;
         dom::set_hidden(&self.find("#client-forms")?, self.panel != "client")?;
+        dom::set_attribute(&self.root, "data-panel", self.panel)?;
         self.regions.details.show(match self.panel {
             "client" => render::requests::draw(&scene.requests),
             "inspector" => builder::inspector::inspect(player.run(), options)
                 .map_or_else(Vec::new, |inspector| render::inspector::draw(&inspector)),
-            _ => {
-                // Votes and other details are listed in the inspector of their node.
-                let key_events = scene.events.iter().filter(|event| event.kind.is_key_event());
-                render::events::draw(&key_events.take(EVENTS_MAX).cloned().collect::<Vec<_>>())
-            }
+            "rules" => render::rules::draw(&builder::rules::rules(player.run(), player.selection)),
+            // Votes and other details are listed in the inspector of their node.
+            _ => render::events::draw(&builder::events::key_events(player.run(), EVENTS_MAX)),
         })
     }
 

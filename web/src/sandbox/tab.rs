@@ -1,15 +1,17 @@
 //! The controller of the Sandbox tab.
 
+use super::challenge::{self, Challenge, Verdict};
 use super::lasso::Lasso;
-use super::player::{Notice, Player};
+use super::player::{CHALLENGE, Notice, Player};
 use super::screen::{Cause, Screen};
 use super::search::SearchWorker;
 use super::{client_form, lab};
 use crate::browser::dom::{self, Result};
 use crate::browser::embed::Embed;
 use crate::browser::handle::Handle;
+use crate::browser::storage::Completed;
 use crate::browser::tab::Tab;
-use crate::browser::{address, files, notice, timeline};
+use crate::browser::{address, files, notice, presentation, timeline};
 use crate::render::format::seconds;
 use crate::simulation::branches::Branch;
 use crate::simulation::demos::Demo;
@@ -17,12 +19,17 @@ use crate::simulation::link::Link;
 use crate::simulation::playback::Speed;
 use crate::simulation::search::Progress;
 use crate::simulation::selection::Selection;
-use crate::simulation::session::Session;
+use crate::simulation::session::{Cluster, Session, Timing};
 use crate::simulation::{bugs, trace};
 use crate::view::builder::message::tooltip;
 use crate::view::input::{self, Input};
+use raft_sim::Command;
+use raft_sim::options::PLAYGROUND_NODES_MAX;
 use wasm_bindgen::JsCast;
-use web_sys::{Element, Event, PointerEvent};
+use web_sys::{Element, Event, HtmlElement, PointerEvent};
+
+/// The key in local storage for the space-separated names of the solved challenges.
+const SOLVED_KEY: &str = "raft-kv-solved-challenges";
 
 /// The Sandbox tab.
 pub struct SandboxTab {
@@ -33,6 +40,11 @@ pub struct SandboxTab {
     /// The loop that is being drawn, or that the last press of a pointer drew.
     lasso: Option<Lasso>,
     search: Option<SearchWorker>,
+    solved: Completed,
+    /// The verdict that was drawn last.
+    verdict: Option<Verdict>,
+    /// Whether the user has issued a command in this run. Another's solution is not theirs.
+    has_acted: bool,
     embed: Embed,
     /// The path that this tab last put in the address bar. Empty until it is first shown.
     path: String,
@@ -65,6 +77,9 @@ impl Tab for SandboxTab {
             screen: Screen::new(root.clone())?,
             lasso: None,
             search: None,
+            solved: Completed::load(SOLVED_KEY, challenge::ALL.iter().map(|it| it.name)),
+            verdict: None,
+            has_acted: false,
             embed: Embed::current(),
             path: String::new(),
             is_visible: false,
@@ -74,13 +89,16 @@ impl Tab for SandboxTab {
     }
 
     fn show(&mut self, path: &str) -> Result {
+        if let Some(name) = path.strip_prefix("challenges") {
+            return self.show_challenges(name.trim_start_matches('/'));
+        }
         let is_returning = !std::mem::replace(&mut self.is_visible, true) && path == self.path;
         if !self.path.is_empty() && (path.is_empty() || is_returning) {
             self.update_address();
             return self.draw(Cause::Input);
         }
         // The address is left as it is, so that a warning shows again after a reload.
-        match Link::parse_with_extras(path, &["panel"]) {
+        match Link::parse_with_extras(path, &["panel", CHALLENGE]) {
             Ok(link) => self.open(&link)?,
             Err(error) => {
                 self.screen.reset(&self.player)?;
@@ -116,9 +134,14 @@ impl Tab for SandboxTab {
             "zoom" => self.screen.timeline.zoom(argument),
             "panel" => self.screen.set_panel(argument),
             "more" => self.screen.popover.shows_advanced ^= true,
-            "present" => self.screen.set_presenting(!self.screen.is_presenting())?,
+            "present" => presentation::toggle(&self.root)?,
             "write" | "read" | "delete" | "compare-and-set" => self.send_request(verb)?,
             "new-seed" => self.start_seed(lab::random_seed())?,
+            "protocol" => self.set_protocol(argument)?,
+            "challenge" => self.start_challenge(argument)?,
+            "leave-challenge" => self.navigate(&Link::new(Session::default()))?,
+            "hint" => player.attempt.iter_mut().for_each(|attempt| attempt.hints_shown += 1),
+            "replay" => player.replay_attempt(),
             "bug" => self.set_bug(argument)?,
             "demo" => self.start_demo(argument)?,
             "search" => self.toggle_search()?,
@@ -141,9 +164,9 @@ impl Tab for SandboxTab {
             "Shift+ArrowRight" => ("next-key-event", ""),
             "Shift+ArrowLeft" => ("previous-key-event", ""),
             // Presentation remotes send these two keys.
-            "PageDown" if self.screen.is_presenting() => ("next-key-event", ""),
-            "PageUp" if self.screen.is_presenting() => ("previous-key-event", ""),
-            "Escape" if self.screen.is_presenting() && self.player.selection.is_none() => {
+            "PageDown" if presentation::is_on(&self.root) => ("next-key-event", ""),
+            "PageUp" if presentation::is_on(&self.root) => ("previous-key-event", ""),
+            "Escape" if presentation::is_on(&self.root) && self.player.selection.is_none() => {
                 ("present", "")
             }
             "Home" => ("start", ""),
@@ -154,7 +177,7 @@ impl Tab for SandboxTab {
             "-" => ("slower", ""),
             "w" => ("write", ""),
             "r" => ("read", ""),
-            "n" => ("new-seed", ""),
+            "n" if self.player.attempt.is_none() => ("new-seed", ""),
             _ => {
                 let input = self.screen.stage.scene().and_then(|scene| input::from_key(key, scene));
                 return input.map_or(Ok(false), |input| self.apply(input).map(|()| true));
@@ -192,6 +215,7 @@ impl SandboxTab {
         if !self.is_visible {
             return Ok(());
         }
+        self.judge(cause)?;
         self.screen.draw(&self.player, cause)?;
         if self.embed.is_embedded {
             self.post_status()?;
@@ -242,7 +266,9 @@ impl SandboxTab {
         let warning = self.player.open(link);
         self.screen.reset(&self.player)?;
         self.screen.set_panel(link.extra("panel").unwrap_or_default());
-        let autoplays = self.embed.autoplay || (link.moment.is_none() && !self.embed.is_embedded);
+        self.has_acted = false;
+        let is_new = link.moment.is_none() && self.player.attempt.is_none();
+        let autoplays = self.embed.autoplay || (is_new && !self.embed.is_embedded);
         self.player.playback.set_playing(autoplays && !dom::prefers_reduced_motion());
         warning.map_or(Ok(()), notice::show)
     }
@@ -265,7 +291,9 @@ impl SandboxTab {
 
     /// Keeps the session and its branches in the address, so that a reload loses no command.
     fn update_address(&mut self) {
-        self.set_address(&Link::to_start(&self.player.branches));
+        let is_solved = matches!(self.player.verdict(), Some(Verdict::Solved(_)));
+        let link = if is_solved { self.link_to_moment() } else { self.player.link_to_start() };
+        self.set_address(&link);
     }
 
     fn set_address(&mut self, link: &Link) -> bool {
@@ -297,13 +325,13 @@ impl SandboxTab {
             Input::Select(selection) => {
                 self.player.select(selection);
                 self.screen.popover.is_open = true;
-                if selection.is_some() {
+                // The rules are filtered by the selected node, so they stay in view.
+                if selection.is_some() && self.screen.panel() != "rules" {
                     self.screen.set_panel("inspector");
                 }
             }
             Input::Run(commands) => {
-                show_notice(self.player.issue(commands))?;
-                self.update_address();
+                self.issue(commands)?;
                 // The menu would hide the command's effect.
                 self.screen.popover.is_open = false;
             }
@@ -326,13 +354,18 @@ impl SandboxTab {
         target.map_or(Ok(()), |target| dom::focus(&target))
     }
 
-    fn send_request(&mut self, verb: &str) -> Result {
-        match client_form::request(&self.root, verb)? {
-            Some(command) => show_notice(self.player.issue(vec![command]))?,
-            None => notice::show("Enter a key in the Client panel.")?,
-        }
+    fn issue(&mut self, commands: Vec<Command>) -> Result {
+        self.has_acted = true;
+        show_notice(self.player.issue(commands))?;
         self.update_address();
         Ok(())
+    }
+
+    fn send_request(&mut self, verb: &str) -> Result {
+        match client_form::request(&self.root, verb)? {
+            Some(command) => self.issue(vec![command]),
+            None => notice::show("Enter a key in the Client panel."),
+        }
     }
 
     fn on_pointer_down(&mut self, event: &Event) -> Result {
@@ -391,10 +424,65 @@ impl SandboxTab {
     }
 }
 
+/// Challenges.
+impl SandboxTab {
+    /// Starts the challenge with this name, or else lists all challenges beside the current run.
+    fn show_challenges(&mut self, name: &str) -> Result {
+        match Challenge::named(name) {
+            Some(challenge) => {
+                self.show(&challenge_link(challenge).to_string())?;
+                self.update_address();
+                Ok(())
+            }
+            None => {
+                self.show("")?;
+                dom::find(&self.root, "#challenges")?.unchecked_ref::<HtmlElement>().show_popover()
+            }
+        }
+    }
+
+    /// Starts a challenge. If it is the current one, its hints stay.
+    fn start_challenge(&mut self, name: &str) -> Result {
+        let Some(challenge) = Challenge::named(name) else { return Ok(()) };
+        let previous = self.player.attempt.as_ref().filter(|it| it.challenge.name == name);
+        let hints_shown = previous.map_or(0, |attempt| attempt.hints_shown);
+        dom::close_popovers()?;
+        self.navigate(&challenge_link(challenge))?;
+        self.player.attempt.iter_mut().for_each(|attempt| attempt.hints_shown = hints_shown);
+        // On a phone, the button is far below the challenge.
+        dom::window().scroll_to_with_x_and_y(0.0, 0.0);
+        Ok(())
+    }
+
+    /// Draws the challenge. When the user has just solved it, the address becomes the solution.
+    fn judge(&mut self, cause: Cause) -> Result {
+        let verdict = self.player.verdict();
+        let has_changed = std::mem::replace(&mut self.verdict, verdict) != verdict;
+        if let (Some(attempt), Some(Verdict::Solved(_))) = (&self.player.attempt, verdict)
+            && has_changed
+            && self.has_acted
+        {
+            self.solved.insert(attempt.challenge.name);
+            self.update_address();
+        }
+        if has_changed || cause == Cause::Input {
+            self.screen.draw_challenge(&self.player, verdict, self.solved.names())?;
+        }
+        Ok(())
+    }
+}
+
+fn challenge_link(challenge: &Challenge) -> Link {
+    Link::new(challenge.start().session().clone()).with_extra(CHALLENGE, challenge.name)
+}
+
 /// The Lab's actions.
 impl SandboxTab {
     fn on_lab_change(&mut self, event: &Event) -> Result {
         self.player.pause_when = self.screen.lab.pause_when();
+        if dom::closest(event, "#lab-timing").is_some() {
+            return self.set_timing();
+        }
         if dom::closest(event, "#nodes, #seed").is_none() {
             return Ok(());
         }
@@ -407,6 +495,27 @@ impl SandboxTab {
 
     fn start_seed(&mut self, seed: u64) -> Result {
         self.navigate(&Link::new(self.screen.lab.session(seed, self.player.run())))
+    }
+
+    /// Starts a playground of the current seed and size, with the named protocol.
+    fn set_protocol(&mut self, name: &str) -> Result {
+        let Some(extensions) = lab::protocol(name) else { return Ok(()) };
+        self.navigate(&Link::new(Session { extensions, ..self.playground() }))
+    }
+
+    /// Starts a playground of the current seed and size, with the timing in the form.
+    fn set_timing(&mut self) -> Result {
+        let Some(timing) = self.screen.lab.timing() else { return notice::show(Timing::LIMITS) };
+        notice::clear()?;
+        self.navigate(&Link::new(Session { timing, ..self.playground() }))?;
+        self.draw(Cause::Input)
+    }
+
+    fn playground(&self) -> Session {
+        let run = self.player.run();
+        let session = self.screen.lab.session(run.sim().options().seed, run);
+        let nodes = run.sim().options().nodes.min(PLAYGROUND_NODES_MAX);
+        Session { cluster: Cluster::Playground(nodes), ..session }
     }
 
     /// Replays the session with the named bug, or without any.

@@ -1,0 +1,161 @@
+//! Challenges: a prepared run, the controls that the reader may use, and goals that the simulator
+//! judges. web/challenges/README.md describes the files.
+
+mod attempt;
+pub(super) mod panel;
+
+pub use attempt::{Attempt, Verdict};
+
+use crate::simulation::run::Run;
+use crate::simulation::script::condition::Condition;
+use crate::simulation::script::{self, Instruction};
+use crate::simulation::session::Session;
+use raft_sim::Command;
+use std::sync::LazyLock;
+
+macro_rules! challenges {
+    ($($name:literal),* $(,)?) => {
+        [$(($name, include_str!(concat!("../../challenges/", $name, ".challenge")))),*]
+    };
+}
+
+/// The challenges that are compiled into the page, from the easiest to the hardest.
+pub static ALL: LazyLock<Vec<Challenge>> = LazyLock::new(|| {
+    let files = challenges![
+        "choose-the-leader",
+        "two-leaders",
+        "split-vote",
+        "delete-an-entry",
+        "lost-write",
+        "stale-read",
+        "double-vote",
+        "figure-8",
+    ];
+    let parse = |(name, source)| parse(name, source).unwrap_or_else(|it| panic!("{name}: {it}"));
+    files.into_iter().map(parse).collect()
+});
+
+/// The contents of a challenge file.
+#[derive(Debug, Default)]
+pub struct Challenge {
+    /// The name in addresses, which is also the file's stem.
+    pub name: &'static str,
+    /// The heading.
+    pub title: &'static str,
+    /// One sentence for the list of challenges.
+    pub summary: &'static str,
+    /// Describes the situation at the start. `**` encloses bold text.
+    pub text: &'static str,
+    session: Session,
+    setup: Vec<Instruction>,
+    /// The kinds of commands that the reader may issue.
+    pub controls: Vec<Control>,
+    /// The goals, which must be reached in this order.
+    pub goals: Vec<Goal>,
+    /// The hints, from the vaguest to the most specific.
+    pub hints: Vec<&'static str>,
+    /// One way to reach the goals, which the tests play.
+    pub solution: Vec<Instruction>,
+    /// What the result shows about Raft.
+    pub conclusion: &'static str,
+}
+
+/// A state that the reader must bring about.
+#[derive(Debug)]
+pub struct Goal {
+    /// The state, as a sentence.
+    pub text: &'static str,
+    condition: Condition,
+}
+
+/// A kind of command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Control {
+    /// Crashes and restarts.
+    Crashes,
+    /// Making an election timeout expire.
+    Timeouts,
+    /// Cutting and healing links.
+    Links,
+    /// Dropping, holding, delaying and duplicating single messages.
+    Messages,
+    /// The client's reads and writes.
+    Client,
+}
+
+impl Control {
+    fn parse(name: &str) -> Option<Self> {
+        Some(match name {
+            "crashes" => Self::Crashes,
+            "timeouts" => Self::Timeouts,
+            "links" => Self::Links,
+            "messages" => Self::Messages,
+            "client" => Self::Client,
+            _ => return None,
+        })
+    }
+}
+
+impl Challenge {
+    /// The challenge with this name.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        ALL.iter().find(|challenge| challenge.name == name)
+    }
+
+    /// The run after the setup.
+    pub fn start(&self) -> Run {
+        let mut run = Run::new(self.session.clone());
+        script::execute(&self.setup, &mut run).expect("the tests play every setup");
+        run.finish_instant();
+        run.mark_setup();
+        run
+    }
+
+    /// Whether the reader may issue `command`.
+    pub fn allows(&self, command: &Command) -> bool {
+        use Command::{Cut, Heal, HealAll, Rejoin, Split};
+        let control = match command {
+            Command::Crash(_) | Command::RestartAll => Control::Crashes,
+            // Any other node would be a new one.
+            Command::Restart(node) if self.session.is_initial_member(*node) => Control::Crashes,
+            Command::FireTimer(_) => Control::Timeouts,
+            Cut { .. } | Heal { .. } | HealAll | Split(_) | Rejoin(_) => Control::Links,
+            Command::Message { .. } => Control::Messages,
+            Command::Write { .. } | Command::Read { .. } | Command::PreferNode(_) => {
+                Control::Client
+            }
+            // The client would retry by itself, only later.
+            Command::Retry => return true,
+            _ => return false,
+        };
+        self.controls.contains(&control)
+    }
+}
+
+fn parse(name: &'static str, source: &'static str) -> Result<Challenge, String> {
+    let mut challenge = Challenge { name, ..Challenge::default() };
+    script::parse_lines(source, &mut |key, value| parse_line(&mut challenge, key, value))?;
+    Ok(challenge)
+}
+
+fn parse_line(challenge: &mut Challenge, key: &str, value: &'static str) -> Option<()> {
+    match key {
+        "title" => challenge.title = value,
+        "summary" => challenge.summary = value,
+        "text" => challenge.text = value,
+        "session" => challenge.session = script::parse_session(value)?,
+        "setup" => challenge.setup.extend(script::parse(value)?),
+        "allow" => {
+            challenge.controls = value.split(' ').map(Control::parse).collect::<Option<_>>()?;
+        }
+        "goal" => {
+            let (text, condition) = value.split_once(" | ")?;
+            challenge.goals.push(Goal { text, condition: Condition::parse(condition)? });
+        }
+        "hint" => challenge.hints.push(value),
+        "solution" => challenge.solution.extend(script::parse(value)?),
+        "then" => challenge.conclusion = value,
+        _ => return None,
+    }
+    Some(())
+}

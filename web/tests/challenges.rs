@@ -1,0 +1,113 @@
+//! Plays every challenge's solution, and runs that must not count as one.
+#![cfg(not(target_arch = "wasm32"))]
+
+use raft_core::config::Extensions;
+use raft_core::time::Instant;
+use raft_web::sandbox::challenge::{ALL, Attempt, Challenge, Verdict};
+use raft_web::simulation::link::Link;
+use raft_web::simulation::run::Run;
+use raft_web::simulation::session::{Cluster, Session, Timing, parse_command};
+use raft_web::simulation::{bugs, script};
+use std::fs;
+use std::time::Duration;
+
+/// Without `--cfg injected_bugs`, this omits the challenges that inject a bug.
+fn supported() -> impl Iterator<Item = &'static Challenge> {
+    ALL.iter().filter(|challenge| challenge.start().session().is_supported())
+}
+
+fn solution(challenge: &Challenge) -> Run {
+    let mut run = challenge.start();
+    assert_eq!(script::execute(&challenge.solution, &mut run), Ok(()), "{}", challenge.name);
+    run
+}
+
+/// Judges a session after a simulated minute, as the page does for a link to that moment.
+fn verdict_of_link(challenge: &'static Challenge, session: Session) -> Verdict {
+    let mut run = Run::new(session);
+    run.seek_time(Instant(60_000_000));
+    let (branches, _) = Link::parse(&Link::to_run(&run).to_string()).unwrap().restore();
+    Attempt::new(challenge).judge(branches.run())
+}
+
+#[test]
+fn every_file_is_listed_once_and_has_all_its_parts() {
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/challenges")).unwrap() {
+        let file = entry.unwrap().file_name().into_string().unwrap();
+        let Some(name) = file.strip_suffix(".challenge") else { continue };
+        assert_eq!(ALL.iter().filter(|it| it.name == name).count(), 1, "{name}");
+        let it = Challenge::named(name).unwrap();
+        assert!(![it.title, it.summary, it.text, it.conclusion].contains(&""), "{name}");
+        assert!(!it.goals.is_empty() && it.hints.len() >= 2, "{name}");
+    }
+}
+
+#[test]
+fn solution_is_judged_as_solved_from_its_step_on_and_again_from_its_link() {
+    for challenge in supported() {
+        let (name, mut attempt, mut run) =
+            (challenge.name, Attempt::new(challenge), solution(challenge));
+        let verdict = attempt.judge(&run);
+        let Verdict::Solved(step) = verdict else { panic!("{name}: {verdict:?}") };
+        assert_eq!(verdict_of_link(challenge, run.session().clone()), verdict, "{name}");
+        assert!(run.session().bug.is_some() || run.sim().violation().is_none(), "{name}");
+        run.seek(step - 1);
+        assert!(matches!(attempt.judge(&run), Verdict::Open(_)), "{name}");
+    }
+}
+
+#[test]
+fn waiting_alone_solves_nothing() {
+    for challenge in supported() {
+        let (mut attempt, mut run) = (Attempt::new(challenge), challenge.start());
+        let mut verdict = attempt.judge(&run);
+        while verdict == Verdict::Open(0) {
+            run.seek_time(run.sim().now() + Duration::from_secs(10));
+            verdict = attempt.judge(&run);
+        }
+        assert_eq!(verdict, Verdict::TooLong, "{}", challenge.name);
+    }
+}
+
+#[test]
+fn link_with_other_settings_or_controls_is_not_judged() {
+    let forgeries: [fn(&mut Session); 9] = [
+        |session| session.seed += 1,
+        |session| session.cluster = Cluster::Playground(9),
+        |session| session.extensions = Extensions::default(),
+        |session| session.timing = Timing { latency: 100, ..session.timing },
+        |session| session.bug = bugs::named("counts-old-terms"),
+        |session| session.lease = Some(10),
+        |session| session.commands.insert(0, (Instant(0), parse_command("wipe-2").unwrap())),
+        |session| session.commands.push((Instant(50_000_000), parse_command("transfer").unwrap())),
+        |session| session.commands.push((Instant(50_000_000), parse_command("restart-9").unwrap())),
+    ];
+    for challenge in supported() {
+        for (index, forge) in forgeries.iter().enumerate() {
+            let mut session = solution(challenge).session().clone();
+            forge(&mut session);
+            let verdict = verdict_of_link(challenge, session);
+            assert_eq!(verdict, Verdict::Invalid, "{}, forgery {index}", challenge.name);
+        }
+    }
+}
+
+#[test]
+fn command_during_the_setup_is_not_judged() {
+    let challenge = Challenge::named("choose-the-leader").unwrap();
+    let mut session = challenge.start().session().clone();
+    session.commands.push((Instant(1), parse_command("fire-3").unwrap()));
+    assert_eq!(verdict_of_link(challenge, session), Verdict::Invalid);
+}
+
+#[test]
+fn another_branch_is_judged_afresh() {
+    let challenge = Challenge::named("split-vote").unwrap();
+    let mut attempt = Attempt::new(challenge);
+    assert!(matches!(attempt.judge(&solution(challenge)), Verdict::Solved(_)));
+    // With two candidates, the third node decides the election.
+    let mut run = challenge.start();
+    ["fire-1", "fire-2"].into_iter().for_each(|it| run.issue(parse_command(it).unwrap()));
+    run.seek_time(Instant(20_000_000));
+    assert_eq!(attempt.judge(&run), Verdict::Open(0));
+}
