@@ -34,7 +34,7 @@ fn item(MarkedRule { rule, nodes }: &MarkedRule) -> VNode {
     let ids: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     let mark = match nodes.len() {
         0 => String::new(),
-        1..=3 => ids.join(" "),
+        1..=3 => ids.join(", "),
         count => format!("{count} nodes"),
     };
     VNode::of("li", if nodes.is_empty() { "" } else { "applied" })
