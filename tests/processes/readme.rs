@@ -44,7 +44,7 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up() {
     assert_eq!(set_name.all(), (0, "OK (committed to 2/3 nodes)\n", ""));
     cluster.wait_until_ready();
     let status = cluster.cli(["status"]);
-    assert_eq!((status.code, status.stderr.as_str()), (0, ""));
+    assert!(status.code == 0 && status.stderr.contains("cannot lose another node"), "{status:?}");
     let down = format!("  Node {first}: DOWN      (unreachable)\n");
     assert!(status.stdout.contains(&down), "{status:?}");
 

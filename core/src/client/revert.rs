@@ -126,6 +126,12 @@ impl Difference {
         }
     }
 
+    /// Whether the revert attaches the key to a lease that it does not have now. The key is then
+    /// deleted when that lease ends, so a preview must say so.
+    pub fn gains_lease(&self) -> bool {
+        self.needed_lease().is_some_and(|id| self.new.as_ref().and_then(|it| it.lease) != Some(id))
+    }
+
     /// The lease that must still exist for the key to be put back.
     fn needed_lease(&self) -> Option<LeaseId> {
         self.old.as_ref()?.lease

@@ -1,4 +1,4 @@
-//! The reader's progress in the browser's local storage. Where storage is blocked, as in some
+//! The browser's local storage, as for the reader's progress. Where storage is blocked, as in some
 //! frames, nothing is kept.
 
 use super::dom;

@@ -1,7 +1,7 @@
 //! The node that the page contacts first, and from which it learns the other members.
 
-use crate::browser::address;
 use crate::browser::dom::{self, Result};
+use crate::browser::{address, storage};
 use wasm_bindgen::JsValue;
 
 /// Where the browser keeps the key of `raft-cli ui`. Its storage is private to the page's origin.
@@ -67,11 +67,12 @@ pub(super) fn is_page_secure() -> Result<bool> {
 /// Moves the key from the address into the browser's storage, so that a shared link lacks it.
 fn take_key() -> Result<String> {
     let (window, location) = (dom::window(), dom::window().location());
-    let storage = window.local_storage().ok().flatten();
     let Some(key) = location.search()?.strip_prefix("?key=").map(str::to_owned) else {
-        return Ok(storage.and_then(|it| it.get_item(KEY_ITEM).ok()?).unwrap_or_default());
+        return Ok(storage::load(KEY_ITEM).unwrap_or_default());
     };
-    if storage.is_some_and(|storage| storage.set_item(KEY_ITEM, &key).is_ok()) {
+    storage::save(KEY_ITEM, &key);
+    // Where storage is blocked, a reload needs the key in the address.
+    if storage::load(KEY_ITEM).as_ref() == Some(&key) {
         let url = location.pathname()? + &location.hash()?;
         window.history()?.replace_state_with_url(&JsValue::NULL, "", Some(&url))?;
     }

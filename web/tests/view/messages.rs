@@ -133,7 +133,7 @@ fn fields_have_the_names_of_figure_2() {
         "RequestVote from node 1 to node 2 term=1 candidateId=1 lastLogIndex=0 lastLogTerm=0",
         "RequestVote reply from node 2 to node 1 term=1 voteGranted=true",
         "AppendEntries from node 1 to node 3 term=1 leaderId=1 prevLogIndex=1 prevLogTerm=1 \
-         entries=[x=1] leaderCommit=1",
+         entries=[x=1 (term 1)] leaderCommit=1",
         "AppendEntries reply from node 3 to node 1 term=1 success=true matchIndex=2",
     ] {
         assert!(sent.iter().any(|message| message == expected), "{expected}");

@@ -68,6 +68,18 @@ fn mark_names_the_node_and_fades_and_a_selection_filters_it() {
 }
 
 #[test]
+fn main_rule_of_a_vote_is_the_vote_and_not_the_new_term() {
+    let mut run = paper();
+    play(&mut run, "crash-1 0.3 fire-2");
+    let latest = |run: &Run| rules(run, Some(node(3))).latest.map(|(_, rule)| rule);
+    let before = latest(&run);
+    while latest(&run) == before {
+        run.seek(run.steps() + 1);
+    }
+    assert_eq!(latest(&run), Some(GrantVote));
+}
+
+#[test]
 fn every_rule_occurs_only_where_it_is_listed_and_a_fork_records_the_same() {
     let mut seen = BTreeSet::new();
     for seed in 0..40 {

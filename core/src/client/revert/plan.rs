@@ -58,6 +58,8 @@ pub struct Summary {
     pub change: usize,
     /// The number of keys to delete.
     pub delete: usize,
+    /// The number of keys that [gain a lease](Difference::gains_lease).
+    pub leased: usize,
     /// The number of transactions.
     pub transactions: usize,
 }
@@ -103,7 +105,8 @@ impl Revert {
         let count = |action| self.pending().iter().filter(|it| it.action() == action).count();
         let [create, change, delete] = [Action::Create, Action::Change, Action::Delete].map(count);
         let transactions = transactions(self.pending(), self.limits).count();
-        Summary { create, change, delete, transactions }
+        let leased = self.pending().iter().filter(|it| it.gains_lease()).count();
+        Summary { create, change, delete, leased, transactions }
     }
 
     /// Allows the writes. Until then, all requests are reads.
@@ -179,8 +182,13 @@ impl fmt::Display for Skip {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { create, change, delete, transactions } = self;
+        let Self { create, change, delete, leased, transactions } = self;
         write!(f, "{create} to create, {change} to change, {delete} to delete. ")?;
+        match leased {
+            0 => {}
+            1 => f.write_str("1 key gets its old lease back, and expires with it. ")?,
+            _ => write!(f, "{leased} keys get their old leases back, and expire with them. ")?,
+        }
         match transactions {
             0 => f.write_str("There is nothing to write."),
             1 => f.write_str("This is one transaction."),

@@ -150,7 +150,10 @@ fn skipped(revert: &Revert) -> Vec<(&[u8], Skip)> {
 fn a_preview_writes_nothing_and_names_the_skipped_keys() {
     let (revert, store) = previewed();
     assert_eq!(store.items().count(), 0);
-    assert_eq!(revert.summary(), Summary { create: 8, change: 0, delete: 0, transactions: 2 });
+    assert_eq!(
+        revert.summary(),
+        Summary { create: 8, change: 0, delete: 0, leased: 2, transactions: 2 }
+    );
     assert_eq!(skipped(&revert), [(&b"k0"[..], Skip::TooLarge), (b"k7", Skip::LeaseEnded)]);
 }
 

@@ -64,6 +64,15 @@ impl Bulk {
         self.writing.is_some()
     }
 
+    /// Stops the writes, and returns whether there were any. They must not resume unasked.
+    pub(super) fn interrupt(&mut self) -> bool {
+        let was_writing = self.writing.take().is_some();
+        if was_writing {
+            self.error = Some(Error::OutcomeUnknown);
+        }
+        was_writing
+    }
+
     /// Whether a complete preview has something to write.
     pub(super) fn can_confirm(&self) -> bool {
         !self.is_confirmed
@@ -96,7 +105,10 @@ impl Bulk {
             None => {}
         }
         let response = client::poll(&mut self.writing)?;
-        let result = if let Some(Preview::Revert { revert, .. }) = &mut self.preview {
+        // Going on without that lease's keys would write something other than the preview.
+        let result = if response == Err(Error::LeaseNotFound) {
+            Err(Error::LeaseNotFound)
+        } else if let Some(Preview::Revert { revert, .. }) = &mut self.preview {
             revert
                 .on_response(response)
                 .map(|()| (revert.next_request(), revert.progress().revision))

@@ -1,5 +1,6 @@
 //! Connects the key browser to the DOM, a timer and a node.
 
+use super::bulk::Bulk;
 use super::editor::{Draft, Failure, Operation};
 use super::listing::folder_length;
 use super::location::Location;
@@ -105,6 +106,9 @@ impl KeyBrowser {
             }
             None => {
                 self.connection = None;
+                if self.model.bulk.as_mut().is_some_and(Bulk::interrupt) {
+                    notice::show("Leaving the keys has stopped the writes. Go back for details.")?;
+                }
                 self.model.on_closed();
                 self.draw_dialog()?;
             }

@@ -52,7 +52,7 @@ fn raft_fields(
             leaderId: sender,
             prevLogIndex: prev.index,
             prevLogTerm: prev.term,
-            entries: format!("[{}]", message_text::entry_list(entries)),
+            entries: format!("[{}]", message_text::entry_list(entries, true)),
             leaderCommit: commit,
         ],
         Body::AppendEntriesReply { result, .. } => match result {

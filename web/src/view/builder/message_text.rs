@@ -131,8 +131,12 @@ fn raft_content(sender: NodeId, body: &Body) -> String {
 }
 
 /// The contents of the first entries, separated by commas.
-pub(super) fn entry_list(entries: &[Entry]) -> String {
-    let mut labels: Vec<String> = entries.iter().take(ENTRIES_MAX).map(entry_label).collect();
+pub(super) fn entry_list(entries: &[Entry], with_terms: bool) -> String {
+    let label = |entry: &Entry| match entry_label(entry) {
+        label if with_terms => format!("{label} (term {})", entry.term),
+        label => label,
+    };
+    let mut labels: Vec<String> = entries.iter().take(ENTRIES_MAX).map(label).collect();
     if entries.len() > ENTRIES_MAX {
         labels.push(format!("and {} more", entries.len() - ENTRIES_MAX));
     }
@@ -141,7 +145,7 @@ pub(super) fn entry_list(entries: &[Entry]) -> String {
 
 fn append_content(prev: EntryId, commit: Index, entries: &[Entry]) -> String {
     let request = if !entries.is_empty() {
-        format!("Append {} {}.", entry_list(entries), position_after(prev))
+        format!("Append {} {}.", entry_list(entries, false), position_after(prev))
     } else if prev.index > Index(0) {
         format!("I am the leader. Your log should contain {}.", Readable(&prev))
     } else {

@@ -13,7 +13,7 @@ use raft_core::id::NodeId;
 pub struct Rules {
     /// The rules under their headings.
     pub sections: Vec<(&'static str, Vec<MarkedRule>)>,
-    /// The node that acted last, and the first rule of that step, however long ago it was.
+    /// The node that acted last, and the main rule of that step, however long ago it was.
     pub latest: Option<(NodeId, Rule)>,
 }
 
@@ -49,7 +49,10 @@ pub fn rules(run: &Run, selection: Option<Selection>) -> Rules {
     let sections = SECTIONS
         .map(|(heading, rules)| (heading, rules.iter().filter(is_used).map(mark).collect()));
     let last_step = newest_first().next().map(|applied| applied.step);
-    let latest = newest_first().take_while(|applied| Some(applied.step) == last_step).last();
+    let last = newest_first().take_while(|applied| Some(applied.step) == last_step);
+    // Of several, the earliest is taken. These only prepare for the rule that follows them.
+    let is_preliminary = |rule| matches!(rule, Rule::AdoptTerm | Rule::RecordMatch);
+    let latest = last.max_by_key(|applied| !is_preliminary(applied.rule));
     Rules { sections: sections.into(), latest: latest.map(|it| (it.node, it.rule)) }
 }
 

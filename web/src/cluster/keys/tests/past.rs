@@ -102,6 +102,36 @@ fn key_whose_lease_has_ended_is_not_restored() {
 }
 
 #[test]
+fn preview_names_a_lease_and_the_end_of_that_lease_stops_the_revert() {
+    let mut browser = Fixture::new(&["app/b"]);
+    browser.put_leased("app/a", "v", 7);
+    let at = browser.store.revision();
+    browser.put("app/a", "v");
+    browser.put("app/b", "new");
+    browser.open(&format!("/app/?at={at}"));
+    browser.click("Revert…");
+    browser.assert_shows("1 key gets its old lease back, and expires with it.");
+    browser.apply(Write::Revoke { id: LeaseId(7) });
+    browser.confirm();
+    browser.assert_shows("a lease has ended since the preview. Nothing was written.");
+    assert_eq!(browser.value("app/b"), Some("new".into()));
+}
+
+#[test]
+fn interrupted_revert_does_not_resume() {
+    let mut browser = with_changes();
+    browser.operations_max = 1;
+    browser.open("/app/?at=5");
+    browser.click("Revert…");
+    let bulk = browser.model.bulk.as_mut().unwrap();
+    bulk.confirm(&browser.model.client);
+    assert!(bulk.interrupt());
+    browser.advance(2);
+    browser.assert_shows("Preview again");
+    assert_eq!(browser.value("app/d"), Some("new".into()));
+}
+
+#[test]
 fn deleted_key_is_found_by_its_name_and_restored_even_from_before_the_compaction() {
     let mut browser = Fixture::new(&["gone/a", "other"]);
     browser.apply(Write::Compact { revision: Revision(3) });

@@ -25,13 +25,17 @@ pub(super) fn is_secret(key: &[u8], value: &[u8]) -> bool {
 pub(super) fn has_manifest(value: &[u8]) -> bool {
     let (mut has_kind, mut has_data, mut previous) = (false, false, &[][..]);
     for word in value.split(|byte| !byte.is_ascii_alphanumeric()).filter(|it| !it.is_empty()) {
-        // An escaped line break leaves its letter at the start of the next word.
-        let word = word.strip_prefix(b"n").unwrap_or(word);
-        has_kind |= previous == b"kind" && matches!(word, b"Secret" | b"SecretList");
-        has_data |= matches!(word, b"data" | b"stringData");
+        has_kind |= is_name(previous, b"kind") && matches!(word, b"Secret" | b"SecretList");
+        has_data |= is_name(word, b"data") || is_name(word, b"stringData");
         previous = word;
     }
     has_kind && has_data
+}
+
+/// Whether `word` is `name`. It may start with the letter of an escaped line break, or with the
+/// last byte of a protobuf field's length.
+fn is_name(word: &[u8], name: &[u8]) -> bool {
+    word.strip_suffix(name).is_some_and(|start| start.len() <= 1)
 }
 
 /// The public fields of a Secret in JSON, and the names of the others. Any other value is masked as

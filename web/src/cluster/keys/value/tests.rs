@@ -136,6 +136,11 @@ fn secret_is_masked_in_every_encoding_and_format() {
     let config_map =
         envelope("ConfigMap", &field(2, &[field(1, b"a"), field(2, yaml.as_bytes())].concat()));
     let mut values = vec![item("app/secrets/db", "swordfish"), item("k", config_map)];
+    // A field's length can be a letter or a digit.
+    values.extend((0..100).map(|padding| {
+        let padded = format!("{yaml}{}", " ".repeat(padding));
+        item("k", envelope("ConfigMap", &field(2, &field(2, padded.as_bytes()))))
+    }));
     // The manifest is an argument of a container.
     values.push(item("k", envelope("Pod", &field(2, &field(2, &field(4, yaml.as_bytes()))))));
     values.extend([SECRET_JSON, yaml.as_bytes(), embedded.as_bytes()].map(|it| item("k", it)));

@@ -50,8 +50,11 @@ fn preview(preview: &Preview, bulk: &Bulk, model: &Model) -> Vec<VNode> {
             let skipped = revert.skipped().iter();
             let skipped = skipped.map(|(it, reason)| row("skip", &it.key, &reason.to_string()));
             let pending = revert.pending().iter();
-            let pending = pending
-                .map(|it| row(it.action().name(), &it.key, &widgets::last_change(it, model.clock)));
+            let pending = pending.map(|it| {
+                let lease = if it.gains_lease() { "gets its old lease · " } else { "" };
+                let remark = lease.to_owned() + &widgets::last_change(it, model.clock);
+                row(it.action().name(), &it.key, &remark)
+            });
             let total = revert.skipped().len() + revert.pending().len();
             (skipped.chain(pending).take(PREVIEW_KEYS_MAX).collect(), total as u64, diff.as_ref())
         }
@@ -103,6 +106,7 @@ fn failure(error: &Error, revert: Option<&Revert>) -> String {
         Error::ConditionFailed { .. } => {
             "Conflict: a key has changed since the preview.".to_owned()
         }
+        Error::LeaseNotFound => "Conflict: a lease has ended since the preview.".to_owned(),
         Error::OutcomeUnknown => {
             "Outcome unknown: the last write may or may not take effect.".to_owned()
         }
