@@ -375,11 +375,10 @@ impl Link {
             && self.node.get() != Some(to)
         {
             // Behind a tunnel, a member's address can lead to another member.
-            return if self.is_at_seed() {
-                self.send(&Frame::Relay { to })
-            } else {
-                self.fail(None)
-            };
+            if !self.is_at_seed() {
+                return self.fail(None);
+            }
+            return self.send(&Frame::Relay { to });
         }
         self.is_open.set(true);
         (self.on_event)(Event::Opened { commit_index: self.commit_index.get() });

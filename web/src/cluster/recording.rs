@@ -64,7 +64,7 @@ fn parse_bundle(text: &str) -> Result<Recording, String> {
         match report.status {
             Some(status) => recording.observer.add(status),
             None => {
-                recording.observer.disconnect(report.node, report.error.map(Failure::Unreachable))
+                recording.observer.disconnect(report.node, report.error.map(Failure::Unreachable));
             }
         }
         recording.observer.set_diagnostics(report.node, report.diagnostics.map(|it| (it, clock)));
