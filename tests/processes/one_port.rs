@@ -91,8 +91,8 @@ fn relay_has_the_permissions_of_its_caller_and_carries_no_data() {
         ok(&cluster, &format!("--cluster {} user delete ann", cluster.address(2)));
         assert!(monitor.diagnostics().await.is_err());
 
-        let stranger = Monitor::open(address, Some(NodeId(9)), &root, WAIT_TIMEOUT).await;
-        assert!(matches!(stranger, Err(ClientError::Unreachable { .. })));
+        let unknown = Monitor::open(address, Some(NodeId(9)), &root, WAIT_TIMEOUT).await;
+        assert!(matches!(unknown, Err(ClientError::Unreachable { .. })));
         for frame in [
             Frame::Request { id: 1, request: Request::from(Read::Leases) },
             Frame::LogIn(Credentials::Token(Secret::default())),

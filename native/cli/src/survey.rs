@@ -123,7 +123,7 @@ impl Survey {
         failure.map_or(Ok(()), |failure| Err(failure.clone().into()))
     }
 
-    /// Judges the cluster's health. One look cannot tell an election or a commit that is under way
+    /// Judges the cluster's health. One look cannot tell an election or a commit that is in flight
     /// from one that is stuck, so it may watch the nodes for up to `timeout`.
     pub(super) async fn judge(&mut self, timeout: Duration) -> Health {
         let contacts = self.nodes.iter_mut().filter_map(|node| node.result.as_mut().ok());
