@@ -24,7 +24,7 @@ pub struct Cluster {
     /// The `NAME:PASSWORD` with which `raft-cli` logs in.
     user: Option<String>,
     _ports: Vec<Port>,
-    /// After [`Cluster::hide_addresses`], each node's port for peers and the one that it advertises.
+    /// Each node's port for peers, and the one that it advertises; see [`Self::hide_addresses`].
     hidden_ports: Vec<[Port; 2]>,
     nodes: Vec<Option<Node>>,
 }
