@@ -1,7 +1,7 @@
 //! What the key browser shows, and the link to it.
 //!
 //! A location only selects what is read. It cannot open a dialog or reveal a secret, so a link from
-//! a stranger is harmless.
+//! anyone is harmless.
 
 use super::leases::LeaseFilter;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};

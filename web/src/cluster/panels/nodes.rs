@@ -39,9 +39,12 @@ fn row(state: &ClusterState, member: &Member, lost: Option<Duration>, is_selecte
     };
     let badge = format!("badge {role_name} {}", term_class(term.unwrap_or_default()));
     let silence = member.last_contact.or(lost).filter(|_| is_known);
-    let role_cell = VNode::new("td")
-        .child(VNode::of("span", "role-name").text(role_name))
-        .children(remark(member).map(|text| VNode::new("span").text(format!(" · {text}"))));
+    let role_cell =
+        VNode::new("td").child(VNode::of("span", "role-name").text(role_name)).children(
+            remark(member)
+                .filter(|_| is_known)
+                .map(|text| VNode::new("span").text(format!(" · {text}"))),
+        );
     VNode::of(
         "tr",
         if is_known && member.fault.is_some_and(Fault::is_loss) { "faulty" } else { "" },
@@ -53,7 +56,7 @@ fn row(state: &ClusterState, member: &Member, lost: Option<Duration>, is_selecte
     .child(VNode::new("td").child(VNode::of("span", badge).text(member.id.to_string())))
     .child(VNode::new("td").child(link.text(format::truncate(member.address))))
     .child(role_cell)
-    .child(cell(term.map(|term| term.to_string())))
+    .child(cell(term.filter(|_| is_known).map(|term| term.to_string())))
     .child(cell(member.lag.filter(|_| is_known).map(format::integer)))
     .child(cell(silence.map(|silence| format::duration(silence) + " ago")))
 }
