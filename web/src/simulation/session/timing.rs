@@ -38,7 +38,7 @@ impl Timing {
         limits.iter().all(|(range, value)| range.contains(value))
     }
 
-    /// Parses the output of [`Timing::to_link`].
+    /// Parses a timing as a link has it.
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.splitn(4, '-').map(str::parse);
         let mut next = || parts.next()?.ok();
