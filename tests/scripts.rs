@@ -62,6 +62,7 @@
 //!   backup 1, restore 1          copies the disk; puts the copy back into the stopped node
 //!   finish 1                     runs the node's oldest job, which waits for this command
 //!   quota 1 9000 disk=5000       announces the node's quota; `disk=` is what its disk allows
+//!   supports 1 2                 announces the highest cluster version that node 1 supports
 //!   join 4                       starts a new node that waits to be added
 //!
 //! Client requests (the first argument is the node that receives the request)
@@ -83,6 +84,7 @@
 //!   promote 1 4, remove 1 3, replace 1 3 4
 //!                                the other membership changes; all accept a final `dry_run`
 //!   transfer 1 2                 transfers leadership; the target is optional
+//!   finalize 1 2                 raises the cluster version to 2
 //!   set 1 x 5 call=true          the node retries the request, as for etcd's clients
 //!   done 1 3                     cancels the script's third request
 //!   memory 1 [bytes=N]           limits each reservation, and wakes those that wait
@@ -102,6 +104,7 @@
 //!   log, store, members          the entries; the keys; the configuration
 //!   history                      the store's revisions and size, and the snapshot's index
 //!   space                        the store's memory, with garbage, and its quota
+//!   version                      the cluster version
 //!   incarnations                 the admitted incarnations as id:incarnation. A node's first
 //!                                incarnation equals its id, and each data loss adds 100
 //!   ready                        whether the node is ready, or why not

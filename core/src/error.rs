@@ -419,6 +419,15 @@ pub enum ConfChangeError {
         /// The cluster's version.
         required: u32,
     },
+    /// An upgrade cannot be finalized, because a member does not support the new version.
+    NotUpgraded {
+        /// The member.
+        node: NodeId,
+        /// The highest cluster version that it supports.
+        supported: u32,
+        /// The new version.
+        required: u32,
+    },
 }
 
 impl fmt::Display for ConfChangeError {
@@ -472,6 +481,11 @@ impl fmt::Display for ConfChangeError {
                 f,
                 "node {node} supports cluster version {supported}, but the cluster is at version \
                  {required}; upgrade raft-kv on that node"
+            ),
+            Self::NotUpgraded { node, supported, required } => write!(
+                f,
+                "node {node} supports cluster version {supported}, not {required}; upgrade raft-kv \
+                 on that node first"
             ),
             Self::TransferTimedOut(node) => write!(
                 f,

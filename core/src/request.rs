@@ -72,6 +72,12 @@ pub enum Request {
         #[serde(default)]
         to: Option<NodeId>,
     },
+    /// Finalizes an upgrade by raising the cluster version, after which older builds cannot run.
+    /// Must be sent to the leader, which refuses unless every member is up and supports it.
+    Finalize {
+        /// The new version. One that the cluster has reached already changes nothing.
+        version: u32,
+    },
 }
 
 /// The consistency level of a read.
@@ -318,6 +324,11 @@ pub struct FollowerStatus {
 }
 
 impl Request {
+    /// Whether the client itself must send this request to the leader, because no node forwards it.
+    pub fn is_for_leader(&self) -> bool {
+        matches!(self, Self::Change { .. } | Self::Transfer { .. } | Self::Finalize { .. })
+    }
+
     /// What the memory of this request counts as.
     pub fn purpose(&self) -> Purpose {
         match self {
@@ -363,7 +374,9 @@ impl Request {
                 let reason = "the address contains invalid characters; write it as host:port";
                 is_printable.then_some(()).ok_or(Error::Invalid { reason: reason.to_owned() })
             }
-            Self::Change { .. } | Self::Transfer { .. } | Self::Status => Ok(()),
+            Self::Change { .. } | Self::Transfer { .. } | Self::Finalize { .. } | Self::Status => {
+                Ok(())
+            }
         }
     }
 }

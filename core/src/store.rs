@@ -243,7 +243,10 @@ impl Store {
             }
             Write::RenewAll => self.leases.renew_all(),
             Write::Compact { revision } => self.mvcc.compact(*revision)?,
-            Write::Configure(settings) => self.settings = *settings,
+            Write::Configure(settings) => {
+                let cluster_version = settings.cluster_version.max(self.settings.cluster_version);
+                self.settings = Settings { cluster_version, ..*settings };
+            }
             Write::Auth(change) => self.auth.apply(change).map_err(Failure::Auth)?,
             Write::SetQuota { bytes } => self.quota = Some(*bytes),
             Write::Raise(alarm) => self.raise(*alarm)?,

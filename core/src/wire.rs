@@ -152,6 +152,11 @@ pub enum Frame {
     /// connection is the member's, with the same user, and only for the frames that
     /// [can be relayed](Frame::can_be_relayed).
     Relayed(Result<Welcome, String>),
+    /// Permits an empty initial member to bootstrap a cluster once, as `raft-kv init` does. Any
+    /// other node ignores it. It needs the client certificate of `root`.
+    PermitBootstrap,
+    /// The response to [`Frame::PermitBootstrap`]. The node may restart before it can send this.
+    BootstrapPermitted,
 }
 
 /// What a client logs in with.
@@ -282,16 +287,15 @@ impl Frame {
     /// Whether a client may send this frame through a relay: those that only one particular node
     /// can answer.
     pub fn can_be_relayed(&self) -> bool {
-        use Request::{Change, Status, Transfer};
-        matches!(
-            self,
-            Self::Request { request: Status | Change { .. } | Transfer { .. }, .. }
-                | Self::Observe
-                | Self::GetHistory { .. }
-                | Self::GetDiagnostics
-                | Self::GetClients
-                | Self::GetMetrics
-        )
+        match self {
+            Self::Request { request, .. } => request.is_for_leader() || *request == Request::Status,
+            Self::Observe
+            | Self::GetHistory { .. }
+            | Self::GetDiagnostics
+            | Self::GetClients
+            | Self::GetMetrics => true,
+            _ => false,
+        }
     }
 
     /// Encodes the frame as a binary message.

@@ -92,6 +92,7 @@ impl fmt::Display for DisplayRequest<'_> {
             Request::Status => write!(f, "status"),
             Request::Change { .. } => write!(f, "membership change"),
             Request::Transfer { .. } => write!(f, "leadership transfer"),
+            Request::Finalize { .. } => write!(f, "finalize an upgrade"),
         }
     }
 }

@@ -102,6 +102,8 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.push(("metrics".to_owned(), Frame::Metrics("raft_kv_ready 1\n".to_owned())));
     frames.push(("relay".to_owned(), Frame::Relay { to: NodeId(2) }));
     frames.push(("relayed".to_owned(), Frame::Relayed(Err("timed out".to_owned()))));
+    frames.push(("permit bootstrap".to_owned(), Frame::PermitBootstrap));
+    frames.push(("bootstrap permitted".to_owned(), Frame::BootstrapPermitted));
     frames.extend(auth_frames());
     frames
 }
@@ -251,6 +253,7 @@ fn conf_change_errors() -> Vec<ConfChangeError> {
         ConfChangeError::TransferInProgress,
         ConfChangeError::TransferTimedOut(node),
         ConfChangeError::TooOld { node, supported: 1, required: 2 },
+        ConfChangeError::NotUpgraded { node, supported: 1, required: 2 },
     ]
 }
 
@@ -474,6 +477,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("remove, dry run", Request::Change { change: Change::Remove(node), dry_run: true }),
         ("transfer", Request::Transfer { to: None }),
         ("transfer to a node", Request::Transfer { to: Some(node) }),
+        ("finalize", Request::Finalize { version: 3 }),
         ("txn", write(Write::Txn(txn()), None)),
         ("put", write(Write::Txn(Op::Put(Put::new("name".into(), "Alice".into())).into()), None)),
         ("compact", write(Write::Compact { revision: Revision(500) }, None)),

@@ -263,6 +263,7 @@ async fn try_websocket(address: &str, intruder: &Intruder) {
         write(Write::Auth(AuthChange::GrantRole { user: "ann".into(), role: "root".into() })),
         Request::Change { change: Change::Remove(NodeId(1)), dry_run: true },
         Request::Transfer { to: None },
+        Request::Finalize { version: 1 },
     ] {
         let response = exchange(&mut socket, Frame::Request { id: 1, request }).await;
         assert_eq!(response, Frame::Response { id: 1, response: Err(error.clone()) });

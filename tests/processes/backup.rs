@@ -121,7 +121,7 @@ fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 fn backup_of_the_previous_format_is_restored() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup");
-    fs::write(&file, include_bytes!("raft-kv-0.2.backup")).unwrap();
+    fs::write(&file, include_bytes!("../fixtures/raft-kv-0.2.backup")).unwrap();
     let cluster = restored(1, &file);
     let root = |arguments: &[&str]| {
         parse(&cli(&cluster, &[&["--user", "root:secret"], arguments].concat()))

@@ -1,6 +1,7 @@
-//! Nodes under a service manager or an orchestrator: settings, notifications, `raft-kv init`.
+//! Nodes under a service manager or an orchestrator: settings, notifications, `init`, and a
+//! declared list of members.
 
-use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, wait_until};
+use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, node_command, wait_until};
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -108,5 +109,67 @@ fn init_bootstraps_once_and_does_not_outlast_the_data() {
         cluster.start_node(id);
         wait_for_the_advice_to_init(&cluster, id);
         cluster.lines(id).wait_for("the wait", |line| line == "[LEARNER] Waiting to be added...");
+    }
+}
+
+/// Starts node `id` with the same list as all others, as the pods of a StatefulSet have it.
+fn start_replica(cluster: &mut Cluster, id: u64) {
+    let mut command = node_command(id, &cluster.list(), &cluster.data_dir(id));
+    command.args(["--no-bootstrap", "--listen", cluster.address(id)]);
+    command.arg("--certs-dir").arg(cluster.certs_dir());
+    cluster.start_as(id, command);
+}
+
+#[test]
+fn remote_init_needs_root_and_all_nodes_and_creates_no_second_cluster() {
+    let mut cluster = Cluster::prepare();
+    cluster.use_tls();
+    for id in 1..=2 {
+        start_replica(&mut cluster, id);
+        wait_for_the_advice_to_init(&cluster, id);
+    }
+    assert_eq!(cluster.cli(["--timeout", "0.5", "init"]).code, 5);
+    start_replica(&mut cluster, 3);
+    let [certs, ann] = [cluster.certs_dir(), cluster.dir().join("ann")];
+    let [certs, ann] = [certs.to_str().unwrap(), ann.to_str().unwrap()];
+    cluster.cli(["certs", "client", certs, "ann", "--out", ann]);
+    assert_eq!(cluster.cli(["--certs-dir", ann, "--timeout", "50", "init"]).code, 7);
+    assert!((1..=3).all(|id| !cluster.data_dir(id).join("bootstrap").exists()));
+
+    let init = |cluster: &Cluster| cluster.cli(["--timeout", "50", "init"]).stdout;
+    assert_eq!(init(&cluster), "OK (created the cluster)\n");
+    cluster.wait_until_ready();
+
+    (1..=3).for_each(|id| cluster.kill(id));
+    for id in 1..=2 {
+        fs::remove_dir_all(cluster.data_dir(id)).unwrap();
+        start_replica(&mut cluster, id);
+        wait_for_the_advice_to_init(&cluster, id);
+    }
+    assert_eq!(cluster.cli(["--timeout", "0.5", "init"]).code, 5);
+    start_replica(&mut cluster, 3);
+    assert!(init(&cluster).contains("exists already"));
+    assert!((1..=3).all(|id| !cluster.data_dir(id).join("bootstrap").exists()));
+}
+
+#[test]
+fn member_set_grows_and_shrinks_a_cluster_whose_nodes_share_their_settings() {
+    let mut cluster = Cluster::with_size(3, 2);
+    cluster.use_tls();
+    (1..=5).rev().for_each(|id| start_replica(&mut cluster, id));
+    let all = cluster.addresses().join(",");
+    assert_eq!(cluster.cli(["--cluster", &all, "--timeout", "50", "init"]).code, 0);
+    assert_eq!(cluster.cli(["--timeout", "50", "set", "key", "value"]).code, 0);
+    let dry_run = cluster.cli(["--timeout", "50", "member", "set", &all, "--dry-run"]);
+    assert_eq!(dry_run.stdout.matches("Dry run (add the node").count(), 2, "{dry_run:?}");
+    // The nodes that return have kept their data.
+    for count in [5, 3, 4] {
+        let list = cluster.addresses()[..count].join(",");
+        let set = cluster.cli(["--timeout", "50", "member", "set", &list]);
+        assert_eq!(set.code, 0, "{set:?}");
+        let members = cluster.cli(["member", "list"]).stdout;
+        assert!(members.contains(&format!("{count} voters: quorum")), "{members}");
+        // The next step then has to remove the leader.
+        cluster.cli(["--timeout", "50", "transfer", &count.to_string()]);
     }
 }

@@ -32,6 +32,7 @@ mod one_port;
 mod operator;
 mod raised_limits;
 mod readme;
+mod releases;
 mod retries;
 mod runbook;
 mod startup;

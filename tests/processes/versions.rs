@@ -35,6 +35,24 @@ fn cluster_version(cluster: &Cluster, id: u64) -> u64 {
     status(cluster, id)["store"]["cluster_version"].as_u64().unwrap()
 }
 
+fn upgrade_state(cluster: &Cluster) -> Value {
+    let output = cluster.cli(["--json", "upgrade", "status"]);
+    serde_json::from_str::<Value>(&output.stdout).unwrap()["state"].take()
+}
+
+/// Replaces the binary of node `id`, and waits until the cluster is whole again.
+fn restart(cluster: &mut Cluster, id: u64, start: fn(&mut Cluster, u64)) {
+    cluster.terminate(id);
+    start(cluster, id);
+    cluster.wait_until_ready();
+    cluster.leader();
+}
+
+fn finalize(cluster: &Cluster) {
+    let output = cluster.cli(["--timeout", "50", "upgrade", "finalize"]);
+    assert_eq!(output.stdout, "OK (raised the cluster version from 1 to 2)\n", "{output:?}");
+}
+
 fn assert_too_old(output: &CommandOutput) {
     let expected = "supports cluster version 1, but the cluster is at version 2; upgrade";
     assert!(output.stderr.contains(expected), "{}", output.stderr);
@@ -50,10 +68,11 @@ fn assert_downgrade_is_refused(cluster: &Cluster, id: u64) {
 }
 
 #[test]
-fn cluster_is_upgraded_node_by_node_under_load_and_then_keeps_old_builds_out() {
+fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
     let mut cluster = Cluster::with_size(3, 1);
     (1..=3).for_each(|id| start_old(&mut cluster, id));
     cluster.leader();
+    wait_until("the version is chosen", || cluster_version(&cluster, 1) == 1);
     let load = Load::start(&cluster.running_addresses());
     for id in 1..=3 {
         // Each mix of versions runs under an old leader and under a new one, if it has both.
@@ -64,15 +83,21 @@ fn cluster_is_upgraded_node_by_node_under_load_and_then_keeps_old_builds_out() {
             });
             load.wait_for_requests(100);
         }
-        for node in 1..=3 {
-            assert_eq!(cluster_version(&cluster, node), 1, "before node {id} is upgraded");
-        }
-        cluster.terminate(id);
-        start_new(&mut cluster, id);
-        wait_until("the node is ready", || {
-            status(&cluster, id)["not_ready"] == Value::Array(vec![])
-        });
+        restart(&mut cluster, id, start_new);
     }
+    assert_eq!(upgrade_state(&cluster), "finalizable");
+    assert!(cluster.cli(["doctor"]).stdout.contains("run raft-cli upgrade finalize"));
+    load.wait_for_requests(100);
+
+    restart(&mut cluster, 2, start_old);
+    assert_eq!(upgrade_state(&cluster), "in_progress");
+    let refused = cluster.cli(["--timeout", "50", "upgrade", "finalize"]);
+    assert!(refused.stderr.contains("node 2 supports cluster version 1, not 2"), "{refused:?}");
+    assert_eq!(cluster_version(&cluster, 1), 1);
+
+    restart(&mut cluster, 2, start_new);
+    finalize(&cluster);
+    assert_eq!(upgrade_state(&cluster), "finalized");
     for id in 1..=3 {
         wait_until("the version rises", || cluster_version(&cluster, id) == 2);
         wait_until("state checks run", || {
@@ -98,9 +123,10 @@ fn old_node_that_connected_before_the_upgrade_is_not_added() {
     start_old(&mut cluster, 2);
     cluster.leader();
     start_old(&mut cluster, 3);
+    wait_until("the version is chosen", || cluster_version(&cluster, 1) == 1);
     cluster.terminate(2);
     start_new(&mut cluster, 2);
-    wait_until("the version rises", || cluster_version(&cluster, 1) == 2);
+    wait_until("node 2 is back", || cluster.cli(["upgrade", "finalize"]).code == 0);
     // Only node 1 has been running since node 3 reported its version.
     cluster.cli(["transfer", "1"]);
     assert_too_old(&cluster.cli(["member", "add", cluster.address(3)]));
@@ -110,7 +136,7 @@ fn old_node_that_connected_before_the_upgrade_is_not_added() {
 fn downgrade_is_refused_without_a_peer_to_ask() {
     let mut cluster = Cluster::start_with_size(1, 0);
     call_json(cluster.address(1), "PUT /v1/kv/key", "");
-    wait_until("the version rises", || cluster_version(&cluster, 1) == 2);
+    wait_until("the version is chosen", || cluster_version(&cluster, 1) == 2);
     cluster.terminate(1);
     assert_downgrade_is_refused(&cluster, 1);
     cluster.start_node(1);

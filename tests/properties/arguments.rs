@@ -94,12 +94,10 @@ fn node(line: &[OsString]) {
     match args::parse(line.to_vec()) {
         Ok(args::Parsed::Run(options, _)) => {
             assert!(options.id.0 > 0, "{line:?}");
-            if let BootstrapMode::InitialMember(addresses) = options.mode {
-                assert_eq!(
-                    addresses.get(options.id.0 as usize - 1),
-                    Some(&options.address),
-                    "{line:?}"
-                );
+            if let BootstrapMode::Cluster(addresses) = options.mode {
+                let position = addresses.iter().position(|it| *it == options.address);
+                let index = Some(options.id.0 as usize - 1).filter(|it| *it < addresses.len());
+                assert_eq!(position, index, "{line:?}");
             }
         }
         Ok(args::Parsed::Task(_)) => {}

@@ -158,6 +158,7 @@ impl<'a> Args<'a> {
                 let condition = self.condition()?;
                 self.write(Write::delete(key, condition))
             }
+            "finalize" => Ok(Request::Finalize { version: parse(self.word("a version")?)? }),
             "transfer" => {
                 let to = self.words.pop_front().map(parse).transpose()?;
                 Ok(Request::Transfer { to: to.map(NodeId) })

@@ -173,6 +173,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Tells every running node the highest cluster version that node `id` supports.
+    pub(crate) fn set_supported_version(&mut self, id: NodeId, version: u32) {
+        for replica in self.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
+            replica.set_supported_version(id, version);
+        }
+    }
+
     /// Passes an input to a node. [`Cluster::settle`] collects the effects.
     pub(crate) fn step(&mut self, id: NodeId, input: Input) -> Result<(), String> {
         let now = self.now;

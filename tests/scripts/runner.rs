@@ -61,7 +61,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "time" | "timeout" | "heartbeat" | "wake" => clock(cluster, name, &mut args)?,
             "set" | "delete" | "get" | "list" | "add" | "promote" | "remove" | "replace"
             | "update" | "transfer" | "range" | "txn" | "compact" | "grant" | "renew"
-            | "revoke" | "lease" => {
+            | "revoke" | "lease" | "finalize" => {
                 let id = args.node()?;
                 let is_call = args.named("call")?.unwrap_or(false);
                 let (tenant, connection) = (args.named("tenant")?, args.named("connection")?);
@@ -96,9 +96,12 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                     cluster.replica(id)?.set_disk_quota(bytes);
                 }
             }
+            "supports" => {
+                cluster.set_supported_version(args.node()?, parse(args.word("a version")?)?)
+            }
             "lead" => lead(cluster, args.node()?, duration(args.word("a duration")?)?)?,
             "status" | "logs" | "log" | "store" | "members" | "incarnations" | "deadline"
-            | "ready" | "history" | "availability" | "space" => {
+            | "ready" | "history" | "availability" | "space" | "version" => {
                 inspect(cluster, name, &args.nodes()?);
             }
             other => return Err(format!("unknown command: {other}")),
@@ -308,6 +311,7 @@ fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
         },
         "availability" => vec![format!("{:?}", replica.availability())],
         "history" => vec![show::history(replica)],
+        "version" => vec![format!("is at cluster version {}", replica.cluster_version())],
         "space" => vec![show::space(replica)],
         "logs" => vec![show::terms(replica)],
         "log" => show::entries(replica.raft().log()),

@@ -162,6 +162,7 @@ pub(crate) fn request(request: &Request) -> String {
         Request::Transfer { to } => {
             format!("transfer{}", to.map(|to| format!(" to n{to}")).unwrap_or_default())
         }
+        Request::Finalize { version } => format!("finalize version {version}"),
         Request::Write { session: None, write, .. } => change(write),
         Request::Write { session: Some(session), write, .. } => match session.client.0 {
             ..1_000 => format!("{} [{}#{}]", change(write), session.client.0, session.sequence),

@@ -205,7 +205,8 @@ impl Call {
     }
 
     fn has_effects(&self) -> bool {
-        matches!(self.request, Request::Write { .. }) || self.is_at_most_once()
+        matches!(self.request, Request::Write { .. } | Request::Finalize { .. })
+            || self.is_at_most_once()
     }
 
     /// The request, without a lent session.

@@ -168,13 +168,14 @@ fn timeouts(state: &ClusterState) -> Finding {
     Finding::ok(format!("heartbeats every {heartbeat} ms fit the election timeout of {timeout} ms"))
 }
 
-/// Whether an upgrade was left unfinished.
+/// Whether an upgrade was left unfinished, or has yet to be finalized.
 fn versions(state: &ClusterState) -> Finding {
     let mut builds = BTreeMap::<_, Vec<NodeId>>::new();
     for (node, Diagnostics { settings, .. }) in state.diagnostics() {
         builds.entry((&settings.version, settings.cluster_version_max)).or_default().push(node);
     }
     let is_mixed = builds.len() > 1;
+    let supported = builds.keys().map(|(_, supported)| *supported).min().unwrap_or(0);
     let builds = builds.into_iter().map(|((version, supported), nodes)| match list_nodes(nodes) {
         Some(nodes) if is_mixed => format!("{version} (cluster version {supported}) on {nodes}"),
         _ => format!("{version} on every node"),
@@ -184,7 +185,13 @@ fn versions(state: &ClusterState) -> Finding {
         let advice = "finish the upgrade, one node at a time";
         return Level::Warn.because("An upgrade is unfinished", found, advice);
     }
-    Finding::ok(format!("{found}, at cluster version {}", state.reference.store.cluster_version))
+    let current = state.reference.store.cluster_version;
+    let found = format!("{found}, at cluster version {current}");
+    if (1..supported).contains(&current) {
+        let advice = "once you no longer need to roll back, run raft-cli upgrade finalize";
+        return Level::Advice.because("An upgrade is not finalized", found, advice);
+    }
+    Finding::ok(found)
 }
 
 /// The store's size against its quota, and any alarm that stops writes before that is reached.

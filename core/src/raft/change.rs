@@ -169,7 +169,7 @@ impl Raft {
     }
 
     /// Whether `node` is this leader, or has responded to it within the maximum election timeout.
-    pub(super) fn is_up(&self, node: NodeId) -> bool {
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let heard_at = leader.followers.get(&node).and_then(|progress| progress.heard_at);
         let is_recent = |at: Instant| self.now - at <= self.config.timing.election_timeout_max;

@@ -10,7 +10,8 @@ use crate::store::auth::Caller;
 use crate::store::command::Command;
 
 impl Replica {
-    /// Checks that `caller` may ask for the status, or change the membership or the leader.
+    /// Checks that `caller` may ask for the status, or change the membership, the leader or the
+    /// cluster version.
     pub(super) fn authorize(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
         let auth = self.store.auth();
         match request {
@@ -19,12 +20,8 @@ impl Replica {
             // The local state decides, so that the status needs no quorum.
             Request::Status => Ok(auth.require_login(caller)?),
             // Any other node only names the leader.
-            Request::Change { .. } | Request::Transfer { .. }
-                if *caller == Caller::Node || self.raft.leader() != Some(self.config.id) =>
-            {
-                Ok(())
-            }
-            Request::Change { .. } | Request::Transfer { .. } => {
+            _ if *caller == Caller::Node || self.raft.leader() != Some(self.config.id) => Ok(()),
+            Request::Change { .. } | Request::Transfer { .. } | Request::Finalize { .. } => {
                 if self.has_inherited_auth_change() {
                     return Err(Error::Refused { reason: ConfChangeError::TermNotCommitted });
                 }

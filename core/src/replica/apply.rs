@@ -33,7 +33,7 @@ impl Replica {
             let (id, time) = (EntryId { term: entry.term, index }, entry.time);
             let Payload::Command(bytes) = &entry.payload else {
                 self.advance_applied(id);
-                if let Some((origin, preview)) = self.pending.take_change(id) {
+                if let Some((origin, Some(preview))) = self.pending.take_change(id) {
                     self.respond(origin, Ok(Reply::changed(preview, Some(index))));
                 }
                 continue;

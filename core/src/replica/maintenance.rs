@@ -4,6 +4,7 @@
 use crate::fair::Accounts;
 use crate::id::{EntryId, Term};
 use crate::replica::{PeerBody, Replica};
+use crate::request::Reply;
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Settings, Write};
 use crate::time::Instant;
@@ -76,6 +77,11 @@ impl Replica {
     pub(super) fn note_applied(&mut self, id: EntryId, command: &Command) {
         match command.write {
             Write::Tick | Write::RenewAll => self.ticks.on_applied(id, self.raft.term()),
+            Write::Configure(_) => {
+                if let Some((origin, _)) = self.pending.take_change(id) {
+                    self.respond(origin, Ok(Reply::Done { revision: self.store.revision() }));
+                }
+            }
             Write::RecordBackup(record) => self.state_checks.on_backup(record),
             // A client that compacts wants the memory back, whatever that means for watches.
             Write::Compact { revision }

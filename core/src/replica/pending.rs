@@ -125,8 +125,9 @@ pub(super) struct PendingTransfer {
 pub(super) struct Pending {
     /// Writes proposed in the current term, each with its `count_replicas` flag.
     writes: Queue<EntryId, (Origin, bool, Slot)>,
-    /// Membership changes proposed in the current term.
-    changes: Queue<EntryId, (Origin, ChangePreview)>,
+    /// Changes proposed in the current term: of the membership, with their preview, or of the
+    /// cluster version.
+    changes: Queue<EntryId, (Origin, Option<ChangePreview>)>,
     transfers: Vec<PendingTransfer>,
     /// Linearizable reads in arrival order, which is also deadline order.
     reads: Queue<ReadToken, PendingRead>,
@@ -199,11 +200,16 @@ impl Pending {
         Some((origin, count_replicas))
     }
 
-    pub(super) fn add_change(&mut self, id: EntryId, origin: Origin, preview: ChangePreview) {
+    pub(super) fn add_change(
+        &mut self,
+        id: EntryId,
+        origin: Origin,
+        preview: Option<ChangePreview>,
+    ) {
         self.changes.push(id, (origin, preview));
     }
 
-    pub(super) fn take_change(&mut self, id: EntryId) -> Option<(Origin, ChangePreview)> {
+    pub(super) fn take_change(&mut self, id: EntryId) -> Option<(Origin, Option<ChangePreview>)> {
         self.changes.take(id)
     }
 

@@ -35,7 +35,10 @@ impl Replica {
             _ if self.is_diverged() && matches!(origin, Origin::Client(..)) => {
                 self.respond(origin, Err(Error::Diverged));
             }
-            Request::Read { .. } | Request::Write { .. } | Request::Change { .. }
+            Request::Read { .. }
+            | Request::Write { .. }
+            | Request::Change { .. }
+            | Request::Finalize { .. }
                 if self.raft.is_loading() =>
             {
                 self.respond(origin, Err(Error::Incomplete));
@@ -67,7 +70,8 @@ impl Replica {
             Request::Read { .. }
             | Request::Write { .. }
             | Request::Change { .. }
-            | Request::Transfer { .. } => {
+            | Request::Transfer { .. }
+            | Request::Finalize { .. } => {
                 let is_unknown_writer =
                     matches!((&request, origin), (Request::Write { .. }, Origin::Client(..)))
                         && self.store.auth().require_login(&caller).is_err();
@@ -103,8 +107,8 @@ impl Replica {
                         let command = Command::of(caller, session, write);
                         self.submit_write(origin, command, count_replicas);
                     }
-                    // A write is forwarded at most one hop. Membership changes and transfers are
-                    // never forwarded, because they are not idempotent.
+                    // A write is forwarded at most one hop. Other requests are never forwarded,
+                    // because most of them are not idempotent.
                     (_, hint, _) => self.respond(origin, Err(Error::NotLeader { hint })),
                 }
             }
@@ -133,7 +137,7 @@ impl Replica {
         self.raft.read(self.now, token).expect("the leader is known");
     }
 
-    /// Proposes a write or a membership change, or starts a leadership transfer.
+    /// Proposes a write, a membership change or a cluster version, or starts a leadership transfer.
     fn handle_as_leader(&mut self, origin: Origin, caller: Caller, request: Request) {
         #[cfg(injected_bugs)]
         if self.raft.has_committed_by_counting()
@@ -150,7 +154,7 @@ impl Replica {
                 self.submit_write(origin, Command::of(caller, session, write), count_replicas);
             }
             Request::Change { change, .. } => match self.raft.change(self.now, &change) {
-                Ok((id, preview)) => self.pending.add_change(id, origin, preview),
+                Ok((id, preview)) => self.pending.add_change(id, origin, Some(preview)),
                 Err(error) => self.respond(origin, Err(error)),
             },
             Request::Transfer { to } => match self.raft.transfer(self.now, to) {
@@ -160,6 +164,7 @@ impl Replica {
                 }
                 Err(error) => self.respond(origin, Err(error)),
             },
+            Request::Finalize { version } => self.finalize(origin, version),
             Request::Read { .. } | Request::Status => unreachable!("handled by on_request"),
         }
     }

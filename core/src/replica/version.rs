@@ -1,16 +1,19 @@
-//! The cluster version, which makes rolling upgrades safe.
+//! The cluster version, which makes rolling upgrades safe and reversible.
 //!
 //! Each [`Write`] belongs to a version of the command set. The log holds the version that every
 //! member can apply, and no node accepts a newer command. Members report the highest version they
-//! support when they connect, and the leader raises the cluster version once all of them support a
-//! higher one. It never goes down.
+//! support when they connect. The first leader of a new cluster chooses the highest that they have
+//! in common. After that, only [`Request::Finalize`] raises it, so until then every node can go
+//! back to its old build. It never goes down.
 
 use crate::error::{ConfChangeError, Error};
-use crate::id::NodeId;
+use crate::id::{EntryId, NodeId};
 use crate::raft::membership::Change;
 use crate::replica::Replica;
-use crate::request::Request;
-use crate::store::command::CLUSTER_VERSION_MAX;
+use crate::replica::pending::Origin;
+use crate::request::{Reply, Request};
+use crate::store::auth::Caller;
+use crate::store::command::{CLUSTER_VERSION_MAX, Command, Settings, Write};
 use std::collections::BTreeMap;
 
 /// Beyond this many reports, those of nodes that are not members are forgotten.
@@ -21,13 +24,13 @@ const REPORTS_MAX: usize = 64;
 pub(super) struct Versions {
     own: u32,
     reported: BTreeMap<NodeId, u32>,
-    /// The highest version that this node has proposed. It may yet be committed.
-    proposed: u32,
+    /// This node's last proposal to finalize an upgrade, with its version.
+    proposed: (EntryId, u32),
 }
 
 impl Default for Versions {
     fn default() -> Self {
-        Self { own: CLUSTER_VERSION_MAX, reported: BTreeMap::new(), proposed: 0 }
+        Self { own: CLUSTER_VERSION_MAX, reported: BTreeMap::new(), proposed: Default::default() }
     }
 }
 
@@ -48,7 +51,7 @@ impl Replica {
         self.versions.reported.insert(node, version);
     }
 
-    /// The cluster version as of the last applied entry.
+    /// The cluster version as of the last applied entry, or 0 if no leader has chosen one yet.
     pub fn cluster_version(&self) -> u32 {
         self.store.settings().cluster_version
     }
@@ -59,56 +62,92 @@ impl Replica {
         self.cluster_version() > self.versions.own
     }
 
-    /// The cluster version that a leader should have in its log: the highest that all members,
-    /// including learners, are known to support.
-    pub(super) fn next_cluster_version(&mut self) -> u32 {
-        let Versions { own, reported, proposed } = &mut self.versions;
+    /// The cluster version that a leader should have in its log. A new cluster does not wait for
+    /// the members that have yet to start.
+    pub(super) fn next_cluster_version(&self) -> u32 {
+        if self.cluster_version() > 0 {
+            return self.cluster_version();
+        }
         let members = self.raft.configuration().members.keys();
-        let common = members.map(|id| reported.get(id).copied().unwrap_or(0)).fold(*own, u32::min);
-        *proposed = common.max(*proposed);
-        common.max(self.store.settings().cluster_version)
+        members.filter_map(|id| self.versions.reported.get(id)).copied().min().unwrap_or(0)
+    }
+
+    /// As leader, raises the cluster version to `version`, and responds once that is applied.
+    pub(super) fn finalize(&mut self, origin: Origin, version: u32) {
+        if version <= self.cluster_version() {
+            return self.respond(origin, Ok(Reply::Done { revision: self.store.revision() }));
+        }
+        let write =
+            Write::Configure(Settings { cluster_version: version, ..self.store.settings() });
+        let checked = self.check_members(version).map_err(|reason| Error::Refused { reason });
+        match checked.and_then(|()| self.propose(Command::of(Caller::Node, None, write))) {
+            Ok(id) => {
+                self.versions.proposed = (id, version.max(self.required_version()));
+                self.pending.add_change(id, origin, None);
+            }
+            Err(error) => self.respond(origin, Err(error)),
+        }
+    }
+
+    /// Checks that all members, including learners, support `required`. A member must be up, since
+    /// one that is down may be returning to its old build.
+    fn check_members(&self, required: u32) -> Result<(), ConfChangeError> {
+        self.raft.configuration().members.keys().try_for_each(|&node| {
+            match self.versions.reported.get(&node).filter(|_| self.raft.is_up(node)) {
+                None => Err(ConfChangeError::Silent(node)),
+                Some(&supported) if supported < required => {
+                    Err(ConfChangeError::NotUpgraded { node, supported, required })
+                }
+                Some(_) => Ok(()),
+            }
+        })
+    }
+
+    /// The version that a new member must support: the cluster's, or one that may yet be committed.
+    fn required_version(&self) -> u32 {
+        let (id, proposed) = self.versions.proposed;
+        self.cluster_version().max(if self.applied < id { proposed } else { 0 })
     }
 
     /// Rejects a write that some member may be unable to apply, and the admission of a node that is
     /// known to be too old.
     pub(super) fn check_version(&self, request: &Request) -> Result<(), Error> {
-        let current = self.cluster_version();
         match request {
-            Request::Write { write, .. } if write.version() > current => Err(Error::Invalid {
-                reason: format!(
-                    "this write needs cluster version {}, but the cluster is at version \
-                     {current}; upgrade all members first",
-                    write.version()
-                ),
-            }),
+            Request::Write { write, .. } => check_write(write.version(), self.cluster_version()),
             Request::Change {
                 change: Change::Add { member, .. } | Change::Replace { by: member, .. },
                 ..
-            } => {
-                match (self.versions.reported.get(&member.id), current.max(self.versions.proposed))
-                {
-                    (Some(&supported), required) if supported < required => Err(Error::Refused {
-                        reason: ConfChangeError::TooOld { node: member.id, supported, required },
-                    }),
-                    _ => Ok(()),
-                }
-            }
+            } => match (self.versions.reported.get(&member.id), self.required_version()) {
+                (Some(&supported), required) if supported < required => Err(Error::Refused {
+                    reason: ConfChangeError::TooOld { node: member.id, supported, required },
+                }),
+                _ => Ok(()),
+            },
             _ => Ok(()),
         }
     }
+}
+
+/// Checks a write of version `needed` in a cluster at `current`. Every build has version 1.
+fn check_write(needed: u32, current: u32) -> Result<(), Error> {
+    if needed <= current.max(1) {
+        return Ok(());
+    }
+    let reason = format!(
+        "this write needs cluster version {needed}, but the cluster is at version {current}; \
+         upgrade all members, and run raft-cli upgrade finalize"
+    );
+    Err(Error::Invalid { reason })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::{Config, Extensions, Limits, Member, Timing};
-    use crate::id::{EntryId, Incarnation, Index, Term, Ticket};
+    use crate::id::{Incarnation, Index, Term};
     use crate::raft::HardState;
     use crate::raft::disk::Durable;
     use crate::raft::message::{Entry, Payload};
-    use crate::replica::Input;
-    use crate::store::auth::Caller;
-    use crate::store::command::{Command, Settings, Write};
     use crate::time::{ClusterTime, Instant};
 
     /// A node that has applied as many of the committed `commands` as it can.
@@ -153,20 +192,16 @@ mod tests {
     }
 
     #[test]
+    fn settings_that_were_proposed_before_an_upgrade_was_applied_do_not_undo_it() {
+        assert_eq!(replica(vec![configure(2), configure(1)]).cluster_version(), 2);
+    }
+
+    #[test]
     fn write_above_the_cluster_version_is_rejected() {
-        let write = Write::Grant { id: None, ttl: 5 };
-        let mut replica = replica(vec![configure(write.version() - 1)]);
-        let request = Request::Write { session: None, write, count_replicas: false };
-        replica.step(
-            Instant(0),
-            Input::Client {
-                ticket: Ticket(1),
-                flow: Default::default(),
-                caller: Caller::Anonymous,
-                request,
-            },
-        );
-        let error = replica.effects().reply.remove(0).1.unwrap_err();
-        assert!(error.to_string().contains("needs cluster version 1"), "{error}");
+        for (needed, current, is_accepted) in
+            [(1, 0, true), (2, 0, false), (2, 2, true), (3, 2, false)]
+        {
+            assert_eq!(check_write(needed, current).is_ok(), is_accepted, "{needed} in {current}");
+        }
     }
 }

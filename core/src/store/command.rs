@@ -91,7 +91,8 @@ pub enum Write {
 /// nodes with different flags or builds cannot diverge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Settings {
-    /// The version of the command set that every member can apply.
+    /// The version of the command set that every member can apply. It is 0 until the first leader
+    /// has chosen it, and a lower value in a later write is ignored.
     pub cluster_version: u32,
     /// The maximum number of client sessions. Beyond it, the least recently used are evicted.
     pub sessions_max: u32,
@@ -100,7 +101,7 @@ pub struct Settings {
 impl Default for Settings {
     /// The settings of a new store. Changing them changes the meaning of existing logs.
     fn default() -> Self {
-        Self { cluster_version: 1, sessions_max: 100_000 }
+        Self { cluster_version: 0, sessions_max: 100_000 }
     }
 }
 

@@ -3,8 +3,8 @@
 use super::connect::{ConnectArgs, Endpoints};
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
-    alarm, auth, backup, bench, bundle, certs, doctor, etcdctl, events, history, import, lease,
-    lock, member, revert, top, txn, ui, usage, watch,
+    alarm, auth, backup, bench, bundle, certs, doctor, etcdctl, events, history, import, init,
+    lease, lock, member, revert, top, txn, ui, upgrade, usage, watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
@@ -286,6 +286,12 @@ pub(super) enum Command {
         /// The JSON file to write
         file: PathBuf,
     },
+    /// Create a new cluster from empty nodes that run with --no-bootstrap
+    #[command(after_help = init::EXAMPLES)]
+    Init,
+    /// Show or finalize a rolling upgrade
+    #[command(subcommand, after_help = upgrade::EXAMPLES)]
+    Upgrade(upgrade::Command),
     /// List or change the cluster's members
     #[command(subcommand, after_help = member::EXAMPLES)]
     Member(member::Command),
@@ -323,6 +329,12 @@ pub(super) enum Command {
     Completions {
         /// The shell
         shell: Shell,
+    },
+    /// Write the manual pages, for packagers
+    #[command(hide = true)]
+    Man {
+        /// An existing directory
+        dir: PathBuf,
     },
 }
 

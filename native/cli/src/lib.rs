@@ -16,6 +16,7 @@ mod etcdctl;
 mod events;
 mod history;
 mod import;
+mod init;
 mod keys;
 mod lease;
 pub mod load;
@@ -29,6 +30,7 @@ mod survey;
 mod top;
 mod txn;
 mod ui;
+mod upgrade;
 mod usage;
 mod values;
 mod watch;
@@ -45,6 +47,7 @@ use raft_core::store::command::{Condition, Write};
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::Put;
 pub use raft_server::Page;
+use raft_server::command_line::write_manual;
 use raft_server::{EXIT_USAGE, StartupError};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -114,9 +117,10 @@ pub fn main(page: Page) -> ExitCode {
 async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
     let options = match cli.command {
         // These contact no node, and the files that the environment names may not exist yet.
-        Command::Certs(_) | Command::Completions { .. } | Command::ImportEtcd(_) => {
-            ConnectOptions::default()
-        }
+        Command::Certs(_)
+        | Command::Completions { .. }
+        | Command::Man { .. }
+        | Command::ImportEtcd(_) => ConnectOptions::default(),
         _ => ConnectOptions { login: cli.connect.login()?, ..cli.connect.options(&cli.cluster)? },
     };
     let client =
@@ -184,6 +188,8 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
             survey().await?.require_response()?;
             ui::run(&args, page, &cli.cluster.addresses, &options, output).await
         }
+        Command::Init => init::run(&cli.cluster.addresses, &options, cli.timeout, output).await,
+        Command::Upgrade(command) => upgrade::run(command, survey().await?, &client, output).await,
         Command::Member(command) => {
             member::run(command, &cli.cluster.addresses, &client, cli.timeout, output).await
         }
@@ -201,6 +207,7 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
             clap_complete::generate(shell, &mut Cli::command(), "raft-cli", &mut script);
             Ok(output::print(|out| out.write_all(&script))?)
         }
+        Command::Man { dir } => write_manual(Cli::command(), &dir).map_err(backup::file_error),
     }
 }
 

@@ -1,5 +1,7 @@
 //! `raft-cli member` and `raft-cli transfer`: membership changes and leadership transfer.
 
+mod set;
+
 use super::error::CliError;
 use super::output::{Output, print};
 use super::survey::Survey;
@@ -10,7 +12,7 @@ use raft_core::error::Error;
 use raft_core::id::NodeId;
 use raft_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
 use raft_core::request::{Changed, Reply, Request};
-use raft_net::address::Address;
+use raft_net::address::{Address, Addresses};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -120,6 +122,16 @@ pub(super) enum Command {
         #[command(flatten)]
         options: ChangeOptions,
     },
+    /// Add and remove nodes, one at a time, until exactly these are the voters
+    #[command(after_help = set::EXAMPLES)]
+    Set {
+        /// The addresses at which they serve clients
+        #[arg(value_name = "HOST:PORT,...")]
+        voters: Addresses,
+        /// Only list the changes
+        #[arg(long)]
+        dry_run: bool,
+    },
 }
 
 #[derive(clap::Args, Debug)]
@@ -138,6 +150,9 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let (change, options) = match command {
         Command::List => return list(addresses, client.options(), timeout, output).await,
+        Command::Set { voters: Addresses(voters), dry_run } => {
+            return set::run(&voters, dry_run, client, timeout, output).await;
+        }
         Command::Add { address, learner, options } => {
             let goal = if learner { Goal::Stay } else { Goal::Vote };
             (

@@ -121,8 +121,7 @@ impl Client {
         let mut rejected_handshakes = 0;
         // Nodes do not forward the requests that only the leader can execute. If its address does
         // not lead to it, as behind a forwarded port, the current node relays a connection.
-        let needs_leader =
-            matches!(call.request(), Request::Change { .. } | Request::Transfer { .. });
+        let needs_leader = call.request().is_for_leader();
         let (mut last_hint, mut relay_to) = (None, None);
         for number in 0_u64.. {
             let connect_by = clock.timer(deadline.min(clock.now() + self.timeout));

@@ -93,6 +93,15 @@ impl Monitor {
         }
     }
 
+    /// Permits the node to bootstrap a cluster once, if it is an empty initial member. It needs the
+    /// client certificate of `root`. The node restarts, and may close the connection first.
+    pub async fn permit_bootstrap(&mut self) -> Result<(), ClientError> {
+        match self.ask(&Frame::PermitBootstrap).await? {
+            Frame::BootstrapPermitted => Ok(()),
+            _ => Err(self.unexpected()),
+        }
+    }
+
     /// Waits, and answers the node's pings meanwhile, so that it keeps the connection.
     pub async fn idle(&mut self, duration: Duration) {
         let end = Instant::now() + duration;

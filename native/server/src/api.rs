@@ -14,6 +14,7 @@ pub(crate) mod backup;
 pub(crate) mod etcd;
 pub(crate) mod hosts;
 pub(crate) mod http;
+mod init;
 pub(crate) mod methods;
 pub(crate) mod monitoring;
 pub(crate) mod observers;

@@ -11,7 +11,9 @@ mod tls;
 
 use crate::api::hosts::HostPattern;
 use crate::error::StartupError;
-use crate::options::{ETCD_VERSION, NodeOptions, SLOW_REQUEST_MS, STATE_CHECK_SECONDS};
+use crate::options::{
+    BootstrapMode, ETCD_VERSION, NodeOptions, SLOW_REQUEST_MS, STATE_CHECK_SECONDS,
+};
 use crate::storage::bootstrap_marker;
 use crate::transport::SupportedVersions;
 use clap::error::ErrorKind;
@@ -79,21 +81,22 @@ struct Args {
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
 
-    /// This node's id: its 1-based position in --cluster, or any unused id with --join
+    /// This node's id: its 1-based position in --cluster, or any unused id with --listen
     #[arg(long, value_name = "N", requires = "mode")]
     id: Option<u64>,
 
     /// The initial members, the same list on every node; the N-th address is node N's
     /// [default: a one-node cluster on localhost:8001]
     #[arg(long, value_name = "HOST:PORT,...")]
-    #[arg(conflicts_with_all = ["join", "listen"])]
+    #[arg(conflicts_with = "join")]
     cluster: Option<Addresses>,
 
     /// Instead of --cluster: some nodes of a running cluster. This node then waits to be added
     #[arg(long, value_name = "HOST:PORT,...", requires = "listen")]
     join: Option<Addresses>,
 
-    /// The address of a one-node cluster or, with --join, at which other nodes reach this one
+    /// The address at which other nodes reach this one, if --cluster does not list it. Alone: the
+    /// address of a one-node cluster
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<Address>,
 
@@ -217,6 +220,12 @@ enum Command {
         /// The shell
         shell: Shell,
     },
+    /// Write the manual pages, for packagers
+    #[command(hide = true)]
+    Man {
+        /// An existing directory
+        dir: PathBuf,
+    },
 }
 
 impl Args {
@@ -270,8 +279,20 @@ impl Task {
                 let _ = io::stdout().write_all(&script);
                 Ok(())
             }
+            Command::Man { dir } => write_manual(Args::command(), &dir),
         }
     }
+}
+
+/// Writes a manual page for `command` and for each of its subcommands into `dir`.
+///
+/// # Errors
+/// The directory is missing or cannot be written.
+pub fn write_manual(command: clap::Command, dir: &Path) -> Result<(), StartupError> {
+    clap_mangen::generate_to(command, dir).map_err(|error| {
+        let dir = dir.display();
+        StartupError::other(format!("cannot write to {dir} ({error}); give an existing directory"))
+    })
 }
 
 /// Permits a bootstrap in `data_dir`.
@@ -357,10 +378,13 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     let Args { id, cluster, join, listen, no_bootstrap, data_dir, .. } = args;
     let id = id.unwrap_or(1);
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
-    let own = listen.map_or(DEFAULT_ADDRESS.to_owned(), |address| address.0);
+    let own = listen.as_ref().map_or(DEFAULT_ADDRESS, |address| &address.0);
     let default = match (cluster, join) {
+        (Some(Addresses(cluster)), _) if listen.is_some() => {
+            NodeOptions::new(id, own.to_owned(), BootstrapMode::Cluster(cluster), data_dir)
+        }
         (Some(Addresses(cluster)), _) => NodeOptions::initial_member(id, &cluster, data_dir),
-        (None, Some(join)) => NodeOptions::joining(id, &own, &join.0, data_dir),
+        (None, Some(join)) => NodeOptions::joining(id, own, &join.0, data_dir),
         (None, None) => NodeOptions::initial_member(id, &[own], data_dir),
     };
     let mut options = NodeOptions {

@@ -4,7 +4,7 @@
 //! process can run several nodes:
 //!
 //! ```no_run
-#![doc = include_str!("../../../examples/embedded_cluster.rs")]
+#![doc = include_str!("../embedded_cluster.rs")]
 //! ```
 //!
 //! A node installs no signal handler, `tracing` subscriber or allocator, prints nothing, and never

@@ -172,6 +172,8 @@ async fn run_incarnation(
         options.quota_bytes.unwrap_or_else(|| quota::default_bytes(plan, &options.data_dir));
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
+    let awaits_init =
+        options.no_bootstrap && options.is_initial_member() && identity.segment == 0 && !is_marked;
     let node = Arc::new(LocalNode {
         metrics: Arc::new(Metrics::new(settings(options, listener, quota_bytes))),
         bcrypt_cost: options.bcrypt_cost,
@@ -183,6 +185,7 @@ async fn run_incarnation(
         fatal: control.fatal.clone(),
         startup_members: peers,
         startup_addresses: addresses.clone(),
+        awaits_init: awaits_init.then(|| options.data_dir.clone()),
         ..LocalNode::new(identity, start, options.address.clone(), inbox)
     });
     let mut api = Api::new(node.clone(), &addresses, plan.capacity(options.connections_max));

@@ -103,8 +103,9 @@ pub struct NodeOptions {
 /// How a node finds its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BootstrapMode {
-    /// `--cluster`: the node is one of the initial members, which have these addresses.
-    InitialMember(Vec<String>),
+    /// `--cluster`: the initial members have these addresses. A node whose id is beyond the list
+    /// waits to be added.
+    Cluster(Vec<String>),
     /// `--join`: the node discovers a running cluster through these addresses.
     Join(Vec<String>),
     /// As in etcd: the node takes its id from its data directory or, if that is new, from the
@@ -134,7 +135,7 @@ impl NodeOptions {
         let cluster: Vec<String> = cluster.iter().map(normalize).collect();
         // `validate` rejects an id outside the list.
         let address = address_of(NodeId(id), &cluster).cloned().unwrap_or_default();
-        Self::new(id, address, BootstrapMode::InitialMember(cluster), data_dir.into())
+        Self::new(id, address, BootstrapMode::Cluster(cluster), data_dir.into())
     }
 
     /// The default options of a node at `address` that waits to be added to a running cluster.
@@ -183,6 +184,11 @@ impl NodeOptions {
     /// The ID of a cluster that is bootstrapped at `addresses`.
     pub(crate) fn cluster_id(&self, addresses: &[String]) -> ClusterId {
         cluster_id(addresses, self.cluster_token.as_ref())
+    }
+
+    /// Whether the node is one of those that `--cluster` lists.
+    pub(crate) fn is_initial_member(&self) -> bool {
+        matches!(&self.mode, BootstrapMode::Cluster(all) if address_of(self.id, all).is_some())
     }
 
     /// Whether peers have ports of their own.
@@ -258,18 +264,23 @@ impl NodeOptions {
 
     fn validate_addresses(&self) -> Result<(), String> {
         let Self { id, address, mode, .. } = self;
-        let (BootstrapMode::InitialMember(cluster)
+        let (BootstrapMode::Cluster(cluster)
         | BootstrapMode::Join(cluster)
         | BootstrapMode::ByAddress(InitialCluster { addresses: cluster, .. })) = mode;
         if cluster.join(",").parse::<Addresses>()?.0 != *cluster {
             return Err(format!("{cluster:?} is malformed; give one lowercase host:port per item"));
         }
         match (mode, address_of(*id, cluster)) {
-            (BootstrapMode::InitialMember(_), None) => Err(format!(
-                "--id {id} is outside the list of {0} addresses; give a number from 1 to {0}",
-                cluster.len()
-            )),
-            (BootstrapMode::InitialMember(_), Some(listed)) if listed != address => {
+            (BootstrapMode::Cluster(_), None)
+                if address.is_empty() || cluster.contains(address) =>
+            {
+                Err(format!(
+                    "--id {id} is outside the list of {0} addresses; give a number from 1 to {0}, \
+                     or a new node's own address as --listen",
+                    cluster.len()
+                ))
+            }
+            (BootstrapMode::Cluster(_), Some(listed)) if listed != address => {
                 Err(format!("node {id} is listed at {listed}, not at {address}; use one address"))
             }
             _ if id.0 == 0 => Err("--id 0 is invalid; node ids start at 1".to_owned()),

@@ -34,6 +34,7 @@ use raft_core::telemetry::bundle::NodeSettings;
 use raft_core::wire::VERSION;
 use raft_net::tls::NodeTls;
 use registry::PeerRegistry;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
@@ -101,6 +102,9 @@ pub struct LocalNode {
     pub startup_members: Vec<(NodeId, String)>,
     /// The addresses of the cluster as known at startup.
     pub startup_addresses: Vec<String>,
+    /// The data directory, if the node has started as an empty initial member that may not
+    /// bootstrap without a permission.
+    pub awaits_init: Option<PathBuf>,
     /// The driver's input queue.
     pub inbox: Inbox,
     /// The peers that are connected to this node.
@@ -158,6 +162,7 @@ impl LocalNode {
             admission: Admission::default(),
             startup_members: Vec::new(),
             startup_addresses: Vec::new(),
+            awaits_init: None,
             inbox,
             peers: PeerRegistry::default(),
             metrics: Arc::new(Metrics::new(NodeSettings::default())),

@@ -1,10 +1,13 @@
 //! The command-line client. See `raft-cli --help`.
 
+mod resolver;
+
 use raft_cli::Page;
 use std::process::ExitCode;
 
 include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
 fn main() -> ExitCode {
+    resolver::configure();
     raft_cli::main(Page(PAGE))
 }

@@ -49,7 +49,10 @@ impl Responses {
             Request::Read { consistency: Consistency::Linearizable, .. } => model.last(),
             // A retry has an entry of its own too, for which the model repeats the first response.
             Request::Write { .. } => model.last().next(),
-            Request::Status | Request::Change { .. } | Request::Transfer { .. } => applied,
+            Request::Status
+            | Request::Change { .. }
+            | Request::Transfer { .. }
+            | Request::Finalize { .. } => applied,
         };
         self.pending.insert(
             ticket,
@@ -181,7 +184,10 @@ impl Responses {
                     format!("node {node} acknowledges entry {at} before its local reads can see it")
                 })
             }
-            Request::Status | Request::Change { .. } | Request::Transfer { .. } => Ok(()),
+            Request::Status
+            | Request::Change { .. }
+            | Request::Transfer { .. }
+            | Request::Finalize { .. } => Ok(()),
         }
     }
 }

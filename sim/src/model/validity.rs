@@ -71,7 +71,10 @@ pub(crate) fn request_flaws(request: &Request, limits: &Limits) -> Vec<Flaw> {
             let is_printable = address.chars().all(|it| ('!'..='~').contains(&it));
             review.flag(!is_printable, Flaw::BadAddress);
         }
-        Request::Change { .. } | Request::Transfer { .. } | Request::Status => {}
+        Request::Change { .. }
+        | Request::Transfer { .. }
+        | Request::Finalize { .. }
+        | Request::Status => {}
     }
     review.flag(review.length > limits.txn_ops_max, Flaw::LongList);
     review.bound(limits.request_bytes_max, review.bytes);

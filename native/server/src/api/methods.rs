@@ -100,6 +100,7 @@ impl Methods {
             Request::Status => &methods.status,
             Request::Change { .. } => &methods.member_change,
             Request::Transfer { .. } => &methods.transfer,
+            Request::Finalize { .. } => &methods.other,
         }
     }
 

@@ -12,7 +12,7 @@ use crate::api::auth::Remote;
 use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
-use crate::api::{Api, backup, relay};
+use crate::api::{Api, backup, init, relay};
 use crate::budget::meter::{self, SMALL_BYTES_MAX};
 use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
@@ -364,10 +364,8 @@ impl<'a> Connection<'a> {
                 return self.feed(socket, &Frame::Response { id, response }).await;
             }
             // A node sends these on behalf of its own client, with that client's token.
-            Frame::Request {
-                request: Request::Change { .. } | Request::Transfer { .. }, ..
-            }
-            | Frame::Relay { .. } => frame,
+            Frame::Request { ref request, .. } if request.is_for_leader() => frame,
+            Frame::Relay { .. } => frame,
             _ if self.remote.is_at_peer_port => {
                 return Err(ConnectionError::Protocol(wrong_port(Traffic::Peers)));
             }
@@ -504,6 +502,11 @@ impl<'a> Connection<'a> {
                 return self.feed(socket, &Frame::Relayed(Ok(self.welcome.clone()))).await;
             }
             Frame::Relay { to } => return self.relay(socket, to).await,
+            Frame::PermitBootstrap => {
+                let permitted = init::permit(&self.api.node, self.remote).await;
+                permitted.map_err(ConnectionError::Protocol)?;
+                return self.feed(socket, &Frame::BootstrapPermitted).await;
+            }
             Frame::Backup => {
                 return backup::send(self.api, &self.caller, socket, self.encoding).await;
             }

@@ -88,7 +88,7 @@ pub(crate) struct Export {
     moment: MomentArgs,
     #[command(flatten)]
     archive: ArchiveArgs,
-    /// The file to write, which must not exist
+    /// The file to write, which must not exist, or - for standard output
     file: PathBuf,
     /// The format to write
     #[arg(long, value_enum, default_value_t = Format::RaftKv)]
@@ -112,8 +112,8 @@ pub(crate) struct HashCheck {
 /// The arguments of `raft-kv restore`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Restore {
-    /// The backup, the snapshot of etcd or the archive's URL, the same on every node. An archive
-    /// gives its latest state by default
+    /// The backup, the snapshot of etcd, - for standard input, or the archive's URL; the same on
+    /// every node. An archive gives its latest state by default
     source: PathBuf,
     #[command(flatten)]
     moment: MomentArgs,
@@ -156,6 +156,7 @@ impl Command {
         | Self::Restore(Restore { json, .. })
         | Self::Inspect { json, .. }) = self;
         let progress = Progress::new(!json);
+        let is_piped = matches!(&self, Self::Export(it) if backup::is_standard_stream(&it.file));
         let report = match self {
             Self::Export(arguments) => export(&arguments, &progress),
             Self::Restore(restore) => restore.run(&progress),
@@ -167,7 +168,11 @@ impl Command {
         drop(progress);
         let text = if json { report.json.to_string() } else { report.lines.join("\n") };
         // The reader may have closed the pipe.
-        let _ = writeln!(io::stdout(), "{text}");
+        let _ = if is_piped {
+            writeln!(io::stderr(), "{text}")
+        } else {
+            writeln!(io::stdout(), "{text}")
+        };
         let warnings = report.json["warnings"].as_array().filter(|_| !json);
         for warning in warnings.into_iter().flatten().filter_map(Value::as_str) {
             let _ = writeln!(io::stderr(), "warning: {warning}");
@@ -178,14 +183,15 @@ impl Command {
 
 fn export(arguments: &Export, progress: &Progress) -> Result<Report, StartupError> {
     let Export { data_dir, from, moment, archive, file, format, check, .. } = arguments;
-    if data_dir.as_ref().is_some_and(|dir| export::is_inside(file, dir)) {
+    let is_piped = backup::is_standard_stream(file);
+    if !is_piped && data_dir.as_ref().is_some_and(|dir| export::is_inside(file, dir)) {
         return Err(StartupError::usage(format!(
             "{} is inside the data directory; write the backup elsewhere",
             file.display()
         )));
     }
     // The file may be the only backup of a cluster that is lost.
-    if file.symlink_metadata().is_ok() {
+    if !is_piped && file.symlink_metadata().is_ok() {
         return Err(StartupError::usage(format!(
             "{} already exists; choose another name, or move that file away",
             file.display()
@@ -204,10 +210,16 @@ fn export(arguments: &Export, progress: &Progress) -> Result<Report, StartupErro
     };
     let mut summary = backup.summary();
     summary.warnings.extend(format.warning(&backup));
-    let verified = PartialBackup::create(file)?.save(&backup, *format, progress)?;
+    let (verified, target) = if is_piped {
+        backup::print(&backup, *format)?;
+        (None, "standard output".into())
+    } else {
+        let verified = PartialBackup::create(file)?.save(&backup, *format, progress)?;
+        (Some(verified), file.to_string_lossy())
+    };
     let source = node.map_or_else(|| source.display().to_string(), |node| format!("node {node}"));
-    let title = format!("Exported {source} to {}", file.display());
-    let mut report = describe(title, &summary, Some(verified));
+    let title = format!("Exported {source} to {target}");
+    let mut report = describe(title, &summary, verified);
     report.lines.extend(summary.uncommitted.map(|entries| {
         format!(
             "Included, but not known to be committed: {entries}. Their clients were told either \

@@ -2,8 +2,8 @@
 //!
 //! | data directory | result |
 //! |---|---|
-//! | empty, with `--cluster` | an initial member of that cluster |
-//! | empty, with `--join` or `--no-bootstrap` | a new incarnation that waits to be added |
+//! | empty, and listed in `--cluster` | an initial member of that cluster |
+//! | empty, and unlisted or with `--no-bootstrap` | a new incarnation that waits to be added |
 //! | without a log, after `raft-kv init` | an initial member, even with `--no-bootstrap` |
 //! | without a log, among restored members | a new incarnation that waits to be admitted |
 //! | marked as [superseded] or [diverged] | the start is refused |
@@ -93,7 +93,7 @@ pub(crate) async fn bootstrap(
     inspected.check_commands()?;
     let options = &by_address::resolve(options, connect, &inspected).await?;
     let expected_cluster = match &options.mode {
-        BootstrapMode::InitialMember(addresses) => Some(cluster_at(options, addresses, &inspected)),
+        BootstrapMode::Cluster(addresses) => Some(cluster_at(options, addresses, &inspected)),
         BootstrapMode::Join(_) | BootstrapMode::ByAddress(_) => None,
     };
     inspected.check_owner(options.id, expected_cluster)?;
@@ -160,7 +160,7 @@ pub(crate) async fn bootstrap(
                 return Err(StartupError::identity(taken.to_string()));
             }
             sleep(PROBE_RETRY_DELAY).await;
-        } else if let (Content::Empty, BootstrapMode::InitialMember(_), Some(foreign)) =
+        } else if let (Content::Empty, BootstrapMode::Cluster(_), Some(foreign)) =
             (&inspected.content, &options.mode, rejections.iter().find(is_foreign))
             // One welcome is enough: another cluster may have taken over a dead member's address.
             && !is_welcome
@@ -214,7 +214,7 @@ impl KnownCluster {
             let members: Vec<(NodeId, String)> = match (configuration, &options.mode) {
                 (Some(configuration), _) => members_of(configuration),
                 // The identity of a node that waits to be admitted names no members.
-                (None, BootstrapMode::InitialMember(addresses)) => {
+                (None, BootstrapMode::Cluster(addresses)) => {
                     (1..).map(NodeId).zip(addresses.iter().cloned()).collect()
                 }
                 (None, _) => recovered
@@ -232,7 +232,7 @@ impl KnownCluster {
             return Ok(Self { cluster, members, addresses });
         }
         match &options.mode {
-            BootstrapMode::InitialMember(addresses) => Ok(Self {
+            BootstrapMode::Cluster(addresses) => Ok(Self {
                 cluster: cluster_at(options, addresses, inspected),
                 members: (1..).map(NodeId).zip(addresses.iter().cloned()).collect(),
                 addresses: addresses.clone(),
@@ -340,15 +340,17 @@ fn identity(
     data_loss: Option<&str>,
     is_marked: bool,
 ) -> Result<Identity, StartupError> {
+    let is_listed = options.is_initial_member();
     let origin = match (&inspected.content, &options.mode, data_loss) {
         // The node joins a restored cluster, which it must not bootstrap again.
-        (_, BootstrapMode::InitialMember(addresses), _)
+        (_, BootstrapMode::Cluster(addresses), _)
             if cluster != cluster_at(options, addresses, inspected) =>
         {
             Origin::Joined
         }
-        (Content::Intact(recovered), BootstrapMode::InitialMember(addresses), None)
+        (Content::Intact(recovered), BootstrapMode::Cluster(addresses), None)
             if is_marked
+                && is_listed
                 && recovered.identity.segment == 0
                 && cluster == options.cluster_id(addresses) =>
         {
@@ -356,11 +358,13 @@ fn identity(
             return Ok(Identity { origin, ..recovered.identity.clone().started() });
         }
         (Content::Intact(recovered), _, None) => return Ok(recovered.identity.clone().started()),
-        (_, BootstrapMode::InitialMember(addresses), Some(reason)) if addresses.len() == 1 => {
+        (_, BootstrapMode::Cluster(addresses), Some(reason))
+            if is_listed && addresses.len() == 1 =>
+        {
             return Err(inspected.sole_member_error(reason));
         }
-        (Content::Empty, BootstrapMode::InitialMember(addresses), _)
-            if is_marked || !options.no_bootstrap =>
+        (Content::Empty, BootstrapMode::Cluster(addresses), _)
+            if is_listed && (is_marked || !options.no_bootstrap) =>
         {
             Origin::Bootstrapped(addresses.clone())
         }

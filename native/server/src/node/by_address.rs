@@ -61,7 +61,7 @@ pub(super) async fn resolve(
                      --initial-advertise-peer-urls"
                 ))
             })?;
-            (NodeId(id), BootstrapMode::InitialMember(addresses.clone()))
+            (NodeId(id), BootstrapMode::Cluster(addresses.clone()))
         }
         _ => find_member(own, &others, connect).await?,
     };
@@ -105,7 +105,7 @@ async fn find_member(
 /// kubeadm's first member lists only itself, however the cluster has grown or been restored since.
 /// With a lost disk, it would serve an empty store. `options` are the resolved ones.
 pub(super) async fn expected_elsewhere(node: &LocalNode, options: &NodeOptions) -> StartupError {
-    if matches!(&options.mode, BootstrapMode::InitialMember(all) if all.len() == 1) {
+    if matches!(&options.mode, BootstrapMode::Cluster(all) if all.len() == 1) {
         let is_other = |it: &ClusterId| {
             *it != ClusterId::default() && !it.has_same_addresses(node.identity.cluster)
         };

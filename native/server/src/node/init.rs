@@ -1,10 +1,11 @@
 //! `raft-kv init`: the one-time permission to bootstrap, for nodes that run with `--no-bootstrap`.
 //!
-//! The command leaves a [marker](bootstrap_marker) in the data directory. A node that starts with
-//! the marker acts as an initial member, and a waiting node restarts when the marker appears. The
-//! node removes it as soon as the cluster has committed an entry.
+//! The command leaves a [marker](bootstrap_marker) in the data directory, as `raft-cli init` does
+//! over the network. A node that starts with the marker acts as an initial member, and a waiting
+//! node restarts when the marker appears. The node removes it as soon as the cluster has committed
+//! an entry.
 
-use crate::options::{BootstrapMode, NodeOptions};
+use crate::options::NodeOptions;
 use crate::storage::bootstrap_marker;
 use crate::transport::LocalNode;
 use std::future::pending;
@@ -20,21 +21,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Resolves if the marker appears while the node waits for a cluster. `was_marked` is whether the
 /// node started with the marker.
 pub(super) async fn requested(options: &NodeOptions, node: &LocalNode, was_marked: bool) {
-    let is_waiting = options.no_bootstrap
-        && matches!(options.mode, BootstrapMode::InitialMember(_))
-        && node.identity.segment == 0
-        && !was_marked;
+    let is_waiting = node.awaits_init.is_some();
     if is_waiting {
         info!(
             "the data directory is empty, so this node waits for an existing cluster; to create a \
-             new one, run `raft-kv init --data-dir {}` on every initial member",
+             new one, run `raft-cli init`, or `raft-kv init --data-dir {}` on every initial member",
             options.data_dir.display()
         );
     }
     if is_waiting || was_marked {
         while node.known_commit.load(Ordering::Relaxed) == 0 {
             if is_waiting && bootstrap_marker::exists(&options.data_dir) {
-                info!("restarting as an initial member, as raft-kv init requested");
+                info!("restarting as an initial member, as init requested");
                 return;
             }
             sleep(POLL_INTERVAL).await;

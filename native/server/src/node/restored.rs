@@ -17,7 +17,7 @@ pub(super) const REASON: &str = "it has no log, and the other members were resto
 
 /// Whether `cluster` was restored at the addresses of `--cluster`.
 fn is_restored(cluster: ClusterId, options: &NodeOptions) -> bool {
-    let BootstrapMode::InitialMember(addresses) = &options.mode else { return false };
+    let BootstrapMode::Cluster(addresses) = &options.mode else { return false };
     let unrestored = options.cluster_id(addresses);
     cluster != unrestored && cluster.has_same_addresses(unrestored)
 }

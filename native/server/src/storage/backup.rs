@@ -6,7 +6,7 @@ use crate::error::StartupError;
 use crate::progress::Progress;
 use crate::storage::datadir::{FILE_MODE, is_full};
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -129,7 +129,31 @@ impl Drop for PartialBackup {
     }
 }
 
-/// Verifies and decodes a backup file of either format; see [`file::verify`].
+/// Whether `path` stands for standard input or output.
+pub(crate) fn is_standard_stream(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// Writes `backup` to standard output.
+///
+/// # Errors
+/// That is a terminal, or its reader does not take everything.
+pub(crate) fn print(backup: &Backup, format: Format) -> Result<(), StartupError> {
+    let mut out = io::stdout().lock();
+    if out.is_terminal() {
+        let message = "standard output is a terminal; redirect it, or give a file";
+        return Err(StartupError::usage(message.to_owned()));
+    }
+    let written = format.encode(backup, |_| {}).try_for_each(|(bytes, _)| out.write_all(&bytes));
+    written.and_then(|()| out.flush()).map_err(|error| {
+        let message =
+            format!("cannot write the backup to standard output ({error}); check the reader");
+        StartupError::other(message)
+    })
+}
+
+/// Verifies and decodes a backup file of either format; see [`file::verify`]. Standard input is
+/// copied to a temporary file first, because it is read twice.
 ///
 /// # Errors
 /// The file is unreadable, damaged, of another version, or not a backup.
@@ -139,14 +163,18 @@ pub(crate) fn read(
     progress: &Progress,
 ) -> Result<(Backup, Verified), StartupError> {
     let decode = || {
+        let mut file = if is_standard_stream(path) {
+            let mut file = tempfile::tempfile()?;
+            io::copy(&mut io::stdin(), &mut file)?;
+            file
         // Opening a FIFO would block, so check the type first.
-        let metadata = fs::metadata(path)?;
-        if !metadata.is_file() {
+        } else if fs::metadata(path)?.is_file() {
+            File::open(path)?
+        } else {
             return Err(FormatError::NotABackup);
-        }
-        let (backup, checksum) =
-            file::decode(&mut File::open(path)?, allows_no_checksum, progress)?;
-        Ok((backup, Verified { bytes: metadata.len(), checksum }))
+        };
+        let (backup, checksum) = file::decode(&mut file, allows_no_checksum, progress)?;
+        Ok((backup, Verified { bytes: file.metadata()?.len(), checksum }))
     };
     decode().map_err(|error| read_error(path, &error))
 }

@@ -4,6 +4,8 @@
 //! allocator and the exit code.
 
 mod console;
+#[path = "../resolver/mod.rs"]
+mod resolver;
 
 use console::{Console, print_fatal};
 use raft_server::command_line::{self, Parsed};
@@ -26,6 +28,7 @@ unsafe extern "C" {
 }
 
 fn main() -> ExitCode {
+    resolver::configure();
     let runtime = runtime::Builder::new_current_thread().enable_io().build();
     match runtime.map_err(StartupError::cannot_start).and_then(|it| it.block_on(run())) {
         Ok(()) => ExitCode::SUCCESS,

@@ -124,6 +124,7 @@ fn refusal(reason: ConfChangeError) -> Status {
         ConfChangeError::NotAVoter(_)
         | ConfChangeError::Full
         | ConfChangeError::TooOld { .. }
+        | ConfChangeError::NotUpgraded { .. }
         | ConfChangeError::NoOtherVoter
         | ConfChangeError::AlreadyLeader(_) => Status::failed_precondition(reason.to_string()),
     }

@@ -69,6 +69,7 @@ fn describe(request: &Request) -> Option<String> {
         },
         Request::Transfer { to: Some(node) } => format!("transfer leadership to node {node}"),
         Request::Transfer { to: None } => "transfer leadership".to_owned(),
+        Request::Finalize { version } => format!("finalize the upgrade to version {version}"),
         _ => return None,
     })
 }

@@ -119,7 +119,10 @@ impl Batcher {
 
 fn needs_quorum(request: &Request) -> bool {
     match request {
-        Request::Write { .. } | Request::Change { .. } | Request::Transfer { .. } => true,
+        Request::Write { .. }
+        | Request::Change { .. }
+        | Request::Transfer { .. }
+        | Request::Finalize { .. } => true,
         Request::Read { consistency, .. } => *consistency == Consistency::Linearizable,
         Request::Status => false,
     }
