@@ -4,23 +4,25 @@ use crate::run::{self, Result, cargo, file_error};
 use crate::tools;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask mutants [--again] [--slice | PATH...]
+usage: cargo xtask mutants [--again] [--sample N SEED] [--slice | PATH...]
 
-Mutates store, raft, replica and wal in core/src and runs the golden scripts on each
-mutant. Survivors that tests/mutants.txt does not list then face slower tests:
-unit and format tests, crash images and properties, and simulated seeds. Exits 1
-if an unlisted mutant survives them all, or if less than 85 % of all mutants are
-caught. Installs cargo-mutants into target/tools. The logs are in
-target/mutants/mutants.out.
+Mutates store, raft, replica, client and wal in core/src and runs the golden
+scripts on each mutant. Survivors that tests/mutants.txt does not list then face
+slower tests: unit tests, simulated seeds, and the tests of formats, crash images
+and properties. Exits 1 if an unlisted mutant survives them all, or if less than
+85 % of all mutants are caught. Installs cargo-mutants into target/tools. The logs
+are in target/mutants/mutants.out.
 
-  cargo xtask mutants                   everything: hours on two cores
+  cargo xtask mutants                   everything: many hours on two cores
   cargo xtask mutants core/src/wal      one module with its submodules
   cargo xtask mutants core/src/wal.rs   one file
+  cargo xtask mutants --sample 50 7     50 mutants, drawn at random with seed 7
   cargo xtask mutants --again           only earlier survivors and new mutants
   cargo xtask mutants --slice           the quorum arithmetic: two minutes
 ";
@@ -38,7 +40,8 @@ const SLICE: [&str; 1] = ["core/src/raft/quorum.rs"];
 const UNVIABLE: &str = "unviable.txt";
 
 /// The modules that are mutated by default, with their submodules.
-const MODULES: [&str; 4] = ["core/src/store", "core/src/raft", "core/src/replica", "core/src/wal"];
+const MODULES: [&str; 5] =
+    ["core/src/store", "core/src/raft", "core/src/replica", "core/src/client", "core/src/wal"];
 
 /// A set of tests to run against mutants.
 struct Pass {
@@ -61,18 +64,11 @@ const PASSES: [Pass; 4] = [
         timeout_s: 60,
     },
     Pass {
-        profile: "dev",
-        packages: &["raft-core", "raft-tests"],
-        targets: &["--lib", "--test=formats"],
+        profile: "mutants",
+        packages: &["raft-core"],
+        targets: &["--lib"],
         features: "",
         timeout_s: 300,
-    },
-    Pass {
-        profile: "dev",
-        packages: &["raft-tests"],
-        targets: &["--test=images", "--test=properties"],
-        features: "",
-        timeout_s: 600,
     },
     Pass {
         profile: "dev",
@@ -81,13 +77,27 @@ const PASSES: [Pass; 4] = [
         features: "raft-tests/sim",
         timeout_s: 600,
     },
+    Pass {
+        profile: "dev",
+        packages: &["raft-tests"],
+        targets: &["--test=formats", "--test=images", "--test=properties"],
+        features: "",
+        timeout_s: 900,
+    },
 ];
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
     let again = arguments.contains(&"--again");
     let rest = arguments.iter().filter(|word| **word != "--again");
     let rest: Vec<&str> = rest.map(|path| path.trim_end_matches('/')).collect();
-    let paths: &[&str] = match &rest[..] {
+    let (sample, rest) = match &rest[..] {
+        ["--sample", count, seed, rest @ ..] => {
+            let count = count.parse().ok().filter(|count: &usize| *count > 0);
+            (Some((count.ok_or_else(|| run::bad_arguments(arguments))?, *seed)), rest)
+        }
+        rest => (None, rest),
+    };
+    let paths: &[&str] = match rest {
         [] => &MODULES,
         ["--slice"] => &SLICE,
         paths
@@ -104,14 +114,20 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     if viable.is_empty() {
         return Err(format!("nothing to mutate in {}; name another path", paths.join(", ")));
     }
+    if let Some((count, seed)) = sample {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        viable.sort_by_cached_key(|mutant| hasher.hash_one((seed, mutant)));
+        viable.truncate(count);
+    }
     let dir = run::target_dir()?.join("mutants");
     let (first, others) = PASSES.split_first().expect("PASSES is not empty");
     first.run_unmutated()?;
-    first.run_on_mutants(&dir, again, paths, &[])?;
+    first.run_on_mutants(&dir, again, paths, if sample.is_some() { &viable } else { &[] })?;
     note_unviable(&dir, again)?;
     let listed = listed()?;
     let mut survivors = missed(&dir)?;
-    let was_tried = |line: &&String| paths.iter().any(|path| line.starts_with(path));
+    let was_tried =
+        |line: &&String| sample.is_none() && paths.iter().any(|path| line.starts_with(path));
     for noticed in listed.difference(&survivors.values().cloned().collect()).filter(was_tried) {
         println!("caught, but still listed in {SURVIVORS}: {noticed}");
     }
