@@ -1,16 +1,14 @@
 """A stand-in for a container engine, for machines without one. Needs root, iproute2 and util-linux.
 
-A container is a process with its own network namespace, a read-only root that holds the machine's
-/usr, the binaries under test in /usr/local/bin, and its volumes. All containers share one hosts file,
-which stands in for DNS. There are no cgroups, capability sets or seccomp profiles.
+A container is a process with its own network namespace, a read-only root with the files of the released
+image, and its volumes. It resolves names through a small DNS server. There are no cgroups, capability sets
+or seccomp profiles. ARTIFACTS names the directory that `cargo xtask dist` has written.
 """
-import contextlib, http.client, itertools, json, os, shlex, ssl, subprocess, sys
+import contextlib, http.client, itertools, json, os, shlex, shutil, socket, ssl, subprocess, sys, threading, time
 from pathlib import Path
-from stores import kill, output, program, until
+from stores import kill, output, until
 
-SYSTEM = ["/usr", "/bin", "/sbin", "/lib", "/lib64"]
-PATH = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-BRIDGE = "10.99.0.1"
+BRIDGE, DOMAIN, SECONDS = "10.99.0.1", "cluster.local", 120
 
 
 def isolate():
@@ -21,65 +19,115 @@ def isolate():
         output("ip", *command.split())
 
 
+def artifact(pattern):
+    (path,) = Path(os.environ["ARTIFACTS"]).resolve().glob(pattern)
+    return path
+
+
+def unpack(pattern, into):
+    """Unpacks an artifact that has one top directory, and returns that."""
+    output("tar", "-xzf", artifact(pattern), "-C", into)
+    return into / artifact(pattern).name.removesuffix(".tar.gz")
+
+
+def directory(path, owner="0:0", mode=0o755):
+    if not path.exists():
+        path.mkdir()
+        os.chown(path, *map(int, owner.split(":")))
+        path.chmod(mode)
+    return path
+
+
+class Image:
+    """The released image, unpacked."""
+
+    def __init__(self, run):
+        saved, self.root = directory(run.dir / "saved-image"), directory(run.dir / "image")
+        output("tar", "-xf", artifact("*-image-*.tar"), "-C", saved)
+        (manifest,) = json.loads((saved / "manifest.json").read_text())
+        for layer in manifest["Layers"]:
+            output("tar", "--numeric-owner", "-xf", saved / layer, "-C", self.root)
+        self.tags, self.config = manifest["RepoTags"], json.loads((saved / manifest["Config"]).read_text())["config"]
+        self.env = dict(it.split("=", 1) for it in self.config["Env"])
+        self.mounts = [(self.root / path, f"/{path}", True) for path in ("usr", "etc/ssl", "tmp")]
+
+    def volume(self, path, target):
+        """A volume as Docker creates it: with the owner and mode of the image's directory."""
+        covered = (self.root / target.lstrip("/")).stat()
+        return directory(path, f"{covered.st_uid}:{covered.st_gid}", covered.st_mode)
+
+
 class Network:
-    """Hands out IP addresses, never the same one twice, and resolves names."""
+    """Hands out IP addresses, never the same one twice, and resolves names below DOMAIN."""
 
     def __init__(self, run):
         self.run, self.numbers, self.names = run, itertools.count(2), {}
-        self.hosts = run.dir / "hosts"
-        self.publish({})
+        # A static binary must not load these modules, which belong to the machine's own glibc.
+        files = {"hosts": "127.0.0.1 localhost\n", "nsswitch.conf": "hosts: myhostname resolve\n",
+                 "resolv.conf": f"nameserver {BRIDGE}\nsearch {DOMAIN}\noptions ndots:5\n"}
+        for name, text in files.items():
+            (run.dir / name).write_text(text)
+        self.mounts = [(run.dir / name, f"/etc/{name}", True) for name in files]
+        server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        server.bind((BRIDGE, 53))
+        threading.Thread(target=self.serve, args=[server], daemon=True).start()
 
-    def publish(self, names):
-        """Adds {name: IP address}. An address of None withdraws the name."""
-        self.names.update(names)
-        lines = [f"{ip} {name}\n" for name, ip in self.names.items() if ip]
-        self.hosts.write_text("127.0.0.1 localhost\n" + "".join(lines))
+    def serve(self, server):
+        """Answers queries for IPv4 addresses (RFC 1035, section 4.1)."""
+        while True:
+            query, client = server.recvfrom(512)
+            labels, at = [], 12
+            while query[at]:
+                labels.append(query[at + 1:at + 1 + query[at]].decode())
+                at += 1 + query[at]
+            name = ".".join(labels)
+            ip = self.names.get(name.removesuffix(f".{DOMAIN}")) if name.endswith(DOMAIN) else None
+            has_answer = bool(ip) and query[at + 1:at + 3] == b"\0\1"
+            header = query[:2] + bytes([0x85, 0x80 if ip else 0x83, 0, 1, 0, has_answer, 0, 0, 0, 0])
+            answer = bytes.fromhex("c00c 0001 0001 00000000 0004") + socket.inet_aton(ip) if has_answer else b""
+            server.sendto(header + query[12:at + 5] + answer, client)
 
 
 class Container:
-    def __init__(self, network, name, user, env, mounts):
-        """mounts is a list of (directory, path in the container, whether it is read-only)."""
-        self.network, self.run, self.user, self.env, self.mounts = network, network.run, user, env, mounts
-        number = next(network.numbers)
+    def __init__(self, network, name, user, env, mounts, workdir="/"):
+        """mounts is a list of (file or directory, path in the container, whether it is read-only)."""
+        self.run, self.env, number = network.run, env, next(network.numbers)
+        assert number < 255, "the network has no more addresses"
         self.name, self.ip, self.link, self.process = f"{name}-{number}", f"10.99.0.{number}", f"veth{number}", None
         self.holder = self.run.spawn("holders", "unshare", "--net", "sleep", "infinity")
         namespace = f"/proc/{self.holder.pid}/ns/net"
         until("the network namespace", lambda: os.readlink(namespace) != os.readlink("/proc/self/ns/net"))
-        self.enter = ["nsenter", f"--net={namespace}"]
+        enter = ["nsenter", f"--net={namespace}"]
         output("ip", "link", "add", self.link, "type", "veth", "peer", "name", "eth0", "netns", self.holder.pid)
         output("ip", "link", "set", self.link, "master", "br0", "up")
         for command in "link set lo up", f"addr add {self.ip}/24 dev eth0", "link set eth0 up":
-            output(*self.enter, "ip", *command.split())
+            output(*enter, "ip", *command.split())
 
-    def command(self, argv):
-        """Wraps argv. The mounts exist only in the new process's namespace, so cleaning up cannot reach them."""
-        root, binaries = self.run.dir / "root", Path(program("RAFT_BIN", "raft-kv")).parent
-        root.mkdir(exist_ok=True)
-        mounts = [(path, path, True) for path in SYSTEM if os.path.exists(path)]
-        mounts += [(binaries, "/usr/local/bin", True), (self.network.hosts, "/etc/hosts", True),
-                   ("/dev/null", "/dev/null", False), *self.mounts]
+        # The mounts exist only in the new process's namespace, so cleaning up cannot reach them.
+        root = directory(self.run.dir / "root")
         script = [["mount", "-t", "tmpfs", "-o", "mode=755", "root", root],
-                  ["mkdir", "-p", root / "etc", root / "dev", root / "proc"],
+                  ["mkdir", "-p", root / "etc", root / "dev", root / "proc", f"{root}{workdir}"],
                   ["mount", "-t", "proc", "proc", root / "proc"]]
-        for source, path, is_read_only in mounts:
+        for source, path, is_read_only in [("/dev/null", "/dev/null", False), *network.mounts, *mounts]:
             target = f"{root}{path}"
             script.append(["mkdir", "-p", target] if os.path.isdir(source) else ["touch", target])
             script.append(["mount", "-o", "bind,ro" if is_read_only else "bind", source, target])
         script.append(["mount", "-o", "remount,ro", root])
-        variables = [f"{name}={value}" for name, value in {"PATH": PATH, **self.env}.items()]
-        script.append(["exec", "chroot", f"--userspec={self.user}", root, "env", "-i", *variables, *argv])
-        text = "\n".join(shlex.join(map(str, line)) for line in script)
-        return [*self.enter, "unshare", "--mount", "sh", "-ec", text]
+        uid, gid = user.split(":")
+        script.append(["exec", "env", "-i", *(f"{name}={value}" for name, value in env.items()), shutil.which("unshare"),
+                       f"--root={root}", f"--wd={workdir}", f"--setuid={uid}", f"--setgid={gid}", "--"])
+        text = "\n".join(shlex.join(map(str, line)) for line in script) + ' "$@"'
+        self.prefix = [*enter, "unshare", "--mount", "sh", "-ec", text, "sh"]
 
     def start(self, *argv):
-        self.process = self.run.spawn(self.name, *self.command(argv))
+        self.process = self.run.spawn(self.name, *self.prefix, *argv)
         return self
 
     def exec(self, *argv):
-        return output(*self.command(argv), timeout=120)
+        return output(*self.prefix, *argv, timeout=SECONDS)
 
     def passes(self, *argv):
-        return subprocess.run(self.command(argv), capture_output=True, timeout=120).returncode == 0
+        return subprocess.run([*self.prefix, *argv], capture_output=True, timeout=SECONDS).returncode == 0
 
     def log(self):
         return self.run.log(self.name)
@@ -103,3 +151,15 @@ class Container:
         output("ip", "link", "delete", self.link)
         for process in filter(None, [self.process, self.holder]):
             kill(process)
+
+
+def assert_no_cluster(nodes):
+    """Watches empty nodes for several times as long as a bootstrap takes."""
+    for node in nodes:
+        until("the node to listen", lambda: node.get("/livez")[0] == 200, SECONDS)
+    for _ in range(10):
+        for node in nodes:
+            status, body = node.get("/readyz")
+            assert status == 503 and "not_admitted" in body["not_ready"], body
+        time.sleep(0.5)
+    assert not any("election" in node.log() for node in nodes)

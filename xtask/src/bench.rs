@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: compares raft-kv with etcd. The program itself is in bench/.
 
 use crate::run::{self, Result, cargo};
-use crate::tools;
+use crate::{dist, tools};
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
@@ -42,18 +42,13 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         eprintln!("fsyncs will not be counted: {error}");
     }
     let etcd = tools::etcd()?;
-    let packages = ["--package", "raft-native", "--package", "raft-bench"];
-    run::run(cargo(["build", "--profile=dist"]).args(packages).args([
-        "--bin",
-        "raft-kv",
-        "--bin",
-        "raft-bench",
-    ]))?;
+    let ours = dist::build_binary("raft-kv")?;
+    run::run(&mut cargo(["build", "--profile=dist", "--package=raft-bench"]))?;
     let target = run::target_dir()?;
     run::run(
         Command::new(target.join("dist/raft-bench"))
             .arg("--ours")
-            .arg(target.join("dist/raft-kv"))
+            .arg(ours)
             .arg("--etcd")
             .arg(etcd)
             .arg("--dir")

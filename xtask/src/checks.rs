@@ -35,6 +35,7 @@ change to the core, and before a release.
 
   licences        licences, duplicates and sources of the dependencies
   docs            rustdoc without warnings
+  packages        `cargo package` builds each library from its own files
   wasm-lints      clippy for wasm
   fuzz-targets    the fuzz targets compile
   crash-images    recovery from every crash point of 16 runs
@@ -66,6 +67,7 @@ const TEST: &[Step] = &[
 const VERIFY: &[Step] = &[
     Step { name: "licences", run: deny::without_advisories },
     Step { name: "docs", run: docs },
+    Step { name: "packages", run: packages },
     Step { name: "wasm-lints", run: wasm_lints },
     Step { name: "fuzz-targets", run: check_fuzz_targets },
     Step { name: "crash-images", run: crash_images },
@@ -125,6 +127,12 @@ fn wasm_pack_test() -> Result {
 
 fn docs() -> Result {
     run::run(cargo(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
+}
+
+fn packages() -> Result {
+    let libraries = ["core", "sim", "etcd-api", "net", "client", "archive", "server", "cli"];
+    let selection = libraries.map(|name| format!("--package=raft-{name}"));
+    run::run(cargo(["package", "--locked", "--allow-dirty"]).args(selection))
 }
 
 /// The fuzz targets are a separate workspace. Type-checking them does not need libFuzzer, so its

@@ -2,7 +2,7 @@
 
 use crate::run::{self, Result, cargo};
 use crate::steps::{Step, run_steps};
-use crate::tools;
+use crate::{dist, tools};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -24,8 +24,9 @@ first step that fails.
   go-etcd      etcd's own integration tests
   patroni      two PostgreSQL servers under Patroni
   examples     the Python examples
-  deploy       the files in deploy/, with systemd-analyze, Compose and
-               kube-apiserver; needs root
+  deploy       builds the artifacts of `cargo xtask dist`, installs and runs
+               each, with the systemd units and the Compose file; needs root
+  chart        the Helm chart and the image under kube-apiserver; needs root
   monitoring   Prometheus, with the dashboard and alerts of deploy/monitoring,
                and with etcd's metrics
 
@@ -39,7 +40,8 @@ installed if possible, or the step says what to install.
   DEBIAN_KEYRING            (default: those of the system)
   KUBE_APISERVER,           installed into target/tools with micromamba
   KUBE_CONTROLLER_MANAGER
-  KUBECTL, KUBEADM, COMPOSE kubectl, kubeadm and docker-compose, likewise
+  KUBECTL, KUBEADM, HELM,   kubectl, kubeadm, helm and docker-compose, likewise
+  COMPOSE
   MINIO, AGE, AGE_KEYGEN,   minio, age, age-keygen and zstd, likewise
   ZSTD
   PROMETHEUS, PROMTOOL      unpacked into target/tools from apt
@@ -66,7 +68,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 12] = [
+    let steps: [Step<&dyn Fn() -> Result>; 13] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "etcdctl", run: &etcdctl },
         Step { name: "kubernetes", run: &kubernetes },
@@ -78,6 +80,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         Step { name: "patroni", run: &patroni },
         Step { name: "examples", run: &examples },
         Step { name: "deploy", run: &deploy },
+        Step { name: "chart", run: &chart },
         Step { name: "monitoring", run: &monitoring },
     ];
     run_steps(&steps, &selected)
@@ -159,8 +162,16 @@ fn examples() -> Result {
 }
 
 fn deploy() -> Result {
-    tools::fault_injection()?;
     let programs = [
+        ("COMPOSE", tools::from_conda("COMPOSE", "docker-compose", "docker-compose")?),
+        ("ETCDCTL", tools::etcdctl()?),
+    ];
+    with_artifacts("deploy.py", programs)
+}
+
+fn chart() -> Result {
+    let programs = [
+        ("HELM", tools::from_conda("HELM", "helm", "kubernetes-helm")?),
         ("OPENSSL", tools::openssl()?),
         ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
         (
@@ -168,11 +179,19 @@ fn deploy() -> Result {
             tools::kubernetes("KUBE_CONTROLLER_MANAGER", "kube-controller-manager")?,
         ),
         ("KUBECTL", tools::from_conda("KUBECTL", "kubectl", "kubernetes-client")?),
-        ("COMPOSE", tools::from_conda("COMPOSE", "docker-compose", "docker-compose")?),
-        ("MINIO", tools::minio()?),
-        ("AGE_KEYGEN", tools::age("AGE_KEYGEN", "age-keygen")?),
+        ("PROMTOOL", tools::prometheus("PROMTOOL", "promtool")?),
     ];
-    consumer("deploy.py", &[], programs)
+    with_artifacts("chart.py", programs)
+}
+
+/// Builds the release's artifacts, and runs a script that installs them.
+fn with_artifacts<const N: usize>(name: &str, programs: [(&str, PathBuf); N]) -> Result {
+    tools::fault_injection()?;
+    dist::run(&[])?;
+    let mut command = script_on(&tools::python()?, name, "dist")?;
+    command.args(["--store", "raft-kv"]).envs(programs).env("ARTIFACTS", dist::output_dir()?);
+    command.env("MINIO", tools::minio()?);
+    run::run(command.env("AGE_KEYGEN", tools::age("AGE_KEYGEN", "age-keygen")?))
 }
 
 fn monitoring() -> Result {
@@ -194,9 +213,14 @@ fn consumer<const N: usize>(name: &str, flags: &[&str], programs: [(&str, PathBu
 /// Builds the programs, and returns the command that runs a script of tests/compat on them.
 fn script(python: &Path, name: &str) -> Result<Command> {
     run::run(&mut cargo(["build", "--release", "--package", "raft-native", "--bins"]))?;
+    script_on(python, name, "release")
+}
+
+/// Returns the command that runs a script of tests/compat on the programs of a `profile`.
+fn script_on(python: &Path, name: &str, profile: &str) -> Result<Command> {
     let mut command = Command::new(python);
     // -B keeps bytecode files out of the source tree.
     command.arg("-B").arg(Path::new("tests/compat").join(name));
-    command.env("RAFT_BIN", run::target_dir()?.join("release/raft-kv"));
+    command.env("RAFT_BIN", run::target_dir()?.join(profile).join("raft-kv"));
     Ok(command)
 }

@@ -1,31 +1,37 @@
-//! `cargo xtask dist`: builds the release archive for this machine's platform.
+//! `cargo xtask dist`: builds the release's artifacts for this machine's platform.
 
 use crate::run::{self, Result, cargo, file_error};
 use crate::{tools, web};
 use std::collections::BTreeSet;
-use std::fs;
+use std::env::consts::{ARCH, OS};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask dist
 
-Builds target/archive/raft-kv-VERSION-PLATFORM.tar.gz for this machine's
-platform, fully optimized, and SHA256SUMS next to it. The archive holds:
+Builds these files in target/archive, fully optimized:
 
-  bin/           raft-kv, with the page inside, and raft-cli
-  completions/   for bash, zsh and fish
-  deploy/        systemd, Docker and Kubernetes files, and monitoring
-  docs/          the documentation
-  licenses/      the licences of the libraries in the binaries
-  SHA256SUMS     the checksums of all other files
+  raft-kv-VERSION-OS-ARCH.tar.gz   raft-kv and raft-cli, with the page inside;
+                                   manual pages, completions, deploy/ and docs/
+  raft-kv-VERSION-page.tar.gz      the page, for any web server
+  raft-kv_VERSION-1_ARCH.deb       a Debian package with the systemd units
+  raft-kv-VERSION-image-ARCH.tar   a container image, for `docker load`
+  SHA256SUMS                       their checksums
 
-Needs git, tar, strip, and sha256sum or shasum.
+The package and the image are built only on Linux, where the binaries are
+static. That needs glibc 2.34 or later with its static libraries. The image needs
+buildah; without it, run `docker build target/image`. Also needs git, tar, strip,
+and sha256sum or shasum. `cargo xtask compat deploy` installs and runs each file.
 ";
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 const BINARIES: [&str; 2] = ["raft-kv", "raft-cli"];
 
-/// Copied as they are. The documents show the two pictures.
+/// Copied as they are.
 const CONTENTS: [&str; 10] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
@@ -39,52 +45,140 @@ const CONTENTS: [&str; 10] = [
     "docs",
 ];
 
+/// The contents of the main archive. `native/Cargo.toml` names this directory too.
+const STAGE: &str = "target/stage";
+
+/// The CAs for the image. Debian's directory comes first, because it has no private ones.
+const PUBLIC_CAS: [&str; 2] =
+    ["/usr/share/ca-certificates/mozilla", "/etc/pki/tls/certs/ca-bundle.crt"];
+
+/// What the static binaries contain besides their crates.
+const GLIBC_NOTICE: &str = "\
+The Linux binaries are statically linked with the GNU C Library, under the GNU Lesser General Public
+License 2.1 or later. Its source is at https://www.gnu.org/software/libc/. To use another version of
+it, build raft-kv from its source with `cargo xtask dist`.
+";
+
 const CHECKSUMS: &str = "SHA256SUMS";
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
     if !arguments.is_empty() {
         return Err(run::bad_arguments(arguments));
     }
-    let platform = stdout(Command::new("rustc").args(["--print", "host-tuple"]))?.trim().to_owned();
-    // raft-kv embeds the page, so the page comes first.
+    let (stage, out) = (Path::new(STAGE), output_dir()?);
+    // The binaries embed the page, so the page comes first.
     web::build(web::Profile::Dist)?;
-    run::run(&mut cargo([
-        "build",
-        "--profile=dist",
-        "--locked",
-        "--package",
-        "raft-native",
-        "--bins",
-    ]))?;
-
-    let target = run::target_dir()?;
-    let name = format!("raft-kv-{}-{platform}", env!("CARGO_PKG_VERSION"));
-    let (dist, archive) = (target.join("archive"), format!("{name}.tar.gz"));
-    let root = dist.join(&name);
-    if dist.exists() {
-        fs::remove_dir_all(&dist).map_err(file_error(&dist))?;
+    stage_files(stage)?;
+    recreate(&out)?;
+    pack(stage, &format!("raft-kv-{VERSION}-{OS}-{ARCH}"), &out)?;
+    pack(Path::new(web::DIST), &format!("raft-kv-{VERSION}-page"), &out)?;
+    if OS == "linux" {
+        tools::cargo_deb()?;
+        let options = ["deb", "--package=raft-native", "--no-build", "--no-strip", "--quiet"];
+        run::run(tools::tool("cargo", options)?.arg("--output").arg(&out))?;
+        build_image(stage, &out.join(format!("raft-kv-{VERSION}-image-{ARCH}.tar")))?;
     }
+    write_checksums(&out)?;
+    files(&out)?.iter().for_each(|file| println!("Wrote {}", file.display()));
+    Ok(())
+}
+
+/// The directory of the finished artifacts.
+pub(crate) fn output_dir() -> Result<PathBuf> {
+    Ok(run::target_dir()?.join("archive"))
+}
+
+/// Builds one binary as it is released, and returns its path.
+///
+/// On Linux it is linked statically with glibc. The alternative, musl, compares memory byte by
+/// byte, and the store does little else than compare keys.
+pub(crate) fn build_binary(name: &str) -> Result<PathBuf> {
+    let mut command = cargo(["rustc", "--profile=dist", "--locked", "--package=raft-native"]);
+    command.args(["--bin", name]);
+    if OS == "linux" {
+        command.args(["--", "-C", "target-feature=+crt-static"]);
+    }
+    run::run(&mut command)?;
+    Ok(run::target_dir()?.join("dist").join(name))
+}
+
+fn stage_files(stage: &Path) -> Result {
+    recreate(stage)?;
+    recreate(&stage.join("man"))?;
     for binary in BINARIES {
-        let path = root.join("bin").join(binary);
-        copy(&target.join("dist").join(binary), &path)?;
+        let path = stage.join("bin").join(binary);
+        copy(&build_binary(binary)?, &path)?;
         // This removes the debug information but keeps the symbols, which backtraces need.
         run::run(Command::new("strip").arg("-S").arg(&path))?;
-        write_completions(&path, binary, &root.join("completions"))?;
+        run::run(Command::new(&path).arg("man").arg(stage.join("man")).env_clear())?;
+        write_completions(&path, binary, &stage.join("completions"))?;
     }
     // Only tracked files are copied, because an operator may have created keys in deploy/.
     for file in stdout(Command::new("git").args(["ls-files", "--"]).args(CONTENTS))?.lines() {
-        copy(Path::new(file), &root.join(file))?;
+        copy(Path::new(file), &stage.join(file))?;
     }
-    copy_licences(&platform, &root.join("licenses"))?;
-    write_checksums(&root)?;
-
-    let mut tar = Command::new("tar");
-    tar.args(["--owner=0", "--group=0", "--numeric-owner", "-czf", &archive, &name]);
-    run::run(tar.current_dir(&dist))?;
-    fs::remove_dir_all(&root).map_err(file_error(&root))?;
-    write_checksums(&dist)?;
-    println!("Wrote {} and {}", dist.join(archive).display(), dist.join(CHECKSUMS).display());
+    let platform = stdout(Command::new("rustc").args(["--print", "host-tuple"]))?;
+    copy_licences(platform.trim(), &stage.join("licenses"))?;
+    if OS == "linux" {
+        write(&stage.join("licenses/glibc/NOTICE"), GLIBC_NOTICE)?;
+    }
     Ok(())
+}
+
+/// Writes the files of `dir` to `NAME.tar.gz` in `out`, inside a directory of that `name`.
+fn pack(dir: &Path, name: &str, out: &Path) -> Result {
+    let root = out.join(name);
+    copy_all(dir, &root)?;
+    let mut tar = Command::new("tar");
+    tar.args([
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+        "-czf",
+        &format!("{name}.tar.gz"),
+        name,
+    ]);
+    run::run(tar.current_dir(out))?;
+    fs::remove_dir_all(&root).map_err(file_error(&root))
+}
+
+/// Writes the build context of deploy/docker/Dockerfile, and builds it into `archive`.
+fn build_image(stage: &Path, archive: &Path) -> Result {
+    let target = run::target_dir()?;
+    let (context, storage) = (target.join("image"), target.join("image-storage"));
+    let (root, tag) = (context.join("root"), format!("raft-kv:{VERSION}"));
+    for dir in [&context, &storage, &context.join("empty"), &root.join("tmp")] {
+        recreate(dir)?;
+    }
+    let sticky = fs::set_permissions(root.join("tmp"), Permissions::from_mode(0o1777));
+    sticky.map_err(file_error(&root))?;
+    copy(Path::new("deploy/docker/Dockerfile"), &context.join("Dockerfile"))?;
+    copy_all(&stage.join("bin"), &root.join("usr/local/bin"))?;
+    symlink("raft-kv", root.join("usr/local/bin/etcd")).map_err(file_error(&root))?;
+    copy_all(&stage.join("licenses"), &root.join("usr/share/doc/raft-kv/licenses"))?;
+    copy(Path::new("LICENSE-MIT"), &root.join("usr/share/doc/raft-kv/LICENSE-MIT"))?;
+    let cas = PUBLIC_CAS.map(Path::new).into_iter().find(|path| path.exists());
+    let cas = files(cas.ok_or("the image needs the public CAs; install ca-certificates")?)?;
+    let cas = cas.iter().map(|file| fs::read_to_string(file).map_err(file_error(file)));
+    write(&root.join("etc/ssl/certs/ca-certificates.crt"), &cas.collect::<Result<String>>()?)?;
+
+    if !tools::has_buildah()? {
+        let context = context.display();
+        println!("SKIPPED: the image needs buildah; or run `docker build -t {tag} {context}`");
+        return Ok(());
+    }
+    // Private storage needs no daemon and no overlay file system.
+    let buildah = || {
+        let mut command = Command::new("buildah");
+        command.arg("--root").arg(storage.join("root")).arg("--runroot").arg(storage.join("run"));
+        command.arg("--storage-driver=vfs");
+        command
+    };
+    let build = ["build", "--quiet", "--isolation=chroot", "--format=docker", "--tag", &tag];
+    run::run(buildah().args(build).arg(&context))?;
+    let destination = format!("docker-archive:{}:{tag}", archive.display());
+    run::run(buildah().args(["push", "--quiet", &tag, &destination]))?;
+    run::run(buildah().args(["rmi", "--all"]).stdout(std::process::Stdio::null()))
 }
 
 /// Writes each completion script under the file name that its shell looks for.
@@ -165,6 +259,19 @@ fn stdout(command: &mut Command) -> Result<String> {
 fn copy(from: &Path, to: &Path) -> Result {
     create_parent(to)?;
     fs::copy(from, to).map(drop).map_err(file_error(from))
+}
+
+fn copy_all(from: &Path, to: &Path) -> Result {
+    let target = |file: &Path| to.join(file.strip_prefix(from).unwrap_or(file));
+    files(from)?.iter().try_for_each(|file| copy(file, &target(file)))
+}
+
+/// Makes `dir` an empty directory.
+fn recreate(dir: &Path) -> Result {
+    if dir.exists() {
+        fs::remove_dir_all(dir).map_err(file_error(dir))?;
+    }
+    fs::create_dir_all(dir).map_err(file_error(dir))
 }
 
 fn write(path: &Path, text: &str) -> Result {

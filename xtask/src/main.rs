@@ -31,7 +31,7 @@ usage: cargo xtask COMMAND
   test           the quick checks; this is what CI runs
   verify         the long checks: a bounded run of most commands below
   web            build the page into web/dist
-  dist           build the release archive and its checksums into target/archive
+  dist           build the binaries, the Debian package and the image into target/archive
 
   soak           simulate random seeds for a given time
   explore        model-check small clusters exhaustively, within bounds

@@ -13,6 +13,7 @@ pub(crate) const WASM: &str = "wasm32-unknown-unknown";
 const WASM_PACK_VERSION: &str = "0.15.1";
 /// The prebuilt package lags behind the source release. Both run the tests in the same way.
 const WASM_PACK_PACKAGE: &str = "wasm-pack=0.14.0";
+const CARGO_DEB_VERSION: &str = "3.8.0";
 const CARGO_DENY_VERSION: &str = "0.20.2";
 const CARGO_FUZZ_VERSION: &str = "0.13.2";
 const CARGO_MUTANTS_VERSION: &str = "27.1.0";
@@ -60,6 +61,18 @@ pub(crate) fn wasm_pack() -> Result<Command> {
         }
         found => tool(found?, []),
     }
+}
+
+pub(crate) fn cargo_deb() -> Result {
+    cargo_tool("cargo-deb", "cargo-deb", CARGO_DEB_VERSION, &["--locked"])
+}
+
+/// Whether buildah, which builds container images, is there or could be installed.
+pub(crate) fn has_buildah() -> Result<bool> {
+    if on_path(Path::new("buildah")).is_none() {
+        apt_install(&["buildah"])?;
+    }
+    Ok(on_path(Path::new("buildah")).is_some())
 }
 
 pub(crate) fn cargo_deny() -> Result {

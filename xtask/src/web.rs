@@ -24,7 +24,7 @@ server can serve them, and nodes built afterwards embed them.
                                   and a picture of each state in target/pictures
 ";
 
-const DIST: &str = "web/dist";
+pub(crate) const DIST: &str = "web/dist";
 
 /// The limit on the gzipped size of all files of the released page together.
 const GZIPPED_BYTES_MAX: usize = 2_000_000;

@@ -1,0 +1,114 @@
+{{- define "raft-kv.name" -}}
+{{- $name := contains "raft-kv" .Release.Name | ternary .Release.Name (print .Release.Name "-raft-kv") -}}
+{{- $name = .Values.fullnameOverride | default $name -}}
+{{- if gt (len $name) 40 -}}
+{{- fail (printf "the name %s is longer than 40 characters; set fullnameOverride" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end -}}
+
+{{/* The labels of one component. Takes a list of the root context and the component. */}}
+{{- define "raft-kv.labels" -}}
+app.kubernetes.io/name: raft-kv
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end -}}
+
+{{/* The addresses of the first nodes. Takes a list of the root context and their number. */}}
+{{- define "raft-kv.addresses" -}}
+{{- $root := first . -}}
+{{- $name := include "raft-kv.name" $root -}}
+{{- range $index := until (int (last .)) -}}
+{{- if $index }},{{ end }}{{ $name }}-{{ add1 $index }}.{{ $name }}.{{ $root.Release.Namespace }}.svc:8001
+{{- end -}}
+{{- end -}}
+
+{{/* Empty while the nodes run. */}}
+{{- define "raft-kv.isStopped" -}}
+{{- if or .Values.maintenance .Values.restore.url }}true{{ end -}}
+{{- end -}}
+
+{{/* A Job cannot be changed, so its name ends with this hash of everything that could change it. */}}
+{{- define "raft-kv.hash" -}}
+{{- list .Values .Chart.Version .Chart.AppVersion | toJson | sha256sum | trunc 8 -}}
+{{- end -}}
+
+{{/* What all pods have in common. */}}
+{{- define "raft-kv.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  {{- /* Otherwise every mount would make the data files accessible to the group. */}}
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets: {{ toJson . }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end -}}
+
+{{/* What all containers have in common. */}}
+{{- define "raft-kv.container" -}}
+image: {{ printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end -}}
+
+{{/* Spreads the pods of a component over workers and zones. Takes the same list as the labels. */}}
+{{- define "raft-kv.affinity" -}}
+{{- $selector := dict "matchLabels" (include "raft-kv.labels" . | fromYaml) | toJson -}}
+podAntiAffinity:
+  {{- if eq (first .).Values.antiAffinity "required" }}
+  requiredDuringSchedulingIgnoredDuringExecution:
+    - {topologyKey: kubernetes.io/hostname, labelSelector: {{ $selector }}}
+  {{- end }}
+  preferredDuringSchedulingIgnoredDuringExecution:
+    {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+    - weight: 100
+      podAffinityTerm: {topologyKey: {{ . }}, labelSelector: {{ $selector }}}
+    {{- end }}
+{{- end -}}
+
+{{/* The variables that locate a node's data. The first three nodes are always the initial members. */}}
+{{- define "raft-kv.dataEnv" -}}
+- name: RAFT_KV_CLUSTER
+  value: {{ include "raft-kv.addresses" (list . 3) }}
+- name: RAFT_KV_DATA_DIR
+  value: /var/lib/raft-kv/{{ .Values.storage.directory }}
+{{- end -}}
+
+{{/* The volume of raft-cli, with the certificate of root. */}}
+{{- define "raft-kv.rootVolume" -}}
+- name: root
+  secret:
+    secretName: {{ .Values.tls.rootSecret | default (print (include "raft-kv.name" .) "-user-root") }}
+    defaultMode: 0440
+{{- end -}}
+
+{{- define "raft-kv.claim" -}}
+accessModes: [ReadWriteOnce]
+resources:
+  requests:
+    storage: {{ .Values.storage.size }}
+{{- with .Values.storage.className }}
+storageClassName: {{ quote . }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,96 @@
+{{/* The pod for one stopped node's volume, with a dict of root, component, id and command. */}}
+{{- define "raft-kv.volumePod" -}}
+{{- $values := .root.Values -}}
+{{- include "raft-kv.pod" .root }}
+affinity: {{- include "raft-kv.affinity" (list .root .component) | nindent 2 }}
+{{- with $values.archiver.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+containers:
+  - name: {{ .component }}
+    {{- include "raft-kv.container" .root | nindent 4 }}
+    command: {{ toJson .command }}
+    {{- with $values.archiver.secret }}
+    envFrom:
+      - secretRef: {name: {{ quote . }}}
+    {{- end }}
+    env:
+      - name: RAFT_KV_ID
+        value: {{ quote .id }}
+      {{- include "raft-kv.dataEnv" .root | nindent 6 }}
+    resources: {{ toJson $values.resources }}
+    volumeMounts:
+      - {name: data, mountPath: /var/lib/raft-kv}
+      - {name: tmp, mountPath: /tmp}
+      {{- if $values.restore.identitySecret }}
+      - {name: identity, mountPath: /etc/raft-kv/archive, readOnly: true}
+      {{- end }}
+volumes:
+  - name: data
+    persistentVolumeClaim: {claimName: data-{{ include "raft-kv.name" .root }}-{{ .id }}}
+  - {name: tmp, emptyDir: {}}
+  {{- with $values.restore.identitySecret }}
+  - name: identity
+    secret: {secretName: {{ quote . }}, defaultMode: 0440}
+  {{- end }}
+{{- end -}}
+
+{{- if include "raft-kv.isStopped" . }}
+{{- $name := include "raft-kv.name" . }}
+{{- $restore := .Values.restore }}
+{{- if and $restore.url .Values.maintenance }}
+{{- fail "restore.url and maintenance exclude each other; set one of them" }}
+{{- end }}
+{{- if and $restore.url (eq (empty $restore.time) (empty $restore.revision)) }}
+{{- fail "all nodes must restore the same moment; set either restore.time or restore.revision" }}
+{{- end }}
+
+{{- /* Only the initial members are restored. The others are added again afterwards. */}}
+{{- range $index := until (int (.Values.maintenance | ternary .Values.replicas 3)) }}
+{{- $id := add1 $index }}
+{{- $claim := printf "data-%s-%d" $name $id }}
+{{- if not (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
+---
+# The StatefulSet takes this claim over.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $claim }}
+  labels: {{- include "raft-kv.labels" (list $ "node") | nindent 4 }}
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+spec: {{- include "raft-kv.claim" $ | nindent 2 }}
+{{- end }}
+---
+{{- if $.Values.maintenance }}
+# The image has no `sleep`. An empty node that knows no peer and may not bootstrap is just as idle.
+{{- $idle := list "raft-kv" "--no-bootstrap" "--id=1" "--cluster=localhost:8001" "--bind=127.0.0.1:8001" "--data-dir=/tmp/idle" }}
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ $name }}-maintenance-{{ $id }}
+  labels: {{- include "raft-kv.labels" (list $ "maintenance") | nindent 4 }}
+spec: {{- include "raft-kv.volumePod" (dict "root" $ "component" "maintenance" "id" $id "command" $idle) | nindent 2 }}
+{{- else }}
+{{- $moment := empty $restore.time | ternary (printf "--revision=%d" (int64 $restore.revision)) (print "--time=" $restore.time) }}
+{{- $command := concat (list "raft-kv" "restore" $restore.url $moment) $restore.args }}
+{{- if $restore.identitySecret }}
+{{- $command = append $command "--identity=/etc/raft-kv/archive/identity" }}
+{{- end }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-restore-{{ $id }}-{{ include "raft-kv.hash" $ }}
+  labels: {{- include "raft-kv.labels" (list $ "restore") | nindent 4 }}
+spec:
+  backoffLimit: 2
+  template:
+    metadata:
+      labels: {{- include "raft-kv.labels" (list $ "restore") | nindent 8 }}
+    spec:
+      restartPolicy: Never
+      {{- include "raft-kv.volumePod" (dict "root" $ "component" "restore" "id" $id "command" $command) | nindent 6 }}
+{{- end }}
+{{- end }}
+{{- end }}
