@@ -1,7 +1,6 @@
 //! Watches that move between nodes without losing or repeating a change.
 
 use crate::error::Error;
-use crate::id::Revision;
 use crate::request::Request;
 use crate::store::command::Read;
 use crate::store::txn::Txn;
@@ -34,11 +33,6 @@ impl WatchCursor {
     pub fn resume(&mut self) -> Watch {
         (self.is_created, self.held) = (false, Vec::new());
         self.watch.clone()
-    }
-
-    /// The first revision that has not been delivered, once it is known.
-    pub fn next_revision(&self) -> Option<Revision> {
-        self.watch.from_revision
     }
 
     /// Handles a response for this watch or its whole stream, and returns the changes of the
@@ -153,6 +147,7 @@ impl Probe {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::id::Revision;
     use crate::store::range::{Item, KeyRange};
 
     fn cursor(from: u64) -> WatchCursor {
@@ -195,7 +190,7 @@ mod tests {
         {
             let (revision, event) = (Revision(revision), event.clone());
             cursor.accept(WatchResponse { revision, event }).unwrap();
-            assert_eq!(cursor.next_revision(), Some(Revision(next)));
+            assert_eq!(cursor.watch.from_revision, Some(Revision(next)));
         }
     }
 
