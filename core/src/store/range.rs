@@ -87,6 +87,26 @@ impl KeyRange {
     }
 }
 
+/// The exclusive upper bound of a range. `Unbounded` is above every key.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum End {
+    Before(Bytes),
+    Unbounded,
+}
+
+impl End {
+    pub(super) fn of(keys: &KeyRange) -> Self {
+        keys.end().map_or(Self::Unbounded, Self::Before)
+    }
+
+    pub(super) fn is_above(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Before(end) => key < &end[..],
+            Self::Unbounded => true,
+        }
+    }
+}
+
 /// One version of a key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Item {

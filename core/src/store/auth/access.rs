@@ -3,11 +3,11 @@
 use crate::error::AuthError;
 use crate::id::LeaseId;
 use crate::store::Store;
-use crate::store::auth::role::{End, FIRST_KEY, Intervals, Role};
+use crate::store::auth::role::{FIRST_KEY, Intervals, Role};
 use crate::store::auth::{Auth, AuthQuery, Caller, ROOT, User};
 use crate::store::command::{Read, Write};
 use crate::store::lease::Leases;
-use crate::store::range::{KeyRange, Range};
+use crate::store::range::{End, KeyRange, Range};
 use crate::store::txn::{Op, Txn};
 
 type Verdict = Result<(), AuthError>;

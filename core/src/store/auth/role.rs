@@ -1,7 +1,7 @@
 //! A role: a list of permissions on key ranges.
 
 use crate::bytes::Bytes;
-use crate::store::range::KeyRange;
+use crate::store::range::{End, KeyRange};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -63,26 +63,6 @@ pub(super) fn canonical(keys: &KeyRange) -> KeyRange {
         (KeyRange::Prefix(start), None) => KeyRange::From(start.clone()),
         (KeyRange::Prefix(start), Some(end)) => KeyRange::Between { start: start.clone(), end },
         _ => keys.clone(),
-    }
-}
-
-/// The exclusive upper bound of a range.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum End {
-    Before(Bytes),
-    Unbounded,
-}
-
-impl End {
-    pub(super) fn of(keys: &KeyRange) -> Self {
-        keys.end().map_or(Self::Unbounded, Self::Before)
-    }
-
-    fn is_above(&self, key: &[u8]) -> bool {
-        match self {
-            Self::Before(end) => key < &end[..],
-            Self::Unbounded => true,
-        }
     }
 }
 

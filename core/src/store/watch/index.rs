@@ -2,24 +2,8 @@
 
 use crate::bytes::Bytes;
 use crate::store::key::Key;
-use crate::store::range::KeyRange;
+use crate::store::range::{End, KeyRange};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// An exclusive upper bound. `Unbounded` is above every key.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
-    Before(Bytes),
-    Unbounded,
-}
-
-impl End {
-    fn is_above(&self, key: &[u8]) -> bool {
-        match self {
-            Self::Before(end) => key < &end[..],
-            Self::Unbounded => true,
-        }
-    }
-}
 
 /// A start, and an end.
 type Interval = (Bytes, End);
@@ -48,7 +32,7 @@ impl<T> Default for RangeIndex<T> {
 }
 
 fn interval(keys: &KeyRange) -> Interval {
-    (keys.start().clone(), keys.end().map_or(End::Unbounded, End::Before))
+    (keys.start().clone(), End::of(keys))
 }
 
 /// Removes one value of a multimap. Returns whether it was the key's last.
