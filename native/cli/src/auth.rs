@@ -8,7 +8,6 @@ use raft_client::{Client, ClientError, Login};
 use raft_core::error::{AuthError, Error};
 use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Permission, ROOT, Secret};
 use raft_core::store::range::KeyRange;
-use raft_server::EXIT_USAGE;
 use serde_json::json;
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -330,7 +329,7 @@ impl NewPassword {
         }
         let password = if self.password_stdin { first_line()? } else { prompt_twice(user)? };
         if password.expose().is_empty() {
-            return Err(usage("the password is empty; give one, or use --no-password".to_owned()));
+            return Err(CliError::usage("the password is empty; give one, or use --no-password"));
         }
         Ok(Some(password))
     }
@@ -343,7 +342,7 @@ fn first_line() -> Result<Secret, CliError> {
         Ok(length) if length as u64 <= PASSWORD_BYTES_MAX => {
             Ok(Secret::new(line.trim_end_matches(['\r', '\n'])))
         }
-        _ => Err(usage(format!(
+        _ => Err(CliError::usage(format!(
             "cannot read a password from standard input; send one line of UTF-8, of less than \
              {PASSWORD_BYTES_MAX} bytes"
         ))),
@@ -354,16 +353,14 @@ fn prompt_twice(user: &str) -> Result<Secret, CliError> {
     let advice = "use --password-stdin";
     let password = prompt(&format!("New password for {user}: "), advice)?;
     if prompt("Repeat the password: ", advice)? != password {
-        return Err(usage("the passwords differ; try again".to_owned()));
+        return Err(CliError::usage("the passwords differ; try again"));
     }
     Ok(password)
 }
 
 fn prompt(question: &str, advice: &str) -> Result<Secret, CliError> {
     let answer = rpassword::prompt_password(question).map(Secret::new);
-    answer.map_err(|_| usage(format!("there is no terminal to ask for the password; {advice}")))
-}
-
-fn usage(message: String) -> CliError {
-    CliError::Other { code: "invalid", message, exit_code: EXIT_USAGE }
+    answer.map_err(|_| {
+        CliError::usage(format!("there is no terminal to ask for the password; {advice}"))
+    })
 }

@@ -7,7 +7,6 @@ use raft_client::Client;
 use raft_core::store::range::Item;
 use raft_core::store::txn::{Op, OpResult, Txn, TxnResult};
 use raft_core::wire::CLIENT_FRAME_BYTES_CEILING;
-use raft_server::EXIT_USAGE;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
@@ -50,12 +49,12 @@ pub(super) async fn run(
     }
     let txn: Txn = serde_json::from_slice(&input).map_err(|error| {
         let problem = escape(error.to_string().as_bytes());
-        let message = format!("invalid transaction ({problem}); see raft-cli txn --help");
-        CliError::Other { code: "invalid", message, exit_code: EXIT_USAGE }
+        CliError::usage(format!("invalid transaction ({problem}); see raft-cli txn --help"))
     })?;
     if deletes_all(&txn) && !allow_delete_all {
-        let message = "the transaction can delete every key; add --allow-delete-all".to_owned();
-        return Err(CliError::Other { code: "invalid", message, exit_code: EXIT_USAGE });
+        return Err(CliError::usage(
+            "the transaction can delete every key; add --allow-delete-all",
+        ));
     }
     let result = client.txn(txn).await?;
     let printed = if output.json {

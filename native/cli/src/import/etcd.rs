@@ -8,7 +8,7 @@ use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_etcd_api::etcdserverpb::{self as pb, RangeRequest, RangeResponse, SnapshotResponse};
 use raft_net::address::Address;
-use raft_server::{EXIT_OTHER, EXIT_USAGE};
+use raft_server::EXIT_OTHER;
 use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::iter::successors;
@@ -62,7 +62,7 @@ impl Etcd {
         login: Option<Login>,
         connect_timeout: Duration,
     ) -> Result<Self, CliError> {
-        let usage = |message| CliError::Other { code: "invalid", message, exit_code: EXIT_USAGE };
+        let usage = |message: String| CliError::usage(message);
         let own = args.cert.clone().zip(args.key.clone());
         let paths = CertificatePaths { dir: None, ca: args.cacert.clone(), own };
         let tls = match paths.ca {
