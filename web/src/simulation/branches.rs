@@ -44,8 +44,6 @@ pub struct Branch {
 pub struct Difference {
     /// When they diverged.
     pub at: Instant,
-    /// The fingerprint at the end of each record.
-    pub fingerprints: (u64, u64),
     /// The nodes whose roles or terms differ since then.
     pub nodes: Vec<NodeId>,
 }
@@ -138,11 +136,7 @@ impl Branches {
         let until = a.end().min(b.end()).min(self.run().sim().now()).max(at);
         let lanes = a.lanes().iter().zip(b.lanes());
         let differing = lanes.filter(|(a, b)| a.spans(at, until) != b.spans(at, until));
-        Some(Difference {
-            at,
-            fingerprints: (a.fingerprint(), b.fingerprint()),
-            nodes: differing.map(|(lane, _)| lane.node).collect(),
-        })
+        Some(Difference { at, nodes: differing.map(|(lane, _)| lane.node).collect() })
     }
 
     /// The earliest fork on the path between two branches through their common ancestor.

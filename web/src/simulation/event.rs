@@ -94,8 +94,6 @@ pub enum EventKind {
     Started,
     /// A command was issued: a fault, a repair or a client request.
     Fault,
-    /// The observer of a real cluster missed some events.
-    Gap,
     /// A safety or liveness check failed.
     CheckFailed,
 }

@@ -54,7 +54,6 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
             Some(Selection::Message(id)) => message::details(sim, id),
             _ => None,
         },
-        shows_traffic: options.fast,
         logs: logs::build(run, options, &nodes),
         requests: Vec::new(),
         preferred_node: sim.preferred_node(),

@@ -59,12 +59,10 @@ pub struct Scene {
     pub is_unsafe: bool,
     /// Whether an election can be won.
     pub outlook: Outlook,
-    /// The messages in flight. Only held messages if `shows_traffic` is set.
+    /// The messages in flight. Only held ones if playback is too fast for single messages.
     pub messages: Vec<Message>,
     /// The contents of the selected message.
     pub selected_message: Option<MessageDetails>,
-    /// Whether playback is too fast for single messages, so that links show their traffic instead.
-    pub shows_traffic: bool,
     /// The visible part of each node's log.
     pub logs: Logs,
     /// The user's latest requests, newest first. Only the first can be pending.

@@ -33,7 +33,6 @@ fn command_in_the_past_keeps_both_branches() {
 
     let difference = branches.difference(0, 1).unwrap();
     assert_eq!(difference.at, Instant(5_000_000));
-    assert_eq!(difference.fingerprints.1, branches.run().record().fingerprint());
     assert!(difference.nodes.contains(&NodeId(2)), "{difference:?}");
 
     branches.switch(0);
