@@ -30,15 +30,6 @@ pub(super) fn classes(base: &[&str], optional: &[(&str, bool)]) -> String {
     list
 }
 
-/// The text with its first letter in upper case, if that is an ASCII letter.
-pub(super) fn capitalize(text: &str) -> String {
-    let mut text = text.to_owned();
-    if let Some(first) = text.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
-    text
-}
-
 /// Shortens text to `columns` characters, including an ellipsis.
 pub(super) fn truncate(text: &str, columns: usize) -> String {
     if text.chars().count() <= columns {

@@ -1,9 +1,10 @@
 //! The nodes' logs as a table, with one row per node and one column per index.
 
-use crate::render::format::{capitalize, classes, short_index, term_class};
+use crate::render::format::{classes, short_index, term_class};
 use crate::render::vnode::VNode;
 use crate::view::scene::logs::{Cell, Row};
 use crate::view::scene::{Membership, Node, Scene};
+use raft_core::health::capitalize;
 use raft_core::id::{EntryId, Index};
 
 /// From this many nodes on, each cell has a single line.

@@ -6,6 +6,7 @@ use super::query::TICKS_PER_SECOND;
 use raft_core::bytes::Bytes;
 use raft_core::client::{Call, Next, SessionPool};
 use raft_core::error::{AuthError, Error};
+use raft_core::health::capitalize;
 use raft_core::id::Index;
 use raft_core::request::{Consistency, Request, Response};
 use raft_core::store::auth::Name;
@@ -44,11 +45,7 @@ pub(super) fn unexpected_reply() -> Error {
 
 /// An error as a sentence for the user.
 pub(super) fn describe(error: &Error) -> String {
-    let mut text = format!("{error}.");
-    if let Some(first) = text.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
-    text
+    capitalize(&format!("{error}."))
 }
 
 /// The client side of the protocol. Clones share their state.

@@ -8,6 +8,7 @@ use crate::cluster::model::window::Window;
 use crate::render::format::term_class;
 use crate::render::vnode::VNode;
 use crate::simulation::role::Role;
+use raft_core::health::capitalize;
 use raft_core::time::Instant;
 
 /// The distance between two lanes, in pixels.
@@ -67,8 +68,7 @@ fn bands(lane: &Lane, window: Window, width: f64) -> impl Iterator<Item = VNode>
 
 /// The long and the short label of a band.
 fn labels(change: &RoleChange) -> [String; 2] {
-    let mut role = change.role.name().to_owned();
-    role[..1].make_ascii_uppercase();
+    let role = capitalize(change.role.name());
     let has_term = matches!(change.role, Role::Leader | Role::Candidate);
     [if has_term { format!("{role}, term {}", change.term) } else { role.clone() }, role]
 }

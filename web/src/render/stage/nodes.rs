@@ -2,13 +2,14 @@
 
 use super::node_text;
 use super::options::StageOptions;
-use crate::render::format::{capitalize, classes, term_class, truncate};
+use crate::render::format::{classes, term_class, truncate};
 use crate::render::svg;
 use crate::render::vnode::{VNode, decimal, length};
 use crate::simulation::role::Role;
 use crate::view::geometry::{Point, Rect};
 use crate::view::layout::{HALO, LINE_HEIGHT};
 use crate::view::scene::{Ballot, BallotState, Link, Membership, Node, Scene};
+use raft_core::health::capitalize;
 
 /// The smallest radius of a node that has space for a crown and for the word "term".
 const DETAILED_RADIUS_MIN: f64 = 26.0;

@@ -1,12 +1,13 @@
 //! The role bands. A band's thickness shows the role, and its colour shows the term.
 
 use super::plot::{Paths, Plot};
-use crate::render::format::{capitalize, classes, term_class};
+use crate::render::format::{classes, term_class};
 use crate::render::svg;
 use crate::render::vnode::VNode;
 use crate::simulation::record::RoleSpan;
 use crate::simulation::role::Role;
 use crate::view::geometry::Point;
+use raft_core::health::capitalize;
 use raft_core::time::Instant;
 
 /// The narrowest band, in pixels. This bounds the size of a long run's picture.

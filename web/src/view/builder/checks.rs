@@ -6,6 +6,7 @@ use crate::simulation::demos::Demo;
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
 use crate::simulation::text;
+use raft_core::health::capitalize;
 use raft_sim::{HarmKind, Property, Sim, Violation};
 
 /// The status of every check at the current step.
@@ -181,10 +182,7 @@ pub fn finding(sim: &Sim) -> Option<Finding> {
         Some(harm) => (harm.kind.property(), harm_suffix(harm.kind), &*harm.facts),
         None => (violation.property, "", text::summary(violation)),
     };
-    let mut detail = format!("{facts}.");
-    if let Some(initial) = detail.get_mut(..1) {
-        initial.make_ascii_uppercase();
-    }
+    let detail = capitalize(&format!("{facts}."));
     Some(Finding {
         title: format!("{property} violated{suffix}."),
         detail,
