@@ -50,6 +50,7 @@ fn json_timestamps_are_monotonic_across_a_node_restart() {
         Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "events"]));
     let parse = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
     let first = events.lines.wait_for("the leader", |line| parse(line)["status"]["node"] == leader);
+    assert_eq!(parse(&first)["missed"], 0, "{first}");
     cluster.kill(leader);
     cluster.start_node(leader);
     events.lines.wait_for("the restarted node", |line| {
@@ -73,15 +74,4 @@ fn json_timestamps_continue_while_no_node_reports() {
     events
         .lines
         .wait_for("a bare timestamp", |line| line.strip_prefix("{\"at\":").is_some_and(is_time));
-}
-
-#[test]
-fn json_prints_one_status_report_per_line() {
-    let cluster = Cluster::start();
-    let events =
-        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "events"]));
-    let line = events.lines.wait_for("a status report", |line| line.contains("\"leader\""));
-    let report: serde_json::Value = serde_json::from_str(&line).unwrap();
-    assert!(report["status"]["term"].as_u64() >= Some(1), "{line}");
-    assert_eq!(report["missed"], 0, "{line}");
 }

@@ -138,16 +138,6 @@ fn unanswered_attempt_makes_the_outcome_unknown_despite_later_errors() {
 }
 
 #[test]
-fn deterministic_error_is_reported_even_after_an_unanswered_attempt() {
-    for response in [Error::LeaseNotFound, Error::DuplicateKey] {
-        let node = FakeNode::start(1, vec![Action::Close, reject(response.clone())]);
-        let client = client_of(&[&node], LONG_TIMEOUT);
-        let result = block_on(client.request(set_request("name", "Alice", Condition::Absent)));
-        assert_eq!(result, Err(ClientError::Api(response)));
-    }
-}
-
-#[test]
 fn unanswered_read_does_not_make_the_outcome_unknown() {
     let node = FakeNode::start(1, vec![Action::Close, reject(Error::NoQuorum)]);
     let result = block_on(client_of(&[&node], SHORT_TIMEOUT).request(get_request("name")));

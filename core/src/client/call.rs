@@ -283,6 +283,7 @@ mod tests {
     fn only_the_results_of_applying_settle_an_attempt_in_doubt() {
         let after_timeout = |error| run(write(), &[None, Some(error)]).1;
         assert_eq!(after_timeout(Error::LeaseNotFound), Some(Error::LeaseNotFound));
+        assert_eq!(after_timeout(Error::DuplicateKey), Some(Error::DuplicateKey));
         assert_eq!(after_timeout(Error::NoQuorum), None);
         let too_large = Error::TooLarge { limit: 1, actual: 2 };
         for error in
