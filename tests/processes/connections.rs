@@ -390,7 +390,7 @@ fn close_frame_is_echoed_as_browsers_expect() {
 }
 
 /// A peer identity whose incarnation matches no running node.
-fn peer_id(node: u64, to: u64) -> PeerId {
+pub(crate) fn peer_id(node: u64, to: u64) -> PeerId {
     PeerId {
         node: NodeId(node),
         to: NodeId(to),

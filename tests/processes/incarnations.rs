@@ -1,6 +1,7 @@
 //! Wiped, corrupt, rolled-back and duplicated data directories. A node that lost state never acts
 //! as its old incarnation. It rejoins as a new one and catches up from the leader automatically.
 
+use crate::connections::peer_id;
 use crate::files::{copy, files, flip_a_bit, segments, write_a_few};
 use crate::harness::{Cluster, CommandOutput, is_committed, join_command, wait_until};
 use crate::http::call;
@@ -8,9 +9,8 @@ use crate::load::{Load, block_on, write_enough_for_snapshot};
 use crate::membership::start_joining;
 use crate::startup::assert_startup_error;
 use futures_util::{SinkExt, StreamExt};
-use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
-use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::wire::{Frame, Hello, PeerId, VERSION};
+use raft_core::id::{ClusterId, Incarnation};
+use raft_core::wire::{Frame, Hello, VERSION};
 use raft_server::testing::{Identity, PEER_PATH};
 use std::fs;
 use std::sync::Arc;
@@ -402,17 +402,7 @@ async fn connect_as_node_2(
 ) -> WebSocketStream<TcpStream> {
     let stream = TcpStream::connect(address).await.unwrap();
     let (mut socket, _) = client_async(format!("ws://{address}{PEER_PATH}"), stream).await.unwrap();
-    let peer = PeerId {
-        node: NodeId(2),
-        to: NodeId(to),
-        incarnation: Incarnation(1),
-        start: StartId::new(1, 0),
-        address: "localhost:1".to_owned(),
-        bulk: false,
-        cluster_version_max: CLUSTER_VERSION_MAX,
-        quota_bytes: None,
-    };
-    let hello = Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer) };
+    let hello = Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer_id(2, to)) };
     socket.send(Message::Binary(Frame::Hello(hello).encode().into())).await.unwrap();
     let welcome = socket.next().await.unwrap().unwrap();
     assert!(matches!(Frame::decode(&welcome.into_data()), Ok(Frame::Welcome(_))));

@@ -276,7 +276,6 @@ impl<'a> Args<'a> {
             ("watch_window_bytes", &mut limits.watch_window_bytes),
             ("small_reply_bytes_max", &mut limits.small_reply_bytes_max),
             ("reply_bytes_max", &mut limits.reply_bytes_max),
-            ("watch_work_max", &mut limits.watch_work_max),
         ] {
             *limit = self.named(name)?.unwrap_or(*limit);
         }
