@@ -16,7 +16,7 @@ const SNAPSHOT_PREFIX_BYTES: u64 = 1 << 20;
 /// How to move the data of an older version.
 const MIGRATION: &str = "to move its data, run `raft-cli backup` or `raft-kv export` of \
     raft-kv 0.2, then this version's `raft-kv restore` with a new --data-dir; docs/operations.md \
-    has the steps, also for 0.1";
+    has the steps";
 
 /// The error for a file or directory of another version.
 pub(crate) fn unsupported_error(path: &Path, format: Unsupported) -> StartupError {
