@@ -10,6 +10,7 @@ use raft_server::testing::{REVISION_BUMP, decode_backup};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 fn url(cluster: &Cluster) -> String {
@@ -262,4 +263,15 @@ fn backups_need_root_and_lack_the_key_for_tokens() {
             decode_backup(&mut File::open(file).unwrap(), false, &Progress::new(false)).unwrap();
         assert_eq!(backup.snapshot.store.auth().token_key().unwrap().expose(), b"withheld");
     }
+}
+
+#[test]
+fn archive_in_an_open_directory_is_closed_to_other_accounts() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let dir = cluster.dir().join("open");
+    fs::create_dir(&dir).unwrap();
+    parse(&cli(&cluster, &["backup", &format!("file://{}", dir.display())]));
+    let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().metadata().unwrap());
+    let modes = entries.filter(|it| it.is_dir()).map(|it| it.permissions().mode() & 0o777);
+    assert_eq!(modes.collect::<Vec<_>>(), [0o700]);
 }

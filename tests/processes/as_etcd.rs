@@ -136,3 +136,17 @@ fn data_directory_of_etcd_is_refused_untouched() {
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
     }
 }
+
+/// Scripts add their users right after they have started etcd.
+#[test]
+fn administrative_call_waits_for_the_first_leader() {
+    let mut members = Members::prepare(1);
+    let mut command = members.command(1, &[1], "new");
+    command.arg("--election-timeout=2000");
+    members.cluster.start_as(1, command);
+    members.cluster.lines(1).wait_for("the start", |line| line.contains("Waiting"));
+    let body = json!({ "name": "ann", "password": "secret" }).to_string();
+    let response =
+        crate::http::call(members.cluster.address(1), "POST /v3/auth/user/add", "", &body);
+    assert_eq!(response.0, 200, "{response:?}");
+}

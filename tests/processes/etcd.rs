@@ -422,6 +422,10 @@ fn alarm_raised_at_a_follower_stops_writes_at_the_leader_until_it_is_disarmed() 
     assert!(!alarm("DEACTIVATE", "NOSPACE"));
     assert_eq!(statuses(), [500, 500, 200]);
     assert!(http::call(leader, "GET /health", "", "").2.contains("ALARM CORRUPT"));
+    assert!(http::call(leader, "GET /readyz", "", "").2.contains("CORRUPT"));
+    assert!(
+        !http::call(leader, "GET /readyz?exclude=data_corruption", "", "").2.contains("CORRUPT")
+    );
     assert_eq!(cluster.cli(["alarm", "disarm"]).stdout, "OK (disarmed CORRUPT for node 123)\n");
     assert_eq!(statuses(), [200; 3]);
 }

@@ -5,6 +5,7 @@ use crate::harness::{Cluster, Node, WAIT_TIMEOUT, cli_command, wait_until};
 use crate::http::call;
 use crate::load::block_on;
 use futures_util::SinkExt as _;
+use raft_cli::load::leader::Leader;
 use raft_client::{ClientError, ConnectOptions, Connection, Error, Login, Monitor, Secret};
 use raft_core::id::NodeId;
 use raft_core::request::Request;
@@ -107,6 +108,21 @@ fn relay_has_the_permissions_of_its_caller_and_carries_no_data() {
             assert!(matches!(response, Frame::Goodbye(Error::Invalid { .. })), "{response:?}");
         }
     });
+}
+
+/// Behind a tunnel, the addresses of the members can lead to other programs.
+#[test]
+fn bench_sends_a_password_without_tls_only_to_the_given_address() {
+    let mut cluster = Cluster::prepare();
+    cluster.hide_addresses();
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.wait_until_ready();
+    auth::enable(&mut cluster);
+    cluster.make_leader(2);
+    let login = Some(Login::with_password("root", Secret::new(PASSWORD)));
+    let (given, options) = ([cluster.address(1).to_owned()], ConnectOptions { login, tls: None });
+    let leader = block_on(Leader::find(&given, &options, WAIT_TIMEOUT)).unwrap();
+    assert_eq!((&leader.address, &leader.cluster[..]), (&given[0], &given[..]));
 }
 
 #[test]

@@ -89,7 +89,12 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
     assert!(cluster.cli(["doctor"]).stdout.contains("run raft-cli upgrade finalize"));
     load.wait_for_requests(100);
 
-    restart(&mut cluster, 2, start_old);
+    cluster.terminate(2);
+    let refused = cluster.cli(["--timeout", "50", "upgrade", "finalize"]);
+    assert!(refused.stderr.contains("node 2 is not responding"), "{refused:?}");
+    start_old(&mut cluster, 2);
+    cluster.wait_until_ready();
+    cluster.leader();
     assert_eq!(upgrade_state(&cluster), "in_progress");
     let refused = cluster.cli(["--timeout", "50", "upgrade", "finalize"]);
     assert!(refused.stderr.contains("node 2 supports cluster version 1, not 2"), "{refused:?}");

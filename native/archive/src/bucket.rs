@@ -10,7 +10,7 @@ use object_store::{
     Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, RetryConfig,
 };
 use raft_core::time::UnixTime;
-use std::fs::DirBuilder;
+use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -82,11 +82,22 @@ impl Bucket {
         Ok(Self { url: text.trim_end_matches('/').to_owned(), store, prefix, directory })
     }
 
-    /// Creates the directory, if this is one and it is missing. Only its owner can enter it.
+    /// Creates the directory, if this is one and it is missing.
     pub(crate) fn prepare(&self) -> Result<(), ArchiveError> {
+        self.create_folder("")
+    }
+
+    /// Only its owner can enter a new folder. That protects the files in it, whose mode follows the
+    /// umask, even if the archive's own directory is open to all.
+    fn create_folder(&self, folder: &str) -> Result<(), ArchiveError> {
         let Some(directory) = &self.directory else { return Ok(()) };
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-        created.map_err(|error| self.error("create", &error))
+        let path = directory.join(folder);
+        if path.is_dir() {
+            return Ok(());
+        }
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        let synced = created.and_then(|()| File::open(directory)?.sync_all());
+        synced.map_err(|error| self.error("create", &error))
     }
 
     fn path(&self, name: &str) -> Path {
@@ -95,6 +106,7 @@ impl Bucket {
 
     /// Stores an object, unless one with this name exists.
     pub(crate) async fn put(&self, name: &str, bytes: PutPayload) -> Result<(), ArchiveError> {
+        name.split_once('/').map_or(Ok(()), |(folder, _)| self.create_folder(folder))?;
         match self.store.put_opts(&self.path(name), bytes, PutMode::Create.into()).await {
             Ok(_) => Ok(()),
             // S3 also answers so while another write of the name is in flight, which may yet fail.

@@ -81,7 +81,8 @@ pub(super) async fn run(
             Some(update) = updates.recv() => update,
         };
         if let Update::Report(report) = &update {
-            for new in members.added(&report.status).filter(|new| !addresses.contains(new)) {
+            let is_wanted = |new: &String| options.may_dial_members() && !addresses.contains(new);
+            for new in members.added(&report.status).filter(is_wanted) {
                 tokio::spawn(observe_forever(new, options.clone(), sender.clone()));
             }
         }

@@ -3,7 +3,7 @@
 //! take as little CPU as possible from a cluster on the same machine.
 
 mod connection;
-pub(crate) mod leader;
+pub mod leader;
 mod worker;
 
 pub use connection::{LoadConnection, LoadRequest, LoadResponse, NodeConnection};

@@ -5,7 +5,8 @@ use super::output::{Output, print};
 use super::survey::Survey;
 use clap::Subcommand;
 use futures_util::future::join_all;
-use raft_client::Client;
+use raft_client::{Client, ClientError};
+use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::{NodeId, Revision};
 use raft_core::request::Request;
 use serde::Serialize;
@@ -127,8 +128,13 @@ async fn finalize(
     output: &Output,
 ) -> Result<(), CliError> {
     let version = builds.iter().filter_map(|it| it.cluster_version_max).fold(current, u32::max);
-    client.call::<Revision>(Request::Finalize { version }).await?;
+    // The leader takes a moment to notice that a member has stopped.
+    if let Some(silent) = builds.iter().find(|it| it.cluster_version_max.is_none()) {
+        let reason = ConfChangeError::Silent(silent.node);
+        return Err(ClientError::Api(Error::Refused { reason }).into());
+    }
     let text = if version > current {
+        client.call::<Revision>(Request::Finalize { version }).await?;
         format!("OK (raised the cluster version from {current} to {version})")
     } else {
         format!("OK (the cluster is already at version {version}; nothing was changed)")

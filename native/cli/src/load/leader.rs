@@ -20,7 +20,8 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Leader {
     /// Its ID.
     pub id: NodeId,
-    /// Its address. One that was given is preferred to the advertised one.
+    /// Its address. One that was given is preferred to the advertised one. If the advertised one
+    /// [may not be dialled](ConnectOptions::may_dial_members), that of a node that forwards to it.
     pub address: String,
     /// The given addresses, followed by those of the other members.
     pub cluster: Vec<String>,
@@ -43,13 +44,15 @@ impl Leader {
             results.filter_map(|(address, result)| Some((address, &result.as_ref().ok()?.1)))
         };
         let newest = statuses()
-            .filter_map(|(_, status)| Some((status.leader?, status)))
-            .min_by_key(|(_, status)| Reverse(status.term));
-        let leader = newest.and_then(|(id, status)| {
-            let members =
+            .filter_map(|(address, status)| Some((status.leader?, address, status)))
+            .min_by_key(|(.., status)| Reverse(status.term));
+        let leader = newest.and_then(|(id, asked, status)| {
+            let named =
                 || status.configuration.client_addresses().map(|(id, at)| (id, at.to_owned()));
+            let members = || named().filter(|_| options.may_dial_members());
             let address_of = |id| statuses().find(|(_, status)| status.node == id);
             let given = address_of(id).map(|(address, _)| address.clone());
+            let given = given.or_else(|| (!options.may_dial_members()).then(|| asked.clone()));
             let address = given.or_else(|| Some(members().find(|(member, _)| *member == id)?.1))?;
             let others =
                 members().filter(|(id, at)| address_of(*id).is_none() && !cluster.contains(at));

@@ -282,13 +282,13 @@ impl Authenticator {
     /// Checks that `caller` is an administrator, for a request that does not reach the replica.
     ///
     /// # Errors
-    /// As [`Auth::require_root`], or [`Error::Incomplete`].
+    /// As [`Auth::require_root`], or that of a read if the node gets no state in time.
     pub async fn require_root(&self, caller: &Caller) -> Result<(), Error> {
-        self.latest_users()
-            .await?
-            .0
-            .require_root(caller)
-            .map_err(|it| unless_starting(&self.node, it))
+        if self.latest_users().await.is_err() {
+            // A node that has no state yet makes the call wait, like any other.
+            self.probe(Probe::Retried).await?;
+        }
+        self.users().require_root(caller).map_err(|it| unless_starting(&self.node, it))
     }
 
     /// This node's copy of the users and roles.

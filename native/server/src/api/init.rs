@@ -22,10 +22,10 @@ pub(super) async fn permit(node: &LocalNode, remote: &Remote) -> Result<(), Erro
         return Err(Error::Denied { reason: reason.to_owned() });
     }
     let Some(dir) = node.awaits_init.clone() else { return Ok(()) };
+    // The node may restart as soon as the marker exists, which ends this task.
+    info!(target: "audit", user = ?ROOT, "audit: permit a bootstrap");
     match spawn_blocking(move || bootstrap_marker::create(&dir)).await {
-        Ok(Ok(true)) => info!(target: "audit", user = ?ROOT, "audit: permit a bootstrap"),
-        Ok(Ok(false)) | Err(_) => {}
-        Ok(Err(error)) => return Err(Error::Denied { reason: error.message }),
+        Ok(Err(error)) => Err(Error::Denied { reason: error.message }),
+        _ => Ok(()),
     }
-    Ok(())
 }

@@ -33,10 +33,15 @@ pub(super) async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
 /// `/readyz`: whether the node is [ready](raft_core::raft::readiness), and can serve a linearizable
 /// read. The read comes first, so that the status reflects all that was committed before the probe.
 ///
-/// With etcd's `exclude=linearizable_read`, the node needs no quorum.
+/// With etcd's `exclude=linearizable_read`, the node needs no quorum. With
+/// `exclude=data_corruption`, it ignores the alarm `CORRUPT`.
 pub(super) async fn readiness(State(api): State<Arc<Api>>, uri: Uri) -> HttpResponse {
-    if uri.query().unwrap_or_default().split('&').any(|it| it == "exclude=linearizable_read") {
-        return report(read(&api, Consistency::Local).await, &[]);
+    let has = |parameter| uri.query().unwrap_or_default().split('&').any(|it| it == parameter);
+    let check = |status: Result<Status, String>| {
+        status.and_then(|it| if has("exclude=data_corruption") { Ok(()) } else { check_alarm(&it) })
+    };
+    if has("exclude=linearizable_read") {
+        return report(read(&api, Consistency::Local).await.and(check(status(&api).await)), &[]);
     }
     let read = read(&api, Consistency::Linearizable).await;
     if read.is_ok() {
@@ -47,7 +52,7 @@ pub(super) async fn readiness(State(api): State<Arc<Api>>, uri: Uri) -> HttpResp
             let reasons: Vec<String> = not_ready.iter().map(ToString::to_string).collect();
             report(Err(reasons.join(". ")), &not_ready)
         }
-        status => report(status.and(read), &[]),
+        status => report(check(status).and(read), &[]),
     }
 }
 
@@ -57,10 +62,7 @@ pub(super) async fn single_check(State(api): State<Arc<Api>>, uri: Uri) -> HttpR
         "serializable_read" => read(&api, Consistency::Local).await,
         "linearizable_read" => read(&api, Consistency::Linearizable).await,
         "data_corruption" if api.node.diverged.initialized() => Err(NotReady::Diverged.to_string()),
-        "data_corruption" => status(&api).await.and_then(|status| {
-            let alarm = status.alarms.iter().find(|alarm| alarm.kind == AlarmKind::Corrupt);
-            alarm.map_or(Ok(()), |alarm| Err(format!("alarm {alarm} is raised")))
-        }),
+        "data_corruption" => status(&api).await.and_then(|status| check_alarm(&status)),
         "non_learner" => status(&api).await.and_then(|status| {
             let is_voter = status.configuration.is_voter(status.node);
             is_voter.then_some(()).ok_or_else(|| NotReady::NotPromoted.to_string())
@@ -72,6 +74,11 @@ pub(super) async fn single_check(State(api): State<Arc<Api>>, uri: Uri) -> HttpR
         }
     };
     report(result, &[])
+}
+
+fn check_alarm(status: &Status) -> Result<(), String> {
+    let alarm = status.alarms.iter().find(|alarm| alarm.kind == AlarmKind::Corrupt);
+    alarm.map_or(Ok(()), |alarm| Err(format!("alarm {alarm} is raised")))
 }
 
 /// A new cluster serves a heartbeat before it records its members. A script that has seen it serve
