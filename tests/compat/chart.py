@@ -162,9 +162,8 @@ class Chart:
         """Writes a color, and returns a time at which the archive has it."""
         self.sh(f"cli --timeout 60 set app/color {color}")
         moment = datetime.datetime.now(datetime.UTC).isoformat(timespec="microseconds")
-        self.sh("cli set app/color wrong")
+        revision = json.loads(self.sh("cli --json set app/color wrong"))["revision"]
         newest = f"raft-kv inspect s3://{BUCKET}/db --identity backup.key --json"
-        revision = json.loads(self.sh("cli --json get app/color"))["revision"]
         until("the archive", lambda: any(period["end"]["revision"] >= revision for timeline in json.loads(self.sh(newest))["timelines"]
                                          for period in timeline["periods"]), SECONDS)
         return moment

@@ -15,7 +15,9 @@ def isolate():
     """Restarts this script in a network namespace of its own, with a bridge for the containers."""
     if not os.environ.get("IS_ISOLATED"):
         os.execvpe("unshare", ["unshare", "--net", sys.executable, "-B", *sys.argv], {**os.environ, "IS_ISOLATED": "1"})
-    for command in "link set lo up", "link add br0 type bridge", f"addr add {BRIDGE}/24 dev br0", "link set br0 up":
+    # Without an address of its own, the bridge would change it whenever a container comes or goes.
+    bridge = "link add br0 address 02:00:00:00:00:01 type bridge"
+    for command in "link set lo up", bridge, f"addr add {BRIDGE}/24 dev br0", "link set br0 up":
         output("ip", *command.split())
 
 
@@ -108,7 +110,8 @@ class Container:
         script = [["mount", "-t", "tmpfs", "-o", "mode=755", "root", root],
                   ["mkdir", "-p", root / "etc", root / "dev", root / "proc", f"{root}{workdir}"],
                   ["mount", "-t", "proc", "proc", root / "proc"]]
-        for source, path, is_read_only in [("/dev/null", "/dev/null", False), *network.mounts, *mounts]:
+        devices = [(f"/dev/{name}", f"/dev/{name}", False) for name in ("null", "random", "urandom")]
+        for source, path, is_read_only in [*devices, *network.mounts, *mounts]:
             target = f"{root}{path}"
             script.append(["mkdir", "-p", target] if os.path.isdir(source) else ["touch", target])
             script.append(["mount", "-o", "bind,ro" if is_read_only else "bind", source, target])

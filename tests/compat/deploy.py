@@ -71,7 +71,9 @@ class Deploy:
         names = [file.name for file in page.iterdir() if file.suffix != ".gz"]
         assert any(name.endswith(".wasm") for name in names), names
         for name in names:
-            same(until(name, lambda: fetch(f"http://127.0.0.1:{port}/{name}")), fetch(f"http://{node.ip}:8001/{name}"))
+            embedded = fetch(f"http://{node.ip}:8001/{name}")[1]
+            embedded = embedded.replace(b" data-served-by-node", b"", 1) if name == "index.html" else embedded
+            same(until(name, lambda: fetch(f"http://127.0.0.1:{port}/{name}")), (200, embedded))
         node.stop()
 
     def dpkg(self, *args):
