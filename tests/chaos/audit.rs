@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::episode::Outcome;
-use crate::grpc::{self, WATCHED_PREFIX};
+use crate::grpc;
 use crate::history::{Expectations, KeyState, check_history};
 use crate::load::{LONG_TIMEOUT, Load};
 use crate::random::Random;
@@ -28,8 +28,8 @@ const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Heals all faults, stops the load, and compares the client history with a linearizable listing,
-/// that listing with each node's local one, and that with the node's disk. Removes the volumes on
-/// success.
+/// and that listing with each node's local one and each node's disk. Removes the
+/// volumes on success.
 pub(crate) async fn run(
     mut cluster: Cluster,
     load: Load,
@@ -42,11 +42,10 @@ pub(crate) async fn run(
         Err(error) => Err(error),
     };
     outcome.violations.extend(healed.err());
-    let anomalies = load.anomalies();
+    let (history, anomalies) = load.stop().await;
     outcome.violations.extend(anomalies);
-    let history = load.stop().await;
     outcome.counts = history.counts;
-    outcome.grpc = grpc.finish(&mut outcome.violations).await;
+    outcome.violations.extend(grpc.finish(&mut outcome.coverage).await);
     let expectations = history.finish();
     expectations.findings.iter().for_each(|finding| outcome.report(finding));
     if let Err(violation) = compare(&mut cluster, expectations, outcome).await {
@@ -65,12 +64,12 @@ async fn compare(
     let commit = await_convergence(cluster).await?;
     let client =
         Client::new(cluster.addresses.clone(), LONG_TIMEOUT).with_options(cluster.options.clone());
-    let items = list(&client, Consistency::Linearizable).await?;
+    let (_, items) = list(&client, Consistency::Linearizable).await?;
     check_contents(&items, expectations, outcome);
     for id in cluster.ids() {
         let client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT)
             .with_options(cluster.options.clone());
-        if list(&client, Consistency::Local).await? != items {
+        if list(&client, Consistency::Local).await?.1 != items {
             return Err(format!("node {id}'s local store differs from a linearizable listing"));
         }
     }
@@ -103,7 +102,8 @@ async fn await_convergence(cluster: &Cluster) -> Result<Index, String> {
     Err(format!("the nodes have not converged {CONVERGE_TIMEOUT:?} after the last request"))
 }
 
-async fn list(client: &Client, consistency: Consistency) -> Result<Vec<Item>, String> {
+/// Returns the store's revision and all its keys.
+async fn list(client: &Client, consistency: Consistency) -> Result<(Revision, Vec<Item>), String> {
     let (mut all, mut keys) = (Vec::new(), KeyRange::Prefix(Bytes::new()));
     loop {
         let read = Read::Range(Range::page(keys.clone(), u64::MAX, &Limits::default()));
@@ -112,7 +112,7 @@ async fn list(client: &Client, consistency: Consistency) -> Result<Vec<Item>, St
                 all.extend(page.items);
                 match all.last().filter(|_| page.more) {
                     Some(last) => keys = keys.after(&last.key),
-                    None => return Ok(all),
+                    None => return Ok((page.revision, all)),
                 }
             }
             other => return Err(format!("cannot list the store: {other:?}")),
@@ -146,8 +146,9 @@ fn check_contents(items: &[Item], expectations: Expectations, outcome: &mut Outc
         }
     }
     outcome.lost = Some(lost);
-    // The watched keys have their own audit.
-    for key in found.keys().filter(|key| !key.starts_with(WATCHED_PREFIX.as_bytes())) {
+    let has_own_audit =
+        |key: &Bytes| grpc::PREFIXES.iter().any(|it| key.starts_with(it.as_bytes()));
+    for key in found.keys().filter(|key| !has_own_audit(key)) {
         outcome.violations.push(format!("{key:?} exists, but no client wrote it"));
     }
 }

@@ -1,10 +1,11 @@
 //! The certificates of a cluster that uses TLS.
 
+use crate::grpc::users::CERTIFIED;
 use raft_client::{CertificatePaths, ConnectOptions};
 use raft_net::address::host_and_port;
-use raft_net::certificates::{self, NODE, client_stem};
-use raft_net::tls::TlsError;
+use raft_net::certificates::{self, CA, NODE, certificate_path, client_stem, key_path};
 use raft_net::tls::issue::Authority;
+use raft_net::tls::{Connector, TlsError};
 use std::path::{Path, PathBuf};
 
 const DAYS: u32 = 30;
@@ -14,7 +15,8 @@ pub(crate) fn directory(dir: &Path, id: usize) -> PathBuf {
     dir.join(format!("certs-{id}"))
 }
 
-/// Creates a CA and a certificate for each node's own host. Returns the options for clients.
+/// Creates a CA, and certificates for each node's own host and for the users. Returns the options
+/// for clients that act as root.
 pub(crate) fn create(dir: &Path, addresses: &[String]) -> Result<ConnectOptions, TlsError> {
     let (authority, ca) = Authority::generate()?;
     for (id, address) in (1..).zip(addresses) {
@@ -24,6 +26,16 @@ pub(crate) fn create(dir: &Path, addresses: &[String]) -> Result<ConnectOptions,
     }
     let clients = directory(dir, 0);
     certificates::create_ca(&clients, &ca)?;
-    certificates::write_pair(&clients, &client_stem("root"), &authority.client("root", DAYS)?)?;
+    for user in CERTIFIED {
+        certificates::write_pair(&clients, &client_stem(user), &authority.client(user, DAYS)?)?;
+    }
     ConnectOptions::with_tls(&CertificatePaths::in_directory(clients))
+}
+
+/// Returns a connector that trusts the nodes, and presents the certificate of `user` or none.
+pub(crate) fn connector(dir: &Path, user: Option<&str>) -> Result<Connector, TlsError> {
+    let clients = directory(dir, 0);
+    let files = |stem: String| (certificate_path(&clients, &stem), key_path(&clients, &stem));
+    let (ca, own) = (Some(certificate_path(&clients, CA)), user.map(client_stem).map(files));
+    Connector::new(&CertificatePaths { dir: None, ca, own }.read_for_client()?)
 }

@@ -35,12 +35,15 @@ const STARVE_INTERVAL: Duration = Duration::from_millis(50);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What kind of cluster to create.
+/// What kind of cluster to create, and how to use it.
 #[derive(Clone, Copy)]
 pub(crate) struct Shape {
     /// Number of initial members.
     pub(crate) nodes: usize,
+    /// With TLS, authentication is on too.
     pub(crate) has_tls: bool,
+    /// The clients' reads through gRPC are local.
+    pub(crate) has_stale_reads: bool,
 }
 
 pub(crate) struct Cluster {
@@ -65,7 +68,7 @@ impl Cluster {
     /// nodes.
     pub(crate) async fn bootstrap(
         dir: &Path,
-        Shape { nodes: initial_size, has_tls }: Shape,
+        Shape { nodes: initial_size, has_tls, .. }: Shape,
         has_leases: bool,
         machine: &Machine,
         random: &mut Random,

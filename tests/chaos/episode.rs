@@ -2,8 +2,9 @@
 
 use crate::audit;
 use crate::cluster::{Cluster, HEAL_TIMEOUT, Shape};
+use crate::coverage::Coverage;
 use crate::faults::Fault;
-use crate::grpc;
+use crate::grpc::{self, users::Users};
 use crate::history::{Counts, Finding, History};
 use crate::load::Load;
 use crate::machine::Machine;
@@ -36,7 +37,7 @@ pub(crate) struct Outcome {
     /// The episode's directory, in which failing histories are saved.
     dir: PathBuf,
     pub(crate) counts: Counts,
-    pub(crate) grpc: grpc::Counts,
+    pub(crate) coverage: Coverage,
     /// Per fault: how often it was injected, and the longest unavailability when injected alone.
     pub(crate) faults: BTreeMap<Fault, (u64, Option<Duration>)>,
     /// Number of keys that lost an acknowledged write. `None` if the audit did not get that far.
@@ -60,9 +61,10 @@ pub(crate) async fn play(
     if has_leases {
         println!("  read leases enabled");
     }
-    let cluster = Cluster::bootstrap(dir, shape, has_leases, machine, random).await?;
-    let load = Load::start(&cluster.addresses, &cluster.options, random);
-    let grpc = grpc::Clients::start(&cluster.addresses, &cluster.options, random);
+    let mut cluster = Cluster::bootstrap(dir, shape, has_leases, machine, random).await?;
+    let mut users = Users::create(dir, &mut cluster, random).await?;
+    let load = Load::start(&cluster, &mut users, shape.has_stale_reads, random);
+    let grpc = grpc::Clients::start(&mut users);
     let outcome = Outcome { dir: dir.to_owned(), ..Outcome::default() };
     let mut round = Round { cluster, load, random, outcome };
     while Instant::now() < end && round.outcome.violations.is_empty() {

@@ -1,84 +1,65 @@
-//! Clients of the etcd API, which test [`watches`] and [`leases`] through gRPC. They use their own
-//! keys, so that the other clients' histories stay complete.
+//! Clients of the etcd API. [`kv`] carries most of the load's reads and writes. The others use
+//! their own keys and have their own audits: [`watches`], [`leases`], [`locks`], the transactions
+//! of [`bank`], and the forbidden calls of [`intruders`]. [`users`] decides who makes the calls.
 
+mod bank;
+mod intruders;
+pub(crate) mod kv;
 mod leases;
+mod locks;
 pub(crate) mod nodes;
+pub(crate) mod users;
 mod watches;
 
 use crate::cluster::HEAL_TIMEOUT;
-use crate::random::Random;
+use crate::coverage::Coverage;
+use bank::Bank;
+use intruders::Intruders;
 use leases::Leases;
-use nodes::Nodes;
-use raft_client::ConnectOptions;
-use std::fmt;
-use std::ops::AddAssign;
-pub(crate) use watches::PREFIX as WATCHED_PREFIX;
+use locks::Locks;
+use users::Users;
 use watches::Watches;
+
+/// The prefixes of the keys that stay after these clients have finished.
+pub(crate) const PREFIXES: [&str; 3] = [watches::PREFIX, bank::PREFIX, locks::RESOURCE];
 
 /// A handle to the running clients.
 pub(crate) struct Clients {
     watches: Watches,
     leases: Leases,
-}
-
-/// How much the audits have checked.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counts {
-    pub(crate) events: usize,
-    /// Watch streams that were opened.
-    streams: usize,
-    /// Watches that a compaction ended.
-    compacted: usize,
-    /// Acknowledged grants and renewals.
-    pub(crate) renewals: usize,
-    /// Leases that were seen to end.
-    expiries: usize,
+    locks: Locks,
+    bank: Bank,
+    /// Only with authentication.
+    intruders: Option<Intruders>,
 }
 
 impl Clients {
-    pub(crate) fn start(
-        addresses: &[String],
-        options: &ConnectOptions,
-        random: &mut Random,
-    ) -> Self {
-        let mut nodes = Nodes::new(addresses, options, random.fork());
-        Self { watches: Watches::start(&mut nodes), leases: Leases::start(&mut nodes) }
-    }
-
-    /// Stops the clients and audits what they saw. The cluster must be healed. Afterwards no lease
-    /// has a key, so that the store no longer changes by itself.
-    pub(crate) async fn finish(self, violations: &mut Vec<String>) -> Counts {
-        let (watched, leased) =
-            tokio::join!(self.watches.finish(HEAL_TIMEOUT), self.leases.finish(HEAL_TIMEOUT));
-        violations.extend(watched.audit());
-        violations.extend(leased.audit());
-        Counts {
-            events: watched.watchers.iter().map(|watcher| watcher.events.len()).sum(),
-            streams: watched.watchers.iter().map(|watcher| watcher.streams).sum(),
-            compacted: watched.watchers.iter().map(|watcher| watcher.compacted.len()).sum(),
-            renewals: leased.leases.iter().map(|lease| lease.renewals.len()).sum(),
-            expiries: leased.leases.iter().filter(|lease| lease.seen_gone.is_some()).count(),
+    pub(crate) fn start(users: &mut Users) -> Self {
+        Self {
+            watches: Watches::start(users),
+            leases: Leases::start(users),
+            locks: Locks::start(users),
+            bank: Bank::start(users),
+            intruders: Intruders::start(users),
         }
     }
-}
 
-impl AddAssign for Counts {
-    fn add_assign(&mut self, other: Self) {
-        self.events += other.events;
-        self.streams += other.streams;
-        self.compacted += other.compacted;
-        self.renewals += other.renewals;
-        self.expiries += other.expiries;
-    }
-}
-
-impl fmt::Display for Counts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { events, streams, compacted, renewals, expiries } = self;
-        write!(
-            f,
-            "{events} watch events on {streams} streams ({compacted} compacted), \
-             {renewals} lease renewals, {expiries} expiries"
-        )
+    /// Stops the clients, and returns the violations that they saw. The cluster must be healed.
+    /// Afterwards there are no leases, so that the keys no longer change by themselves.
+    pub(crate) async fn finish(self, coverage: &mut Coverage) -> Vec<String> {
+        let mut violations = self.bank.finish(coverage).await;
+        violations.extend(self.locks.finish(coverage).await);
+        if let Some(intruders) = self.intruders {
+            violations.extend(intruders.finish(coverage).await);
+        }
+        let (watched, leased) =
+            tokio::join!(self.watches.finish(HEAL_TIMEOUT), self.leases.finish(HEAL_TIMEOUT));
+        let (watchers, leases) = (|| watched.watchers.iter(), || leased.leases.iter());
+        coverage.require("watch events", watchers().map(|it| it.events.len()).sum());
+        coverage.note("watch streams", watchers().map(|it| it.streams).sum());
+        coverage.note("compacted watches", watchers().map(|it| it.compacted.len()).sum());
+        coverage.require("lease renewals", leases().map(|it| it.renewals.len()).sum());
+        coverage.note("lease expiries", leases().filter(|it| it.seen_gone.is_some()).count());
+        [violations, watched.audit(), leased.audit()].concat()
     }
 }

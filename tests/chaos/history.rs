@@ -36,6 +36,8 @@ pub(crate) struct History {
 pub(crate) struct Counts {
     /// Requests that were executed and answered.
     pub(crate) acknowledged: u64,
+    /// Those of them that went through gRPC.
+    pub(crate) through_grpc: u64,
     /// Acknowledged writes that took effect.
     pub(crate) written: u64,
     /// Requests known to have had no effect.

@@ -1,9 +1,13 @@
-//! Generates load through the real client library, and records every operation in the history.
+//! Generates load through etcd's KV service and through the real client library, and records every
+//! operation in the history.
 
+use crate::cluster::Cluster;
+use crate::grpc::kv::{Failure, Kv};
+use crate::grpc::users::Users;
 use crate::history::{Counts, History};
 use crate::random::Random;
 use crate::value;
-use raft_client::{Client, ClientError, ConnectOptions};
+use raft_client::{Client, ClientError};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, Revision, Sequence};
@@ -16,6 +20,12 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
+
+/// The prefix of the load's keys.
+pub(crate) const PREFIX: &str = "load/";
+
+/// Probability that a client makes a call through gRPC.
+const GRPC_PERCENT: u64 = 75;
 
 /// Number of concurrent clients.
 const CLIENTS: u64 = 16;
@@ -73,9 +83,11 @@ struct Shared {
 }
 
 impl Load {
+    /// With `has_stale_reads`, the reads through gRPC are local, so the checkers must object.
     pub(crate) fn start(
-        addresses: &[String],
-        options: &ConnectOptions,
+        cluster: &Cluster,
+        users: &mut Users,
+        has_stale_reads: bool,
         random: &mut Random,
     ) -> Self {
         let shared = Rc::new(Shared {
@@ -88,7 +100,9 @@ impl Load {
             anomalies: RefCell::default(),
         });
         let mut start = |id| {
-            let worker = Worker::new(id, addresses, options, shared.clone(), random.fork());
+            let timeout = if id <= CLIENTS / 2 { LONG_TIMEOUT } else { SHORT_TIMEOUT };
+            let grpc = Kv::new(users, timeout, has_stale_reads);
+            let worker = Worker::new(id, cluster, grpc, timeout, shared.clone(), random.fork());
             spawn_local(worker.run())
         };
         let clients = (1..=CLIENTS).map(&mut start).collect();
@@ -120,13 +134,14 @@ impl Load {
         read(&self.shared.history.borrow())
     }
 
-    /// Stops the clients, waits for their in-flight requests, and returns the history.
-    pub(crate) async fn stop(self) -> History {
+    /// Stops the clients, waits for their in-flight requests, and returns the history and the
+    /// remaining anomalies.
+    pub(crate) async fn stop(self) -> (History, Vec<String>) {
         self.shared.is_stopped.set(true);
         for client in self.clients {
             client.await.expect("a client does not panic");
         }
-        self.shared.history.take()
+        (self.shared.history.take(), self.shared.anomalies.take())
     }
 }
 
@@ -144,7 +159,8 @@ impl Shared {
     fn key(&self, kind: Kind, slot: u64) -> Bytes {
         let mut generations = self.generations.borrow_mut();
         let generation = generations.entry((kind, slot)).or_default();
-        let name = |generation: u64| Bytes::from(format!("{}-{slot}-{generation}", kind.name().0));
+        let name =
+            |generation: u64| Bytes::from(format!("{PREFIX}{}-{slot}-{generation}", kind.name().0));
         let mut history = self.history.borrow_mut();
         if history.is_full(&name(*generation)) {
             history.retire(&name(*generation));
@@ -160,6 +176,7 @@ type Classified = Result<Option<Outcome>, ()>;
 /// One client, with its own random number generator.
 struct Worker {
     id: u64,
+    grpc: Kv,
     client: Client,
     /// Sends duplicates of the first client's requests, starting at another node.
     second: Client,
@@ -175,21 +192,22 @@ struct Worker {
 impl Worker {
     fn new(
         id: u64,
-        addresses: &[String],
-        options: &ConnectOptions,
+        cluster: &Cluster,
+        grpc: Kv,
+        timeout: Duration,
         shared: Rc<Shared>,
         mut random: Random,
     ) -> Self {
-        let timeout = if id.is_multiple_of(2) { LONG_TIMEOUT } else { SHORT_TIMEOUT };
         let client = |first: u64| {
-            let mut addresses = addresses.to_vec();
+            let mut addresses = cluster.addresses.clone();
             let nodes = addresses.len();
             addresses.rotate_left(first as usize % nodes);
-            Client::new(addresses, timeout).with_options(options.clone())
+            Client::new(addresses, timeout).with_options(cluster.options.clone())
         };
         let name = ClientId(random.below(u64::MAX));
         Self {
             id,
+            grpc,
             client: client(id),
             second: client(id + 1),
             session: Session { client: name, opened: Index(0), sequence: Sequence(0) },
@@ -269,7 +287,7 @@ impl Worker {
     /// Writes a unique key that is never written again, so that the audit detects its loss.
     async fn write_unique(&mut self) {
         let name = self.new_name();
-        let key = Bytes::from([b"kept-", &name[..]].concat());
+        let key = Bytes::from([PREFIX.as_bytes(), b"kept-", &name[..]].concat());
         self.perform(key.clone(), Call::Set { value: name, condition: Condition::Absent }).await;
         self.shared.history.borrow_mut().retire(&key);
     }
@@ -306,12 +324,24 @@ impl Worker {
     /// Executes and records a call. Returns `None` if it was not executed or its outcome is
     /// unknown.
     async fn perform(&mut self, key: Bytes, call: Call) -> Option<Outcome> {
+        let is_grpc = self.random.chance(GRPC_PERCENT);
+        let node = if is_grpc { Some(self.grpc.connect().await?) } else { None };
         if !self.shared.history.borrow_mut().begin(&key) {
             return None;
         }
         let invoked = self.shared.now();
-        let response = self.client.request(request(&key, &call, None)).await;
-        let result = self.classify(response);
+        let result = match node {
+            None => self.classify(self.client.request(request(&key, &call, None)).await),
+            Some(node) => match self.grpc.perform(node, &key, &call).await {
+                Ok(outcome) => {
+                    self.shared.history.borrow_mut().counts.through_grpc += 1;
+                    self.shorten(outcome)
+                }
+                Err(Failure::NotExecuted) => Ok(None),
+                Err(Failure::Unknown) => Err(()),
+                Err(Failure::Unexpected(anomaly)) => self.report_anomaly(&anomaly),
+            },
+        };
         self.record(key, call, invoked, result)
     }
 
@@ -348,12 +378,7 @@ impl Worker {
     fn classify(&self, response: Result<Reply, ClientError>) -> Classified {
         match response {
             Ok(reply) => match Outcome::of(&reply) {
-                Some(Outcome::Value { value, revision }) => match value::short(&value) {
-                    Some(value) => Ok(Some(Outcome::Value { value, revision })),
-                    None => self
-                        .report_anomaly(&format!("read a value that no client wrote: {reply:?}")),
-                },
-                Some(outcome) => Ok(Some(outcome)),
+                Some(outcome) => self.shorten(outcome),
                 None => self.report_anomaly(&format!("unexpected reply: {reply:?}")),
             },
             Err(ClientError::Api(Error::OutcomeUnknown)) => Err(()),
@@ -363,6 +388,15 @@ impl Worker {
             ) => Ok(None),
             Err(ClientError::Api(error)) if error.is_retriable() => Ok(None),
             other => self.report_anomaly(&format!("unexpected response: {other:?}")),
+        }
+    }
+
+    /// Replaces a large value that was read by its name.
+    fn shorten(&self, outcome: Outcome) -> Classified {
+        let Outcome::Value { value, revision } = outcome else { return Ok(Some(outcome)) };
+        match value::short(&value) {
+            Some(value) => Ok(Some(Outcome::Value { value, revision })),
+            None => self.report_anomaly(&format!("read a value that no client wrote: {value:?}")),
         }
     }
 

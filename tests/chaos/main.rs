@@ -3,14 +3,16 @@
 //!
 //! In reading order: [`machine`] probes which faults the host supports, and [`episode`] tests one
 //! cluster. [`faults`] are injected through [`cluster`], [`links`] and [`volume`]. [`load`] runs
-//! the clients, [`history`] records and checks their operations, and [`audit`] compares the
-//! acknowledged writes with the final state. [`grpc`] runs and audits watches and leases.
+//! the clients, [`history`] records and checks their operations,
+//! and [`audit`] compares the acknowledged writes with the final state. [`grpc`] runs and audits
+//! users, transactions, watches, leases and locks.
 //!
 //! With `--overload`, [`overload`] runs hostile clients instead of faults.
 
 mod audit;
 mod certificates;
 mod cluster;
+mod coverage;
 mod episode;
 mod faults;
 mod grpc;
@@ -26,6 +28,7 @@ mod value;
 mod volume;
 
 use crate::cluster::Shape;
+use crate::coverage::Coverage;
 use crate::episode::Outcome;
 use crate::faults::Fault;
 use crate::history::Counts;
@@ -65,6 +68,9 @@ struct Options {
     /// Restricts the run to faults, or with --overload to methods, whose names contain this text.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
+    /// Makes the reads through gRPC local, to show that the checkers reject stale reads.
+    #[arg(long, conflicts_with = "overload")]
+    stale_reads: bool,
     /// Runs hostile clients against nodes with little memory, instead of faults.
     #[arg(long)]
     overload: bool,
@@ -115,9 +121,9 @@ fn run(options: &Options) -> Result<(), String> {
         let drawn = random.pick(&[3, 3, 5]);
         let nodes = options.nodes.unwrap_or(drawn);
         let has_tls = options.tls.unwrap_or((options.seed ^ u64::from(number)).is_multiple_of(2));
-        let transport = if has_tls { "mutual TLS" } else { "no TLS" };
+        let transport = if has_tls { "TLS and users" } else { "no TLS" };
         println!("Cluster {number} of {episodes}: {nodes} nodes, {transport}");
-        let shape = Shape { nodes, has_tls };
+        let shape = Shape { nodes, has_tls, has_stale_reads: options.stale_reads };
         let dir = dir.join(format!("cluster-{number}"));
         fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         let end = begin + options.duration * number / episodes;
@@ -156,7 +162,7 @@ fn run_dir(seed: u64) -> Result<PathBuf, String> {
 struct Total {
     clusters: u64,
     counts: Counts,
-    grpc: grpc::Counts,
+    coverage: Coverage,
     faults: BTreeMap<Fault, (u64, Option<Duration>)>,
     /// Acknowledged writes lost. `None` if an episode failed before its audit could count them.
     lost: Option<u64>,
@@ -170,7 +176,8 @@ impl Total {
         self.counts.written += outcome.counts.written;
         self.counts.rejected += outcome.counts.rejected;
         self.counts.unknown += outcome.counts.unknown;
-        self.grpc += outcome.grpc;
+        self.counts.through_grpc += outcome.counts.through_grpc;
+        self.coverage.merge(outcome.coverage);
         for (fault, (times, longest)) in outcome.faults {
             let total = self.faults.entry(fault).or_default();
             total.0 += times;
@@ -193,15 +200,15 @@ impl Total {
         let cuts: u64 = cuts.map(|(_, (times, _))| times).sum();
         let single = all().filter(|(fault, _)| fault.leaves_a_quorum());
         let longest = single.filter_map(|(_, (_, longest))| *longest).max().unwrap_or_default();
-        let Counts { acknowledged, written, rejected, unknown } = self.counts;
+        let Counts { acknowledged, through_grpc, written, rejected, unknown } = self.counts;
         println!(
-            "\n{:.1} min, {} clusters: {acknowledged} operations acknowledged ({written} writes), \
-             {rejected} rejected, {unknown} of unknown outcome; {}; {faults} faults, {cuts} \
-             power cuts; {} acknowledged writes lost, longest unavailability after a single fault \
-             {:.2} s, {} violations; seed {seed}",
+            "\n{:.1} min, {} clusters: {acknowledged} operations acknowledged ({written} writes, \
+             {through_grpc} through gRPC), {rejected} rejected, {unknown} of unknown outcome; {}; \
+             {faults} faults, {cuts} power cuts; {} acknowledged writes lost, longest \
+             unavailability after a single fault {:.2} s, {} violations; seed {seed}",
             elapsed.as_secs_f64() / 60.0,
             self.clusters,
-            self.grpc,
+            self.coverage,
             self.lost.map_or("unknown".to_owned(), |lost| lost.to_string()),
             longest.as_secs_f64(),
             self.violations.len(),
@@ -213,13 +220,18 @@ impl Total {
         for violation in &self.violations {
             eprintln!("violation: {violation}");
         }
-        let is_idle = self.counts.written == 0 || self.grpc.events == 0 || self.grpc.renewals == 0;
-        match (self.violations.len(), self.faults.is_empty() || is_idle) {
-            (0, false) => {
+        let basics = [
+            (self.faults.len() as u64, "faults"),
+            (self.counts.written, "writes"),
+            (self.counts.through_grpc, "operations through gRPC"),
+        ];
+        let missing = basics.into_iter().find(|(count, _)| *count == 0).map(|(_, name)| name);
+        match (self.violations.len(), missing.or(self.coverage.missing())) {
+            (0, None) => {
                 let _ = fs::remove_dir_all(dir);
                 Ok(())
             }
-            (0, true) => Err("nothing was tested; increase --minutes".to_owned()),
+            (0, Some(name)) => Err(format!("nothing was tested: 0 {name}; increase --minutes")),
             (count, _) => {
                 Err(format!("{count} violations; logs and data are kept in {}", dir.display()))
             }

@@ -3,18 +3,22 @@
 //! A lease lasts at least its TTL from when an acknowledged grant or renewal was sent. An answer
 //! shows only that the key was gone by the time it arrived, so slow answers cannot fail the audit.
 
-use super::nodes::{Nodes, call, text};
+use super::nodes::{Nodes, text};
+use super::users::Users;
 use futures_util::stream;
+use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_etcd_api::etcdserverpb::lease_client::LeaseClient;
-use raft_etcd_api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest};
+use raft_etcd_api::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest, PutRequest,
+};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tonic::{Code, Response};
+use tonic::{Code, Response, Status};
 
-const PREFIX: &str = "leased/";
+pub(super) const PREFIX: &str = "leased/";
 const HOLDERS: u64 = 4;
 
 /// A handle to the running clients.
@@ -27,7 +31,7 @@ pub(super) struct Leases {
 /// What the clients saw.
 pub(super) struct Record {
     pub(super) leases: Vec<Lease>,
-    /// The keys that still existed long after the last renewal, or why they could not be read.
+    /// The leases and keys that existed long after the last renewal, or why they were not read.
     left: Result<Vec<String>, String>,
 }
 
@@ -42,15 +46,15 @@ pub(super) struct Lease {
 }
 
 impl Leases {
-    pub(super) fn start(nodes: &mut Nodes) -> Self {
+    pub(super) fn start(users: &mut Users) -> Self {
         let (is_stopped, mut holders) = (Rc::new(Cell::new(false)), JoinSet::new());
         for id in 0..HOLDERS {
-            holders.spawn_local(hold_leases(id, nodes.fork(), is_stopped.clone()));
+            holders.spawn_local(hold_leases(id, users.client(), is_stopped.clone()));
         }
-        Self { nodes: nodes.fork(), is_stopped, holders }
+        Self { nodes: users.client(), is_stopped, holders }
     }
 
-    /// Abandons all leases, and waits up to `wait_max` for their keys to go.
+    /// Abandons all leases, and waits up to `wait_max` for them and their keys to go.
     pub(super) async fn finish(mut self, wait_max: Duration) -> Record {
         self.is_stopped.set(true);
         let leases = self.holders.join_all().await.into_iter().flatten().collect();
@@ -58,23 +62,26 @@ impl Leases {
         let mut left = Err("no node answered".to_owned());
         while Instant::now() < deadline && !left.as_ref().is_ok_and(Vec::is_empty) {
             self.nodes.pause(200).await;
-            if let Ok(items) = self.nodes.list(PREFIX, 0).await {
-                left = Ok(items.iter().map(|item| text(&item.key)).collect());
-            }
+            left = list_remains(&mut self.nodes).await.map_or(left, Ok);
         }
         Record { leases, left }
     }
+}
+
+/// Lists the leases, and then the leased keys. A lease without keys could still get one from a call
+/// that its client has given up.
+async fn list_remains(nodes: &mut Nodes) -> Result<Vec<String>, Status> {
+    let list = async |link| LeaseClient::new(link).lease_leases(LeaseLeasesRequest {}).await;
+    let leases = nodes.call(list).await?.leases.into_iter().map(|it| format!("lease {:x}", it.id));
+    Ok(leases.chain(nodes.list(PREFIX, 0).await?.iter().map(|item| text(&item.key))).collect())
 }
 
 async fn hold_leases(holder: u64, mut nodes: Nodes, is_stopped: Rc<Cell<bool>>) -> Vec<Lease> {
     let mut leases = Vec::new();
     while !is_stopped.get() {
         nodes.pause(100).await;
-        let request = LeaseGrantRequest { id: 0, ttl: nodes.random.pick(&[2, 3, 5]) };
-        let sent = Instant::now();
-        let Ok(granted) = call(LeaseClient::new(nodes.any()).lease_grant(request)).await else {
-            continue;
-        };
+        let (ttl, sent) = (nodes.random.pick(&[2, 3, 5]), Instant::now());
+        let Some(granted) = grant(ttl, &mut nodes).await else { continue };
         let mut lease = Lease {
             key: format!("{PREFIX}{holder}.{}/", leases.len()),
             ttl: Duration::from_secs(granted.ttl.unsigned_abs()),
@@ -95,7 +102,7 @@ impl Lease {
             let is_gone = if !has_key {
                 let key = self.key.clone().into();
                 let put = PutRequest { key, lease: id, ..Default::default() };
-                let answer = call(nodes.kv().put(put)).await;
+                let answer = nodes.call(async |link| KvClient::new(link).put(put).await).await;
                 has_key = answer.is_ok();
                 answer.is_err_and(|status| status.code() == Code::NotFound)
             } else if renewals_left > 0 && nodes.random.chance(25) {
@@ -115,15 +122,20 @@ impl Lease {
     }
 }
 
+/// Grants a lease of `ttl` seconds, unless the call fails.
+pub(super) async fn grant(ttl: u64, nodes: &mut Nodes) -> Option<LeaseGrantResponse> {
+    let request = LeaseGrantRequest { id: 0, ttl: ttl.cast_signed() };
+    nodes.call(async |link| LeaseClient::new(link).lease_grant(request).await).await.ok()
+}
+
 /// Returns the TTL that a renewal was answered with, which is 0 if the lease is gone.
-async fn renew(id: i64, nodes: &mut Nodes) -> Option<i64> {
-    let mut client = LeaseClient::new(nodes.any());
-    let renewal = async {
+pub(super) async fn renew(id: i64, nodes: &mut Nodes) -> Option<i64> {
+    let renewal = async |link| {
         let requests = stream::iter([LeaseKeepAliveRequest { id }]);
-        let mut responses = client.lease_keep_alive(requests).await?.into_inner();
+        let mut responses = LeaseClient::new(link).lease_keep_alive(requests).await?.into_inner();
         responses.message().await.map(Response::new)
     };
-    Some(call(renewal).await.ok()??.ttl)
+    Some(nodes.call(renewal).await.ok()??.ttl)
 }
 
 impl Record {
@@ -136,8 +148,9 @@ impl Record {
         };
         let mut violations: Vec<String> = self.leases.iter().filter_map(early).collect();
         match &self.left {
-            Ok(keys) => violations
-                .extend(keys.iter().map(|key| format!("{key} outlived its abandoned lease"))),
+            Ok(keys) => violations.extend(
+                keys.iter().map(|key| format!("{key} remains long after its last renewal")),
+            ),
             Err(reason) => violations.push(format!("cannot list the leased keys: {reason}")),
         }
         violations
@@ -170,7 +183,7 @@ mod tests {
 
     #[test]
     fn abandoned_key_must_go() {
-        assert_eq!(audit(None, &["a"]), ["a outlived its abandoned lease"]);
+        assert_eq!(audit(None, &["a"]), ["a remains long after its last renewal"]);
         assert!(audit(None, &[]).is_empty());
     }
 }

@@ -5,13 +5,14 @@
 //! the final state. Each watcher must get every known change once and in order, except in the
 //! revisions that it was told are compacted.
 
-use super::nodes::{Nodes, call, prefix_end, text};
+use super::nodes::{Nodes, below, put_op, text};
+use super::users::Users;
 use futures_util::{StreamExt as _, stream};
-use raft_etcd_api::etcdserverpb::request_op::Request;
+use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_etcd_api::etcdserverpb::watch_client::WatchClient;
 use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use raft_etcd_api::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, WatchCreateRequest,
+    CompactionRequest, DeleteRangeRequest, RangeRequest, TxnRequest, WatchCreateRequest,
     WatchRequest,
 };
 use raft_etcd_api::mvccpb::event::EventType;
@@ -25,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 /// The prefix of the watched keys.
-pub(crate) const PREFIX: &str = "watched/";
+pub(super) const PREFIX: &str = "watched/";
 const KEYS: u64 = 8;
 const WRITERS: usize = 2;
 
@@ -86,22 +87,24 @@ pub(super) struct Watcher {
     pub(super) compacted: Vec<Range<i64>>,
     /// Revisions that could be read after they were reported as compacted.
     still_readable: Vec<i64>,
+    /// The reasons for which nodes canceled its watch, other than a compaction or an ended token.
+    refusals: Vec<String>,
     /// The revision up to which it believes to have had all events.
     reached: i64,
 }
 
 impl Watches {
-    pub(super) fn start(nodes: &mut Nodes) -> Self {
+    pub(super) fn start(users: &mut Users) -> Self {
         let shared = Rc::new(Shared::default());
         let (mut writers, mut watchers) = (JoinSet::new(), JoinSet::new());
         for _ in 0..WRITERS {
-            writers.spawn_local(write(nodes.fork(), shared.clone()));
+            writers.spawn_local(write(users.client(), shared.clone()));
         }
-        writers.spawn_local(compact(nodes.fork(), shared.clone()));
+        writers.spawn_local(compact(users.root.fork(), shared.clone()));
         for pause_ms in WATCHER_PAUSES_MS {
-            watchers.spawn_local(Watcher::default().run(nodes.fork(), shared.clone(), pause_ms));
+            watchers.spawn_local(Watcher::default().run(users.client(), shared.clone(), pause_ms));
         }
-        Self { nodes: nodes.fork(), shared, writers, watchers }
+        Self { nodes: users.client(), shared, writers, watchers }
     }
 
     /// Stops the writers, and waits up to `wait_max` for the watchers to get a last write.
@@ -143,12 +146,8 @@ async fn put(nodes: &mut Nodes, shared: &Shared, slots: &[u64]) -> Option<i64> {
         (format!("{PREFIX}{slot}"), value)
     };
     let puts: Vec<(String, String)> = slots.iter().map(draw).collect();
-    let operation = |(key, value): (String, String)| {
-        let put = PutRequest { key: key.into(), value: value.into(), ..Default::default() };
-        RequestOp { request: Some(Request::RequestPut(put)) }
-    };
-    let success = puts.iter().cloned().map(operation).collect();
-    let answer = call(nodes.kv().txn(TxnRequest { success, ..Default::default() })).await;
+    let success = puts.iter().cloned().map(|(key, value)| put_op(key, value)).collect();
+    let answer = nodes.txn(TxnRequest { success, ..Default::default() }).await;
     let revision = answer.ok()?.header?.revision;
     let changes = puts.into_iter().map(|(key, value)| Change { revision, key, value: Some(value) });
     shared.writes.borrow_mut().acknowledged.extend(changes);
@@ -159,7 +158,7 @@ async fn put(nodes: &mut Nodes, shared: &Shared, slots: &[u64]) -> Option<i64> {
 async fn delete(nodes: &mut Nodes, shared: &Shared, slot: u64) -> Option<i64> {
     let key = format!("{PREFIX}{slot}");
     let request = DeleteRangeRequest { key: key.clone().into(), ..Default::default() };
-    let answer = call(nodes.kv().delete_range(request)).await;
+    let answer = nodes.call(async |link| KvClient::new(link).delete_range(request).await).await;
     let revision = answer.ok().filter(|answer| answer.deleted > 0)?.header?.revision;
     shared.writes.borrow_mut().acknowledged.push(Change { revision, key, value: None });
     Some(revision)
@@ -171,9 +170,17 @@ async fn compact(mut nodes: Nodes, shared: Rc<Shared>) {
         nodes.pause(COMPACTION_PAUSE_MS).await;
         let latest = shared.writes.borrow().acknowledged.last().map(|change| change.revision);
         if let Some(revision) = latest {
-            let _ = call(nodes.kv().compact(CompactionRequest { revision, physical: false })).await;
+            let request = CompactionRequest { revision, physical: false };
+            let _ = nodes.call(async |link| KvClient::new(link).compact(request).await).await;
         }
     }
+}
+
+/// The request for a watch of all keys from `start_revision` on, or from now on if that is 0.
+pub(super) fn create(start_revision: i64) -> WatchRequest {
+    let RangeRequest { key, range_end, .. } = below(PREFIX);
+    let create = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+    WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
 impl Watcher {
@@ -199,27 +206,24 @@ impl Watcher {
     }
 
     /// Resumes the watch at a random node, until the stream ends. Returns the oldest retained
-    /// revision if the node cancels the watch.
+    /// revision if the node reports a compaction.
     async fn follow(&mut self, nodes: &mut Nodes) -> Option<i64> {
-        let create = WatchCreateRequest {
-            key: PREFIX.into(),
-            range_end: prefix_end(PREFIX).into(),
-            start_revision: self.reached + 1,
-            ..Default::default()
-        };
         // The answer to a progress request lets the watcher skip revisions, so it is audited too.
-        let requests = [
-            RequestUnion::CreateRequest(create),
-            RequestUnion::ProgressRequest(Default::default()),
-        ];
-        let requests = requests.map(|request| WatchRequest { request_union: Some(request) });
+        let progress = RequestUnion::ProgressRequest(Default::default());
+        let requests = [create(self.reached + 1), WatchRequest { request_union: Some(progress) }];
         let requests = stream::iter(requests).chain(stream::pending());
-        let mut responses = WatchClient::new(nodes.any()).watch(requests).await.ok()?.into_inner();
+        let watch = async |link| WatchClient::new(link).watch(requests).await;
+        let mut responses = nodes.call(watch).await.ok()?;
         self.streams += 1;
         loop {
-            let response = responses.message().await.ok()??;
+            let response = responses.message().await;
+            let response = response.map_err(|status| nodes.on_error(status.message())).ok()??;
             if response.canceled {
-                return Some(response.compact_revision);
+                let needs_login = nodes.on_error(&response.cancel_reason);
+                if !needs_login && response.compact_revision == 0 {
+                    self.refusals.push(response.cancel_reason);
+                }
+                return Some(response.compact_revision).filter(|oldest| *oldest > 0);
             }
             self.events.extend(response.events.iter().map(Change::of_event));
             let reached = match response.events.last() {
@@ -239,6 +243,9 @@ impl Watcher {
         if let Some(skipped) = self.compacted.iter().find(|skipped| skipped.is_empty()) {
             let Range { start, end } = skipped;
             return Err(format!("was canceled at revision {start} with compact_revision {end}"));
+        }
+        if let Some(reason) = self.refusals.first() {
+            return Err(format!("was canceled: {reason}"));
         }
         if let Some(revision) = self.still_readable.first() {
             return Err(format!("was told that revision {revision} is compacted, but it is not"));

@@ -8,8 +8,9 @@
 //! force out the revision of a list, which then starts again. It excuses nothing else.
 
 use super::POLL_INTERVAL;
-use super::cluster::{Cluster, Link, NODES, retry, retry_for};
+use super::cluster::{Cluster, NODES, retry, retry_for};
 use super::data::range_end;
+use crate::grpc::nodes::Link;
 use futures_util::{StreamExt as _, stream};
 use raft_etcd_api::etcdserverpb as pb;
 use raft_etcd_api::etcdserverpb::kv_client::KvClient;

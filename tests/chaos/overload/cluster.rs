@@ -3,8 +3,7 @@
 use super::attacker::Target;
 use super::{POLL_INTERVAL, bystander, data};
 use crate::certificates;
-use crate::grpc::nodes::channel;
-use raft_client::{CertificatePaths, ConnectOptions};
+use crate::grpc::nodes::{Link, Token, channel};
 use raft_etcd_api::authpb::Permission;
 use raft_etcd_api::authpb::permission::Type;
 use raft_etcd_api::etcdserverpb as pb;
@@ -13,7 +12,6 @@ use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_launcher::{Port, Process, member_flags};
-use raft_net::certificates::{CA, certificate_path};
 use raft_net::tls::Connector;
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,10 +19,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Response, Status};
 
 pub(super) const NODES: usize = 3;
 
@@ -36,19 +33,6 @@ pub(super) const PASSWORD: &str = "password";
 
 /// How long the operator waits for anything, including a restart.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A gRPC connection with a user's token.
-pub(super) type Link = InterceptedService<Channel, Token>;
-
-#[derive(Clone)]
-pub(super) struct Token(String);
-
-impl Interceptor for Token {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        request.metadata_mut().insert("token", self.0.parse().expect("a token is ASCII"));
-        Ok(request)
-    }
-}
 
 /// Nodes are counted from 0, except in messages.
 pub(super) struct Cluster {
@@ -73,9 +57,7 @@ impl Cluster {
         let (mut root, mut tls) = (None, None);
         if has_tls {
             root = certificates::create(dir, &addresses).map_err(|error| error.to_string())?.tls;
-            let ca = Some(certificate_path(&certificates::directory(dir, 0), CA));
-            let options = ConnectOptions::with_tls(&CertificatePaths { ca, ..Default::default() });
-            tls = options.map_err(|error| error.to_string())?.tls;
+            tls = Some(certificates::connector(dir, None).map_err(|error| error.to_string())?);
         }
         let mut cluster = Self {
             tls,
@@ -148,7 +130,7 @@ impl Cluster {
     /// Returns a new connection, which is opened on first use and again after it breaks.
     pub(super) fn link(&self, user: &str, node: usize) -> Link {
         let channel = channel(&self.addresses[node], self.tls.as_ref());
-        InterceptedService::new(channel, Token(self.tokens[user].clone()))
+        InterceptedService::new(channel, Token(Some(self.tokens[user].clone())))
     }
 
     /// What an attacker knows about the cluster.
