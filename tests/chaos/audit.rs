@@ -1,5 +1,7 @@
-//! The final audit of an episode: every acknowledged write must be on every node and every disk.
+//! The final audit of an episode: every acknowledged write must be on every node, on every disk
+//! and in the archive.
 
+use crate::archiver::Archiver;
 use crate::cluster::Cluster;
 use crate::episode::Outcome;
 use crate::grpc;
@@ -28,10 +30,11 @@ const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Heals all faults, stops the load, and compares the client history with a linearizable listing,
-/// and that listing with each node's local one and each node's disk. Removes the
-/// volumes on success.
+/// and that listing with each node's local one, the archive and each node's disk. Removes the
+/// volumes and the archive on success.
 pub(crate) async fn run(
     mut cluster: Cluster,
+    mut archiver: Archiver,
     load: Load,
     grpc: grpc::Clients,
     random: &mut Random,
@@ -48,23 +51,25 @@ pub(crate) async fn run(
     outcome.violations.extend(grpc.finish(&mut outcome.coverage).await);
     let expectations = history.finish();
     expectations.findings.iter().for_each(|finding| outcome.report(finding));
-    if let Err(violation) = compare(&mut cluster, expectations, outcome).await {
+    if let Err(violation) = compare(&mut cluster, &mut archiver, expectations, outcome).await {
         outcome.violations.push(violation);
     }
     if outcome.violations.is_empty() {
         cluster.remove();
+        archiver.remove();
     }
 }
 
 async fn compare(
     cluster: &mut Cluster,
+    archiver: &mut Archiver,
     expectations: Expectations,
     outcome: &mut Outcome,
 ) -> Result<(), String> {
     let commit = await_convergence(cluster).await?;
     let client =
         Client::new(cluster.addresses.clone(), LONG_TIMEOUT).with_options(cluster.options.clone());
-    let (_, items) = list(&client, Consistency::Linearizable).await?;
+    let (revision, items) = list(&client, Consistency::Linearizable).await?;
     check_contents(&items, expectations, outcome);
     for id in cluster.ids() {
         let client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT)
@@ -73,6 +78,7 @@ async fn compare(
             return Err(format!("node {id}'s local store differs from a linearizable listing"));
         }
     }
+    archiver.audit(revision, &items, &mut outcome.coverage).await?;
     cluster.stop_all().await?;
     for id in cluster.ids() {
         if !read_store_from_disk(cluster, id, commit)?.items().eq(items.iter().cloned()) {

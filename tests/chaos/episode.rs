@@ -1,5 +1,6 @@
 //! An episode tests one cluster: bootstrap, a sequence of faults under load, and a final audit.
 
+use crate::archiver::Archiver;
 use crate::audit;
 use crate::cluster::{Cluster, HEAL_TIMEOUT, Shape};
 use crate::coverage::Coverage;
@@ -30,6 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Probability that a second fault overlaps the first.
 const SECOND_FAULT_PERCENT: u64 = 25;
+
+/// The archiver is killed before one in this many faults, and restarted before that is healed.
+const ROUNDS_PER_ARCHIVER_KILL: u64 = 4;
 
 /// The result of an episode.
 #[derive(Default)]
@@ -63,10 +67,11 @@ pub(crate) async fn play(
     }
     let mut cluster = Cluster::bootstrap(dir, shape, has_leases, machine, random).await?;
     let mut users = Users::create(dir, &mut cluster, random).await?;
+    let archiver = Archiver::start(dir, &cluster)?;
     let load = Load::start(&cluster, &mut users, shape.has_stale_reads, random);
     let grpc = grpc::Clients::start(&mut users);
     let outcome = Outcome { dir: dir.to_owned(), ..Outcome::default() };
-    let mut round = Round { cluster, load, random, outcome };
+    let mut round = Round { number: 0, cluster, archiver, load, random, outcome };
     while Instant::now() < end && round.outcome.violations.is_empty() {
         if deck.is_empty() {
             deck.extend(faults);
@@ -80,8 +85,8 @@ pub(crate) async fn play(
             round.outcome.violations.push(violation);
         }
     }
-    let Round { cluster, load, random, mut outcome } = round;
-    audit::run(cluster, load, grpc, random, &mut outcome).await;
+    let Round { cluster, archiver, load, random, mut outcome, .. } = round;
+    audit::run(cluster, archiver, load, grpc, random, &mut outcome).await;
     Ok(outcome)
 }
 
@@ -100,7 +105,9 @@ impl Outcome {
 }
 
 struct Round<'a> {
+    number: u64,
     cluster: Cluster,
+    archiver: Archiver,
     load: Load,
     random: &'a mut Random,
     outcome: Outcome,
@@ -112,6 +119,10 @@ impl Round<'_> {
     async fn play(&mut self, first: Fault, second: Option<Fault>) -> Result<(), String> {
         let rate = self.await_load().await?;
         self.load.reset_unavailability();
+        if self.number.is_multiple_of(ROUNDS_PER_ARCHIVER_KILL) {
+            self.archiver.kill();
+        }
+        self.number += 1;
         let begin = Instant::now();
         let mut injected = Vec::new();
         for fault in [Some(first), second].into_iter().flatten() {
@@ -127,6 +138,7 @@ impl Round<'_> {
                 return Err(format!("node {nodes:?} did not exit properly after a failed fsync"));
             }
         }
+        self.archiver.restart()?;
         let is_single = second.is_none() && first.leaves_a_quorum();
         if is_single && !self.is_available().await? {
             return Err(format!("unavailable although a quorum is up: {}", injected.join("")));
@@ -189,6 +201,7 @@ impl Round<'_> {
             if let Some(message) = self.cluster.unexpected_exit() {
                 return Err(message);
             }
+            self.archiver.check_running()?;
             if let Some(anomaly) = self.load.anomalies().into_iter().next() {
                 return Err(anomaly);
             }

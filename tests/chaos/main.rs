@@ -5,10 +5,11 @@
 //! cluster. [`faults`] are injected through [`cluster`], [`links`] and [`volume`]. [`load`] runs
 //! the clients, [`history`] records and checks their operations,
 //! and [`audit`] compares the acknowledged writes with the final state. [`grpc`] runs and audits
-//! users, transactions, watches, leases and locks.
+//! users, transactions, watches, leases and locks, and [`archiver`] the continuous backup.
 //!
 //! With `--overload`, [`overload`] runs hostile clients instead of faults.
 
+mod archiver;
 mod audit;
 mod certificates;
 mod cluster;
