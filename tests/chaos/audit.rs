@@ -50,6 +50,7 @@ pub(crate) async fn run(
     outcome.counts = history.counts;
     outcome.violations.extend(grpc.finish(&mut outcome.coverage).await);
     let expectations = history.finish();
+    outcome.verdicts = expectations.verdicts;
     expectations.findings.iter().for_each(|finding| outcome.report(finding));
     if let Err(violation) = compare(&mut cluster, &mut archiver, expectations, outcome).await {
         outcome.violations.push(violation);
@@ -147,7 +148,7 @@ fn check_contents(items: &[Item], expectations: Expectations, outcome: &mut Outc
     }
     for (key, mut history) in expectations.unsettled {
         history.push(last_read(&key, found.remove(&key)));
-        if let Some(finding) = check_history(history) {
+        if let Some(finding) = check_history(history, &mut outcome.verdicts) {
             outcome.report(&finding);
         }
     }

@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, HEAL_TIMEOUT, Shape};
 use crate::coverage::Coverage;
 use crate::faults::Fault;
 use crate::grpc::{self, users::Users};
-use crate::history::{Counts, Finding, History};
+use crate::history::{Counts, Finding, History, Verdicts};
 use crate::load::Load;
 use crate::machine::Machine;
 use crate::random::Random;
@@ -41,6 +41,7 @@ pub(crate) struct Outcome {
     /// The episode's directory, in which failing histories are saved.
     dir: PathBuf,
     pub(crate) counts: Counts,
+    pub(crate) verdicts: Verdicts,
     pub(crate) coverage: Coverage,
     /// Per fault: how often it was injected, and the longest unavailability when injected alone.
     pub(crate) faults: BTreeMap<Fault, (u64, Option<Duration>)>,

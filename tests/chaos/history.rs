@@ -1,10 +1,11 @@
 //! Records every client operation, per key. A key is retired after a few hundred requests and
 //! replaced by a new one, so that its history can be checked for linearizability while the run
-//! continues.
+//! continues. Our own checker and a [`published`] one each judge every history.
 
+use crate::published::{self, Verdict};
 use raft_core::bytes::Bytes;
 use raft_core::id::Revision;
-use raft_sim::linearizability::{self, Call, Operation, Outcome, Violation};
+use raft_sim::linearizability::{self, Call, Operation, Outcome};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
@@ -55,9 +56,17 @@ struct KeyHistory {
     is_retired: bool,
 }
 
-/// A linearizability violation and the history that shows it.
+/// How many histories got each verdict of the published checker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Verdicts {
+    pub(crate) accepted: usize,
+    pub(crate) rejected: usize,
+    pub(crate) undecided: usize,
+}
+
+/// A history that a checker has rejected, with the verdicts of both.
 pub(crate) struct Finding {
-    pub(crate) violation: Violation,
+    pub(crate) violation: String,
     pub(crate) history: Vec<Operation>,
 }
 
@@ -66,6 +75,7 @@ pub(crate) struct Expectations {
     pub(crate) settled: BTreeMap<Bytes, KeyState>,
     pub(crate) unsettled: BTreeMap<Bytes, Vec<Operation>>,
     pub(crate) findings: Vec<Finding>,
+    pub(crate) verdicts: Verdicts,
 }
 
 impl History {
@@ -123,7 +133,8 @@ impl History {
         keys.iter().for_each(|key| self.retire(key));
         assert!(self.active.is_empty(), "a request is still in flight");
         let (settled, unsettled) = (self.settled, self.unsettled);
-        Expectations { settled, unsettled, findings: self.checker.finish() }
+        let (findings, verdicts) = self.checker.finish();
+        Expectations { settled, unsettled, findings, verdicts }
     }
 
     /// Takes the violations found so far.
@@ -168,7 +179,7 @@ fn last_write(operations: &[Operation]) -> KeyState {
 struct BackgroundChecker {
     histories: Sender<Vec<Operation>>,
     findings: Receiver<Finding>,
-    thread: JoinHandle<()>,
+    thread: JoinHandle<Verdicts>,
 }
 
 impl BackgroundChecker {
@@ -176,10 +187,10 @@ impl BackgroundChecker {
         self.histories.send(history).expect("the checker thread is running");
     }
 
-    fn finish(self) -> Vec<Finding> {
+    fn finish(self) -> (Vec<Finding>, Verdicts) {
         drop(self.histories);
-        self.thread.join().expect("the checker thread does not panic");
-        self.findings.iter().collect()
+        let verdicts = self.thread.join().expect("the checker thread does not panic");
+        (self.findings.iter().collect(), verdicts)
     }
 }
 
@@ -188,25 +199,46 @@ impl Default for BackgroundChecker {
         let (histories, submitted) = channel::<Vec<Operation>>();
         let (finding, findings) = channel();
         let thread = thread::spawn(move || {
+            let mut verdicts = Verdicts::default();
             for history in submitted {
-                if let Some(found) = check_history(history) {
+                if let Some(found) = check_history(history, &mut verdicts) {
                     let _ = finding.send(found);
                 }
             }
+            verdicts
         });
         Self { histories, findings, thread }
     }
 }
 
-/// Checks a history for linearizability. An inconclusive search also counts as a finding.
-pub(crate) fn check_history(mut history: Vec<Operation>) -> Option<Finding> {
-    let violation = linearizability::check(&history).err()?;
+/// Checks one key's history for linearizability. An inconclusive search of our checker is a finding
+/// too. One of the published checker, which prunes less, is printed and counted in `verdicts`.
+pub(crate) fn check_history(
+    mut history: Vec<Operation>,
+    verdicts: &mut Verdicts,
+) -> Option<Finding> {
+    let (ours, theirs) = (linearizability::check(&history), published::check(&history));
+    let key = String::from_utf8_lossy(&history.first()?.key).into_owned();
+    match theirs {
+        Verdict::Accepted => verdicts.accepted += 1,
+        Verdict::Rejected => verdicts.rejected += 1,
+        Verdict::Undecided => {
+            verdicts.undecided += 1;
+            println!("  the published checker gave up on the history of {key}");
+        }
+    }
+    let ours = match ours {
+        Ok(()) if theirs != Verdict::Rejected => return None,
+        Ok(()) => "Accepted".to_owned(),
+        Err(violation) => violation.to_string(),
+    };
     history.sort_by_key(|operation| operation.invoked);
+    let violation = format!("history of {key}: the published checker: {theirs:?}; ours: {ours}");
     Some(Finding { violation, history })
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use raft_core::store::command::Condition;
 
@@ -215,14 +247,14 @@ mod tests {
         Operation { client: 1, key: "key".into(), call, invoked: time, returned, result }
     }
 
-    fn set(time: u64, value: &'static str, revision: Option<u64>) -> Operation {
+    pub(crate) fn set(time: u64, value: &'static str, revision: Option<u64>) -> Operation {
         let call = Call::Set { value: value.into(), condition: Condition::Any };
         let written =
             |revision| Outcome::Written { revision: Revision(revision), existed: time > 0 };
         operation(time, call, revision.map(written))
     }
 
-    fn get(time: u64, value: &'static str, revision: u64) -> Operation {
+    pub(crate) fn get(time: u64, value: &'static str, revision: u64) -> Operation {
         let outcome = Outcome::Value { value: value.into(), revision: Revision(revision) };
         operation(time, Call::Get, Some(outcome))
     }
@@ -250,9 +282,11 @@ mod tests {
     }
 
     #[test]
-    fn stale_read_is_detected() {
+    fn stale_read_is_detected_by_both_checkers() {
         let history = vec![set(0, "a", Some(3)), set(2, "b", Some(4)), get(4, "a", 3)];
-        assert_eq!(expectations(history).findings.len(), 1);
+        let Expectations { findings, verdicts, .. } = expectations(history);
+        assert!(findings[0].violation.contains("are not linearizable"));
+        assert_eq!((verdicts.accepted, verdicts.rejected), (0, 1));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //!
 //! In reading order: [`machine`] probes which faults the host supports, and [`episode`] tests one
 //! cluster. [`faults`] are injected through [`cluster`], [`links`] and [`volume`]. [`load`] runs
-//! the clients, [`history`] records and checks their operations,
+//! the clients, [`history`] records and checks their operations, also with a [`published`] checker,
 //! and [`audit`] compares the acknowledged writes with the final state. [`grpc`] runs and audits
 //! users, transactions, watches, leases and locks, and [`archiver`] the continuous backup.
 //!
@@ -24,6 +24,7 @@ mod machine;
 mod membership;
 mod node;
 mod overload;
+mod published;
 mod random;
 mod value;
 mod volume;
@@ -32,7 +33,7 @@ use crate::cluster::Shape;
 use crate::coverage::Coverage;
 use crate::episode::Outcome;
 use crate::faults::Fault;
-use crate::history::Counts;
+use crate::history::{Counts, Verdicts};
 use crate::machine::Machine;
 use crate::random::Random;
 use clap::Parser;
@@ -178,6 +179,10 @@ impl Total {
         self.counts.rejected += outcome.counts.rejected;
         self.counts.unknown += outcome.counts.unknown;
         self.counts.through_grpc += outcome.counts.through_grpc;
+        let Verdicts { accepted, rejected, undecided } = outcome.verdicts;
+        self.coverage.require("histories accepted by the published checker", accepted);
+        self.coverage.note("rejected by it", rejected);
+        self.coverage.note("left undecided by it", undecided);
         self.coverage.merge(outcome.coverage);
         for (fault, (times, longest)) in outcome.faults {
             let total = self.faults.entry(fault).or_default();
