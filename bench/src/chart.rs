@@ -7,7 +7,7 @@ use crate::{coordination, mix, recovery};
 use Better::{Higher, Lower};
 use std::fmt::Write as _;
 
-const WIDTH: f64 = 880.0;
+pub(crate) const WIDTH: f64 = 880.0;
 const LINE_HEIGHT: f64 = 22.0;
 /// The positions of the columns with the two values, and of the axis where they are equal.
 const OURS_X: f64 = 400.0;
@@ -15,8 +15,8 @@ const ETCD_X: f64 = 470.0;
 const AXIS_X: f64 = 675.0;
 /// The length of the longest bar.
 const BAR_MAX: f64 = 135.0;
-const OURS_COLOUR: &str = "#b35c00";
-const ETCD_COLOUR: &str = "#1f6fb2";
+pub(crate) const OURS_COLOUR: &str = "#b35c00";
+pub(crate) const ETCD_COLOUR: &str = "#1f6fb2";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Better {
@@ -78,12 +78,16 @@ pub(crate) fn draw(rows: &[Row], metrics: &[Metric], caption: &str) -> Option<St
     for (offset, line) in [(36.0, note), (52.0, caption)] {
         body += &text(16.0, y + offset, "start", "font-size='11' fill='#555'", line);
     }
-    Some(format!(
-        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDTH} {}' role='img' \
-         font-family='sans-serif' font-size='13'>\n<title>raft-kv compared with etcd</title>\n\
-         <rect width='100%' height='100%' fill='#fffefa'/>\n{body}</svg>\n",
-        y + 66.0
-    ))
+    Some(document("raft-kv compared with etcd", y + 66.0, &body))
+}
+
+/// An SVG file around `body`. Its opaque background makes it readable on a dark page too.
+pub(crate) fn document(title: &str, height: f64, body: &str) -> String {
+    format!(
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDTH} {height}' role='img' \
+         font-family='sans-serif' font-size='13'>\n<title>{title}</title>\n\
+         <rect width='100%' height='100%' fill='#fffefa'/>\n{body}</svg>\n"
+    )
 }
 
 impl Bar {
@@ -138,7 +142,8 @@ impl Bar {
     }
 }
 
-fn text(x: f64, y: f64, anchor: &str, attributes: &str, content: &str) -> String {
+/// A line of text at the baseline `y`. `anchor` is `start`, `middle` or `end`.
+pub(crate) fn text(x: f64, y: f64, anchor: &str, attributes: &str, content: &str) -> String {
     let content = content.replace('&', "&amp;").replace('<', "&lt;");
     format!("<text x='{x:.1}' y='{y}' text-anchor='{anchor}' {attributes}>{content}</text>\n")
 }

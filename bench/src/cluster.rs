@@ -124,9 +124,12 @@ impl Cluster {
             System::RaftKv => self.raft_kv_command(node),
             System::Etcd => self.etcd_command(node),
         };
-        let log = self.dir.join(format!("node-{node}.log"));
-        self.nodes[node] = Some(Process::spawn_logged(&mut command, &log)?);
+        self.nodes[node] = Some(Process::spawn_logged(&mut command, &self.log(node))?);
         Ok(())
+    }
+
+    fn log(&self, node: usize) -> PathBuf {
+        self.dir.join(format!("node-{node}.log"))
     }
 
     fn data_dir(&self, node: usize) -> PathBuf {
@@ -267,12 +270,33 @@ impl Cluster {
 
     /// The largest disk usage of any node, in MiB.
     pub(crate) fn disk_mib(&self) -> Result<f64, String> {
-        (0..NODES).try_fold(0.0, |max, node| {
-            let dir = self.data_dir(node);
+        Ok(self.disks_mib()?.into_iter().fold(0.0, f64::max))
+    }
+
+    /// Each node's disk usage, in MiB.
+    pub(crate) fn disks_mib(&self) -> Result<Vec<f64>, String> {
+        let mib = |dir: PathBuf| {
             let bytes = disk_usage(&dir)
                 .map_err(|error| format!("cannot read {} ({error})", dir.display()))?;
-            Ok(f64::max(max, bytes as f64 / MIB))
-        })
+            Ok(bytes as f64 / MIB)
+        };
+        (0..NODES).map(|node| mib(self.data_dir(node))).collect()
+    }
+
+    /// Each running node's number of open file descriptors.
+    pub(crate) fn descriptors(&self) -> Result<Vec<f64>, String> {
+        let count = |pid| {
+            let dir = format!("/proc/{pid}/fd");
+            let open =
+                fs::read_dir(&dir).map_err(|error| format!("cannot read {dir} ({error})"))?;
+            Ok(open.count() as f64)
+        };
+        self.pids().into_iter().map(count).collect()
+    }
+
+    /// What the nodes have printed, one after another.
+    pub(crate) fn output(&self) -> String {
+        (0..NODES).filter_map(|node| fs::read_to_string(self.log(node)).ok()).collect()
     }
 
     /// The process IDs of the running nodes.
@@ -299,13 +323,19 @@ impl Cluster {
 
     /// The largest value of any node for a `field` of /proc/PID/status, such as `VmRSS`, in MiB.
     pub(crate) fn memory_mib(&self, field: &str) -> Result<f64, String> {
-        self.pids().into_iter().try_fold(0.0, |max, pid| {
+        Ok(self.memories_mib(field)?.into_iter().fold(0.0, f64::max))
+    }
+
+    /// Each running node's value for such a `field`, in MiB.
+    pub(crate) fn memories_mib(&self, field: &str) -> Result<Vec<f64>, String> {
+        let mib = |pid| {
             let status = proc(pid, "status")?;
             let line = status.lines().find_map(|line| line.strip_prefix(field));
             let kib = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<f64>().ok());
             let kib = kib.ok_or_else(|| format!("process {pid} has no {field}; has it exited?"))?;
-            Ok(f64::max(max, kib / 1_024.0))
-        })
+            Ok(kib / 1_024.0)
+        };
+        self.pids().into_iter().map(mib).collect()
     }
 
     /// Kills a node with SIGKILL, and waits for its exit.

@@ -14,6 +14,7 @@ mod recovery;
 mod report;
 mod results;
 mod scenarios;
+mod steady;
 mod targets;
 
 use clap::Parser;
@@ -64,6 +65,14 @@ struct Arguments {
     /// Measure only raft-kv, for example to profile it
     #[arg(long)]
     no_etcd: bool,
+    /// Instead, run the mix on raft-kv at a fixed rate for this long, and plot its resources
+    #[arg(long, value_name = "MINUTES", conflicts_with_all = ["only", "repetitions", "seconds"])]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    steady: Option<u32>,
+    /// Updates per second with `--steady`
+    #[arg(long, value_name = "N", default_value_t = 500, requires = "steady")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
 }
 
 impl Arguments {
@@ -95,8 +104,12 @@ fn main() -> ExitCode {
 
 async fn run(arguments: &Arguments) -> Result<(), String> {
     let programs = Programs { ours: arguments.ours.clone(), etcd: arguments.etcd.clone() };
-    let mut machine = Machine::detect(&programs, !arguments.no_etcd)?;
+    let with_etcd = !arguments.no_etcd && arguments.steady.is_none();
+    let mut machine = Machine::detect(&programs, with_etcd)?;
     println!("{machine}\n");
+    if let Some(minutes) = arguments.steady {
+        return steady::run(&programs, arguments, &machine, minutes).await;
+    }
     let repetitions =
         arguments.repetitions.unwrap_or(if arguments.only.is_empty() { 3 } else { 1 });
     let mut metrics = Vec::new();

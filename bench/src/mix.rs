@@ -35,17 +35,17 @@ pub(crate) const MEMORY_PER_DATA: &str = "peak memory / data and history";
 pub(crate) const ANONYMOUS: &str = "final memory without mapped files (MiB)";
 pub(crate) const DISK: &str = "disk per node (MiB)";
 
-const WRITERS: usize = 100;
+pub(crate) const WRITERS: usize = 100;
 const VALUE_BYTES: usize = 4 << 10;
 
 /// A prime, by which a writer steps through its objects so that it does not follow the key order.
-const STRIDE: usize = 1_000_003;
+pub(crate) const STRIDE: usize = 1_000_003;
 
 /// Delay after a failed call.
 const BACK_OFF: Duration = Duration::from_millis(10);
 
 /// Time limit for the idle list, and for the watches to catch up after the last update.
-const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
 /// What a writer or a watcher has seen.
 #[derive(Debug, Default)]
@@ -64,14 +64,7 @@ pub(crate) async fn run(
 ) -> Result<Samples, String> {
     let leader = cluster.leader().await?;
     let channels: Vec<Channel> = (0..NODES).map(|node| cluster.channel(node)).collect();
-    let puts = (0..objects).map(|object| put(object, Duration::ZERO));
-    let batches = calls::write_all(&channels[leader], puts).await?;
-    let mut loaded = 0;
-    // This also connects the writers, and waits until each node has all objects.
-    for channel in &channels {
-        loaded = calls::current_revision(channel).await?;
-    }
-    cluster.settle().await?;
+    let (revisions, loaded) = store(cluster, &channels, objects).await?;
     // Most nodes are followers, so most lists go to one.
     let lister = cluster.channel(cluster.others(leader)[0]);
     let idle_list = calls::list(&lister, objects, LIMIT).await;
@@ -83,7 +76,6 @@ pub(crate) async fn run(
     }
     cluster.settle().await?;
     let (start, cpu, own_cpu) = (Instant::now(), cluster.cpu()?, cpu_time());
-    let revisions: Vec<_> = (0..objects).map(|object| (object, batches[object / BATCH])).collect();
     let mut writers = JoinSet::new();
     for (own, channel) in revisions.chunks(objects.div_ceil(WRITERS)).zip(channels.iter().cycle()) {
         writers.spawn(writer(channel.clone(), own.to_vec(), epoch, start + duration));
@@ -131,6 +123,23 @@ pub(crate) async fn run(
     ])
 }
 
+/// Stores `objects` objects, and waits until each node's channel is connected and shows them all.
+/// Returns each object with its revision, and the latest revision.
+pub(crate) async fn store(
+    cluster: &Cluster,
+    channels: &[Channel],
+    objects: usize,
+) -> Result<(Vec<(usize, i64)>, i64), String> {
+    let puts = (0..objects).map(|object| put(object, Duration::ZERO));
+    let batches = calls::write_all(&channels[cluster.leader().await?], puts).await?;
+    let mut loaded = 0;
+    for channel in channels {
+        loaded = calls::current_revision(channel).await?;
+    }
+    cluster.settle().await?;
+    Ok(((0..objects).map(|object| (object, batches[object / BATCH])).collect(), loaded))
+}
+
 /// A put whose value starts with the time of sending, from which the watchers derive their delay.
 fn put(object: usize, sent: Duration) -> RequestOp {
     let mut value = vec![b'v'; VALUE_BYTES];
@@ -149,7 +158,7 @@ async fn writer(
     while Instant::now() < end {
         let (position, sent) = (tally.times.len() * STRIDE % own.len(), epoch.elapsed());
         let (object, revision) = &mut own[position];
-        while !update(&mut client, *object, revision, sent).await {
+        while !update(&mut client, *object, revision, sent).await.unwrap_or(false) {
             tally.retries += 1;
             sleep(BACK_OFF).await;
         }
@@ -159,13 +168,13 @@ async fn writer(
 }
 
 /// Sends "if the object is at `revision` then put, else get", and learns the new revision from
-/// either branch. Returns whether the put was acknowledged.
-async fn update(
+/// either branch. Returns whether it took the put.
+pub(crate) async fn update(
     client: &mut KvClient<Channel>,
     object: usize,
     revision: &mut i64,
     sent: Duration,
-) -> bool {
+) -> Result<bool, Status> {
     let get = RangeRequest { key: object_key(object), ..Default::default() };
     let request = TxnRequest {
         compare: vec![Compare {
@@ -177,23 +186,36 @@ async fn update(
         success: vec![put(object, sent)],
         failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
     };
-    let Ok(response) = client.txn(request).await else { return false };
-    let mut response = response.into_inner();
+    let mut response = client.txn(request).await?.into_inner();
     *revision = match response.responses.pop().and_then(|result| result.response) {
         Some(Response::ResponseRange(got)) => got.kvs.first().map_or(0, |kv| kv.mod_revision),
         _ => calls::revision(response.header),
     };
-    response.succeeded
+    Ok(response.succeeded)
 }
 
-/// Watches the revisions after `seen` up to `last`, and resumes if the node ends the stream.
+/// Measures the delay of each event that it [follows](follow).
 async fn watcher(
     channel: Channel,
     epoch: Instant,
+    seen: i64,
+    last: watch::Receiver<i64>,
+) -> Result<Tally, String> {
+    let mut times = Vec::new();
+    let on_event = |sent| times.push(epoch.elapsed().saturating_sub(sent));
+    let retries = follow(channel, seen, last, on_event).await?;
+    Ok(Tally { times, retries })
+}
+
+/// Watches the revisions after `seen` up to `last`, and tells `on_event` when each was sent.
+/// Resumes if the node ends the stream, and returns how often. Fails if an event is missing.
+pub(crate) async fn follow(
+    channel: Channel,
     mut seen: i64,
     mut last: watch::Receiver<i64>,
-) -> Result<Tally, String> {
-    let mut tally = Tally::default();
+    mut on_event: impl FnMut(Duration),
+) -> Result<usize, String> {
+    let mut retries = 0;
     loop {
         let RangeRequest { key, range_end, .. } = below(OBJECTS);
         let (start_revision, prev_kv) = (seen + 1, true);
@@ -208,14 +230,14 @@ async fn watcher(
                 };
                 for event in &response.events {
                     seen += 1;
-                    tally.times.push(epoch.elapsed().saturating_sub(sent_at(event, seen)?));
+                    on_event(sent_at(event, seen)?);
                 }
             }
         };
         match follow.await {
-            Ok(()) => return Ok(tally),
+            Ok(()) => return Ok(retries),
             Err(status) if status.code() == Code::DataLoss => return Err(status.message().into()),
-            Err(_) => tally.retries += 1,
+            Err(_) => retries += 1,
         }
         sleep(BACK_OFF).await;
     }

@@ -8,6 +8,7 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench [--repetitions N] [--seconds N] [--keys N]
                          [--value-bytes N] [--only TEXT]... [--no-etcd]
                          [--ours FILE] [--dir DIR]
+       cargo xtask bench --steady MINUTES [--rate N] [--keys N] [--ours FILE] [--dir DIR]
 
 Measures raft-kv and etcd in alternation: three nodes each on localhost, fresh
 data directories on a real disk, and the same load generator. Writes
@@ -27,6 +28,12 @@ otherwise idle. `--only` selects by name, and measures once by default:
 The others are `watchers`, `leases`, `catching up`, `many keys` and
 `many writes`. `--no-etcd` measures only raft-kv, and `--ours` another build.
 
+`--steady` runs the mix on raft-kv alone, at 500 updates per second or `--rate`.
+It lists and compacts every 5 minutes, or 12 times in a run of less than an hour.
+It writes each node's memory, disk and descriptors and the latency to
+DIR/steady.csv and DIR/steady.svg, and compares the last third of the run with
+the middle third. It fails on an error or a lost watch event.
+
 Needs etcd 3.5.13 or later: the one in ETCD or on PATH, or else apt's, which it
 unpacks into target/tools. Counts fsyncs with perf if it is available.
 
@@ -34,6 +41,7 @@ unpacks into target/tools. Counts fsyncs with perf if it is available.
   cargo xtask bench --only aims              about 4 minutes
   cargo xtask bench --only 'mix without TLS' --no-etcd
   cargo xtask bench --only failover --only growth
+  cargo xtask bench --steady 60
   ETCD=/opt/etcd/etcd cargo xtask bench --dir /mnt/ssd
 ";
 

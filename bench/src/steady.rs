@@ -1,0 +1,183 @@
+//! The load of the [mix](crate::mix) at a fixed rate, to show that the nodes' memory, disk,
+//! descriptors and latency level off. It runs only on raft-kv.
+
+mod plot;
+mod samples;
+
+use crate::Arguments;
+use crate::calls::{self, TIMEOUT, in_time};
+use crate::cluster::{Cluster, NODES, Programs, System};
+use crate::mix::{self, LIMIT, STRIDE, WRITERS};
+use crate::report::Machine;
+use crate::results::number;
+use futures_util::future::try_join_all;
+use raft_etcd_api::etcdserverpb::CompactionRequest;
+use raft_etcd_api::etcdserverpb::kv_client::KvClient;
+use samples::Sample;
+use std::cell::RefCell;
+use std::fs;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::transport::Channel;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+const SAMPLES_PER_MINUTE: u32 = 12;
+
+/// The API server's interval between compactions.
+const PERIOD_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// A run of less than an hour shortens that interval, so that each third has four of them.
+const PERIODS_MIN: u32 = 12;
+
+struct Run<'a> {
+    cluster: &'a Cluster,
+    objects: usize,
+    /// Updates per second.
+    rate: u32,
+    start: Instant,
+    duration: Duration,
+    /// The interval between compactions, and between lists.
+    period: Duration,
+    /// The latencies of the updates that were acknowledged since the last sample.
+    latencies: RefCell<Vec<Duration>>,
+}
+
+/// Runs the load for `minutes`, and writes the samples and their plot, also after a failure.
+pub(crate) async fn run(
+    programs: &Programs,
+    arguments: &Arguments,
+    machine: &Machine,
+    minutes: u32,
+) -> Result<(), String> {
+    let Arguments { dir, rate, keys, .. } = arguments;
+    let cluster = Cluster::start(System::RaftKv, programs, dir, false).await?;
+    let channels: Vec<Channel> = (0..NODES).map(|node| cluster.channel(node)).collect();
+    let (revisions, loaded) = mix::store(&cluster, &channels, *keys as usize).await?;
+    let duration = Duration::from_secs(60) * minutes;
+    let run = Run {
+        cluster: &cluster,
+        objects: revisions.len(),
+        rate: *rate,
+        start: Instant::now(),
+        duration,
+        period: PERIOD_MAX.min(duration / PERIODS_MIN),
+        latencies: RefCell::default(),
+    };
+    let load = format!(
+        "{} updates per second of {} objects of 4 KiB, three watches, and a list and a compaction \
+         every {} s",
+        number(f64::from(*rate)),
+        number(*keys as f64),
+        run.period.as_secs()
+    );
+    println!("{load}");
+    let mut samples = Vec::new();
+    let result = tokio::try_join!(run.load(&channels, revisions, loaded), run.sample(&mut samples));
+    let plot = plot::draw(&samples, minutes, [&load, &machine.to_string()]);
+    let files = [("steady.csv", samples::csv(&samples)), ("steady.svg", plot)];
+    for (name, text) in files.into_iter().chain([("steady.log", cluster.output())]) {
+        let path = dir.join(name);
+        fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
+        println!("Wrote {}", path.display());
+    }
+    let (updates, ()) = result?;
+    println!("\n{}", samples::compare_thirds(&samples));
+    println!("{updates} updates without an error, and each of the {NODES} watches got them all");
+    Ok(())
+}
+
+impl Run<'_> {
+    /// Runs all clients from the revision `loaded` on. Returns the number of updates.
+    async fn load(
+        &self,
+        channels: &[Channel],
+        mut revisions: Vec<(usize, i64)>,
+        loaded: i64,
+    ) -> Result<i64, String> {
+        let (last_sender, last) = watch::channel(i64::MAX);
+        let watcher = |node| mix::follow(self.cluster.channel(node), loaded, last.clone(), drop);
+        let work = async {
+            let shares = revisions.chunks_mut(self.objects.div_ceil(WRITERS));
+            let count = shares.len();
+            let writers = shares.enumerate().zip(channels.iter().cycle());
+            let writers = writers.map(|((first, own), to)| self.write(to, own, first, count));
+            tokio::try_join!(try_join_all(writers), self.compact(&channels[0]), self.list())?;
+            last_sender.send_replace(calls::current_revision(&channels[0]).await?);
+            sleep(LIMIT).await;
+            Err(format!("a watch lacks events {LIMIT:?} after the last update"))
+        };
+        let resumed = tokio::select! {
+            failed = work => return failed,
+            resumed = try_join_all((0..NODES).map(watcher)) => resumed?,
+        };
+        match resumed.iter().sum() {
+            0_usize => Ok(*last.borrow() - loaded),
+            resumed => Err(format!("the watches failed and had to be resumed {resumed} times")),
+        }
+    }
+
+    /// Makes update number `first` of the schedule, and then every `step`-th. A latency counts from
+    /// when the update was due, so that a stall also shows in the updates that it holds up.
+    async fn write(
+        &self,
+        channel: &Channel,
+        own: &mut [(usize, i64)],
+        first: usize,
+        step: usize,
+    ) -> Result<(), String> {
+        let mut client = KvClient::new(channel.clone());
+        let due = |number| Duration::from_secs(number as u64) / self.rate;
+        let schedule = (first..).step_by(step).map(due).take_while(|due| *due < self.duration);
+        for (count, due) in schedule.enumerate() {
+            sleep_until(self.start + due).await;
+            let (object, revision) = &mut own[count * STRIDE % own.len()];
+            if !in_time(mix::update(&mut client, *object, revision, due)).await? {
+                return Err(format!("object {object} is not at the revision of its last update"));
+            }
+            self.latencies.borrow_mut().push(self.start.elapsed().saturating_sub(due));
+        }
+        Ok(())
+    }
+
+    /// The start of each period, delayed by `offset`.
+    fn periods(&self, offset: Duration) -> impl Iterator<Item = Instant> {
+        let times = (0..).map(move |number| self.period * number + offset);
+        times.take_while(|time| *time < self.duration).map(|time| self.start + time)
+    }
+
+    /// As the API server does, compacts to the revision that was current one period ago.
+    async fn compact(&self, channel: &Channel) -> Result<(), String> {
+        let mut previous = None;
+        for time in self.periods(Duration::ZERO) {
+            sleep_until(time).await;
+            if let Some(revision) = previous.replace(calls::current_revision(channel).await?) {
+                let request = CompactionRequest { revision, physical: false };
+                in_time(KvClient::new(channel.clone()).compact(request)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists all objects between two compactions, at each node in turn.
+    async fn list(&self) -> Result<(), String> {
+        for (time, node) in self.periods(self.period / 2).zip((0..NODES).cycle()) {
+            sleep_until(time).await;
+            let outcome = calls::list(&self.cluster.channel(node), self.objects, TIMEOUT).await;
+            outcome.value().ok_or_else(|| format!("a list did not finish: {outcome}"))?;
+        }
+        Ok(())
+    }
+
+    async fn sample(&self, samples: &mut Vec<Sample>) -> Result<(), String> {
+        for count in 1..=(self.duration.as_secs() / SAMPLE_INTERVAL.as_secs()) as u32 {
+            sleep_until(self.start + SAMPLE_INTERVAL * count).await;
+            let sample = Sample::take(self.cluster, self.start.elapsed(), self.latencies.take())?;
+            if count.is_multiple_of(SAMPLES_PER_MINUTE) {
+                println!("{sample}");
+            }
+            samples.push(sample);
+        }
+        Ok(())
+    }
+}
