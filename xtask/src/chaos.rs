@@ -6,15 +6,26 @@ use std::process::Command;
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask chaos --minutes M [--seed S] [--nodes 3|5] [--tls yes|no] [--only TEXT]
+                         [--stale-reads]
        cargo xtask chaos --overload --minutes M [--seed S] [--tls yes|no] [--only TEXT]
                          [--attack FLOOD,...] [--binary FILE] [--keep-going]
 
 Runs clusters of release-built nodes under client load and injects faults:
 kill -9, SIGSTOP, cut, delayed and broken links, full, slow and failing disks,
-power loss, lost and corrupted data, clock skew, and membership changes. The
-clients' history must be linearizable, and no acknowledged write may be lost.
-Watches must get every change once and in order, and leases must not end early.
-Without --tls, every other cluster uses mutual TLS.
+power loss, lost and corrupted data, clock skew, and membership changes. Most
+calls go through gRPC. It checks that
+
+  - the reads and writes are linearizable, by our checker and by the crate
+    todc-utils, and that no acknowledged write is lost;
+  - transactions of several keys are atomic;
+  - watches get every change once and in order, and leases do not end early;
+  - a lock has one holder, although calls time out and are retried;
+  - no call succeeds without the permission, or with an ended token;
+  - raft-cli backup --follow, which is killed at times, archives the final state.
+
+A cluster with TLS also has users. Without --tls, every other one does. The
+summary counts what was checked, and the histories on which todc-utils gave up.
+With --stale-reads, reads through gRPC are local, so the run should fail.
 
 As root it runs in private namespaces and leaves nothing behind. With fewer
 privileges it skips some faults and lists them. On a failure it exits 1 and
