@@ -9,8 +9,9 @@ use crate::random::Random;
 use raft_client::{Client, ClientError};
 use raft_core::store::auth::{Access, AuthChange, Permission, ROOT, Secret};
 use raft_core::store::range::KeyRange;
-use raft_net::password::random_bytes;
+use raft_net::password::{self, random_bytes};
 use std::path::Path;
+use std::sync::LazyLock;
 
 /// The two users with the permission for the clients' keys.
 const BY_CERTIFICATE: &str = "by-certificate";
@@ -25,6 +26,11 @@ pub(crate) const CERTIFIED: [&str; 3] = [ROOT, BY_CERTIFICATE, OUTSIDER];
 
 /// The password of every user who has one.
 pub(super) const PASSWORD: &str = "password";
+
+/// It is computed once, because the allocator would keep the 19 MiB of each computation.
+static PASSWORD_HASH: LazyLock<Secret> = LazyLock::new(|| {
+    password::hash(&Secret::new(PASSWORD), None).expect("Argon2 takes any length")
+});
 
 /// The access of each user. Without authentication, all are anonymous and there are no outsiders.
 pub(crate) struct Users {
@@ -78,14 +84,15 @@ impl Users {
 
 async fn enable(client: &Client) -> Result<(), ClientError> {
     let permitted = [&PREFIXES[..], &[load::PREFIX, leases::PREFIX]].concat();
-    let users: [(&str, Option<&str>, &[&str]); 4] = [
+    let users: [(&str, Option<&Secret>, &[&str]); 4] = [
         (ROOT, None, &[]),
         (BY_CERTIFICATE, None, &permitted),
-        (BY_PASSWORD, Some(PASSWORD), &permitted),
-        (OUTSIDER, Some(PASSWORD), &[OUTSIDE]),
+        (BY_PASSWORD, Some(&PASSWORD_HASH), &permitted),
+        (OUTSIDER, Some(&PASSWORD_HASH), &[OUTSIDE]),
     ];
-    for (name, password, prefixes) in users {
-        client.add_user(name, password.map(Secret::new)).await?;
+    for (name, hash, prefixes) in users {
+        let add = AuthChange::AddUser { user: name.into(), password_hash: hash.cloned() };
+        client.change_auth(add).await?;
         client.change_auth(AuthChange::AddRole { role: name.into() }).await?;
         client.change_auth(AuthChange::GrantRole { user: name.into(), role: name.into() }).await?;
         for prefix in prefixes {
