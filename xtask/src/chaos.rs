@@ -56,8 +56,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         tools::fault_injection()?;
     }
     let packages = ["--package", "raft-native", "--package", "raft-tests"];
-    run::run(
-        cargo(["build", "--release"]).args(packages).args(["--bin", "raft-kv", "--bin", "chaos"]),
-    )?;
+    let programs = ["--bin=raft-kv", "--bin=raft-cli", "--bin=chaos"];
+    run::run(cargo(["build", "--release"]).args(packages).args(programs))?;
     run::run(Command::new(run::target_dir()?.join("release/chaos")).args(arguments))
 }
