@@ -1,6 +1,7 @@
 //! Nodes under a service manager or an orchestrator: settings, notifications, `init`, and a
 //! declared list of members.
 
+use crate::backup::{cli, parse, restore_from, text};
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, node_command, wait_until};
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -172,4 +173,19 @@ fn member_set_grows_and_shrinks_a_cluster_whose_nodes_share_their_settings() {
         // The next step then has to remove the leader.
         cluster.cli(["--timeout", "50", "transfer", &count.to_string()]);
     }
+}
+
+#[test]
+fn unlisted_node_that_starts_before_a_restored_cluster_can_be_added() {
+    let old = Cluster::start_with_size(1, 0);
+    let file = old.dir().join("backup");
+    parse(&cli(&old, &["backup", text(&file)]));
+    let mut cluster = Cluster::with_size(1, 1);
+    cluster.use_tls();
+    start_replica(&mut cluster, 2);
+    cluster.lines(2).wait_for("the start", |line| line.contains("Waiting"));
+    parse(&restore_from(&cluster, 1, &[text(&file)]));
+    start_replica(&mut cluster, 1);
+    let all = cluster.addresses().join(",");
+    wait_until("node 2 is added", || cli(&cluster, &["member", "set", &all]).code == 0);
 }

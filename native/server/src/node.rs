@@ -227,6 +227,11 @@ async fn run_incarnation(
         tokio::spawn(memory::release_periodically(release));
     }
     tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
+    if let BootstrapMode::Cluster(listed) = &options.mode
+        && !options.is_initial_member()
+    {
+        tokio::spawn(restored::ask_members(node.clone(), listed.clone()));
+    }
     let mut driver =
         Driver::new(api.clone(), replica, clock, writer, console.clone(), has_quarantined_files);
     if let Some(state) = state {

@@ -258,7 +258,7 @@ fn cluster_at(options: &NodeOptions, addresses: &[String], inspected: &Inspected
 }
 
 /// The cluster ids of the nodes at `addresses` that respond within the probe timeout.
-async fn cluster_ids(addresses: &[String], connect: &ConnectOptions) -> Vec<ClusterId> {
+pub(super) async fn cluster_ids(addresses: &[String], connect: &ConnectOptions) -> Vec<ClusterId> {
     let welcomes =
         addresses.iter().map(|address| raft_client::welcome(address, connect, PROBE_TIMEOUT));
     join_all(welcomes).await.into_iter().flatten().map(|welcome| welcome.cluster).collect()

@@ -4,6 +4,7 @@
 //! data, or was not restored, learns the ID from its peers. It then waits to be admitted like any
 //! other new incarnation, and neither votes nor bootstraps a cluster of its own.
 
+use crate::node::bootstrap::cluster_ids;
 use crate::options::{BootstrapMode, NodeOptions};
 use crate::transport::LocalNode;
 use raft_core::error::Error;
@@ -11,6 +12,13 @@ use raft_core::id::{ClusterId, Index};
 use raft_core::request::{Reply, Request};
 use raft_core::store::auth::Caller;
 use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How often a node that waits to be added asks the initial members for their cluster.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why the directory of an empty node is replaced.
 pub(super) const REASON: &str = "it has no log, and the other members were restored from a backup";
@@ -37,6 +45,18 @@ pub(super) fn among_peers(
     let mut restored = clusters.filter(|cluster| is_restored(*cluster, options));
     let first = restored.next()?;
     (first != own && restored.all(|other| other == first)).then_some(first)
+}
+
+/// No member dials a node that `--cluster` does not list until it is added, and that needs the
+/// right cluster. Such a node therefore keeps asking, and treats each answer as a dial.
+pub(super) async fn ask_members(node: Arc<LocalNode>, addresses: Vec<String>) {
+    while node.known_commit.load(Ordering::Relaxed) == 0 {
+        let clusters = cluster_ids(&addresses, &node.tls.connect_options()).await;
+        if let Some(other) = clusters.into_iter().find(|it| *it != node.identity.cluster) {
+            node.rejected_cluster.send_replace(other);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Resolves when a member of a restored cluster dials this node while its log is empty. That
