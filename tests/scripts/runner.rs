@@ -97,7 +97,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 }
             }
             "supports" => {
-                cluster.set_supported_version(args.node()?, parse(args.word("a version")?)?)
+                cluster.set_supported_version(args.node()?, parse(args.word("a version")?)?);
             }
             "lead" => lead(cluster, args.node()?, duration(args.word("a duration")?)?)?,
             "status" | "logs" | "log" | "store" | "members" | "incarnations" | "deadline"

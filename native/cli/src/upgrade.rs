@@ -111,7 +111,7 @@ fn print_status(current: u32, builds: &[Build], output: &Output) -> Result<(), C
         for Build { node, version, cluster_version_max } in builds {
             match version.as_ref().zip(*cluster_version_max) {
                 Some((version, max)) => {
-                    writeln!(out, "  Node {node}: raft-kv {version}, up to cluster version {max}")?
+                    writeln!(out, "  Node {node}: raft-kv {version}, up to cluster version {max}")?;
                 }
                 None => writeln!(out, "  Node {node}: unreachable")?,
             }
