@@ -90,7 +90,7 @@ fn smallest_quota_applies_on_every_api_and_a_delete_clears_its_alarm() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux enforces the limit on memory")]
 fn default_quota_keeps_a_node_within_its_memory_limit() {
     let mut cluster = Cluster::with_size(1, 0);
     start_with_little_memory(&mut cluster);
@@ -103,7 +103,7 @@ fn default_quota_keeps_a_node_within_its_memory_limit() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux enforces the limit on memory")]
 fn unfinished_large_frames_do_not_exhaust_the_memory() {
     let mut cluster = Cluster::with_size(1, 0);
     start_with_little_memory(&mut cluster);
@@ -121,7 +121,7 @@ fn unfinished_large_frames_do_not_exhaust_the_memory() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux enforces the limit on memory")]
 fn large_replies_are_complete_and_do_not_exhaust_the_memory() {
     const KEYS: usize = 40_000;
     const RANGES: usize = 3;

@@ -37,6 +37,7 @@ change to the core, and before a release.
   docs            rustdoc without warnings
   packages        `cargo package` builds each library from its own files
   wasm-lints      clippy for wasm
+  macos-lints     clippy for macOS; nothing is linked or run
   fuzz-targets    the fuzz targets compile
   crash-images    recovery from every crash point of 16 runs
   seeds           2 minutes of simulated seeds
@@ -59,7 +60,7 @@ change to the core, and before a release.
 const TEST: &[Step] = &[
     Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) },
     Step { name: "tests", run: host_tests },
-    Step { name: "lints", run: || clippy(&["--workspace"]) },
+    Step { name: "lints", run: || run::run(&mut clippy(&["--workspace"])) },
     Step { name: "journeys", run: || web::end_to_end(Profile::Quick, &[]) },
     Step { name: "wasm", run: wasm_pack_test },
 ];
@@ -69,6 +70,7 @@ const VERIFY: &[Step] = &[
     Step { name: "docs", run: docs },
     Step { name: "packages", run: packages },
     Step { name: "wasm-lints", run: wasm_lints },
+    Step { name: "macos-lints", run: macos_lints },
     Step { name: "fuzz-targets", run: check_fuzz_targets },
     Step { name: "crash-images", run: crash_images },
     Step { name: "seeds", run: || soak::run(&["--minutes", "2"]) },
@@ -96,14 +98,24 @@ fn host_tests() -> Result {
     run::run(cargo_test().arg("--no-fail-fast"))
 }
 
-fn clippy(selection: &[&str]) -> Result {
-    run::run(cargo(["clippy", "--all-targets"]).args(selection).args(["--", "-D", "warnings"]))
+fn clippy(selection: &[&str]) -> Command {
+    let mut command = cargo(["clippy", "--all-targets"]);
+    command.args(selection).args(["--", "-D", "warnings"]);
+    command
 }
 
 /// Covers the browser tests and the injected bugs, which the host does not compile.
 fn wasm_lints() -> Result {
-    tools::wasm_target()?;
-    clippy(&["--package", "raft-web", "--target", tools::WASM])
+    tools::rust_target(tools::WASM)?;
+    run::run(&mut clippy(&["--package", "raft-web", "--target", tools::WASM]))
+}
+
+/// Type-checking needs none of the dependencies' C code, so `true` stands in for its compiler.
+fn macos_lints() -> Result {
+    const MACOS: &str = "aarch64-apple-darwin";
+    tools::rust_target(MACOS)?;
+    let stand_ins = ["CC", "AR"].map(|tool| (format!("{tool}_{MACOS}"), "true"));
+    run::run(clippy(&["--workspace", "--target", MACOS]).envs(stand_ins))
 }
 
 /// Always selects the whole workspace, so that features unify the same way and nothing is rebuilt.
@@ -117,7 +129,7 @@ fn released_page() -> Result {
 }
 
 fn wasm_pack_test() -> Result {
-    tools::wasm_target()?;
+    tools::rust_target(tools::WASM)?;
     tools::browser()?;
     tools::wasm_bindgen()?;
     // `no-install` keeps wasm-pack from downloading other versions of the tools we installed.

@@ -33,13 +33,14 @@ pub(crate) fn tool<const N: usize>(
     Ok(command)
 }
 
-pub(crate) fn wasm_target() -> Result {
+/// The standard library for a compilation target.
+pub(crate) fn rust_target(target: &str) -> Result {
     let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]))
         .ok_or("`rustc` is not installed; install rustup and try again")?;
-    if Path::new(sysroot.trim()).join("lib/rustlib").join(WASM).exists() {
+    if Path::new(sysroot.trim()).join("lib/rustlib").join(target).exists() {
         return Ok(());
     }
-    run::run(Command::new("rustup").args(["target", "add", WASM]))
+    run::run(Command::new("rustup").args(["target", "add", target]))
 }
 
 /// Generates the page's JavaScript bindings. Its version must equal that of the library.

@@ -72,7 +72,7 @@ pub(crate) fn build(profile: Profile) -> Result {
 
 /// The slow part of [`build`], which leaves web/dist untouched.
 pub(crate) fn compile(profile: Profile) -> Result {
-    tools::wasm_target()?;
+    tools::rust_target(tools::WASM)?;
     let mut command = match profile {
         Profile::Quick => cargo(["build"]),
         // Link-time optimization applies only if `cdylib` is the sole crate type.

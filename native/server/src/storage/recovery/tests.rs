@@ -8,12 +8,13 @@ use raft_core::raft::HardState;
 use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
 use raft_core::time::ClusterTime;
 use raft_core::wal::{SEGMENT_BYTES, Snapshot, Wal, Write as WalWrite};
-use rustix::fs::{CWD, FileType, Mode, Timespec, Timestamps, futimens, mknodat};
+use rustix::fs::{Timespec, Timestamps, futimens};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::process::Command;
 use tempfile::TempDir;
 
 fn initial_members() -> Vec<String> {
@@ -502,7 +503,7 @@ fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
     let others = ["lost+found", "snapshot-archive", "spare-link", "damaged-fifo"];
     others[..2].iter().for_each(|name| fs::create_dir(path.join(name)).unwrap());
     symlink("nowhere", path.join(others[2])).unwrap();
-    mknodat(CWD, path.join(others[3]), FileType::Fifo, Mode::RUSR, 0).unwrap();
+    assert!(Command::new("mkfifo").arg(path.join(others[3])).status().unwrap().success());
 
     let directory = use_directory(directory, true);
     let path = directory.path();
