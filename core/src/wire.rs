@@ -155,8 +155,9 @@ pub enum Frame {
     /// Permits an empty initial member to bootstrap a cluster once, as `raft-kv init` does. Any
     /// other node ignores it. It needs the client certificate of `root`.
     PermitBootstrap,
-    /// The response to [`Frame::PermitBootstrap`]. The node may restart before it can send this.
-    BootstrapPermitted,
+    /// The response to [`Frame::PermitBootstrap`], with the reason if another initial member is
+    /// silent or has data. The node may restart before it can send this.
+    BootstrapPermitted(Result<(), String>),
 }
 
 /// What a client logs in with.

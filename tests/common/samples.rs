@@ -103,7 +103,7 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.push(("relay".to_owned(), Frame::Relay { to: NodeId(2) }));
     frames.push(("relayed".to_owned(), Frame::Relayed(Err("timed out".to_owned()))));
     frames.push(("permit bootstrap".to_owned(), Frame::PermitBootstrap));
-    frames.push(("bootstrap permitted".to_owned(), Frame::BootstrapPermitted));
+    frames.push(("bootstrap permitted".to_owned(), Frame::BootstrapPermitted(Ok(()))));
     frames.extend(auth_frames());
     frames
 }

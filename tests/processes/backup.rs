@@ -410,3 +410,18 @@ fn import_keeps_revisions_versions_and_leases() {
         assert_eq!(parse(&cli(&new, &["lease", "show", id]))["ttl"], ttl);
     }
 }
+
+#[test]
+fn replace_keeps_the_old_directory_and_spares_that_of_a_running_node() {
+    let (mut cluster, _) = filled();
+    let (expected, file) = (items(&cluster), back_up(&cluster, "backup"));
+    parse(&cli(&cluster, &["set", "later", "1"]));
+    assert_fails(&restore_from(&cluster, 1, &[text(&file), "--replace"]), 1, "in use");
+    cluster.terminate(1);
+    assert_fails(&restore_from(&cluster, 1, &["missing", "--replace"]), 1, "cannot read");
+    let restored = parse(&restore_from(&cluster, 1, &[text(&file), "--replace"]));
+    let old = parse(&offline(&["inspect", "--json", restored["moved"].as_str().unwrap()]));
+    assert_eq!(old["keys"], 3);
+    cluster.start_node(1);
+    wait_for_items(&cluster, 1, &expected);
+}

@@ -147,7 +147,8 @@ fn remote_init_needs_root_and_all_nodes_and_creates_no_second_cluster() {
         start_replica(&mut cluster, id);
         wait_for_the_advice_to_init(&cluster, id);
     }
-    assert_eq!(cluster.cli(["--timeout", "0.5", "init"]).code, 5);
+    let empty_nodes = cluster.addresses()[..2].join(",");
+    assert_eq!(cluster.cli(["--cluster", &empty_nodes, "--timeout", "0.5", "init"]).code, 5);
     start_replica(&mut cluster, 3);
     assert!(init(&cluster).contains("exists already"));
     assert!((1..=3).all(|id| !cluster.data_dir(id).join("bootstrap").exists()));

@@ -202,6 +202,16 @@ fn pose_as_peer(
     id: u64,
     host: &str,
 ) -> Result<(), String> {
+    pose_as_peer_of(ClusterId::of(cluster.addresses()), cluster, tls, id, host)
+}
+
+fn pose_as_peer_of(
+    named: ClusterId,
+    cluster: &Cluster,
+    tls: Option<Connector>,
+    id: u64,
+    host: &str,
+) -> Result<(), String> {
     let peer = PeerId {
         node: NodeId(id),
         to: NodeId(1),
@@ -212,8 +222,7 @@ fn pose_as_peer(
         cluster_version_max: CLUSTER_VERSION_MAX,
         quota_bytes: None,
     };
-    let cluster_id = Some(ClusterId::of(cluster.addresses()));
-    let hello = Frame::Hello(Hello { version: VERSION, cluster: cluster_id, peer: Some(peer) });
+    let hello = Frame::Hello(Hello { version: VERSION, cluster: Some(named), peer: Some(peer) });
     block_on(async {
         let address = cluster.address(1);
         let stream = connect(address, tls.as_ref()).await;
@@ -256,6 +265,26 @@ fn only_the_certificate_of_a_members_host_makes_a_peer() {
     assert_eq!(pose_as_peer(&cluster, server("localhost"), 2, "localhost"), Ok(()));
     let new_node = with(ca.node(&["db9".to_owned()], 1));
     assert_eq!(pose_as_peer(&cluster, new_node, 9, "db9"), Ok(()));
+}
+
+/// Helm, for one, gives every client's certificate the key usages of a peer.
+#[test]
+fn only_a_peer_can_make_an_empty_node_join_a_restored_cluster() {
+    let mut cluster = Cluster::prepare();
+    cluster.use_tls();
+    cluster.start_node(1);
+    wait_until("node 1 responds", || cluster.cli(["status"]).code == 0);
+    let own = ClusterId::of(cluster.addresses());
+    let (forged, restored) = (ClusterId(own.0 ^ 1), ClusterId(own.0 ^ 2));
+    for (named, host) in [(forged, "app.example"), (restored, "localhost")] {
+        let issued = authority(&cluster).sign(foreign(host, &[ServerAuth, ClientAuth])).unwrap();
+        let tls = Some(presenting(&cluster, Some(&issued)));
+        assert!(pose_as_peer_of(named, &cluster, tls, 2, host).is_err());
+    }
+    let options = Some(as_root(&cluster)).into();
+    let current = || block_on(raft_client::welcome(cluster.address(1), &options, WAIT_TIMEOUT));
+    wait_until("the node has joined", || current().is_ok_and(|it| it.cluster != own));
+    assert_eq!(current().unwrap().cluster, restored);
 }
 
 #[test]

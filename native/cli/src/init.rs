@@ -2,7 +2,7 @@
 
 use super::error::CliError;
 use super::output::Output;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use raft_client::{ClientError, ConnectOptions, Monitor};
 use raft_core::id::Index;
 use raft_core::request::Status;
@@ -19,7 +19,7 @@ script: after the loss of all data it would create an empty cluster. On a node's
 raft-kv init gives the same permission.";
 
 /// Timeout per node and attempt.
-const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between two looks at the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -44,14 +44,14 @@ pub(super) async fn run(
         }
         let attempt = async {
             let mut contacts = contacts.into_iter().collect::<Result<Vec<_>, _>>()?;
-            if !has_log {
-                is_permitted = true;
-                try_join_all(contacts.iter_mut().map(|(it, _)| it.permit_bootstrap())).await?;
-            }
-            Ok(())
+            contacts.retain(|_| !has_log);
+            let results = join_all(contacts.iter_mut().map(|(it, _)| it.permit_bootstrap())).await;
+            is_permitted |= results.iter().any(|result| !matches!(result, Ok(Err(_))));
+            Ok(results.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().collect())
         };
         let problem = match attempt.await {
-            Ok(()) => "the nodes have elected no leader".to_owned(),
+            Ok(Ok(())) => "the nodes have elected no leader".to_owned(),
+            Ok(Err(reason)) => reason,
             Err(ClientError::Unreachable { address, reason }) => {
                 format!("{address} does not respond ({reason})")
             }

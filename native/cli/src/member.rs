@@ -151,7 +151,7 @@ pub(super) async fn run(
     let (change, options) = match command {
         Command::List => return list(addresses, client.options(), timeout, output).await,
         Command::Set { voters: Addresses(voters), dry_run } => {
-            return set::run(&voters, dry_run, client, timeout, output).await;
+            return set::run(&voters, dry_run, addresses, client.options(), timeout, output).await;
         }
         Command::Add { address, learner, options } => {
             let goal = if learner { Goal::Stay } else { Goal::Vote };
@@ -170,10 +170,12 @@ pub(super) async fn run(
             options,
         ),
     };
-    let ChangeOptions { dry_run } = options;
-    let request = Request::Change { change: change.clone(), dry_run };
-    match client.request(request).await {
-        Ok(Reply::Changed(changed)) => print_change(&change, &changed, output),
+    print_change(&change, &request(client, &change, options.dry_run).await?, output)
+}
+
+async fn request(client: &Client, change: &Change, dry_run: bool) -> Result<Changed, CliError> {
+    match client.request(Request::Change { change: change.clone(), dry_run }).await {
+        Ok(Reply::Changed(changed)) => Ok(*changed),
         Ok(reply) => Err(CliError::unexpected_reply(&reply)),
         Err(ClientError::Api(Error::OutcomeUnknown)) => Err(outcome_unknown(
             "outcome unknown: the change may or may not take effect; check raft-cli member list",

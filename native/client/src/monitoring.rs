@@ -95,9 +95,11 @@ impl Monitor {
 
     /// Permits the node to bootstrap a cluster once, if it is an empty initial member. It needs the
     /// client certificate of `root`. The node restarts, and may close the connection first.
-    pub async fn permit_bootstrap(&mut self) -> Result<(), ClientError> {
+    ///
+    /// The inner error says why the node has declined, such as another member that is silent.
+    pub async fn permit_bootstrap(&mut self) -> Result<Result<(), String>, ClientError> {
         match self.ask(&Frame::PermitBootstrap).await? {
-            Frame::BootstrapPermitted => Ok(()),
+            Frame::BootstrapPermitted(result) => Ok(result),
             _ => Err(self.unexpected()),
         }
     }

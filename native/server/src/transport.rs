@@ -144,8 +144,10 @@ pub struct LocalNode {
     /// Set if this node's cluster was bootstrapped at the addresses of an older one, to the member
     /// of that cluster that made contact. The node then exits.
     pub superseded_by: SetOnce<NodeId>,
-    /// The cluster of the last peer that was rejected for belonging to another one.
+    /// The last other cluster that a hello for peers has named, even without a proof of its sender.
     pub rejected_cluster: watch::Sender<ClusterId>,
+    /// The last other cluster that an authenticated peer has named.
+    pub cluster_of_peer: watch::Sender<ClusterId>,
     /// Set if this node has stopped serving, because its state differs from the majority's.
     pub diverged: SetOnce<()>,
 }
@@ -182,6 +184,7 @@ impl LocalNode {
             data_loss: SetOnce::new(),
             superseded_by: SetOnce::new(),
             rejected_cluster: watch::Sender::default(),
+            cluster_of_peer: watch::Sender::default(),
             diverged: SetOnce::new(),
         }
     }

@@ -1,14 +1,14 @@
 //! `raft-cli member set`: changes the membership until it matches a list. It can be repeated and
 //! interrupted at any point, so an orchestrator can run it after every change of its settings.
 
-use super::{identify_new_node, print_change};
+use super::{identify_new_node, print_change, request};
 use crate::error::CliError;
 use crate::output::Output;
-use raft_client::{Client, ClientError};
-use raft_core::error::Error;
+use raft_client::{Client, ClientError, ConnectOptions};
+use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::NodeId;
 use raft_core::raft::membership::{Change, Configuration, Goal, Member};
-use raft_core::request::{Reply, Request, Status};
+use raft_core::request::{Request, Status};
 use raft_net::address::Address;
 use serde::Serialize;
 use serde_json::json;
@@ -25,6 +25,12 @@ every member that is not listed is removed, learners too. --timeout limits the w
 
 /// The pause before the next look at a step that is not done.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The timeout of each request, so that one silent node does not use up a long `--timeout`.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A step that takes longer than this is reported.
+const QUIET_TIME: Duration = Duration::from_secs(2);
 
 /// One difference between the members and the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -60,59 +66,92 @@ fn plan(configuration: &Configuration, voters: &[String]) -> Vec<Step> {
     joining.chain(leaving.map(|member| Step::Remove(member.id))).collect()
 }
 
+/// What one look at the cluster has led to.
+enum Progress {
+    Done,
+    Changed,
+}
+
 pub(super) async fn run(
+    voters: &[String],
+    dry_run: bool,
+    addresses: &[String],
+    options: &ConnectOptions,
+    timeout: Duration,
+    output: &Output,
+) -> Result<(), CliError> {
+    // All of the given addresses may be removed.
+    let others = voters.iter().filter(|address| !addresses.contains(address));
+    let addresses = addresses.iter().chain(others).cloned().collect();
+    let attempt_timeout = timeout.min(ATTEMPT_TIMEOUT);
+    let client = Client::new(addresses, attempt_timeout).with_options(options.clone());
+    let (mut changed_at, mut is_waiting) = (Instant::now(), false);
+    loop {
+        match advance(voters, dry_run, &client, attempt_timeout, output).await {
+            Ok(Progress::Done) => return Ok(()),
+            Ok(Progress::Changed) => (changed_at, is_waiting) = (Instant::now(), false),
+            Err(error) if changed_at.elapsed() >= timeout => return Err(error),
+            Err(error @ CliError::Request(ClientError::Api(Error::Auth { .. }))) => {
+                return Err(error);
+            }
+            // A node may be starting or catching up, or the previous change be in progress. The
+            // next plan shows whether a change of unknown outcome has happened.
+            Err(CliError::Request(_) | CliError::Other { .. }) => {
+                if !is_waiting && changed_at.elapsed() >= QUIET_TIME {
+                    output.info("Waiting for the nodes...");
+                    is_waiting = true;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Makes the first change that is missing.
+async fn advance(
     voters: &[String],
     dry_run: bool,
     client: &Client,
     timeout: Duration,
     output: &Output,
-) -> Result<(), CliError> {
-    let mut waiting: Option<(Step, Instant)> = None;
-    loop {
-        // The status is local, so a linearizable read brings the node up to date first.
-        client.revision().await?;
-        let status = client.call::<Status>(Request::Status).await?;
-        let steps = plan(&status.configuration, voters);
-        let is_committed = status.configuration_index <= status.commit_index;
-        let Some(step) = steps.first() else {
-            if is_committed {
-                let text = format!("OK (the voters are {})", voters.join(", "));
-                return Ok(output.line(&json!({ "voters": voters }), &text)?);
-            }
-            sleep(POLL_INTERVAL).await;
-            continue;
-        };
-        if dry_run {
-            let print = |step| output.line(&json!(step), &format!("Dry run ({step})"));
-            return Ok(steps.iter().try_for_each(print)?);
-        }
-        let change = match step {
-            Step::Add(address) => {
-                let member = identify_new_node(client, Address(address.clone()), timeout).await?;
-                Change::Add { member, goal: Goal::Vote }
-            }
-            Step::Promote(node) => Change::Promote(*node),
-            Step::Remove(node) => Change::Remove(*node),
-        };
-        match client.request(Request::Change { change: change.clone(), dry_run }).await {
-            Ok(Reply::Changed(changed)) => print_change(&change, &changed, output)?,
-            Ok(reply) => return Err(CliError::unexpected_reply(&reply)),
-            // A learner may still be catching up, or the previous change be in progress. The next
-            // plan shows whether a change of unknown outcome has happened.
-            Err(failure @ ClientError::Api(Error::Refused { .. } | Error::OutcomeUnknown)) => {
-                match waiting.as_ref().filter(|(it, _)| it == step) {
-                    Some((_, since)) if since.elapsed() >= timeout => return Err(failure.into()),
-                    Some(_) => {}
-                    None => {
-                        output.info(&format!("Waiting to {step}"));
-                        waiting = Some((step.clone(), Instant::now()));
-                    }
-                }
-                sleep(POLL_INTERVAL).await;
-            }
-            Err(failure) => return Err(failure.into()),
-        }
+) -> Result<Progress, CliError> {
+    let refused = |reason| CliError::from(ClientError::Api(Error::Refused { reason }));
+    // The status is local, so a linearizable read brings the node up to date first.
+    client.revision().await?;
+    let status = client.call::<Status>(Request::Status).await?;
+    if status.configuration_index > status.commit_index {
+        return Err(refused(ConfChangeError::InProgress));
     }
+    let steps = plan(&status.configuration, voters);
+    let change = match steps.first() {
+        None => {
+            let text = format!("OK (the voters are {})", voters.join(", "));
+            output.line(&json!({ "voters": voters }), &text)?;
+            return Ok(Progress::Done);
+        }
+        Some(_) if dry_run => {
+            steps.iter().try_for_each(|it| output.line(&json!(it), &format!("Dry run ({it})")))?;
+            return Ok(Progress::Done);
+        }
+        Some(Step::Add(address)) => {
+            let member = identify_new_node(client, Address(address.clone()), timeout).await?;
+            Change::Add { member, goal: Goal::Vote }
+        }
+        Some(Step::Promote(node)) => Change::Promote(*node),
+        Some(Step::Remove(node)) => {
+            // The leader checks only this removal. Do not begin a series that cannot be finished.
+            let up = request(client, &Change::Remove(*node), true).await?.up;
+            let up = up.iter().filter(|id| !steps.contains(&Step::Remove(**id))).count();
+            if up <= voters.len() / 2 {
+                let (voters, up) = (voters.len() as u32, up as u32);
+                return Err(refused(ConfChangeError::LosesQuorum { voters, up }));
+            }
+            Change::Remove(*node)
+        }
+    };
+    print_change(&change, &request(client, &change, false).await?, output)?;
+    Ok(Progress::Changed)
 }
 
 #[cfg(test)]

@@ -3,29 +3,48 @@
 use crate::api::auth::Remote;
 use crate::storage::bootstrap_marker;
 use crate::transport::LocalNode;
+use crate::transport::probe::PROBE_TIMEOUT;
+use futures_util::future::try_join_all;
 use raft_core::error::Error;
+use raft_core::id::Index;
 use raft_core::store::auth::ROOT;
 use tokio::task::spawn_blocking;
 use tracing::info;
 
-/// Marks the data directory as `raft-kv init` does, if the node waits for a cluster.
+/// Checks that a client may call [`permit`].
 ///
 /// An empty node knows no users, and cannot tell whether its cluster has authentication on. Only a
 /// certificate can therefore prove that the client is root.
 ///
 /// # Errors
-/// [`Error::Denied`] without root's certificate, or if the directory cannot be written.
-pub(super) async fn permit(node: &LocalNode, remote: &Remote) -> Result<(), Error> {
-    if remote.certificate_name.as_deref() != Some(ROOT) {
-        let reason = "creating a cluster needs TLS and the client certificate of root; give \
-                      --certs-dir, or run raft-kv init on each node's machine";
-        return Err(Error::Denied { reason: reason.to_owned() });
-    }
+/// [`Error::Denied`].
+pub(super) fn authorize(remote: &Remote) -> Result<(), Error> {
+    let reason = "creating a cluster needs TLS and the client certificate of root; give \
+                  --certs-dir, or run raft-kv init on each node's machine";
+    let is_root = remote.certificate_name.as_deref() == Some(ROOT);
+    is_root.then_some(()).ok_or_else(|| Error::Denied { reason: reason.to_owned() })
+}
+
+/// Marks the data directory as `raft-kv init` does, if the node waits for a cluster.
+///
+/// # Errors
+/// A clause that says why not. Every other initial member must respond and be empty, because the
+/// client may have left out the one that has the cluster's data.
+pub(super) async fn permit(node: &LocalNode) -> Result<(), String> {
     let Some(dir) = node.awaits_init.clone() else { return Ok(()) };
+    let options = &node.tls.connect_options();
+    let checks = node.startup_members.clone().into_iter().map(|(id, address)| async move {
+        match raft_client::status(&address, options, PROBE_TIMEOUT).await {
+            Ok((_, status)) if status.last_index == Index(0) => Ok(()),
+            Ok(_) => Err(format!("node {id} at {address} has data")),
+            Err(error) => Err(format!("node {id} at {address} is silent ({})", error.reason())),
+        }
+    });
+    try_join_all(checks).await?;
     // The node may restart as soon as the marker exists, which ends this task.
     info!(target: "audit", user = ?ROOT, "audit: permit a bootstrap");
     match spawn_blocking(move || bootstrap_marker::create(&dir)).await {
-        Ok(Err(error)) => Err(Error::Denied { reason: error.message }),
+        Ok(Err(error)) => Err(error.message),
         _ => Ok(()),
     }
 }

@@ -121,6 +121,7 @@ pub(crate) async fn serve_client(
 
 async fn handshake(api: &Api, socket: &mut Socket) -> Result<(Welcome, Encoding), ConnectionError> {
     let (hello, encoding) = api.node.receive_hello(socket).await?;
+    api.node.check_cluster(&hello).map_err(ConnectionError::Protocol)?;
     if hello.peer.is_some() {
         let reason = format!("this endpoint is for clients; peers connect to {PEER_PATH}");
         return Err(ConnectionError::Protocol(Error::Denied { reason }));
@@ -503,9 +504,9 @@ impl<'a> Connection<'a> {
             }
             Frame::Relay { to } => return self.relay(socket, to).await,
             Frame::PermitBootstrap => {
-                let permitted = init::permit(&self.api.node, self.remote).await;
-                permitted.map_err(ConnectionError::Protocol)?;
-                return self.feed(socket, &Frame::BootstrapPermitted).await;
+                init::authorize(self.remote).map_err(ConnectionError::Protocol)?;
+                let permitted = init::permit(&self.api.node).await;
+                return self.feed(socket, &Frame::BootstrapPermitted(permitted)).await;
             }
             Frame::Backup => {
                 return backup::send(self.api, &self.caller, socket, self.encoding).await;

@@ -295,8 +295,11 @@ fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report 
 impl Restore {
     fn run(self, progress: &Progress) -> Result<Report, StartupError> {
         let (source, moment) = (self.source, self.moment.moment());
+        let replace = self.target.replace;
         let Target { id, addresses, token, data_dir, runs_as_etcd } = self.target.resolve()?;
-        restore::check_target(&data_dir)?;
+        if !replace {
+            restore::check_target(&data_dir)?;
+        }
         let (mut backup, checksum, bump, archived) = match self.archive.url(&source, moment)? {
             Some(url) => {
                 let archive::Archived { backup, checksum, bump, flags, time, timeline } =
@@ -321,6 +324,13 @@ impl Restore {
                  --bump-revision"
             ))
         })?;
+        let moved = if replace { restore::move_aside(&data_dir)? } else { None };
+        let moved = moved.map(|path| path.display().to_string());
+        let mut lines = Vec::from_iter(moved.iter().map(|it| format!("The old data is in {it}")));
+        if id > addresses.len() as u64 {
+            lines.push(format!("Node {id} is not an initial member; start it, and add it again"));
+            return Ok(Report { json: json!({ "node": id, "moved": moved }), lines, error: None });
+        }
         let revision = snapshot.store.revision();
         let identity = Identity {
             cluster,
@@ -340,11 +350,11 @@ impl Restore {
         } else {
             format!("  raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap")
         };
-        let mut lines = vec![
+        lines.extend([
             format!("Restored {keys} keys and {leases} leases into {dir}"),
             format!("  Cluster:     {cluster}, which must be the same on every node"),
             format!("  Revision:    {revision} ({backup_revision} in the backup)"),
-        ];
+        ]);
         let mut json = json!({
             "node": id,
             "cluster": cluster,
@@ -352,6 +362,7 @@ impl Restore {
             "backup_revision": backup_revision,
             "keys": keys,
             "leases": leases,
+            "moved": moved,
             "warnings": warnings,
         });
         let advice = if let Some((mut flags, time, timeline)) = archived {

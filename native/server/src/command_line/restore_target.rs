@@ -29,6 +29,10 @@ pub(super) struct TargetArgs {
     /// NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// If the directory has data, rename it to DIR.before-restore-TIME once the source has been
+    /// read. With an --id beyond --cluster, do only that, so that the node can be added again
+    #[arg(long)]
+    pub(super) replace: bool,
 }
 
 /// The node that a restore creates.
@@ -61,7 +65,7 @@ impl TargetArgs {
             (None, ..) => unreachable!("clap requires --id and --cluster"),
         };
         let nodes = addresses.len() as u64;
-        if !(1..=nodes).contains(&id) {
+        if id == 0 || (id > nodes && !self.replace) {
             return Err(StartupError::usage(format!(
                 "--id {id} is outside the list of {nodes} addresses; give a number from 1 to \
                  {nodes}"

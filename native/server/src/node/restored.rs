@@ -53,7 +53,7 @@ pub(super) async fn ask_members(node: Arc<LocalNode>, addresses: Vec<String>) {
     while node.known_commit.load(Ordering::Relaxed) == 0 {
         let clusters = cluster_ids(&addresses, &node.tls.connect_options()).await;
         if let Some(other) = clusters.into_iter().find(|it| *it != node.identity.cluster) {
-            node.rejected_cluster.send_replace(other);
+            node.cluster_of_peer.send_replace(other);
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -62,7 +62,7 @@ pub(super) async fn ask_members(node: Arc<LocalNode>, addresses: Vec<String>) {
 /// Resolves when a member of a restored cluster dials this node while its log is empty. That
 /// happens if the node started first.
 pub(super) async fn dialed_by(node: &LocalNode, options: &NodeOptions) -> ClusterId {
-    let mut rejected = node.rejected_cluster.subscribe();
+    let mut rejected = node.cluster_of_peer.subscribe();
     while !is_restored(node.identity.cluster, options) && rejected.changed().await.is_ok() {
         let cluster = *rejected.borrow_and_update();
         if is_restored(cluster, options) {

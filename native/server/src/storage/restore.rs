@@ -5,16 +5,18 @@
 
 use crate::error::StartupError;
 use crate::progress::Progress;
+use crate::storage::backup::parent;
 use crate::storage::datadir::{DataDir, create_private, fill_with_zeros, io_error};
 use crate::storage::identity::Identity;
 use crate::storage::name::own_files;
 use raft_core::raft::HardState;
 use raft_core::wal::snapshot::Encoder;
 use raft_core::wal::{Op, Replayed, SEGMENT_BYTES, Snapshot, Wal, Write};
+use raft_net::clock::wall_time;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The name of the marker, an empty file in the data directory.
 const MARKER: &str = "restoring";
@@ -53,10 +55,25 @@ pub(crate) fn check_target(path: &Path) -> Result<(), StartupError> {
         return Ok(());
     }
     Err(StartupError::other(format!(
-        "data directory {} is not empty; stop its node and move it away, or choose another \
+        "data directory {} is not empty; stop its node and add --replace, or choose another \
          --data-dir",
         path.display()
     )))
+}
+
+/// Durably renames `path` to `PATH.before-restore-SECONDS`, unless [`check_target`] accepts it.
+/// Returns the new path, if any.
+///
+/// # Errors
+/// The directory is in use, or cannot be renamed.
+pub(crate) fn move_aside(path: &Path) -> Result<Option<PathBuf>, StartupError> {
+    if check_target(path).is_ok() {
+        return Ok(None);
+    }
+    let _lock = DataDir::lock(path)?;
+    let aside = path.with_added_extension(format!("before-restore-{}", wall_time().0 / 1_000_000));
+    let moved = fs::rename(path, &aside).and_then(|()| File::open(parent(path))?.sync_all());
+    moved.map(|()| Some(aside)).map_err(|error| io_error("rename", path, &error))
 }
 
 /// Durably creates the data directory of `identity` at `path`, with a log that ends at `snapshot`.

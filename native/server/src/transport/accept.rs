@@ -35,9 +35,11 @@ pub(crate) async fn serve_peer(
     on_admitted: impl FnOnce(),
 ) {
     let certificate = socket.get_ref().connection().remote_certificate();
-    let error = match node.receive_hello(&mut socket).await {
+    let received = node.receive_hello(&mut socket).await;
+    let claimed = received.as_ref().ok().and_then(|(hello, _)| hello.peer.clone());
+    let error = match received {
         Ok((hello @ Hello { version, .. }, Encoding::Binary)) => {
-            match admit(&node, hello, certificate).await {
+            match admit(&node, hello, certificate.clone()).await {
                 Ok((peer, registration)) => {
                     on_admitted();
                     meter::remove(&mut socket);
@@ -54,10 +56,17 @@ pub(crate) async fn serve_peer(
 
     debug!(?error, "inbound peer connection ended");
     if let ConnectionError::Protocol(error) = error {
-        if let Error::ClusterMismatch { want, .. } = error {
-            node.rejected_cluster.send_replace(want);
+        let other = if let Error::ClusterMismatch { want, .. } = error { Some(want) } else { None };
+        if let Some(cluster) = other {
+            node.rejected_cluster.send_replace(cluster);
         }
         websocket::close_with_error(socket, Encoding::Binary, error).await;
+        // An empty node may join that cluster, so a client must not be able to name one.
+        if let Some((cluster, peer)) = other.zip(claimed)
+            && check_peer(&node, &peer, certificate).await.is_ok()
+        {
+            node.cluster_of_peer.send_replace(cluster);
+        }
     }
 }
 
@@ -70,6 +79,7 @@ async fn admit(
     hello: Hello,
     certificate: Option<RemoteCertificate>,
 ) -> Result<(PeerId, Registration), Error> {
+    node.check_cluster(&hello)?;
     let denied = |reason: String| Error::Denied { reason };
     let own_id = node.identity.node;
     let Some(peer) = hello.peer else {

@@ -51,7 +51,7 @@ impl LocalNode {
     /// negotiated one.
     ///
     /// # Errors
-    /// No hello arrives in time, or its protocol version is too old, or it names another cluster.
+    /// No hello arrives in time, or its protocol version is too old.
     pub async fn receive_hello(
         &self,
         socket: &mut Socket,
@@ -82,15 +82,17 @@ impl LocalNode {
         let mismatch = Error::VersionMismatch { have, want: hello.version };
         hello.version =
             negotiate(hello.version.min(have)).ok_or(ConnectionError::Protocol(mismatch))?;
-        match hello.cluster {
-            Some(want) if want != self.identity.cluster => {
-                Err(ConnectionError::Protocol(Error::ClusterMismatch {
-                    have: self.identity.cluster,
-                    want,
-                }))
-            }
-            _ => Ok((hello, encoding)),
-        }
+        Ok((hello, encoding))
+    }
+
+    /// Checks that a hello names no other cluster.
+    ///
+    /// # Errors
+    /// [`Error::ClusterMismatch`].
+    pub fn check_cluster(&self, hello: &Hello) -> Result<(), Error> {
+        let have = self.identity.cluster;
+        let other = hello.cluster.filter(|want| *want != have);
+        other.map_or(Ok(()), |want| Err(Error::ClusterMismatch { have, want }))
     }
 
     /// Sends the negotiated `version` and this node's identity, term, leader and commit index.
