@@ -110,7 +110,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         _ => return Err(run::bad_arguments(arguments)),
     };
     tools::cargo_mutants()?;
-    let mut viable = all(paths)?;
+    let mut viable = all(paths, &[])?;
     if viable.is_empty() {
         return Err(format!("nothing to mutate in {}; name another path", paths.join(", ")));
     }
@@ -118,6 +118,8 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         viable.sort_by_cached_key(|mutant| hasher.hash_one((seed, mutant)));
         viable.truncate(count);
+        // No name filters out the mutants that delete a field, so all of those are added.
+        viable = all(paths, &viable)?;
     }
     let dir = run::target_dir()?.join("mutants");
     let (first, others) = PASSES.split_first().expect("PASSES is not empty");
@@ -199,8 +201,7 @@ impl Pass {
             caught.write_all(ended.as_bytes()).map_err(file_error(&path))?;
             command.arg("--iterate");
         }
-        command.args(files(paths));
-        command.args(named.iter().map(|mutant| format!("--re=^{}$", escape_regex(mutant))));
+        command.args(files(paths)).args(filters(named));
         // Each job starts with a full build, which does not pay off for a few mutants.
         if paths != SLICE {
             command.arg(format!("--jobs={}", jobs()));
@@ -209,10 +210,11 @@ impl Pass {
     }
 }
 
-/// Lists all mutants in `paths` by their cargo-mutants names.
-fn all(paths: &[&str]) -> Result<Vec<String>> {
+/// Lists the mutants in `paths` by their cargo-mutants names, restricted to `named` unless that is
+/// empty.
+fn all(paths: &[&str], named: &[String]) -> Result<Vec<String>> {
     let mut command = tools::tool("cargo", ["mutants", "--list", "--colors=never"])?;
-    let listed = run::output(command.args(files(paths)));
+    let listed = run::output(command.args(files(paths)).args(filters(named)));
     let listed = listed.ok_or("`cargo mutants --list` failed; run it to see why")?;
     Ok(listed.lines().map(str::to_owned).collect())
 }
@@ -279,6 +281,10 @@ fn missed(dir: &Path) -> Result<BTreeMap<String, String>> {
 fn unlisted(survivors: &BTreeMap<String, String>, listed: &BTreeSet<String>) -> Vec<String> {
     let unlisted = survivors.iter().filter(|(_, list_entry)| !listed.contains(*list_entry));
     unlisted.map(|(mutant, _)| mutant.clone()).collect()
+}
+
+fn filters(named: &[String]) -> impl Iterator<Item = String> {
+    named.iter().map(|mutant| format!("--re=^{}$", escape_regex(mutant)))
 }
 
 fn escape_regex(text: &str) -> String {
