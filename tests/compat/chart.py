@@ -27,7 +27,7 @@ class Chart:
         (bin / "kubectl").write_text(f"""#!/bin/sh
             [ "$1" = exec ] || exec {program("KUBECTL", "kubectl")} --warnings-as-errors "$@"
             [ "$2" = -i ] && shift
-            pod=$2; shift 3; cat | sh {run.dir}/exec-$pod "$@" """)
+            pod=${{2#pod/}}; shift 3; cat | sh {run.dir}/exec-$pod "$@" """)
         (bin / "kubectl").chmod(0o755)
         self.env = {"PATH": f"{bin}:{self.release}/bin:{os.environ['PATH']}", "HOME": str(run.dir), "image": "raft-kv",
                     "KUBECONFIG": str(run.dir / "kubeconfig"), **self.minio.env}
@@ -98,6 +98,12 @@ class Chart:
             upgrade
             cli set app/color red""")
         self.assert_healthy(4, "red")
+
+    def check_rollback_after_the_loss_of_all_volumes_creates_no_empty_cluster(self):
+        self.sh("upgrade")
+        self.lose(1, 2, 3, 4, volumes=True)
+        self.sh("helm rollback raft-kv 2; kubectl wait --for condition=complete --timeout 120s job/raft-kv-init-2")
+        assert_no_cluster([self.node(id) for id in (1, 2, 3, 4)])
         self.sh("helm uninstall raft-kv --wait --cascade foreground; kubectl delete pvc --all")
 
     def check_installation_creates_a_cluster_without_exec(self):
@@ -144,6 +150,18 @@ class Chart:
         self.assert_healthy(5, "green")
         self.sh("upgrade --set replicas=3")
 
+    def check_restart_is_refused_if_it_would_lose_the_quorum(self):
+        self.kubelet.held = {"raft-kv-1"}
+        self.lose(1, volumes=False)
+        assert "would lose the quorum" in self.fails("upgrade --set image.tag=wrong")
+        self.kubelet.held = set()
+        self.assert_healthy(3, "green")
+        assert "different CAs" in self.fails("upgrade --set tls.nodeSecret=a,tls.rootSecret=b")
+
+    def check_rollback_of_a_growth_removes_the_members(self):
+        self.sh("upgrade --set replicas=5; helm rollback raft-kv --wait --wait-for-jobs")
+        self.assert_healthy(3, "green")
+
     def check_certificates_are_renewed_without_a_restart(self):
         self.sh(self.block("Renew certificates"))
         for id in 1, 2, 3:
@@ -172,8 +190,18 @@ class Chart:
         (self.release / "bucket.env").write_text("".join(f"{name}={value}\n" for name, value in self.minio.env.items()))
         self.sh(self.block("Back up"))
         until("a full backup", lambda: self.sh(f"raft-kv inspect s3://{BUCKET}/db --identity backup.key"), SECONDS)
+        self.sh("upgrade --set replicas=4")
         self.sh(self.block("Restore an archive"), time=self.archived("yellow"))
-        self.assert_healthy(3, "yellow")
+        self.assert_healthy(4, "yellow")
+
+    def check_rollback_restores_nothing_again(self):
+        self.sh("""cli set app/color pink
+            kubectl create secret generic backup-key --from-file=identity=backup.key
+            helm rollback raft-kv --wait --wait-for-jobs
+            helm rollback raft-kv --wait --wait-for-jobs
+            kubectl delete secret backup-key""")
+        self.assert_healthy(4, "pink")
+        self.sh("upgrade --set replicas=3; kubectl delete pvc data-raft-kv-4 data-raft-kv-5")
 
     def check_lost_volumes_create_no_second_cluster(self):
         self.sh("cli set app/color purple")
@@ -186,8 +214,8 @@ class Chart:
         assert not [job for job in self.get("jobs")["items"] if "init" in job["metadata"]["name"]]
         # Neither does the Job of a new installation, with or without that node.
         self.sh(f"""helm get values raft-kv --output yaml > values.yaml
-            helm template raft-kv {CHART} --values values.yaml --show-only templates/membership.yaml |
-                kubectl create --selector app.kubernetes.io/component=init -f -""")
+            helm template raft-kv {CHART} --values values.yaml |
+                kubectl apply --server-side --force-conflicts --selector 'app.kubernetes.io/component in (init, permit)' -f -""")
         assert_no_cluster([self.node(1), self.node(2)])
         self.kubelet.held = set()
         self.sh("kubectl wait --for condition=complete --timeout 120s job/raft-kv-init-1; kubectl delete job/raft-kv-init-1")
@@ -210,10 +238,11 @@ class Chart:
     def check_monitoring_objects_select_the_metrics_port(self):
         for kind in "PodMonitor", "PrometheusRule":
             schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-            self.cluster.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {
+            self.sh('echo "$definition" | kubectl create -f -', definition=json.dumps({
+                "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
                 "metadata": {"name": f"{kind.lower()}s.monitoring.coreos.com"},
                 "spec": {"group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"kind": kind, "plural": f"{kind.lower()}s"},
-                         "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]}})
+                         "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]}}))
         self.sh("kubectl wait --for condition=established crd --all\n" + self.block("Monitor"))
         monitor = self.get("podmonitor/raft-kv")["spec"]
         pods = self.get("pods", "--selector", ",".join(map("=".join, monitor["selector"]["matchLabels"].items())))["items"]
@@ -227,13 +256,18 @@ class Chart:
         return output(program("PROMTOOL", "promtool"), "check", "rules", self.run.dir / "rules.json").splitlines()[-1].strip()
 
     def check_own_certificates_are_used(self):
-        self.sh(f"""helm uninstall raft-kv --wait --cascade foreground
-            raft-cli certs init certs '*.raft-kv.{NAMESPACE}.svc'
+        self.sh(f"""raft-cli certs init certs '*.raft-kv.{NAMESPACE}.svc'
             for it in node client.root; do
                 kubectl create secret generic $it --from-file=certs/ca.crt --from-file=tls.crt=certs/$it.crt --from-file=tls.key=certs/$it.key
             done
-            helm install raft-kv {CHART} --wait --wait-for-jobs --set tls.nodeSecret=node,tls.rootSecret=client.root""")
-        self.assert_healthy(3, "orange")
+            upgrade --set tls.nodeSecret=node,tls.rootSecret=client.root,maintenance=true
+            upgrade --set maintenance=false""")
+        self.assert_healthy(4, "orange")
+
+    def check_new_installation_continues_with_the_volumes(self):
+        self.sh(f"""helm uninstall raft-kv --wait --cascade foreground
+            helm install raft-kv {CHART} --wait --wait-for-jobs --set replicas=4""")
+        self.assert_healthy(4, "orange")
 
 
 if __name__ == "__main__":

@@ -155,8 +155,7 @@ class Deploy:
         nodes[2].process.terminate()
         nodes[2].process.wait()
         # The runbook restores as the node's user, who cannot write to /var/lib.
-        nodes[2].exec("sh", "-ec", """cd /var/lib/raft-kv; mv data data.before-restore
-            raft-kv restore backup --config /etc/raft-kv/raft-kv.toml; raft-kv inspect data""")
+        nodes[2].exec("raft-kv", "restore", "/var/lib/raft-kv/backup", "--config=/etc/raft-kv/raft-kv.toml", "--replace")
         for process in archiver, *nodes:
             process.stop()
         notified("STOPPING=1")

@@ -88,8 +88,14 @@ class Kubelet:
             data = self.secrets[source["secretRef"]["name"]]["data"]
             env.update({name: base64.b64decode(value).decode() for name, value in data.items()})
         for variable in container.get("env", []):
-            label = re.fullmatch(r"metadata.labels\['(.*)'\]", variable.get("valueFrom", {}).get("fieldRef", {}).get("fieldPath", ""))
-            env[variable["name"]] = metadata["labels"][label[1]] if label else expand(variable["value"])
+            match variable:
+                case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
+                    value = metadata["labels"][re.fullmatch(r"metadata.labels\['(.*)'\]", path)[1]]
+                case {"valueFrom": {"configMapKeyRef": {"name": name, "key": key}}}:
+                    value = self.cluster.call("GET", f"{self.api}/configmaps/{name}")["data"][key]
+                case _:
+                    value = expand(variable["value"])
+            env[variable["name"]] = value
         for volume in spec["volumes"]:
             if "secret" in volume:
                 path = self.run.dir / f"secret-{volume['secret']['secretName']}"

@@ -12,13 +12,14 @@ image:
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# The number of nodes, from 3 to 9. A change adds or removes members.
+# The number of nodes, from 3 to 5. A change adds or removes members.
 replicas: 3
 
 # Whether the installation creates a cluster. It does so only if all nodes are empty.
 bootstrap: true
 
-# Further flags of raft-kv, without their dashes, such as `quota: 512MiB`.
+# Further flags of raft-kv, without their dashes, such as `quota: 512MiB`. For IPv6, set `bind` to
+# "[::]:8001" and, with monitoring, `metrics-listen` to "[::]:8002".
 settings: {}
 
 # The default quota is half of the memory limit. A CPU limit would make a leader miss heartbeats.
@@ -33,8 +34,6 @@ storage:
   # At least four times the quota. Kubernetes does not let these two change.
   size: 10Gi
   className: ""
-  # The data directory's name in each volume. A restore needs a name that has not been used.
-  directory: data
 
 # `required` puts each node on a worker of its own. Use `preferred` only for a trial.
 antiAffinity: required

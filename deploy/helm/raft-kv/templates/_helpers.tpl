@@ -30,7 +30,7 @@ app.kubernetes.io/component: {{ last . }}
 
 {{/* A Job cannot be changed, so its name ends with this hash of everything that could change it. */}}
 {{- define "raft-kv.hash" -}}
-{{- list .Values .Chart.Version .Chart.AppVersion | toJson | sha256sum | trunc 8 -}}
+{{- list .Release.Revision .Values .Chart.Version .Chart.AppVersion | toJson | sha256sum | trunc 8 -}}
 {{- end -}}
 
 {{/* What all pods have in common. */}}
@@ -92,7 +92,7 @@ podAntiAffinity:
 - name: RAFT_KV_CLUSTER
   value: {{ include "raft-kv.addresses" (list . 3) }}
 - name: RAFT_KV_DATA_DIR
-  value: /var/lib/raft-kv/{{ .Values.storage.directory }}
+  value: /var/lib/raft-kv/data
 {{- end -}}
 
 {{/* The volume of raft-cli, with the certificate of root. */}}
@@ -111,4 +111,38 @@ resources:
 {{- with .Values.storage.className }}
 storageClassName: {{ quote . }}
 {{- end }}
+{{- end -}}
+
+{{/*
+Lets a Job act only in the installation or upgrade that has asked for it. A rollback recreates the
+Jobs of its revision, which must not create or restore a cluster again. Such a Job therefore takes
+its subcommand from a ConfigMap, which a rollback first overwrites with one that does nothing.
+Takes a list of the root context and the subcommand. Without a cluster to look at, Helm would print
+both ConfigMaps as ordinary objects.
+*/}}
+{{- define "raft-kv.permit" -}}
+{{- $root := first . -}}
+{{- $hooks := dict "pre-install,pre-upgrade" (last .) -}}
+{{- if lookup "batch/v1" "Job" $root.Release.Namespace "" -}}
+{{- $_ := set $hooks "pre-rollback" "--version" -}}
+{{- end -}}
+{{- range $hook, $subcommand := $hooks }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "raft-kv.name" $root }}-permit
+  labels: {{- include "raft-kv.labels" (list $root "permit") | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ $hook }}
+data:
+  {{ last $ }}: {{ quote $subcommand }}
+{{- end }}
+{{- end -}}
+
+{{/* The variable SUBCOMMAND, from that ConfigMap. Takes the same list. */}}
+{{- define "raft-kv.permitEnv" -}}
+- name: SUBCOMMAND
+  valueFrom:
+    configMapKeyRef: {name: {{ include "raft-kv.name" (first .) }}-permit, key: {{ last . }}}
 {{- end -}}

@@ -39,6 +39,10 @@ kind: Secret
 metadata:
   name: {{ $name }}-{{ $suffix }}
   labels: {{- include "raft-kv.labels" (list $ "certificate") | nindent 4 }}
+  {{- if eq $suffix "ca" }}
+  annotations:
+    helm.sh/resource-policy: keep
+  {{- end }}
 type: kubernetes.io/tls
 data: {{ toJson $data }}
 {{- end }}

@@ -20,10 +20,14 @@ spec:
     spec:
       {{- include "raft-kv.pod" .root | nindent 6 }}
       restartPolicy: {{ if .hook }}Never{{ else }}OnFailure{{ end }}
+      terminationGracePeriodSeconds: 1
       containers:
         - name: {{ .component }}
           {{- include "raft-kv.container" .root | nindent 10 }}
           command: {{ concat (list "raft-cli" "--certs-dir=/etc/raft-kv/root") .command | toJson }}
+          {{- if eq .component "init" }}
+          env: {{- include "raft-kv.permitEnv" (list .root "init") | nindent 12 }}
+          {{- end }}
           resources:
             requests: {cpu: 10m, memory: 32Mi}
             limits: {memory: 128Mi}
@@ -44,7 +48,8 @@ spec:
 {{- end }}
 {{- end }}
 {{- if and .Values.bootstrap $isNew }}
-{{- $command := list (print "--cluster=" $all) "--timeout=10m" "init" }}
+{{- $command := list (print "--cluster=" $all) "--timeout=10m" "$(SUBCOMMAND)" }}
+{{- template "raft-kv.permit" list . "init" }}
 {{- template "raft-kv.job" dict "root" . "component" "init" "suffix" .Release.Revision "command" $command }}
 {{- end }}
 

@@ -6,6 +6,7 @@ affinity: {{- include "raft-kv.affinity" (list .root .component) | nindent 2 }}
 {{- with $values.archiver.serviceAccountName }}
 serviceAccountName: {{ quote . }}
 {{- end }}
+terminationGracePeriodSeconds: 1
 containers:
   - name: {{ .component }}
     {{- include "raft-kv.container" .root | nindent 4 }}
@@ -18,6 +19,9 @@ containers:
       - name: RAFT_KV_ID
         value: {{ quote .id }}
       {{- include "raft-kv.dataEnv" .root | nindent 6 }}
+      {{- if eq .component "restore" }}
+      {{- include "raft-kv.permitEnv" (list .root "restore") | nindent 6 }}
+      {{- end }}
     resources: {{ toJson $values.resources }}
     volumeMounts:
       - {name: data, mountPath: /var/lib/raft-kv}
@@ -45,8 +49,12 @@ volumes:
 {{- fail "all nodes must restore the same moment; set either restore.time or restore.revision" }}
 {{- end }}
 
-{{- /* Only the initial members are restored. The others are added again afterwards. */}}
-{{- range $index := until (int (.Values.maintenance | ternary .Values.replicas 3)) }}
+{{- if $restore.url }}
+{{- template "raft-kv.permit" list . "restore" }}
+{{- end }}
+
+{{- /* Only the initial members are restored. The others are emptied, and added again afterwards. */}}
+{{- range $index := until (int .Values.replicas) }}
 {{- $id := add1 $index }}
 {{- $claim := printf "data-%s-%d" $name $id }}
 {{- if not (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
@@ -74,7 +82,7 @@ metadata:
 spec: {{- include "raft-kv.volumePod" (dict "root" $ "component" "maintenance" "id" $id "command" $idle) | nindent 2 }}
 {{- else }}
 {{- $moment := empty $restore.time | ternary (printf "--revision=%d" (int64 $restore.revision)) (print "--time=" $restore.time) }}
-{{- $command := concat (list "raft-kv" "restore" $restore.url $moment) $restore.args }}
+{{- $command := concat (list "raft-kv" "$(SUBCOMMAND)" $restore.url $moment "--replace") $restore.args }}
 {{- if $restore.identitySecret }}
 {{- $command = append $command "--identity=/etc/raft-kv/archive/identity" }}
 {{- end }}
@@ -84,7 +92,7 @@ metadata:
   name: {{ $name }}-restore-{{ $id }}-{{ include "raft-kv.hash" $ }}
   labels: {{- include "raft-kv.labels" (list $ "restore") | nindent 4 }}
 spec:
-  backoffLimit: 2
+  backoffLimit: 3
   template:
     metadata:
       labels: {{- include "raft-kv.labels" (list $ "restore") | nindent 8 }}
