@@ -20,6 +20,8 @@ mod quota;
 mod requests;
 mod snapshots;
 mod state_check;
+#[cfg(test)]
+mod tests;
 mod ticks;
 mod version;
 mod writes;

@@ -78,6 +78,7 @@ mod tests {
                     Vec::new(),
                 );
                 while let Some(range) = pages.next_read() {
+                    assert_eq!(range.skip_count, !results.is_empty(), "only the first page counts");
                     results.push(pages.on_page(read(&store, &range)));
                     put(&mut store, 7 + results.len() as u64);
                 }

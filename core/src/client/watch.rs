@@ -150,6 +150,16 @@ mod tests {
     use crate::id::Revision;
     use crate::store::range::{Item, KeyRange};
 
+    #[test]
+    fn probe_is_repeated_after_a_success_and_leaves_the_node_after_a_failure() {
+        for (is_ok, next) in [(true, ProbeAction::Send), (false, ProbeAction::MoveOn)] {
+            let mut probe = Probe::new(Instant(0), Duration::from_secs(1));
+            assert_eq!(probe.poll(Instant(0)), Some(ProbeAction::Send));
+            probe.on_response(Instant(1), is_ok);
+            assert_eq!(probe.poll(probe.deadline()), Some(next));
+        }
+    }
+
     fn cursor(from: u64) -> WatchCursor {
         let watch = Watch::new(KeyRange::Key("key".into()));
         WatchCursor::new(Watch { from_revision: Some(Revision(from)), ..watch })

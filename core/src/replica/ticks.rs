@@ -102,3 +102,21 @@ impl Replica {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::Index;
+
+    #[test]
+    fn only_a_new_tick_of_the_current_term_shows_that_the_lease_clock_runs() {
+        let entry = |term, index| EntryId { term: Term(term), index: Index(index) };
+        for (tick, term, runs) in
+            [(entry(1, 5), 1, false), (entry(1, 6), 2, false), (entry(1, 6), 1, true)]
+        {
+            let mut ticks = Ticks::new(entry(1, 5));
+            ticks.on_applied(tick, Term(term));
+            assert_eq!(!ticks.suspects_outage, runs, "{tick:?} in term {term}");
+        }
+    }
+}

@@ -143,57 +143,23 @@ fn check_write(needed: u32, current: u32) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Extensions, Limits, Member, Timing};
-    use crate::id::{Incarnation, Index, Term};
-    use crate::raft::HardState;
-    use crate::raft::disk::Durable;
-    use crate::raft::message::{Entry, Payload};
-    use crate::time::{ClusterTime, Instant};
-
-    /// A node that has applied as many of the committed `commands` as it can.
-    fn replica(commands: Vec<Vec<u8>>) -> Replica {
-        let (id, incarnation) = (NodeId(1), Incarnation(1));
-        let config = Config {
-            id,
-            incarnation,
-            initial_members: vec![Member { id, address: "a:1".to_owned(), incarnation }],
-            no_duplicates: true,
-            seed: 1,
-            extensions: Extensions::default(),
-            timing: Timing::default(),
-            limits: Limits::default(),
-        };
-        let entry = |command: Vec<u8>| Entry {
-            term: Term(1),
-            time: ClusterTime(0),
-            payload: Payload::Command(command.into()),
-        };
-        let durable = Durable {
-            hard_state: HardState { term: Term(1), ..HardState::default() },
-            commit: Index(commands.len() as u64),
-            entries: commands.into_iter().map(entry).collect(),
-            ..Durable::default()
-        };
-        let mut replica = Replica::restore(config, durable, Instant(0));
-        let _ = replica.effects();
-        replica
-    }
+    use crate::id::{Index, Term};
+    use crate::replica::tests::{encode, restored};
 
     fn configure(cluster_version: u32) -> Vec<u8> {
-        let write = Write::Configure(Settings { cluster_version, ..Settings::default() });
-        Command::new(None, write).encode().to_vec()
+        encode(Write::Configure(Settings { cluster_version, ..Settings::default() }))
     }
 
     #[test]
     fn outdated_node_stops_before_the_first_unknown_command() {
-        let replica = replica(vec![configure(CLUSTER_VERSION_MAX + 1), vec![0, 99]]);
+        let replica = restored(vec![configure(CLUSTER_VERSION_MAX + 1), vec![0, 99]], 2);
         assert!(replica.is_outdated());
         assert_eq!(replica.applied, EntryId { term: Term(1), index: Index(1) });
     }
 
     #[test]
     fn settings_that_were_proposed_before_an_upgrade_was_applied_do_not_undo_it() {
-        assert_eq!(replica(vec![configure(2), configure(1)]).cluster_version(), 2);
+        assert_eq!(restored(vec![configure(2), configure(1)], 2).cluster_version(), 2);
     }
 
     #[test]

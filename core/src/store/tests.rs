@@ -1,4 +1,5 @@
 mod cost;
+mod reports;
 
 use super::command::Condition;
 use super::range::{KeyRange, Range};
@@ -6,7 +7,8 @@ use super::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnR
 use super::*;
 use crate::bytes::Bytes;
 use crate::config::Retention;
-use crate::id::{ClientId, Sequence};
+use crate::id::{ClientId, NodeId, Sequence};
+use crate::time::UnixTime;
 use std::time::Duration;
 
 /// A store with a log position and a clock.
@@ -414,7 +416,7 @@ fn only_the_same_write_counts_as_a_retry() {
 #[test]
 fn alarms_are_bounded_and_survive_a_snapshot_but_not_a_restore() {
     let (mut it, kind) = (Fixture::default(), alarm::AlarmKind::NoSpace);
-    let raise = |node| Write::Raise(Alarm { kind, node: crate::id::NodeId(node) });
+    let raise = |node| Write::Raise(Alarm { kind, node: NodeId(node) });
     it.txn(put("a", "1")).unwrap();
     for node in (0..alarm::ALARMS_MAX as u64).chain([0]) {
         it.write(raise(node)).unwrap();
@@ -429,4 +431,61 @@ fn alarms_are_bounded_and_survive_a_snapshot_but_not_a_restore() {
     let copy = copy.finish();
     assert_eq!((copy.alarms().count(), copy.len()), (alarm::ALARMS_MAX, 1));
     assert_eq!(copy.restored(0, Default::default()).unwrap().alarms().count(), 0);
+}
+
+#[test]
+fn shape_counts_what_can_touch_many_keys_or_versions() {
+    let old = Range { revision: Some(Revision(1)), ..Range::new(key("a")) };
+    let reads = [Range::new(all()), old, Range::new(key("a"))].map(Op::Range);
+    let txn = Txn { failure: vec![delete(all()), delete(key("a"))], ..ops(reads) };
+    assert_eq!(txn.shape(), txn::Shape { elements: 5, scans: 1, ranges: 2 });
+    assert_eq!(ops([put("b", "1"), Op::Txn(txn)]).length(), 5);
+}
+
+#[test]
+fn only_ranges_count_as_overlapping_and_nesting_has_an_exact_limit() {
+    let deletes = |keys: KeyRange| ops(vec![delete(keys); txn::OVERLAP_MAX + 1]).validate();
+    assert_eq!([deletes(key("a")), deletes(all())], [Ok(()), Err(Error::TooManyOperations)]);
+    let with_nested = |count| ops(vec![Op::Txn(Txn::default()); count]).validate();
+    assert_eq!(with_nested(txn::TXNS_MAX - 1), Ok(()));
+    assert_eq!(with_nested(txn::TXNS_MAX), Err(Error::TooManyOperations));
+}
+
+#[test]
+fn condition_on_revision_0_compares_with_one_that_no_key_has() {
+    let compare = Condition::Revision(Revision(0)).compare(&"a".into()).unwrap();
+    assert!(matches!(compare.target, Target::ModRevision(..0)));
+}
+
+#[test]
+fn alarm_about_space_stops_only_puts_and_one_about_corruption_deletes_too() {
+    let mut it = Fixture::default();
+    for (kind, may_delete) in
+        [(alarm::AlarmKind::NoSpace, true), (alarm::AlarmKind::Corrupt, false)]
+    {
+        it.write(Write::Raise(Alarm { kind, node: NodeId(1) })).unwrap();
+        assert_eq!(it.txn(put("a", "1")), Err(Error::Alarm { kind }));
+        assert_eq!(it.txn(delete(key("a"))).is_ok(), may_delete);
+    }
+}
+
+#[test]
+fn placeholder_keeps_everything_but_the_data() {
+    let mut it = Fixture::default();
+    it.txn(put("a", "1")).unwrap();
+    let (index, revision, time) = (Index(1), Revision(2), UnixTime(1));
+    for write in [
+        Write::Configure(Settings { cluster_version: 1, sessions_max: 9 }),
+        Write::Auth(auth::AuthChange::AddRole { role: "app".into() }),
+        Write::SetQuota { bytes: 1 << 20 },
+        Write::Raise(Alarm { kind: alarm::AlarmKind::NoSpace, node: NodeId(1) }),
+        Write::RecordBackup(backups::BackupRecord { index, revision, time, is_continuous: true }),
+    ] {
+        it.write(write).unwrap();
+    }
+    let rest = |it: &Store| {
+        (it.revision(), it.settings, it.auth.clone(), it.quota, it.alarms.clone(), it.backups)
+    };
+    let taken = it.store.take_data();
+    assert_eq!((rest(&it.store), it.store.len(), taken.len()), (rest(&taken), 0, 1));
 }

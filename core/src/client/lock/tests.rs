@@ -151,3 +151,40 @@ fn releases_share_a_mark_unless_a_lock_call_came_between_them() {
         assert_eq!(store.0.len(), usize::from(is_locked_again));
     }
 }
+
+#[test]
+fn contender_waits_for_the_one_that_arrived_just_before_it() {
+    let store = &mut store();
+    apply(store, Write::Grant { id: Some(LeaseId(3)), ttl: 60 });
+    // The order of arrival is not that of the keys.
+    lock(store, 3, 1, true);
+    let second = lock(store, 1, 2, false);
+    let mut third = Acquire::new(b"lock", LeaseId(2), None, 3);
+    let Step::Wait(watches) = run(store, &mut third, 9) else { panic!() };
+    let (keys, from_revision) = (KeyRange::Key(second.key), Some(store.0.revision().next()));
+    assert_eq!(watches[0], Watch { from_revision, no_puts: true, ..Watch::new(keys) });
+}
+
+#[test]
+fn holder_loses_its_place_with_its_lease_also_after_a_proclamation() {
+    let store = &mut store();
+    for proclaims in [false, true] {
+        let lease = LeaseId(1 + u64::from(proclaims));
+        let mut call = Acquire::new(b"lock", lease, None, lease.0);
+        let Step::Done(Held { place, .. }) = run(store, &mut call, 9) else { panic!() };
+        if proclaims {
+            execute(store, place.proclaim("value".into(), Some(lease)).into());
+        }
+        assert!(matches!(run(store, &mut AwaitLoss(place.clone()), 1), Step::Wait(_)));
+        apply(store, Write::Revoke { id: lease });
+        assert_eq!(run(store, &mut AwaitLoss(place), 1), Step::Done(()));
+    }
+}
+
+#[test]
+fn release_with_an_earlier_token_spares_the_key() {
+    let store = &mut store();
+    let key = lock(store, 1, 1, true).key;
+    run(store, &mut Release::new(key, Some(Revision(1))), 9);
+    lock(store, 2, 2, false);
+}

@@ -1,7 +1,8 @@
 use super::*;
 use crate::config::Limits;
-use crate::id::{ClientId, Index, LeaseId, Sequence, Ticket};
+use crate::id::{ClientId, Index, LeaseId, Revision, Sequence, Ticket};
 use crate::store::command::{Command, Condition, Outcome, Read, Session, Write};
+use crate::store::restore::Import;
 use crate::store::state::{Builder, Cursor, Stored};
 use crate::store::txn::{Op, OpResult, Put};
 use crate::store::watch::{Watch, WatchEvent, WatchRequest, Watchers};
@@ -189,4 +190,33 @@ fn users_and_roles_are_bounded() {
     let before = store.clone();
     assert_eq!(apply(&mut store, &user(ROOT), None, write), Err(AuthError::Full.into()));
     assert_eq!(store, before);
+}
+
+#[test]
+fn overlong_names_are_refused() {
+    let add = |length| AuthChange::AddRole { role: "r".repeat(length).into() }.validate();
+    assert!(add(NAME_BYTES_MAX).is_ok() && add(NAME_BYTES_MAX + 1).is_err());
+}
+
+#[test]
+fn permission_is_described_in_words() {
+    let permission = Permission { access: Access::Read, keys: KeyRange::Prefix("app/".into()) };
+    assert_eq!(permission.to_string(), r#"read on prefix "app/""#);
+}
+
+#[test]
+fn every_role_can_be_revoked_but_roots_own() {
+    let mut store = store_with(&[(Access::Read, between("a", "b"))]);
+    let mut revoke = |name: &str, role: &str| {
+        let revocation = AuthChange::RevokeRole { user: name.into(), role: role.into() };
+        apply(&mut store, &user(ROOT), None, Write::Auth(revocation)).map(drop)
+    };
+    assert_eq!(revoke("ann", "0"), Ok(()));
+    assert_eq!(revoke(ROOT, ROOT), Err(AuthError::RootProtected.into()));
+}
+
+#[test]
+fn import_keeps_authentication_on() {
+    let import = Import::new(Revision(0)).unwrap();
+    assert!(import.finish(store_with(&[]).auth().clone()).auth().is_enabled());
 }

@@ -195,3 +195,62 @@ fn survivors_of_a_large_delete_are_moved() {
     assert_eq!(before, after);
     assert_ne!(before.value.unwrap().as_ptr(), after.value.unwrap().as_ptr());
 }
+
+#[test]
+fn long_keys_and_bounds_cost_in_proportion_to_their_length() {
+    let long = "k".repeat(10 * budget::BYTES_PER_UNIT);
+    let spent = |key_in_store: &str, keys: KeyRange, count_only| {
+        let (mut it, mut budget) = (Fixture::default(), Budget::new(usize::MAX));
+        it.txn(put(key_in_store, "1")).unwrap();
+        it.store.read_range(&Range { count_only, ..Range::new(keys) }, &mut budget).unwrap();
+        budget.spent()
+    };
+    assert!(spent(&long, all(), false) >= spent("k", all(), false) + 10);
+    let counting = spent("k", KeyRange::From(long.into()), true);
+    assert!((10..40).contains(&counting), "{counting}");
+}
+
+#[test]
+fn only_a_value_of_another_size_leaves_a_hole() {
+    for (value, is_hole) in [("2", false), ("22", true)] {
+        let mut it = Fixture::default();
+        it.txn(put("a", "1")).unwrap();
+        it.txn(put("a", value)).unwrap();
+        it.txn(put("b", "1")).unwrap();
+        it.write(Write::Compact { revision: it.store.revision() }).unwrap();
+        it.collect_all();
+        assert_eq!(it.store.mvcc.hole_bytes() > 0, is_hole);
+    }
+}
+
+#[test]
+fn defragmentation_of_small_keys_takes_several_steps() {
+    let mut it = Fixture::default();
+    it.put_all(0..10);
+    it.txn(delete(key(&name(0)))).unwrap();
+    let revision = it.put_all([10]).unwrap();
+    it.write(Write::Compact { revision }).unwrap();
+    it.collect_all();
+    it.txn(put("large", &"v".repeat(3 * budget::BYTES_PER_UNIT))).unwrap();
+    let steps = (1..).find(|_| {
+        it.store.mvcc.defragment(5);
+        it.store.mvcc.hole_bytes() == 0
+    });
+    assert_eq!(steps, Some(4));
+}
+
+#[test]
+fn one_dispatch_to_a_synced_watch_does_bounded_work() {
+    let (mut it, mut watchers, mut out) = (Fixture::default(), Watchers::default(), Vec::new());
+    let limits = Limits { watch_work_max: 10, ..Limits::default() };
+    let client = (Ticket(1), Flow::default(), Caller::Anonymous);
+    let create = WatchRequest::Create { id: 1, watch: Watch::new(all()) };
+    watchers.on_request(client, create, &it.store, Ok(()), &limits, &mut out);
+    it.put_all(0..100);
+    watchers.dispatch(&it.store, &limits, &mut Work(0), &mut out);
+    let delivered = out.iter().map(|(_, response)| match &response.event {
+        WatchEvent::Changes { changes, .. } => changes.len(),
+        _ => 0,
+    });
+    assert_eq!(delivered.sum::<usize>(), 5, "a change costs a unit to visit, and one to deliver");
+}

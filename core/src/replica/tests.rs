@@ -1,0 +1,116 @@
+//! Tests of a single node, for what the golden scripts cannot express.
+
+use super::*;
+use crate::config::{Extensions, Limits, Member, Timing};
+use crate::error::ConfChangeError;
+use crate::id::{Incarnation, Term};
+use crate::raft::HardState;
+use crate::raft::message::{Entry, Payload};
+use crate::request::Reply;
+use crate::store::auth::AuthChange;
+use crate::store::command::{Command, Condition, Read, Write};
+
+/// The only voter, with `commands` in its log. It has applied as many of the first `commit` as it
+/// can.
+pub(super) fn restored(commands: Vec<Vec<u8>>, commit: u64) -> Replica {
+    let (id, incarnation) = (NodeId(1), Incarnation(1));
+    let config = Config {
+        id,
+        incarnation,
+        initial_members: vec![Member { id, address: "a:1".to_owned(), incarnation }],
+        no_duplicates: true,
+        seed: 1,
+        extensions: Extensions::default(),
+        timing: Timing::default(),
+        limits: Limits { list_keys_max: 2, ..Limits::default() },
+    };
+    let entry = |command: Vec<u8>| Entry {
+        term: Term(1),
+        time: ClusterTime(0),
+        payload: Payload::Command(command.into()),
+    };
+    let durable = Durable {
+        hard_state: HardState { term: Term(1), ..HardState::default() },
+        commit: Index(commit),
+        entries: commands.into_iter().map(entry).collect(),
+        ..Durable::default()
+    };
+    let mut replica = Replica::restore(config, durable, Instant(0));
+    let _ = replica.effects();
+    replica
+}
+
+pub(super) fn encode(write: Write) -> Vec<u8> {
+    Command::new(None, write).encode().to_vec()
+}
+
+fn submit(replica: &mut Replica, request: impl Into<Request>) {
+    let (flow, caller, request) = (Flow::default(), Caller::Anonymous, request.into());
+    replica.step(replica.now, Input::Client { ticket: Ticket(1), flow, caller, request });
+}
+
+/// Completes the disk writes until `is_done`, or until there are none. Returns the last response.
+fn run(replica: &mut Replica, is_done: impl Fn(&Replica) -> bool) -> Option<Response> {
+    let mut response = None;
+    while !is_done(replica) {
+        let Effects { write, mut reply, .. } = replica.effects();
+        response = reply.pop().map(|(_, it)| it).or(response);
+        let Some(write) = write else { break };
+        replica.step(replica.now, Input::Persisted(write.seq));
+    }
+    response
+}
+
+/// A leader that has committed nothing of its own term.
+fn elected(commands: Vec<Vec<u8>>) -> Replica {
+    let mut replica = restored(commands, 0);
+    replica.step(replica.deadline(), Input::Wake);
+    run(&mut replica, |it| it.raft.leader().is_some());
+    replica
+}
+
+fn call(replica: &mut Replica, request: impl Into<Request>) -> Response {
+    submit(replica, request);
+    run(replica, |_| false).expect("the node responds")
+}
+
+fn set(key: &str) -> Write {
+    Write::set(key.into(), "value".into(), Condition::Any)
+}
+
+#[test]
+fn only_an_earlier_leaders_change_of_users_delays_an_administrative_request() {
+    let add_role = |role: &str| Write::Auth(AuthChange::AddRole { role: role.into() });
+    let refusal = |replica: &mut Replica| match replica
+        .authorize(&Caller::Anonymous, &Request::Transfer { to: None })
+    {
+        Err(Error::Refused { reason }) => Some(reason),
+        _ => None,
+    };
+    let mut replica = elected(vec![encode(add_role("a"))]);
+    assert_eq!(refusal(&mut replica), Some(ConfChangeError::TermNotCommitted));
+    run(&mut replica, |_| false);
+    submit(&mut replica, add_role("b"));
+    assert!(replica.effects().write.is_some());
+    assert_eq!(refusal(&mut replica), None);
+}
+
+#[test]
+fn write_gets_the_leaders_wall_clock_and_evicts_no_history() {
+    let mut replica = elected(Vec::new());
+    replica.set_wall_clock(UnixTime(7));
+    call(&mut replica, set("a")).unwrap();
+    assert_eq!(replica.store.time_of(replica.store.revision()), UnixTime(7));
+    assert_eq!(replica.status().store.history_cut_to_seconds, None);
+}
+
+#[test]
+fn pages_of_the_log_follow_each_other() {
+    let mut replica = elected(["a", "b", "c", "d"].map(|key| encode(set(key))).into());
+    run(&mut replica, |_| false);
+    for (after, end) in [(0, 2), (1, 2), (2, 4)] {
+        let read = Read::Log { after: Some(Index(after)) };
+        let Ok(Reply::Log(page)) = call(&mut replica, read) else { panic!() };
+        assert_eq!(page.segment.unwrap().end.index, Index(end));
+    }
+}

@@ -1,0 +1,55 @@
+//! The reads that describe the store to an operator: histories, changes and usage.
+
+use super::*;
+use crate::store::changes::ChangeQuery;
+
+/// Puts these keys, one per revision, at a time after 0.
+fn with_puts(keys: &[&str]) -> Fixture {
+    let mut it = Fixture::default();
+    for key in keys {
+        let write = Write::Txn(put(key, "value").into());
+        let command = Command { time: UnixTime(1), ..Command::new(None, write) };
+        it.index = it.index.next();
+        it.store.apply(it.index, it.time, &command).1.unwrap();
+    }
+    it
+}
+
+#[test]
+fn history_has_every_version_and_a_delete_has_no_number() {
+    let mut it = with_puts(&["a", "a"]);
+    it.txn(delete(key("a"))).unwrap();
+    let history =
+        Budget::unlimited(|budget| it.store.history(b"a", None, &Limits::default(), budget));
+    let items = history.unwrap().items.into_iter();
+    assert!(items.map(|it| (it.create_revision.0, it.version)).eq([(0, 0), (2, 2), (2, 1)]));
+}
+
+#[test]
+fn pages_of_changes_are_bounded_never_empty_and_end_where_the_first_did() {
+    let size = with_puts(&["a"]).store.changes_after(Revision(1)).next().unwrap().size();
+    for (list_bytes_max, expected) in [(2 * size, vec![2, 1]), (1, vec![1, 1, 1])] {
+        let mut it = with_puts(&["a", "b", "c"]);
+        let limits = Limits { list_bytes_max, ..Limits::default() };
+        let (mut next, mut lengths) = (Some(ChangeQuery::new(all(), None)), Vec::new());
+        while let Some(query) = next.filter(|_| lengths.len() < 9) {
+            let page =
+                Budget::unlimited(|budget| it.store.changes(&query, &limits, budget)).unwrap();
+            lengths.push(page.changes.len());
+            next = query.after(&page);
+            it.txn(put("later", "1")).unwrap();
+        }
+        assert_eq!(lengths, expected);
+    }
+}
+
+#[test]
+fn usage_adds_up_the_keys_and_writes_of_each_folder() {
+    let store = with_puts(&["p/a/1", "p/a/2", "p/a/2", "p/b", "q"]).store;
+    let read = |budget: &mut _| store.usage(&"p/".into(), UnixTime(0), &Limits::default(), budget);
+    let usage = Budget::unlimited(read).unwrap();
+    let rows = [&usage.total].into_iter().chain(&usage.parts);
+    let rows: Vec<_> = rows.map(|it| (it.prefix.clone(), it.keys, it.writes)).collect();
+    assert_eq!(rows, [("p/".into(), 3, 4), ("p/a/".into(), 2, 3), ("p/b".into(), 1, 1)]);
+    assert_eq!(usage.count, 2);
+}
