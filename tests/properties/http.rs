@@ -37,10 +37,10 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The replica is recreated after this many requests, to bound its memory use.
 const REQUESTS_MAX: u64 = 10_000;
 
-/// The acceptable status codes. 500 is not among them.
-const STATUSES: [&str; 15] = [
+/// The acceptable status codes. 500 is not among them. 507 follows a frame that raises an alarm.
+const STATUSES: [&str; 16] = [
     "100", "101", "200", "400", "403", "404", "405", "409", "412", "413", "414", "426", "431",
-    "503", "504",
+    "503", "504", "507",
 ];
 
 /// Set by the panic hook. Tokio catches a connection task's panic, which would otherwise go unseen.

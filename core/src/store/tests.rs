@@ -436,10 +436,10 @@ fn alarms_are_bounded_and_survive_a_snapshot_but_not_a_restore() {
 #[test]
 fn shape_counts_what_can_touch_many_keys_or_versions() {
     let old = Range { revision: Some(Revision(1)), ..Range::new(key("a")) };
-    let reads = [Range::new(all()), old, Range::new(key("a"))].map(Op::Range);
+    let reads = [Range::new(all()), old, Range::new(key("a")), Range::new(key("b"))].map(Op::Range);
     let txn = Txn { failure: vec![delete(all()), delete(key("a"))], ..ops(reads) };
-    assert_eq!(txn.shape(), txn::Shape { elements: 5, scans: 1, ranges: 2 });
-    assert_eq!(ops([put("b", "1"), Op::Txn(txn)]).length(), 5);
+    assert_eq!(txn.shape(), txn::Shape { elements: 6, scans: 1, ranges: 2 });
+    assert_eq!(ops([put("b", "1"), Op::Txn(txn)]).length(), 6);
 }
 
 #[test]

@@ -65,7 +65,7 @@ struct Record {
     violations: Vec<String>,
 }
 
-/// A client during the life of one lease.
+/// A client for as long as one lease lasts.
 struct Contender<'a> {
     nodes: &'a mut Nodes,
     shared: &'a Shared,

@@ -28,9 +28,11 @@ fn history_has_every_version_and_a_delete_has_no_number() {
 #[test]
 fn pages_of_changes_are_bounded_never_empty_and_end_where_the_first_did() {
     let size = with_puts(&["a"]).store.changes_after(Revision(1)).next().unwrap().size();
-    for (list_bytes_max, expected) in [(2 * size, vec![2, 1]), (1, vec![1, 1, 1])] {
+    for (list_keys_max, list_bytes_max, expected) in
+        [(9, 2 * size, vec![2, 1]), (2, 9 * size, vec![2, 1]), (9, 1, vec![1, 1, 1])]
+    {
         let mut it = with_puts(&["a", "b", "c"]);
-        let limits = Limits { list_bytes_max, ..Limits::default() };
+        let limits = Limits { list_keys_max, list_bytes_max, ..Limits::default() };
         let (mut next, mut lengths) = (Some(ChangeQuery::new(all(), None)), Vec::new());
         while let Some(query) = next.filter(|_| lengths.len() < 9) {
             let page =
