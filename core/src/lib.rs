@@ -12,7 +12,7 @@
 //! Replica::restore(config, durable, now) -> Replica
 //! replica.load_snapshot(now, snapshot) // if it has one, and for each `load` effect
 //! replica.step(now, input)        // a message, a request, a completed write, or a timer
-//! replica.effects() -> Effects    // what to write, send, reply and run, and what happened
+//! replica.effects_within(now, accounts) -> Effects // what to write, send, reply and run
 //! replica.deadline() -> Instant   // the latest time to step Input::Wake
 //! ```
 //!

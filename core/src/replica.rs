@@ -348,18 +348,23 @@ impl Replica {
         std::mem::take(&mut self.effects)
     }
 
-    /// Like [`Replica::effects_within`], for a driver that does not limit its clients' memory.
+    /// Like [`Replica::effects_within`] at the time of the last step, for a driver that has just
+    /// stepped the node and does not limit its clients' memory.
     pub fn effects(&mut self) -> Effects {
-        self.effects_within(&mut Unlimited)
+        self.effects_within(self.now, &mut Unlimited)
     }
 
     /// Applies committed entries, completes pending requests, and takes all accumulated effects.
     /// Large replies and watch events are reserved in `accounts` first.
     ///
+    /// The entries that this proposes are stamped with `now`. The last step may be long ago, and a
+    /// renewal stamped with its time would end the lease early.
+    ///
     /// # Panics
     ///
     /// If a committed command cannot be decoded. Skipping it would make the replicas diverge.
-    pub fn effects_within(&mut self, accounts: &mut dyn Accounts) -> Effects {
+    pub fn effects_within(&mut self, now: Instant, accounts: &mut dyn Accounts) -> Effects {
+        self.now = self.now.max(now);
         self.work_done = 0;
         self.limit_unapplied();
         if self.raft.is_loading() {

@@ -232,9 +232,9 @@ impl Cluster {
     /// disk in automatic mode complete at once.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         while let Some(id) = self.stepped.pop_first() {
-            let mut memory = std::mem::take(&mut self.memory);
+            let (now, mut memory) = (self.now, std::mem::take(&mut self.memory));
             let Effects { write, load, send, reply, watch, jobs, events, dropped } =
-                self.replica(id)?.effects_within(&mut memory);
+                self.replica(id)?.effects_within(now, &mut memory);
             self.memory = memory;
             for dropped in dropped {
                 if let Dropped::Entries(entries) = dropped {

@@ -104,6 +104,23 @@ fn write_gets_the_leaders_wall_clock_and_evicts_no_history() {
     assert_eq!(replica.status().store.history_cut_to_seconds, None);
 }
 
+/// Seed 10024622 took effects 6 ms after the last step, and a lease then ended 5 ms early.
+#[test]
+fn renewal_of_all_leases_is_stamped_with_the_time_of_its_proposal() {
+    let mut replica = elected(vec![encode(Write::Grant { id: None, ttl: 2 })]);
+    let seq = replica.effects().write.expect("the leader appends an entry").seq;
+    replica.step(replica.now, Input::Persisted(seq));
+    let later = replica.now + Duration::from_millis(6);
+    let _ = replica.effects_within(later, &mut Unlimited);
+    let log = replica.raft.log();
+    let entry = log.entry(log.last_index()).unwrap();
+    assert_eq!(
+        entry.payload,
+        Payload::Command(Command::of(Caller::Node, None, Write::RenewAll).encode())
+    );
+    assert_eq!(Some(entry.time), replica.raft.cluster_time(later));
+}
+
 #[test]
 fn pages_of_the_log_follow_each_other() {
     let mut replica = elected(["a", "b", "c", "d"].map(|key| encode(set(key))).into());

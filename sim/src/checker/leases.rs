@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Allows for clocks that round to whole microseconds.
 const ROUNDING_US: u64 = 100;
 
-/// How far a tick's timestamp may lag: a node reads its clock only when it gets an input.
+/// How far a tick's timestamp may lag: a node reads its clock only when it runs.
 const TICK_LAG_MAX_US: u64 = 500_000;
 
 /// A node that has seen a tick this recently knows that there was no outage.

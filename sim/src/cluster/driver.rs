@@ -228,7 +228,7 @@ impl Sim {
         }
         if self.options.native_fast_paths {
             self.checker.is_mid_step = true;
-            self.execute_effects(index, |replica, _| replica.urgent_effects())?;
+            self.execute_effects(index, |replica, _, _| replica.urgent_effects())?;
             self.checker.is_mid_step = false;
         }
         self.execute_effects(index, Replica::effects_within)?;
@@ -239,11 +239,12 @@ impl Sim {
     fn execute_effects(
         &mut self,
         index: usize,
-        take: fn(&mut Replica, &mut dyn Accounts) -> Effects,
+        take: fn(&mut Replica, Instant, &mut dyn Accounts) -> Effects,
     ) -> Check {
         let node = &mut self.nodes[index];
+        let now = node.time(self.now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
-        let effects = take(replica, &mut node.memory);
+        let effects = take(replica, now, &mut node.memory);
         while replica.defragment(false) {}
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {

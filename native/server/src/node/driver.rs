@@ -141,7 +141,7 @@ impl Driver {
             if let Some(write) = write {
                 self.writer.write(write);
             }
-            let effects = self.replica.effects_within(&mut self.clients);
+            let effects = self.replica.effects_within(self.clock.now(), &mut self.clients);
             self.stop_if_outdated();
             stop_if_too_small(self.replica.refused_for_quota(), &self.node);
             if self.node.fatal.check().is_err() {
