@@ -3,10 +3,13 @@
 use crate::machine::{Machine, clock_offset_prefix, run};
 use crate::random::Random;
 use crate::volume::Volume;
+use raft_core::wal::SEGMENT_HEADER_BYTES;
 use raft_launcher::{Process, binary, join_flags, member_flags};
 use rustix::process::Signal;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
+use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -182,24 +185,36 @@ impl Node {
 
     /// Flips bits in the node's files, sparing the ends of log segments. The node must not be
     /// running.
+    ///
+    /// Either the identity file or the segments' headers stay intact. If nothing names the owner of
+    /// a directory, the node leaves it to an operator (docs/guarantees.md).
     pub(crate) fn corrupt(&self, random: &mut Random) -> Result<(), String> {
-        let mut files = Vec::new();
         let listed = fs::read_dir(self.data_dir()).map_err(|error| error.to_string())?;
-        for entry in listed.flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let end_bytes = match name.split('-').next() {
-                Some("segment") => LOG_END_BYTES,
-                Some("snapshot" | "identity") => 0,
+        let mut files: Vec<PathBuf> = listed.flatten().map(|entry| entry.path()).collect();
+        files.sort();
+        let has_log = files.iter().any(|path| kind_of(path) == "segment");
+        let spares_identity = !has_log || random.chance(50);
+        let mut targets = Vec::new();
+        for path in files {
+            let failed = |error: io::Error| format!("{}: {error}", path.display());
+            let range = match kind_of(&path) {
+                "segment" => {
+                    let end = written_bytes(&path).map_err(failed)?.saturating_sub(LOG_END_BYTES);
+                    let header = SEGMENT_HEADER_BYTES as u64;
+                    if spares_identity { 0..end.max(1) } else { header..end }
+                }
+                "identity" if spares_identity => continue,
+                "snapshot" | "identity" => 0..written_bytes(&path).map_err(failed)?,
                 _ => continue,
             };
-            files.push((entry.path(), end_bytes));
+            if !range.is_empty() {
+                targets.push((path, range));
+            }
         }
-        files.sort();
         for _ in 0..=random.below(8) {
-            let drawn = files.get(random.below(files.len() as u64) as usize);
-            let Some((path, end_bytes)) = drawn else { break };
-            flip(path, *end_bytes, random)
-                .map_err(|error| format!("{}: {error}", path.display()))?;
+            let drawn = targets.get(random.below(targets.len() as u64) as usize);
+            let Some((path, range)) = drawn else { break };
+            flip(path, range, random).map_err(|error| format!("{}: {error}", path.display()))?;
         }
         Ok(())
     }
@@ -217,14 +232,24 @@ fn data_dir(volume: &Volume) -> PathBuf {
     volume.path().join("data")
 }
 
-/// Flips one bit in the written part of a file, sparing the last `end_bytes` of that part.
-fn flip(path: &Path, end_bytes: u64, random: &mut Random) -> std::io::Result<()> {
-    let bytes = fs::read(path)?;
-    let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default() as u64;
-    let offset = random.below(written.saturating_sub(end_bytes).max(1));
-    let flipped = bytes.get(offset as usize).map_or(1, |byte| byte ^ (1 << random.below(8)));
-    let file = File::options().write(true).open(path)?;
-    file.write_all_at(&[flipped], offset)?;
+/// Returns the first word of a file's name, such as `segment`.
+fn kind_of(path: &Path) -> &str {
+    let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
+    name.split('-').next().unwrap_or_default()
+}
+
+/// Returns the length of a file without its trailing zeros.
+fn written_bytes(path: &Path) -> io::Result<u64> {
+    Ok(fs::read(path)?.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1))
+}
+
+/// Flips one bit within a range of a file's bytes.
+fn flip(path: &Path, range: &Range<u64>, random: &mut Random) -> io::Result<()> {
+    let offset = range.start + random.below(range.end - range.start);
+    let file = File::options().read(true).write(true).open(path)?;
+    let mut byte = [0];
+    file.read_at(&mut byte, offset)?;
+    file.write_all_at(&[byte[0] ^ (1 << random.below(8))], offset)?;
     file.sync_all()
 }
 

@@ -35,7 +35,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// The advice for a corrupt directory that the node cannot safely replace.
-const KEEP_FOR_REPAIR: &str = "keep it for repair and continue with the other nodes";
+const KEEP_FOR_REPAIR: &str =
+    "keep it for repair, and start the node with an empty directory to refill it from the others";
 
 /// A data directory that has been read but not modified.
 #[derive(Debug)]
