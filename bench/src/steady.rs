@@ -1,4 +1,4 @@
-//! The load of the [mix](crate::mix) at a fixed rate, to show that the nodes' memory, disk,
+//! The load of the [`mix`] at a fixed rate, to show that the nodes' memory, disk,
 //! descriptors and latency level off. It runs only on raft-kv.
 
 mod plot;
