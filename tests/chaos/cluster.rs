@@ -191,14 +191,15 @@ impl Cluster {
         self.node(id).volume.fill(left)
     }
 
-    /// Cuts the nodes' power until the cluster is healed. All disks stop first, as nearly
-    /// simultaneously as possible, and then the processes are killed.
-    pub(crate) fn cut_power(&mut self, ids: &[usize]) -> Result<(), String> {
-        for id in ids {
-            self.node(*id).volume.cut_power()?;
-            self.node_mut(*id).is_without_power = true;
-        }
+    /// Cuts the nodes' power. All disks stop first, as nearly simultaneously as possible, and then
+    /// the processes are killed. The disks return at once, because a second fault may need them.
+    pub(crate) async fn cut_power(&mut self, ids: &[usize]) -> Result<(), String> {
+        ids.iter().try_for_each(|id| self.node(*id).volume.cut_power())?;
         ids.iter().for_each(|id| self.kill(*id));
+        for id in ids {
+            let volume = self.node(*id).volume.clone();
+            spawn_blocking(move || volume.power_up()).await.expect("no panic")?;
+        }
         Ok(())
     }
 
@@ -244,14 +245,7 @@ impl Cluster {
             tracer.signal(Signal::TERM);
             wait_for_exit(tracer).await;
         }
-        for node in &mut self.nodes {
-            node.volume.free_space();
-            if node.is_without_power {
-                let volume = node.volume.clone();
-                spawn_blocking(move || volume.power_up()).await.expect("no panic")?;
-                node.is_without_power = false;
-            }
-        }
+        self.nodes.iter().for_each(|node| node.volume.free_space());
         // Sometimes stagger the starts, so that a majority moves on without entries that only a
         // late node has.
         let (mut ids, is_staggered) = (self.ids(), random.chance(50));

@@ -236,7 +236,7 @@ impl Fault {
             }
             Self::PowerCut(target) => {
                 let nodes = choose(target, cluster, random).await;
-                cluster.cut_power(&nodes)?;
+                cluster.cut_power(&nodes).await?;
                 Ok(nodes)
             }
             Self::Wipe(target) => {

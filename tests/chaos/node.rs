@@ -38,7 +38,6 @@ pub(crate) struct Node {
     pub(crate) process: Option<Process>,
     /// An injected fault allows the node to exit.
     pub(crate) may_exit: bool,
-    pub(crate) is_without_power: bool,
     /// The command line, without the bootstrap or join flags.
     command: Vec<OsString>,
     /// Generates the clock offset for each start. `None` if all nodes share the machine's clock.
@@ -87,7 +86,6 @@ impl Node {
             volume,
             process: None,
             may_exit: false,
-            is_without_power: false,
             command,
             clocks: machine.has_clocks.then(|| random.fork()),
             exit: None,
@@ -200,8 +198,8 @@ impl Node {
             let range = match kind_of(&path) {
                 "segment" => {
                     let end = written_bytes(&path).map_err(failed)?.saturating_sub(LOG_END_BYTES);
-                    let header = SEGMENT_HEADER_BYTES as u64;
-                    if spares_identity { 0..end.max(1) } else { header..end }
+
+                    if spares_identity { 0..end.max(1) } else { SEGMENT_HEADER_BYTES..end }
                 }
                 "identity" if spares_identity => continue,
                 "snapshot" | "identity" => 0..written_bytes(&path).map_err(failed)?,
