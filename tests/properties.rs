@@ -96,6 +96,13 @@ fn connections_get_a_response_or_are_closed() {
     for_any_bytes(5_000, 60, http::check);
 }
 
+/// Found by fuzzing: the check did not know that the port also speaks HTTP/2.
+#[cfg(feature = "nodes")]
+#[test]
+fn garbage_after_the_preface_of_http2_gets_a_response() {
+    http::check(&[b"0", http::HTTP2_PREFACE, b"||0\xff"].concat());
+}
+
 /// Found by fuzzing: older segments had been retired, and corruption destroyed the record naming
 /// the snapshot and everything after it. The rest was mistaken for an empty log.
 #[test]

@@ -43,6 +43,9 @@ const STATUSES: [&str; 16] = [
     "503", "504", "507",
 ];
 
+/// What a client sends first to speak HTTP/2.
+pub(crate) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
 /// Set by the panic hook. Tokio catches a connection task's panic, which would otherwise go unseen.
 static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
 
@@ -66,6 +69,9 @@ pub(crate) fn check(bytes: &[u8]) {
             "{status} to {:?}",
             String::from_utf8_lossy(&message)
         );
+    } else if message.starts_with(HTTP2_PREFACE) && !response.is_empty() {
+        // The fourth byte of a frame is its type. A server's first is SETTINGS (RFC 9113 §3.4).
+        assert_eq!(response.get(3), Some(&4), "{response:?}");
     } else {
         assert!(response.is_empty(), "{:?}", String::from_utf8_lossy(&response));
     }
