@@ -96,11 +96,15 @@ fn connections_get_a_response_or_are_closed() {
     for_any_bytes(5_000, 60, http::check);
 }
 
-/// Found by fuzzing: the check did not know that the port also speaks HTTP/2.
+/// Found by fuzzing: a preface after empty lines switched a connection to HTTP/2, without the
+/// limits that the node puts on that protocol.
 #[cfg(feature = "nodes")]
 #[test]
-fn garbage_after_the_preface_of_http2_gets_a_response() {
-    http::check(&[b"0", http::HTTP2_PREFACE, b"||0\xff"].concat());
+fn only_a_connection_that_begins_with_the_preface_speaks_http2() {
+    // The first byte makes the check send the rest as it is.
+    for start in [&b"\0"[..], b"\0\r\n\r\n"] {
+        http::check(&[start, http::HTTP2_PREFACE, b"||0\xff"].concat());
+    }
 }
 
 /// Found by fuzzing: older segments had been retired, and corruption destroyed the record naming

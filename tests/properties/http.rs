@@ -69,7 +69,7 @@ pub(crate) fn check(bytes: &[u8]) {
             "{status} to {:?}",
             String::from_utf8_lossy(&message)
         );
-    } else if message.starts_with(HTTP2_PREFACE) && !response.is_empty() {
+    } else if message.starts_with(&HTTP2_PREFACE[..3]) && !response.is_empty() {
         // The fourth byte of a frame is its type. A server's first is SETTINGS (RFC 9113 §3.4).
         assert_eq!(response.get(3), Some(&4), "{response:?}");
     } else {

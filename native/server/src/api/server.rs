@@ -34,13 +34,14 @@ use axum::Router;
 use axum::body::Body;
 use body::ChargedBody;
 use futures_util::FutureExt as _;
+use futures_util::future::Either;
 use http2::Http2Filter;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
+use hyper::server::conn;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
 use raft_client::CLIENT_PATH;
 use raft_core::error::Error;
 use raft_core::replica::Availability;
@@ -109,6 +110,12 @@ const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
 /// The first byte that a TLS client sends: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 22;
 
+/// The first bytes of HTTP/2's preface, which begin no method of HTTP/1.
+const HTTP2_START: [u8; 3] = *b"PRI";
+
+/// How often a connection is looked at while it has sent too little to tell its protocol.
+const PEEK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The HTTP threads of a node. Dropping the server stops them.
 #[derive(Debug)]
 pub struct Server {
@@ -132,7 +139,8 @@ impl Server {
             api: api.clone(),
             router: api.router(),
             driver,
-            builder: builder(api),
+            http1: http1_builder(),
+            http2: http2_builder(api),
             throttles: Throttles::default(),
             routes: Routes::new(api.page),
         });
@@ -186,13 +194,9 @@ fn stream_window(budget: &Budget) -> usize {
     (budget.capacity() / 512).min(STREAM_WINDOW_BYTES_MAX)
 }
 
-fn builder(Api { budget, node, .. }: &Api) -> auto::Builder<TokioExecutor> {
-    // A client would wait forever for a stream beyond this limit, so the budget refuses it sooner.
-    let streams_max = budget.capacity() / REQUEST_BYTES;
-    let window = stream_window(budget) as u32;
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+fn http1_builder() -> conn::http1::Builder {
+    let mut builder = conn::http1::Builder::new();
     builder
-        .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT)
         .max_buf_size(HEAD_BYTES_MAX)
@@ -200,7 +204,14 @@ fn builder(Api { budget, node, .. }: &Api) -> auto::Builder<TokioExecutor> {
         // Some clients shut down their write side right after sending a request.
         .half_close(true);
     builder
-        .http2()
+}
+
+fn http2_builder(Api { budget, node, .. }: &Api) -> conn::http2::Builder<TokioExecutor> {
+    // A client would wait forever for a stream beyond this limit, so the budget refuses it sooner.
+    let streams_max = budget.capacity() / REQUEST_BYTES;
+    let window = stream_window(budget) as u32;
+    let mut builder = conn::http2::Builder::new(TokioExecutor::new());
+    builder
         .auto_date_header(false)
         .max_frame_size(frame::PAYLOAD_BYTES_MAX as u32)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
@@ -220,7 +231,8 @@ struct Shared {
     router: Router,
     /// The driver's runtime.
     driver: runtime::Handle,
-    builder: auto::Builder<TokioExecutor>,
+    http1: conn::http1::Builder,
+    http2: conn::http2::Builder<TokioExecutor>,
     throttles: Throttles,
     routes: Routes,
 }
@@ -241,6 +253,9 @@ struct Connection {
 
 /// Performs the TLS handshake if both sides use TLS, and finds out whether HTTP/2 follows.
 ///
+/// The answer holds for the whole connection. hyper-util's automatic choice would switch to HTTP/2
+/// at any later preface, and so let a client bypass the pacer.
+///
 /// A plaintext client of a node with TLS gets this far, so that it can be told what is wrong.
 async fn negotiate(
     api: &Api,
@@ -248,10 +263,15 @@ async fn negotiate(
     tcp: TcpStream,
     log: &RefusalLog,
 ) -> io::Result<(Stream, bool)> {
-    let mut start = [0; 3];
-    tcp.peek(&mut start).await?;
+    let mut start = [0; HTTP2_START.len()];
+    // A peek cannot wait for more bytes than have arrived.
+    while let count @ 1..3 = tcp.peek(&mut start).await?
+        && HTTP2_START.starts_with(&start[..count])
+    {
+        sleep(PEEK_INTERVAL).await;
+    }
     let Some(tls) = entrance.tls.as_ref().filter(|_| start[0] == TLS_HANDSHAKE) else {
-        return Ok((Stream::plain(tcp), start == *b"PRI"));
+        return Ok((Stream::plain(tcp), start == HTTP2_START));
     };
     // Nagle's algorithm would delay the handshake.
     tcp.set_nodelay(true)?;
@@ -313,8 +333,11 @@ async fn serve_connection(
             None => handling.right_future(),
         }
     });
-    let mut serving =
-        pin!(shared.builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let mut serving = pin!(if is_http2 {
+        Either::Left(shared.http2.serve_connection(TokioIo::new(stream), service))
+    } else {
+        Either::Right(shared.http1.serve_connection(TokioIo::new(stream), service).with_upgrades())
+    });
     let never_admitted = async {
         sleep(HANDSHAKE_TIMEOUT.saturating_sub(permit.age())).await;
         pending_unless(!(permit.is_client() || is_grpc_client && permit.admit_as_client())).await;
@@ -337,7 +360,10 @@ async fn serve_connection(
         () = shared.api.node.becomes(Availability::Unavailable), if is_http2 => {}
         () = async { limits.shutting_down().await; sleep(SHUTDOWN_GRACE).await } => {}
     }
-    serving.as_mut().graceful_shutdown();
+    match serving.as_mut().as_pin_mut() {
+        Either::Left(http2) => http2.graceful_shutdown(),
+        Either::Right(http1) => http1.graceful_shutdown(),
+    }
     // Streams never finish by themselves. Their clients resume at another node.
     let only_streams_remain = async {
         has_streams.wait().await;
@@ -477,7 +503,7 @@ impl Connection {
         let serving = async move {
             // The client may disconnect before the upgrade completes.
             let Ok(upgraded) = upgraded.await else { return };
-            let Ok(parts) = auto::upgrade::downcast::<TokioIo<SharedStream>>(upgraded) else {
+            let Ok(parts) = upgraded.downcast::<TokioIo<SharedStream>>() else {
                 return;
             };
             let Ok(stream) = parts.io.into_inner().move_to_current_runtime() else { return };

@@ -22,7 +22,7 @@ const CALL_COST: usize = 640;
 /// How many calls may begin while the output is blocked.
 const BLOCKED_CALLS_MAX: usize = 32;
 
-/// Follows the input of a connection. It does nothing unless that begins with the preface.
+/// Follows the input of an HTTP/2 connection.
 #[derive(Default)]
 pub(super) struct Pacer {
     /// The connection's task sets this whenever it is polled.
@@ -31,7 +31,6 @@ pub(super) struct Pacer {
     /// The calls since the output became blocked, if it is.
     blocked_calls: Option<usize>,
     preface_bytes: usize,
-    pub(super) is_http1: bool,
     /// The incomplete head of the next frame.
     head: Vec<u8>,
     /// The bytes that remain of the current frame.
@@ -89,12 +88,7 @@ impl Pacer {
 
     /// Follows the frames in `input`, and returns how many bytes belong to this turn.
     fn scan(&mut self, input: &[u8]) -> usize {
-        let expected = &PREFACE[self.preface_bytes..];
-        let mut at = expected.len().min(input.len());
-        self.is_http1 |= expected[..at] != input[..at];
-        if self.is_http1 {
-            return input.len();
-        }
+        let mut at = (PREFACE.len() - self.preface_bytes).min(input.len());
         self.preface_bytes += at;
         while at < input.len() && !self.must_stop() {
             let rest = &input[at..];
@@ -150,6 +144,5 @@ mod tests {
             pacer.on_write(true, &context);
             assert_eq!(turn(pacer, input, size), 520);
         }
-        assert_eq!(turn(&mut Pacer::default(), &mut &sent[1..], 7), sent.len() - 1);
     }
 }

@@ -48,9 +48,9 @@ impl RefusalLog {
     }
 
     /// Logs the end of a connection if hyper could not parse its request.
-    pub(super) fn closed(&self, result: Result<(), axum::BoxError>) {
+    pub(super) fn closed(&self, result: hyper::Result<()>) {
         if let Err(error) = result
-            && error.downcast_ref().is_some_and(hyper::Error::is_parse)
+            && error.is_parse()
         {
             let advice = "check the client, and that it uses TLS only if this node does";
             self.warn(Refusal::Connection, format_args!("{error}; {advice}"));

@@ -134,9 +134,9 @@ impl AsyncRead for SharedStream {
     ) -> Poll<io::Result<()>> {
         let Self { stream, http2, pacer, .. } = self.get_mut();
         let stream = &mut *lock(stream);
-        pacer.poll_read(context, buffer, |context, buffer| match http2 {
-            Some(filter) => filter.poll_read(Pin::new(stream), context, buffer),
-            None => Pin::new(stream).poll_read(context, buffer),
+        let Some(filter) = http2 else { return Pin::new(stream).poll_read(context, buffer) };
+        pacer.poll_read(context, buffer, |context, buffer| {
+            filter.poll_read(Pin::new(stream), context, buffer)
         })
     }
 }
@@ -162,12 +162,10 @@ impl AsyncWrite for SharedStream {
         };
         pacer.on_write(written.is_ready(), context);
         let count = ready!(written)?;
-        // In HTTP/2 a write may be a mere reply to a ping, so there the bodies record progress.
-        if pacer.is_http1 {
-            usage.record_progress();
-        }
-        if let Some(filter) = http2 {
-            filter.wrote(slices, count);
+        match http2 {
+            // In HTTP/2 a write may be a mere reply to a ping, so there the bodies record progress.
+            Some(filter) => filter.wrote(slices, count),
+            None => usage.record_progress(),
         }
         Poll::Ready(Ok(count))
     }
