@@ -3,7 +3,7 @@
 use super::*;
 use crate::config::{Extensions, Limits, Member, Timing};
 use crate::error::ConfChangeError;
-use crate::id::{Incarnation, Term};
+use crate::id::{Incarnation, LeaseId, Term};
 use crate::raft::HardState;
 use crate::raft::message::{Entry, Payload};
 use crate::request::Reply;
@@ -119,6 +119,24 @@ fn renewal_of_all_leases_is_stamped_with_the_time_of_its_proposal() {
         Payload::Command(Command::of(Caller::Node, None, Write::RenewAll).encode())
     );
     assert_eq!(Some(entry.time), replica.raft.cluster_time(later));
+}
+
+/// In seed 20027975, six clients retried their deletes as fast as a slow link committed them.
+#[test]
+fn congested_leader_takes_renewals_but_only_one_delete() {
+    let mut replica = elected(Vec::new());
+    run(&mut replica, |_| false);
+    submit(&mut replica, set("a"));
+    replica.step(replica.now + replica.config.timing.request_timeout * 3 / 4, Input::Wake);
+    assert!(replica.raft.is_congested(replica.now));
+    let mut entries_for_three = |write: Write| {
+        let before = replica.raft.log().last_index();
+        (0..3).for_each(|_| submit(&mut replica, write.clone()));
+        replica.raft.log().last_index().0 - before.0
+    };
+    assert_eq!(entries_for_three(set("a")), 0);
+    assert_eq!(entries_for_three(Write::delete("a".into(), Condition::Any)), 1);
+    assert_eq!(entries_for_three(Write::KeepAlive { id: LeaseId(1) }), 3);
 }
 
 #[test]

@@ -5,8 +5,8 @@
 //! wait in a fair queue, where they can still be cancelled or refused.
 //!
 //! Each tenant has three *lanes*: for renewals, for writes that can add data, and for the rest. A
-//! lane may always have a few small writes in flight, so none starves another. The leader's own
-//! maintenance bypasses the window.
+//! lane may have a few small writes in flight however full the window is, so none starves another.
+//! The leader's own maintenance bypasses the window.
 //!
 //! The leader also *paces* each tenant's puts, so that they take about a second to replace the
 //! whole history. Otherwise one writer in a full store would fail every paged list as compacted.
@@ -129,7 +129,9 @@ impl Replica {
         let is_small = own + write.slot.cost <= (window / GUARANTEE_DIVISOR).max(2 * ELEMENT_COST);
         let is_guaranteed = is_small && total < 3 * window;
         if self.raft.is_congested(self.now) {
-            return is_guaranteed && !write.can_put;
+            // Deletes go one at a time, or their retries alone could sustain the backlog.
+            let is_renewal = matches!(write.command.write, Write::KeepAlive { .. });
+            return is_guaranteed && !write.can_put && (is_renewal || own == 0);
         }
         // A lane's own writes count twice, which leaves room for the other lanes.
         // On a slow link the window shrinks, because renewals queue behind all that is in it.
