@@ -325,7 +325,9 @@ impl Checker {
                     )
             };
             let relayed = self.relayed_counts.get(&view.node).copied().unwrap_or_default();
-            promises::check_replica_count(view, receipt, relayed, has)?;
+            let configuration_at =
+                |id| membership::configuration_at(id, &self.chains, &self.initial_config);
+            promises::check_replica_count(view, receipt, relayed, has, configuration_at)?;
             if let Some(PendingRead { arrived, committed }) = self.reads.remove(ticket) {
                 let is_confirmed = self.evidence.is_confirmed(view.node, arrived)
                     || Exemption::UnconfirmedReadInPlayground

@@ -23,6 +23,9 @@ pub(crate) enum Exemption {
     /// A quorum of the configuration before a step is as good as one of the configuration after it.
     /// The checker does not see the order of events within a step.
     ConfigurationChangedInStep,
+    /// A replica count may describe any configuration since the write, because the reply waits for
+    /// its turn after the leader has counted (seed 30031916).
+    ConfigurationChangedSinceCount,
     /// A follower that relays a response need not have applied its entry, and its replica count is
     /// not checked. The follower may lag behind the leader that produced the response.
     RelayedResponse,

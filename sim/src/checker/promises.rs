@@ -5,7 +5,8 @@ use crate::checker::disk_model::DiskModel;
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
-use raft_core::id::{Index, NodeId};
+use raft_core::id::{EntryId, Index, NodeId};
+use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{AppendResult, Body, Message};
 use raft_core::request::Response;
 use raft_core::store::txn::Receipt;
@@ -97,21 +98,34 @@ pub(super) fn check_read(
 
 /// The replica count that a leader reports for a write must not exceed the number of voters whose
 /// disks hold it, or acknowledged it before they were lost. Counts up to the entry `relayed` may
-/// come from an earlier leader, to which this node forwarded the write.
-pub(super) fn check_replica_count(
+/// come from an earlier leader, to which this node forwarded the write. `configuration_at` returns
+/// the configuration in effect at an entry.
+pub(super) fn check_replica_count<'a>(
     view: &View<'_>,
     receipt: Option<Receipt>,
     relayed: Index,
     has: impl Fn(NodeId, Index) -> bool,
+    configuration_at: impl Fn(EntryId) -> &'a Configuration,
 ) -> Check {
     let Some(Receipt { index, replicas: Some(reported), .. }) = &receipt else {
         return Ok(());
     };
-    let voters = || view.configuration.all_voters();
-    let (actual, total) = (voters().filter(|voter| has(*voter, *index)).count(), voters().count());
-    let holds = reported.durable as usize <= actual && reported.voters as usize == total;
-    let is_relayed = Exemption::RelayedResponse.applies_if(*index <= relayed);
-    ensure(holds || is_relayed, Property::DurablePromises, || {
+    let count = |configuration: &Configuration| {
+        let voters = || configuration.all_voters();
+        (voters().filter(|voter| has(*voter, *index)).count(), voters().count())
+    };
+    let agrees = |(actual, total): (usize, usize)| {
+        reported.durable as usize <= actual && reported.voters as usize == total
+    };
+    let mut since_write = (index.0..view.log.last_index().0)
+        .map(Index)
+        .filter_map(|index| Some(EntryId { index, term: view.log.entry(index)?.term }));
+    let (actual, total) = count(view.configuration);
+    let holds = agrees((actual, total))
+        || Exemption::RelayedResponse.applies_if(*index <= relayed)
+        || Exemption::ConfigurationChangedSinceCount
+            .applies_if(since_write.any(|id| agrees(count(configuration_at(id)))));
+    ensure(holds, Property::DurablePromises, || {
         format!(
             "leader {} reports entry {index} on {} of {} voters, actually {actual} of {total}",
             view.node, reported.durable, reported.voters

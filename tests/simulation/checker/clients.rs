@@ -1,6 +1,6 @@
 //! The checker detects wrong responses to clients.
 
-use crate::checker::fixture::{Fixture, Node, set, violated, written};
+use crate::checker::fixture::{Fixture, Node, configuration, set, violated, voters, written};
 use raft_core::id::{Revision, Ticket};
 use raft_core::replica::Effects;
 use raft_core::request::Reply;
@@ -38,6 +38,23 @@ fn a_wrong_replica_count_is_detected() {
             Property::DurablePromises
         );
     }
+}
+
+#[test]
+fn a_replica_count_may_describe_a_configuration_since_the_write_but_no_other() {
+    let mut cluster = Fixture::new();
+    cluster.commit(1, 2, &[2]).unwrap();
+    let mut leader = Node { commit: 1, applied: 1, leads: true, ..Node::new(1, 2, &[2]) };
+    cluster.configuration = voters(&[1, 2]);
+    leader.entries.push(configuration(2, &cluster.configuration));
+    let mut reply_with = |voters| {
+        let reply = written(Some(ReplicaCount { durable: 1, voters }));
+        let effects = Effects { reply: vec![(Ticket(1), Ok(reply))], ..Effects::default() };
+        cluster.step(leader.clone(), &effects)
+    };
+    reply_with(2).unwrap();
+    reply_with(3).unwrap();
+    assert_eq!(violated(reply_with(1)), Property::DurablePromises);
 }
 
 #[test]
