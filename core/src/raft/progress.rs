@@ -28,7 +28,8 @@ pub struct Progress {
     pub is_full: bool,
     /// The highest index known to match the leader's log and to be durable on the follower.
     pub match_index: Index,
-    /// The round of the reply that set `match_index`.
+    /// The leader's round when `match_index` was set. Only a reply in a later round is certain to
+    /// be newer. The round in the acknowledgement may be older than that of an earlier rejection.
     match_round: Round,
     /// The leader's round when a rejection last made it back off.
     pub(super) back_off_round: Round,
@@ -164,8 +165,8 @@ impl Progress {
         (self.sent_all_at, self.snapshot_bytes) = (now, None);
     }
 
-    /// Records an acknowledgement up to `match_index`, made in `round`. Returns whether the match
-    /// index advanced.
+    /// Records an acknowledgement up to `match_index`, received while the leader is in `round`.
+    /// Returns whether the match index advanced.
     pub fn on_matched(&mut self, match_index: Index, round: Round) -> bool {
         while let Some(bytes) = self.inflights.pop_up_to(match_index) {
             self.inflight_bytes -= bytes;

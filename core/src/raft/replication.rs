@@ -310,10 +310,8 @@ impl Raft {
             return;
         }
         match result {
-            AppendResult::Matched { match_index } => {
-                self.on_match(from, round, match_index, false);
-            }
-            AppendResult::Full { match_index } => self.on_match(from, round, match_index, true),
+            AppendResult::Matched { match_index } => self.on_match(from, match_index, false),
+            AppendResult::Full { match_index } => self.on_match(from, match_index, true),
             AppendResult::Mismatch { rejected, hint } => {
                 self.on_mismatch(from, round, rejected, hint);
             }
@@ -322,9 +320,11 @@ impl Raft {
     }
 
     /// Handles a successful reply: the follower has durably stored the log up to `match_index`.
-    fn on_match(&mut self, from: NodeId, round: Round, match_index: Index, is_full: bool) {
+    fn on_match(&mut self, from: NodeId, match_index: Index, is_full: bool) {
         let (last, commit) = (self.log.last_index(), self.commit);
-        let Some(progress) = self.follower(from) else { return };
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(progress) = leader.followers.get_mut(&from) else { return };
+        let round = leader.reads.round();
         let advanced = match_index <= last && progress.on_matched(match_index, round);
         if is_full {
             progress.on_disk_full();
