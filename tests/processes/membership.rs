@@ -19,6 +19,9 @@ fn joining_node_is_added_catches_up_and_becomes_a_voter() {
         ["Node 4 starting...", &format!("Cluster: [{list}]"), "[LEARNER] Waiting to be added..."];
     assert_eq!(cluster.lines(4).all(), begin);
     let address = cluster.address(4).to_owned();
+    // kubeadm would take a list without the new member for proof that it needs no promotion.
+    let (status, _, body) = crate::http::call(&address, "POST /v3/cluster/member/list", "", "{}");
+    assert!(status == 503 && body.contains("has not joined yet"), "{status} {body}");
 
     let dry_run = cluster.cli(["member", "add", &address, "--dry-run"]);
     let after = "  3 voters -> 4 voters: quorum 3, can lose 1\n  All nodes are up\n";

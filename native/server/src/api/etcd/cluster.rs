@@ -68,7 +68,13 @@ impl Cluster for Backend {
         if self.leader().is_some() {
             let _ = timeout(CONTACT_TIMEOUT, self.catch_up(request.get_ref().linearizable)).await;
         }
-        let members = self.members(&self.node_status().await?.configuration);
+        let request::Status { node, configuration, .. } = self.node_status().await?;
+        // kubeadm may ask the learner that it has just added. If the list lacks that learner, it
+        // concludes that there is nothing to promote. This error makes it ask another member.
+        if !configuration.members.contains_key(&node) {
+            return Err(Status::unavailable("this node has not joined yet; use another member"));
+        }
+        let members = self.members(&configuration);
         Ok(Response::new(pb::MemberListResponse { header: self.member_header(), members }))
     }
 
