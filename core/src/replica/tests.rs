@@ -121,14 +121,30 @@ fn renewal_of_all_leases_is_stamped_with_the_time_of_its_proposal() {
     assert_eq!(Some(entry.time), replica.raft.cluster_time(later));
 }
 
-/// In seed 20027975, six clients retried their deletes as fast as a slow link committed them.
-#[test]
-fn congested_leader_takes_renewals_but_only_one_delete() {
+/// A leader whose disk has not completed a write for most of the request timeout.
+fn congested() -> Replica {
     let mut replica = elected(Vec::new());
     run(&mut replica, |_| false);
     submit(&mut replica, set("a"));
     replica.step(replica.now + replica.config.timing.request_timeout * 3 / 4, Input::Wake);
     assert!(replica.raft.is_congested(replica.now));
+    replica
+}
+
+#[test]
+fn queued_write_is_refused_although_the_node_wakes_after_its_deadline() {
+    let mut replica = congested();
+    submit(&mut replica, set("b"));
+    assert_eq!(replica.effects().reply, []);
+    replica.step(replica.now + replica.config.timing.request_timeout * 3 / 4, Input::Wake);
+    let replies = replica.effects().reply;
+    assert!(replies.iter().any(|(_, it)| matches!(it, Err(Error::Overloaded { .. }))));
+}
+
+/// In seed 20027975, six clients retried their deletes as fast as a slow link committed them.
+#[test]
+fn congested_leader_takes_renewals_but_only_one_delete() {
+    let mut replica = congested();
     let mut entries_for_three = |write: Write| {
         let before = replica.raft.log().last_index();
         (0..3).for_each(|_| submit(&mut replica, write.clone()));
