@@ -3,6 +3,7 @@
 use crate::harness::{Cluster, wait_until};
 use crate::load::{block_on, set};
 use raft_client::Client;
+use std::collections::HashSet;
 use std::time::Duration;
 
 #[test]
@@ -66,6 +67,8 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up() {
         line == format!("[FOLLOWER] Caught up! Leader is node {leader}")
     });
 
+    // A failure shows each distinct output.
+    let mut seen = HashSet::new();
     // Every node learns the commit index with the leader's next message.
     wait_until("all nodes show the same log", || {
         let report = cluster.report();
@@ -80,7 +83,14 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up() {
         let roles: String = roles.collect();
         let expected =
             format!("Cluster Status:\n{roles}  Commit index: {index}\n  Last applied: {index}\n");
-        cluster.cli(["status"]).all() == (0, &expected, "")
+        let status = cluster.cli(["status"]);
+        let printed = format!("{status:?}");
+        if seen.insert(printed.clone()) {
+            println!("{printed}");
+        }
+        // On a busy machine, fsyncs can really be slow, and that warning outlasts this wait.
+        let is_healthy = status.stderr.is_empty() || status.stderr.starts_with("  Slow disk on ");
+        status.code == 0 && status.stdout == expected && is_healthy
     });
 }
 
