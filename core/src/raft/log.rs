@@ -63,6 +63,8 @@ pub struct Log {
     /// The last compacted entry, which directly precedes `entries`.
     base: EntryId,
     entries: ChunkedVec<Entry>,
+    /// The total size of `entries`, in bytes.
+    bytes: usize,
     /// Entries up to this index are durable or part of a write in flight.
     submitted: Index,
     /// The total size of the entries after `submitted`, in bytes.
@@ -77,8 +79,9 @@ impl Log {
     /// Creates a log from durable `entries` that directly follow `base`.
     pub fn restore(base: EntryId, entries: Vec<Entry>) -> Self {
         let last = Index(base.index.0 + entries.len() as u64);
+        let bytes = LogSize::of(&entries).bytes;
         let (entries, in_flight) = (entries.into_iter().collect(), Queue::default());
-        Self { base, entries, submitted: last, unstable_bytes: 0, in_flight, durable: last }
+        Self { base, entries, bytes, submitted: last, unstable_bytes: 0, in_flight, durable: last }
     }
 
     /// The last compacted entry, or the zero id if nothing is compacted.
@@ -105,6 +108,11 @@ impl Log {
     /// The highest index that is durable or part of a write in flight.
     pub fn submitted(&self) -> Index {
         self.submitted
+    }
+
+    /// The size of the entries that are in memory.
+    pub fn size(&self) -> LogSize {
+        LogSize { entries: self.entries.len() as u64, bytes: self.bytes }
     }
 
     /// The total size of the entries not yet submitted to the disk, in bytes.
@@ -164,6 +172,7 @@ impl Log {
     /// Appends an entry and returns its id.
     pub fn append(&mut self, entry: Entry) -> EntryId {
         self.unstable_bytes += entry.size();
+        self.bytes += entry.size();
         self.entries.push(entry);
         self.last()
     }
@@ -235,6 +244,7 @@ impl Log {
         let Some(term) = self.term_at(index) else { return ChunkedVec::default() };
         let count = (index.0 - self.base.index.0) as usize;
         self.base = EntryId { term, index };
+        self.bytes = LogSize::of(self.entries.iter_from(count)).bytes;
         self.entries.take_front(count)
     }
 
@@ -242,7 +252,7 @@ impl Log {
     /// They are known to match the leader's only up to `commit`, so nothing beyond that counts as
     /// durable until the snapshot is written.
     pub fn reset(&mut self, base: EntryId, commit: Index) -> ChunkedVec<Entry> {
-        (self.base, self.unstable_bytes) = (base, 0);
+        (self.base, self.bytes, self.unstable_bytes) = (base, 0, 0);
         self.lower_watermarks(commit);
         std::mem::take(&mut self.entries)
     }
@@ -300,7 +310,9 @@ impl Log {
         let unstable = from.max(self.submitted.next()).0..=self.last_index().0;
         let unstable = unstable.filter_map(|index| self.entry(Index(index)));
         self.unstable_bytes -= unstable.map(Entry::size).sum::<usize>();
-        self.entries.truncate((from.0 - self.base.index.0 - 1) as usize);
+        let kept = (from.0 - self.base.index.0 - 1) as usize;
+        self.bytes -= LogSize::of(self.entries.iter_from(kept)).bytes;
+        self.entries.truncate(kept);
         self.lower_watermarks(from.prev());
     }
 

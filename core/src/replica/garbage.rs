@@ -46,6 +46,8 @@ pub(super) struct Garbage {
     pub(super) has_collected: bool,
     /// Set while jobs and snapshot transfers wait for the store to be defragmented.
     pub(super) bars_clones: bool,
+    /// The store's [freed bytes](crate::store::Store::freed_bytes) when it last had no clone.
+    freed_before_clones: i64,
 }
 
 impl Garbage {
@@ -112,11 +114,23 @@ impl Replica {
             || self.queries.has_jobs()
             || self.state_checks.is_hashing()
             || self.snapshots.latest.is_some();
+        if !has_clone {
+            self.garbage.freed_before_clones = self.store.freed_bytes();
+        }
         let has_worked = !has_clone && self.store.defragment(&self.config.limits);
         // A hung or full disk can keep a clone for any length of time.
         let awaits_disk = driver_has_clone || self.raft.has_snapshot_to_write();
         self.garbage.bars_clones = !awaits_disk && self.store.must_defragment();
         has_worked
+    }
+
+    /// The approximate memory of the store, its clones and the log in bytes, or `None` while the
+    /// driver is loading a state. Call it after [`Replica::defragment`], which learns of clones.
+    pub fn memory_bytes(&self) -> Option<u64> {
+        let freed = self.store.freed_bytes() - self.garbage.freed_before_clones;
+        let in_clones = u64::try_from(freed).unwrap_or(0).min(self.store.quota().unwrap_or(0));
+        let log = self.raft.log().size().memory() as u64;
+        (!self.raft.is_loading()).then(|| self.store.total_bytes() + in_clones + log)
     }
 
     fn update_pins(&mut self) {

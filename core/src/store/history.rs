@@ -68,6 +68,12 @@ impl Store {
         added.min((clone.total_bytes() + added).saturating_sub(self.total_bytes()))
     }
 
+    /// A running total of the bytes that were freed. Only the difference between two readings has a
+    /// meaning.
+    pub(crate) fn freed_bytes(&self) -> i64 {
+        self.history_notes.added_bytes.cast_signed() - self.total_bytes().cast_signed()
+    }
+
     /// How many bytes of history the quota leaves room for.
     pub(crate) fn history_bytes_max(&self) -> u64 {
         let unused = |quota: u64| quota.saturating_sub(self.used_bytes());

@@ -23,6 +23,9 @@ const BCRYPT_PASSWORD_BYTES_MAX: usize = 72;
 const MEMORY_KIB: u32 = 19 << 10;
 const PASSES: u32 = 2;
 
+/// The most memory that hashing or verifying a password takes, in bytes.
+pub const HASH_BYTES: u64 = (MEMORY_KIB as u64) << 10;
+
 /// A stored hash may demand this many times the passes and lanes, but no more memory. Clients
 /// supply hashes, so without a bound one log-in could exhaust a node.
 const COST_FACTOR_MAX: u32 = 4;

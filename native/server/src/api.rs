@@ -26,6 +26,7 @@ pub(crate) mod websocket;
 use crate::budget::turns::Turns;
 use crate::budget::{Budget, Tenant};
 use crate::inbox::{CallContext, Responder, WatchStream};
+use crate::memory::Memory;
 use crate::net::limits::ConnectionLimits;
 use crate::options::{ETCD_VERSION, WATCH_PROGRESS_INTERVAL};
 use crate::transport::LocalNode;
@@ -86,6 +87,8 @@ pub struct Api {
     pub methods: Methods,
     /// The memory for clients.
     pub budget: Arc<Budget>,
+    /// What the process really holds.
+    pub memory: Arc<Memory>,
     /// The WebSocket clients' share of the driver's thread.
     pub turns: Turns,
 }
@@ -96,13 +99,14 @@ impl Api {
         let hosts = AllowedHosts::new(&node.address, addresses);
         let methods = Methods::new(&node.metrics.requests);
         let limits = Arc::new(ConnectionLimits::new(capacity.clients_max));
+        let memory = Arc::<Memory>::default();
         Self {
-            auth: Authenticator::new(node.clone()),
+            auth: Authenticator::new(node.clone(), memory.clone()),
             methods,
             budget: Budget::new(capacity.budget_bytes),
             node,
             hosts,
-
+            memory,
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
             etcd_version: ETCD_VERSION.to_owned(),
             page: Page::default(),

@@ -131,6 +131,12 @@ impl Budget {
         self.state().ledger.used()
     }
 
+    /// The same, with the callers that have no log-in.
+    pub(crate) fn charged(&self) -> usize {
+        let state = self.state();
+        state.ledger.used() + state.no_login.0.used()
+    }
+
     /// What the heaviest clients have used.
     pub(crate) fn clients(&self) -> Vec<ClientUsage> {
         self.state().consumers.report()

@@ -24,6 +24,7 @@ mod embed;
 mod error;
 mod fatal;
 mod inbox;
+mod memory;
 mod metrics;
 mod net;
 mod node;
@@ -37,10 +38,12 @@ pub use api::hosts::HostPattern;
 pub use api::page::Page;
 pub use embed::Node;
 pub use error::{EXIT_IDENTITY, EXIT_OTHER, EXIT_USAGE, StartupError};
+pub use memory::{MemoryGauge, MemoryReading};
 pub use node::control::{Console, Hooks};
 pub use options::{Admission, BootstrapMode, InitialCluster, NodeOptions, Port, Profile, Traffic};
 pub use raft_core::config::{Retention, Timing};
 pub use raft_net::certificates::{CertificatePaths, TlsOptions};
+pub use storage::process::ProcessMemory;
 
 /// What `raft-cli` shares with `raft-kv`: writing a backup file, and the flags of an archive.
 pub mod backup_file {

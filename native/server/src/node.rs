@@ -41,6 +41,7 @@ use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use driver::Driver;
 use futures_util::future::OptionFuture;
+use memory::Sampler;
 use raft_core::config::{Config, Extensions, Limits};
 use raft_core::id::Incarnation;
 use raft_core::raft::membership::{Configuration, Member};
@@ -78,6 +79,7 @@ struct Threads {
     server: Option<Server>,
     writer: Option<JoinHandle<()>>,
     recorder: Option<Recorder>,
+    sampler: Option<Sampler>,
 }
 
 /// Runs a node on this thread until `control` stops it. The port is bound before the disk is
@@ -100,6 +102,9 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), Startu
         }
         if let Some(server) = threads.server {
             server.stop(BLOCKING_TIMEOUT);
+        }
+        if let Some(sampler) = threads.sampler {
+            sampler.stop();
         }
         // This drops the driver, which tells the writer to finish its queue and exit.
         runtime.shutdown_timeout(BLOCKING_TIMEOUT);
@@ -223,9 +228,8 @@ async fn run_incarnation(
     threads.recorder = Recorder::start(&options.data_dir, node.clone());
     threads.server = Some(Server::start(&api, listener)?);
     tokio::spawn(quota::measure_disk(options.data_dir.clone(), node.clone()));
-    if let Some(release) = control.hooks.release_memory {
-        tokio::spawn(memory::release_periodically(release));
-    }
+    let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
+    threads.sampler = sampler.transpose().map_err(StartupError::cannot_start)?;
     tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
     if let BootstrapMode::Cluster(listed) = &options.mode
         && !options.is_initial_member()

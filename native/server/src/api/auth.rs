@@ -9,6 +9,7 @@ mod rounds;
 mod token;
 
 use crate::inbox::Responder;
+use crate::memory::Memory;
 use crate::net::presence::Presence;
 use crate::transport::LocalNode;
 use base64::Engine as _;
@@ -108,10 +109,10 @@ pub struct Authenticator {
 
 impl Authenticator {
     /// Creates the authenticator of `node`.
-    pub fn new(node: Arc<LocalNode>) -> Self {
+    pub fn new(node: Arc<LocalNode>, memory: Arc<Memory>) -> Self {
         let tokens = Tokens::new(node.identity.cluster, node.admission.token_idle_time.as_secs());
         Self {
-            passwords: Passwords::new(node.bcrypt_cost),
+            passwords: Passwords::new(node.bcrypt_cost, memory),
             node,
             tokens,
             probes: Default::default(),

@@ -8,6 +8,7 @@ mod etcd;
 use crate::api::Api;
 use crate::budget::{Account, Charge};
 use crate::inbox::CallContext;
+use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::metrics::histogram::Histogram;
 use crate::metrics::requests::Outcome;
@@ -176,6 +177,7 @@ impl Collector for Scrape {
         activity(out, &self.api.node.metrics)?;
         requests(out, &self.api.node.metrics)?;
         resources(out, &self.api)?;
+        memory(out, &self.api.memory)?;
         etcd::encode(out, &self.api, self.status.as_deref())
     }
 }
@@ -322,6 +324,25 @@ fn resources(out: &mut Output<'_>, api: &Api) -> fmt::Result {
         ("process_max_fds", "The limit on file descriptors.", getrlimit(Resource::Nofile).current),
     ] {
         out.gauges(name, help, value.map(|value| (Vec::new(), value as f64)))?;
+    }
+    Ok(())
+}
+
+/// What the process really holds, as far as its program measures that.
+fn memory(out: &mut Output<'_>, memory: &Memory) -> fmt::Result {
+    let reading = memory.gauge.get().and_then(|gauge| gauge.read());
+    let (held, limit) = reading.map(|it| (it.held_bytes as f64, it.limit_bytes as f64)).unzip();
+    let heap = memory.heap_bytes().map(|bytes| bytes as f64);
+    let [difference, peak] = [&memory.unaccounted_bytes, &memory.unaccounted_peak_bytes]
+        .map(|bytes| heap.and(Some(bytes.load(Ordering::Relaxed) as f64)));
+    for (name, help, value) in [
+        ("raft_kv_memory_held_bytes", "Memory that counts against the limit.", held),
+        ("raft_kv_memory_limit_bytes", "The nearest limit on memory.", limit),
+        ("raft_kv_memory_heap_bytes", "Memory that is allocated and in use.", heap),
+        ("raft_kv_memory_unaccounted_bytes", "The heap, less all estimates.", difference),
+        ("raft_kv_memory_unaccounted_peak_bytes", "The highest such difference.", peak),
+    ] {
+        out.gauges(name, help, value.map(|value| (Vec::new(), value)))?;
     }
     Ok(())
 }

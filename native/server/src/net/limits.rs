@@ -25,6 +25,9 @@ use tracing::warn;
 /// The most slots reserved for pending connections. They can also use the free client slots.
 const PENDING_MAX: usize = 256;
 
+/// The approximate memory of a connection apart from its calls, in bytes.
+pub(crate) const CONNECTION_BYTES: usize = 48 << 10;
+
 /// A client counts as idle after this long without a request in flight.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 
@@ -174,6 +177,12 @@ impl ConnectionLimits {
     /// The limit on clients that is in effect.
     pub fn clients_max(&self) -> usize {
         self.clients_max
+    }
+
+    /// The approximate memory of all connections apart from their calls, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        let table = self.table();
+        (table.clients.by_id.len() + table.pending.by_id.len()) * CONNECTION_BYTES
     }
 
     /// The current use of connections. The other fields are left empty.

@@ -2,6 +2,7 @@
 
 use crate::api::page::Page;
 use crate::fatal::Fatal;
+use crate::memory::MemoryGauge;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +21,9 @@ pub struct Hooks {
     pub notifies_systemd: bool,
     /// The web page that the node serves at `/`.
     pub page: Page,
-    /// Makes the allocator return free memory to the system. It is called every 5 s: with `false`
-    /// on the driver's thread, where it must be quick, and then with `true` on another thread.
-    pub release_memory: Option<fn(bool)>,
+    /// Measures the memory that the process holds. Without it, the node has no backstop, and relies
+    /// on its estimates alone.
+    pub memory: Option<Arc<dyn MemoryGauge>>,
 }
 
 /// The destination of a node's transcript: the lines about elections and members that `raft-kv`

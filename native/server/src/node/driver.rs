@@ -162,6 +162,7 @@ impl Driver {
             self.node.known_commit.store(raft.known_commit().0, Ordering::Relaxed);
             self.warn_of_restarted_transfer();
             let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
+            self.publish_memory();
             let deadline = if is_busy { self.clock.now() } else { self.replica.deadline() };
             // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
             // on this thread must still get their turn.
@@ -429,6 +430,14 @@ impl Driver {
                 info!("accepting watches and gRPC connections");
             }
         }
+    }
+
+    /// Shares the estimate of the replica's memory. What it has dropped counts until it is freed.
+    fn publish_memory(&self) {
+        let published = &self.api.memory.replica_bytes;
+        let least = if self.loader.is_busy() { published.load(Ordering::Relaxed) } else { 0 };
+        let bytes = self.replica.memory_bytes().map_or(0, |bytes| bytes.max(least));
+        published.store(bytes, Ordering::Relaxed);
     }
 
     /// Runs a large read or command on another thread. The replica bounds the number of jobs.

@@ -29,6 +29,11 @@ impl Loader {
         self.threads.extend(background::spawn("drop", move || drop(dropped)));
     }
 
+    /// Whether anything is being loaded or freed.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.threads.iter().any(|thread| !thread.is_finished())
+    }
+
     /// Cancels any earlier load, and starts one that sends its result to the driver. Logs the start
     /// and the end if there is 1 MiB or more to read.
     ///

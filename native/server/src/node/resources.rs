@@ -3,6 +3,7 @@
 use crate::api::Capacity;
 use crate::budget::{ELEMENT_BYTES, REQUEST_BYTES, REQUEST_COPIES};
 use crate::error::StartupError;
+use crate::net::limits::CONNECTION_BYTES;
 use raft_core::config::{Limits, REQUEST_BYTES_DEFAULT};
 use raft_core::fair::share_max;
 
@@ -23,9 +24,6 @@ const CLIENT_BYTES_MIN: u64 = 128 << 20;
 
 /// The least memory for the log, in bytes. It must hold several windows of writes.
 const LOG_BYTES_MIN: usize = 12 << 20;
-
-/// The approximate memory of a connection apart from its calls, in bytes.
-const CONNECTION_BYTES: usize = 48 << 10;
 
 /// The largest budget for clients, in bytes. More would only let queues grow.
 const BUDGET_BYTES_MAX: usize = u32::MAX as usize;

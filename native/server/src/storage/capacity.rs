@@ -14,14 +14,22 @@ const MEMORY_BYTES_DEFAULT: u64 = 8 << 30;
 /// The memory that the process may use, in bytes: the least of the physical memory, the limits of
 /// its control groups and its resource limits. The node admits requests of `request_bytes_max`.
 pub(crate) fn memory_bytes(request_bytes_max: usize) -> u64 {
-    let read = |path: &Path| fs::read_to_string(path).ok();
-    // Thread stacks and allocators reserve much more address space than they use.
-    let address_space = getrlimit(Resource::As).current.map(|bytes| bytes / 2);
-    let physical = physical_bytes(read).unwrap_or(MEMORY_BYTES_DEFAULT);
     // Resource limits count mappings, and the allocator maps up to twice the size of a huge value.
     let divisor = if request_bytes_max > REQUEST_BYTES_DEFAULT { 2 } else { 1 };
-    let mapped = getrlimit(Resource::Data).current.into_iter().chain(address_space);
-    mapped.map(|bytes| bytes / divisor).chain(cgroup_bytes(read)).fold(physical, u64::min)
+    let mapped = getrlimit(Resource::Data).current.into_iter().chain(usable_address_space());
+    mapped.map(|bytes| bytes / divisor).fold(resident_bytes_max(), u64::min)
+}
+
+/// The resident memory that the process may have, in bytes.
+pub(super) fn resident_bytes_max() -> u64 {
+    let read = |path: &Path| fs::read_to_string(path).ok();
+    let physical = physical_bytes(read).unwrap_or(MEMORY_BYTES_DEFAULT);
+    cgroup_bytes(read).into_iter().chain(usable_address_space()).fold(physical, u64::min)
+}
+
+/// Thread stacks and allocators reserve much more address space than they use.
+fn usable_address_space() -> Option<u64> {
+    getrlimit(Resource::As).current.map(|bytes| bytes / 2)
 }
 
 /// The space on the file system of a data directory, in bytes.

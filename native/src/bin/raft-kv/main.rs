@@ -3,29 +3,21 @@
 //! The node is in `raft-server`. This adds what belongs to a process: signals, output, the
 //! allocator and the exit code.
 
+mod allocator;
 mod console;
 #[path = "../resolver/mod.rs"]
 mod resolver;
 
 use console::{Console, print_fatal};
 use raft_server::command_line::{self, Parsed};
-use raft_server::{Hooks, Node, NodeOptions, Page, StartupError};
+use raft_server::{Hooks, Node, NodeOptions, Page, ProcessMemory, StartupError};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::{env, io};
 use tokio::runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 include!(concat!(env!("OUT_DIR"), "/page.rs"));
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-// SAFETY: this is the signature in mimalloc.h, and the function has no preconditions.
-#[allow(unsafe_code)]
-unsafe extern "C" {
-    /// Frees the calling thread's empty pages. With `force`, also purges all free memory at once.
-    safe fn mi_collect(force: bool);
-}
 
 fn main() -> ExitCode {
     resolver::configure();
@@ -69,7 +61,7 @@ async fn serve(options: NodeOptions, console: Console) -> Result<(), StartupErro
         console: raft_server::Console::new(move |line| console.print(line)),
         notifies_systemd: true,
         page: Page(PAGE),
-        release_memory: Some(|force| mi_collect(force)),
+        memory: Some(Arc::new(allocator::Gauge(ProcessMemory::open()))),
     };
     let node = Node::spawn(options, hooks)?;
     loop {

@@ -4,6 +4,7 @@
 //! and so do users, so a flood of guesses delays another log-in by only a few hashes. All names
 //! that belong to no user count as one, because an attacker can make up any number of them.
 
+use crate::memory::Memory;
 use hashbrown::HashMap;
 use raft_core::error::Error;
 use raft_core::store::auth::Name;
@@ -41,8 +42,10 @@ enum Queue {
 }
 
 /// The queues in which passwords are waiting.
-#[derive(Default)]
-pub(super) struct Hashing(Mutex<HashMap<Queue, Weak<sync::Mutex<()>>>>);
+pub(super) struct Hashing {
+    queues: Mutex<HashMap<Queue, Weak<sync::Mutex<()>>>>,
+    memory: Arc<Memory>,
+}
 
 /// A place at the head of some queues.
 pub(super) struct Turn {
@@ -53,6 +56,10 @@ pub(super) struct Turn {
 }
 
 impl Hashing {
+    pub(super) fn new(memory: Arc<Memory>) -> Self {
+        Self { queues: Mutex::default(), memory }
+    }
+
     /// Waits for the earlier passwords of the same address and owner.
     pub(super) async fn enter(&self, ip: IpAddr, owner: Owner) -> Result<Turn, Error> {
         let queue = self.queue(Queue::Pair(ip, owner.clone()));
@@ -76,15 +83,16 @@ impl Hashing {
             let head = timeout_at(deadline, self.queue(queue).lock_owned());
             heads.push(head.await.map_err(|_| BUSY)?);
         }
+        let memory = self.memory.clone();
         let work = move || {
             let _heads = heads;
-            work()
+            memory.hashing(work)
         };
         spawn_blocking(work).await.map_err(|_| BUSY)
     }
 
     fn queue(&self, name: Queue) -> Arc<sync::Mutex<()>> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
         queues.get(&name).and_then(Weak::upgrade).unwrap_or_else(|| {
             if queues.len() == queues.capacity() {
                 queues.retain(|_, queue| queue.strong_count() > 0);
@@ -111,7 +119,7 @@ mod tests {
             |n| (1, Owner::User(n.to_string().into())),
         ];
         for flood in floods {
-            let (hashing, count) = (&Hashing::default(), Arc::new(AtomicUsize::new(0)));
+            let (hashing, count) = (&Hashing::new(Arc::default()), Arc::new(AtomicUsize::new(0)));
             let busy = hashing.queue(Queue::Node).lock_owned().await;
             let log_ins = (1..12).map(flood).chain([(0, Owner::User("ann".into()))]);
             let places = join_all(log_ins.map(|(host, owner)| {

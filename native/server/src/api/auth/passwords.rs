@@ -6,6 +6,7 @@
 //! hashed once is recognized by a keyed digest, and waits for nobody.
 
 use super::hashing::{BUSY, Hashing, Owner};
+use crate::memory::Memory;
 use hashbrown::HashMap;
 use raft_core::error::{AuthError, Error};
 use raft_core::store::auth::{Auth, Caller, Name, Secret};
@@ -77,11 +78,11 @@ impl fmt::Debug for Passwords {
 }
 
 impl Passwords {
-    pub(super) fn new(bcrypt_cost: Option<u32>) -> Self {
+    pub(super) fn new(bcrypt_cost: Option<u32>, memory: Arc<Memory>) -> Self {
         Self {
             state: Arc::default(),
             digest_key: hmac::Key::new(hmac::HMAC_SHA256, &password::random_bytes::<32>()),
-            hashing: Hashing::default(),
+            hashing: Hashing::new(memory),
             bcrypt_cost,
         }
     }
@@ -262,7 +263,8 @@ mod tests {
 
     #[test]
     fn guesses_block_only_their_address_and_name() {
-        let (passwords, users, now) = (Passwords::new(None), users(None), Instant::now());
+        let (passwords, users, now) =
+            (Passwords::new(None, Arc::default()), users(None), Instant::now());
         let attempt = |host, name: &str, password: &str| {
             passwords.attempt(&users, [10, 0, 0, host].into(), &name.into(), &Secret::new(password))
         };
@@ -284,7 +286,8 @@ mod tests {
     #[tokio::test]
     async fn stale_password_is_counted_and_hashed_once() {
         let (right, stale) = (Secret::new("right"), Secret::new("stale"));
-        let (passwords, users) = (Passwords::new(None), users(password::hash(&right, None).ok()));
+        let (passwords, users) =
+            (Passwords::new(None, Arc::default()), users(password::hash(&right, None).ok()));
         let (ip, root, failed) = ([10, 0, 0, 1].into(), "root".into(), AuthError::LoginFailed);
         // This verdict must end when the user is added.
         assert_eq!(passwords.verify(&Auth::default(), ip, &root, &right).await, Err(failed.into()));
