@@ -3,14 +3,19 @@
 //! A seed gives a [`cluster`] with little memory, its [`data`], and a series of attacks. An attack
 //! is a few [`flood`]s at once. Each flood calls one of the [`methods`], with requests that
 //! [`protobuf`], [`frames`] or [`routes`] build from [`values`]. They are encoded once, as a
-//! [`payload`], and the [`attacker`] sends them. The [`bystander`] must be served all the while.
+//! [`payload`], and the [`attacker`] sends them. Some floods [`damage`] their messages, or write
+//! their own [`http2`] frames. All the while, the [`bystander`] must be served, and each node's
+//! [`heap`] must stay within what it has accounted for.
 
 mod attacker;
 mod bystander;
 mod cluster;
+mod damage;
 mod data;
 mod flood;
 mod frames;
+mod heap;
+mod http2;
 mod methods;
 mod payload;
 mod protobuf;
@@ -23,6 +28,7 @@ use bystander::Bystander;
 use cluster::Cluster;
 use data::Data;
 use flood::Flood;
+use heap::HeapCheck;
 use methods::Methods;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::BTreeSet;
@@ -56,6 +62,9 @@ pub(crate) struct Options {
     /// The `raft-kv` binary to attack, instead of this build's.
     #[arg(long, value_name = "FILE", requires = "overload")]
     binary: Option<PathBuf>,
+    /// The memory of each node. By default, most clusters have 256 MiB, and the others 1,024.
+    #[arg(long, value_name = "MIB", requires = "overload")]
+    memory: Option<u64>,
     /// Continues with a new cluster after a failure.
     #[arg(long, requires = "overload")]
     keep_going: bool,
@@ -70,6 +79,8 @@ struct Search<'a> {
     /// Its p99 beside each attack.
     p99s: Vec<Duration>,
     called: BTreeSet<String>,
+    /// The number of attacks in which a backstop has refused work.
+    backstops: usize,
     /// The floods of the latest attack on the current cluster, as `--attack` takes them.
     latest: Option<String>,
 }
@@ -84,6 +95,7 @@ pub(crate) fn run(options: &crate::Options, dir: &Path) -> Result<(), String> {
         baseline: None,
         p99s: Vec::new(),
         called: BTreeSet::new(),
+        backstops: 0,
         latest: None,
     };
     let is_replay = !options.search.attack.is_empty();
@@ -123,18 +135,23 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 }
 
 impl Search<'_> {
-    async fn start_cluster(&self, dir: &Path, has_tls: bool) -> Result<Cluster, String> {
+    async fn start_cluster(
+        &self,
+        dir: &Path,
+        has_tls: bool,
+        memory_mib: u64,
+    ) -> Result<Cluster, String> {
         let binary = self.options.search.binary.clone();
         let binary = binary.unwrap_or_else(|| raft_launcher::binary("raft-kv"));
-        Cluster::start(dir, binary, self.options.tls.unwrap_or(has_tls)).await
+        let memory_mib = self.options.search.memory.unwrap_or(memory_mib);
+        Cluster::start(dir, binary, self.options.tls.unwrap_or(has_tls), memory_mib).await
     }
 
     async fn measure_baseline(&mut self, dir: &Path) -> Result<(), String> {
-        let mut cluster = self.start_cluster(dir, true).await?;
+        let mut cluster = self.start_cluster(dir, true, 256).await?;
         let bystander = Bystander::start(&cluster).await?;
-        let attacker = Attacker::start(cluster.target().await?, || vec![Flood::ordinary()]).await;
         println!("An ordinary saturating load");
-        self.observe("load", attacker, &mut cluster, &bystander).await?;
+        self.observe("load", || vec![Flood::ordinary()], &mut cluster, &bystander).await?;
         self.baseline = self.p99s.pop();
         Ok(())
     }
@@ -145,10 +162,11 @@ impl Search<'_> {
         mut random: Random,
         dir: &Path,
     ) -> Result<(), String> {
-        let mut cluster = self.start_cluster(dir, random.chance(80)).await?;
-        let mut data = Data::draw(&mut random);
+        let (has_tls, memory_mib) = (random.chance(80), random.pick(&[256, 256, 1_024]));
+        let mut cluster = self.start_cluster(dir, has_tls, memory_mib).await?;
+        let mut data = Data::draw(&mut random).fitted_to(cluster.quota_bytes().await?);
         let transport = if cluster.tls.is_some() { "TLS" } else { "no TLS" };
-        println!("Cluster --seed {seed}: {transport}, {data}");
+        println!("Cluster --seed {seed}: {} MiB, {transport}, {data}", cluster.memory_mib);
         let result = async {
             let bystander = Bystander::start(&cluster).await?;
             data.load(&cluster).await?;
@@ -182,8 +200,7 @@ impl Search<'_> {
             self.called.extend(plan.iter().map(|(_, method)| method.to_string()));
             let floods =
                 move || plan.iter().map(|(seed, it)| Flood::draw(*seed, it, data)).collect();
-            let attacker = Attacker::start(cluster.target().await?, floods).await;
-            self.observe(&format!("--attack {label}"), attacker, cluster, bystander).await?;
+            self.observe(&format!("--attack {label}"), floods, cluster, bystander).await?;
             let has_changed = cluster.store_bytes().await?.abs_diff(size) > CHANGE_BYTES;
             if has_changed || !given.is_empty() || Instant::now() >= self.end {
                 break;
@@ -196,10 +213,13 @@ impl Search<'_> {
     async fn observe(
         &mut self,
         label: &str,
-        attacker: Attacker,
+        floods: impl FnOnce() -> Vec<Flood> + Send + 'static,
         cluster: &mut Cluster,
         bystander: &Bystander,
     ) -> Result<(), String> {
+        let target = cluster.target().await?;
+        let heap = HeapCheck::start(&target).await?;
+        let attacker = Attacker::start(target, floods).await;
         bystander.take_service();
         let began = Instant::now();
         let (mut end, mut peak, mut grown_to) = (began + ATTACK, 0, cluster.resident_mib());
@@ -215,10 +235,13 @@ impl Search<'_> {
         let (seconds, attack) = (began.elapsed().as_secs_f64(), attacker.stop().await);
         let verdict = async {
             cluster.check_alive()?;
-            bystander.check().await
+            let (heap, service) = tokio::join!(heap.check(), bystander.check());
+            heap.and(service)
         };
         let (verdict, service) = (verdict.await, bystander.take_service());
-        println!("  {label}: {attack} in {seconds:.0} s | peak {peak} MiB | {service}");
+        let memory = heap.report();
+        self.backstops += usize::from(memory.has_refused);
+        println!("  {label}: {attack} in {seconds:.0} s | {memory} | {service}");
         self.p99s.push(service.percentile(99));
         verdict
     }
@@ -227,6 +250,7 @@ impl Search<'_> {
         let flags = [
             self.latest.as_ref().map(|floods| format!(" --attack {floods}")),
             self.options.tls.map(|tls| format!(" --tls {}", if tls { "yes" } else { "no" })),
+            self.options.search.memory.map(|mib| format!(" --memory {mib}")),
             self.options.search.binary.as_ref().map(|it| format!(" --binary {}", it.display())),
         ];
         let flags: String = flags.into_iter().flatten().collect();
@@ -239,6 +263,7 @@ impl Search<'_> {
         println!(
             "\n{attacks} attacks on {called} of {all} methods, {failures} failures; seed {seed}"
         );
+        println!("The backstop refused work in {} attacks", self.backstops);
         self.p99s.sort();
         let (Some(baseline), Some(worst)) = (self.baseline, self.p99s.last()) else { return };
         println!(

@@ -25,9 +25,6 @@ use tonic::{Response, Status};
 
 pub(super) const NODES: usize = 3;
 
-/// Each node's RLIMIT_DATA, from which it derives its own limits.
-const MEMORY_KIB: u64 = 256 << 10;
-
 /// Every user's password.
 pub(super) const PASSWORD: &str = "password";
 
@@ -38,6 +35,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Cluster {
     /// Trusts the nodes, and has no client certificate.
     pub(super) tls: Option<Connector>,
+    /// Each node's RLIMIT_DATA, from which it derives its own limits.
+    pub(super) memory_mib: u64,
     dir: PathBuf,
     binary: PathBuf,
     addresses: Vec<String>,
@@ -49,7 +48,12 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn start(dir: &Path, binary: PathBuf, has_tls: bool) -> Result<Self, String> {
+    pub(super) async fn start(
+        dir: &Path,
+        binary: PathBuf,
+        has_tls: bool,
+        memory_mib: u64,
+    ) -> Result<Self, String> {
         fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         let ports = [(); NODES].map(|()| Port::claim());
         let addresses: Vec<_> =
@@ -61,6 +65,7 @@ impl Cluster {
         }
         let mut cluster = Self {
             tls,
+            memory_mib,
             dir: dir.to_owned(),
             binary,
             addresses,
@@ -81,7 +86,8 @@ impl Cluster {
 
     fn start_node(&mut self, node: usize) -> Result<(), String> {
         let mut command = Command::new("sh");
-        let script = format!("ulimit -c 0 && ulimit -d {MEMORY_KIB} && exec \"$0\" \"$@\"");
+        let memory_kib = self.memory_mib << 10;
+        let script = format!("ulimit -c 0 && ulimit -d {memory_kib} && exec \"$0\" \"$@\"");
         command.args(["-c", &script]).arg(&self.binary);
         command.args(member_flags(
             node as u64 + 1,
@@ -155,6 +161,10 @@ impl Cluster {
         Ok(self.status().await?.db_size.unsigned_abs())
     }
 
+    pub(super) async fn quota_bytes(&self) -> Result<u64, String> {
+        Ok(self.status().await?.db_size_quota.unsigned_abs())
+    }
+
     /// The resident memory of the largest node, or 0 on a system without `/proc`.
     pub(super) fn resident_mib(&self) -> u64 {
         let kib = |process: &Process| {
@@ -225,9 +235,8 @@ impl Cluster {
         let link = self.link("root", 0);
         let kv = || KvClient::new(link.clone());
         let leases = || LeaseClient::new(link.clone()).max_decoding_message_size(usize::MAX);
-        let (key, range_end) = (data::PREFIX.into(), data::range_end(data::PREFIX).into());
-        let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
-        retry("the operator's delete", async || kv().delete_range(delete.clone()).await).await?;
+        retry("the operator's delete", async || kv().delete_range(data::delete_all()).await)
+            .await?;
         // Leases count against the quota too.
         let list = async || leases().lease_leases(pb::LeaseLeasesRequest {}).await;
         let mut granted = retry("the operator's list of leases", list).await?.leases;

@@ -16,6 +16,9 @@ pub(super) const PREFIX: &str = "app/";
 /// A lease of the writer.
 pub(super) const LEASE: i64 = 1 << 40;
 
+/// What the quota counts for a key apart from its bytes.
+const KEY_OVERHEAD_BYTES: usize = 416;
+
 #[derive(Clone, Copy)]
 pub(super) struct Data {
     keys: usize,
@@ -24,6 +27,8 @@ pub(super) struct Data {
     padding_bytes: usize,
     value_bytes: usize,
     is_leased: bool,
+    /// Whether there are as many keys as take nine tenths of the quota.
+    is_nearly_full: bool,
     /// Whether the last revision deletes nine tenths of the keys.
     has_huge_revision: bool,
     /// The revision of the last put.
@@ -32,11 +37,13 @@ pub(super) struct Data {
 
 impl Data {
     pub(super) fn draw(random: &mut Random) -> Self {
-        // The largest scale exceeds the quota.
+        // The largest scale exceeds the quota of a small node.
         let scale = random.pick(&[1, 1, 1, 3, 3, 12]);
         let (keys, versions, padding_bytes, value_bytes, has_huge_revision) = random.pick(&[
             (30_000 * scale, 1, 0, 16, false),
             (30_000 * scale, 1, 0, 16, true),
+            (5_000 * scale, 1, 400, 500, false),
+            (5_000 * scale, 1, 50, 500, true),
             (500 * scale, 1, 0, 10_000, false),
             (4 * scale, 1, 0, 1_400_000, false),
             (500 * scale, 1, 10_000, 0, false),
@@ -49,9 +56,17 @@ impl Data {
             padding_bytes,
             value_bytes,
             is_leased,
+            is_nearly_full: versions == 1 && random.chance(35),
             has_huge_revision,
             revision: 1,
         }
+    }
+
+    /// Adapts the number of keys to the cluster's quota.
+    pub(super) fn fitted_to(self, quota_bytes: u64) -> Self {
+        let key_bytes = KEY_OVERHEAD_BYTES + self.key(0).len() + self.value_bytes;
+        let filling = quota_bytes as usize / 10 * 9 / key_bytes;
+        Self { keys: if self.is_nearly_full { filling } else { self.keys }, ..self }
     }
 
     pub(super) fn keys(&self) -> usize {
@@ -86,8 +101,8 @@ impl Data {
             self.revision = revision.unsigned_abs();
         }
         if self.has_huge_revision {
-            let (key, range_end) = (self.key(self.keys / 10).into(), range_end(PREFIX).into());
-            let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
+            let delete =
+                pb::DeleteRangeRequest { key: self.key(self.keys / 10).into(), ..delete_all() };
             retry("a large delete", async || kv().delete_range(delete.clone()).await).await?;
         }
         Ok(())
@@ -117,6 +132,15 @@ impl fmt::Display for Data {
             write!(f, ", most deleted in one revision")?;
         }
         Ok(())
+    }
+}
+
+/// Deletes everything that the attackers can write.
+pub(super) fn delete_all() -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest {
+        key: PREFIX.into(),
+        range_end: range_end(PREFIX).into(),
+        prev_kv: false,
     }
 }
 

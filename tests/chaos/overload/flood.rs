@@ -1,6 +1,7 @@
 //! One hostile behaviour, drawn from a seed: who calls a method, how often at once, and how badly.
 
 use super::data::{Data, PREFIX};
+use super::http2::Framing;
 use super::methods::Method;
 use super::payload::Payload;
 use super::values::Values;
@@ -20,6 +21,9 @@ const CHOICES_MAX: usize = 30_000;
 /// The most HTTP/2 streams of a flood, over all its connections.
 const STREAMS_MAX: usize = 4_096;
 
+/// How much earlier the floods with few connections begin, so that they can connect at all.
+const HEAD_START: Duration = Duration::from_millis(500);
+
 pub(super) struct Flood {
     name: String,
     pub(super) caller: Caller,
@@ -34,6 +38,8 @@ pub(super) struct Flood {
     pub(super) burst: usize,
     pub(super) reading: Reading,
     pub(super) ending: Ending,
+    /// When it begins, after the start of its attack.
+    pub(super) delay: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -49,7 +55,11 @@ pub(super) enum Caller {
 pub(super) enum Transport {
     Http1(Head),
     Http2(Head),
-    WebSocket { is_json: bool },
+    /// HTTP/2 without a library.
+    Frames(Head, Framing),
+    WebSocket {
+        is_json: bool,
+    },
 }
 
 pub(super) struct Head {
@@ -91,11 +101,27 @@ pub(super) enum Ending {
 impl Flood {
     pub(super) fn draw(seed: u32, method: &Method, data: Data) -> Self {
         let mut random = Random::new(seed.into());
+        if matches!(method, Method::DeleteAll) {
+            let values = &mut Values::new(&mut random, data, true);
+            return Self {
+                name: method.to_string(),
+                transport: Transport::draw(method, values, &mut random, false),
+                payload: Payload::new(&encode(method, values)),
+                connections: 1,
+                streams: 1,
+                ending: Ending::Holds,
+                delay: 2 * HEAD_START,
+                ..Self::ordinary()
+            };
+        }
+        let has_own_frames = matches!(method, Method::Grpc { .. }) && random.chance(20);
         // Most floods use the weakest caller that can make the method do any work. Anyone can open
         // a stream.
         let (reader, writer) = (Caller::User("reader"), Caller::User("writer"));
         let caller = match random.below(10) {
             0..2 => random.pick(&[Caller::Anonymous, Caller::Forger, Caller::Guesser]),
+            // The node reads frames before it knows the caller.
+            2..6 if has_own_frames => Caller::Guesser,
             2..4 => random.pick(&[reader, writer]),
             4..7 if method.is_client_streaming() => Caller::Anonymous,
             _ if method.mentions(&["read", ".range", "watch", "http get"]) => reader,
@@ -109,15 +135,17 @@ impl Flood {
                 break (values, messages);
             }
         };
-        let transport = Transport::draw(method, &mut values, &mut random);
+        let transport = Transport::draw(method, &mut values, &mut random, has_own_frames);
         // Many handshakes leave little time for the method.
-        let choices = if random.chance(15) { [300, 300, 300, 2_000] } else { [1, 4, 8, 32] };
+        let is_crowd = random.chance(if has_own_frames { 70 } else { 15 });
+        let choices = if is_crowd { [300, 300, 300, 2_000] } else { [1, 4, 8, 32] };
         let connections = random.pick(&choices);
         let streams =
             random.pick(&[1, 16, 100, 100, 200, 200, 1_000]).min(STREAMS_MAX / connections);
         let burst = random.pick(&[1, 16, 500, 500, 500, 5_000, 5_000, 50_000]);
         let (streams, burst) = match &transport {
             Transport::Http2(head) => (streams, if head.is_streaming { burst } else { 1 }),
+            Transport::Frames(..) => (random.pick(&[1, streams]), 1),
             _ => (1, burst),
         };
         let timeout = Duration::from_millis(random.pick(&[5, 100, 500]));
@@ -135,7 +163,8 @@ impl Flood {
             _ => Reading::Freezes,
         };
         let nodes = random.pick(&[&(0..1), &(0..1), &(1..2), &(0..3)]).clone();
-        let (name, payload) = (method.to_string(), Payload::new(&messages));
+        let name = format!("{}{method}", if values.is_damaged { "damaged " } else { "" });
+        let payload = Payload::new(&messages);
         Self {
             name,
             caller,
@@ -147,6 +176,7 @@ impl Flood {
             burst,
             reading,
             ending,
+            delay: if is_crowd { HEAD_START } else { Duration::ZERO },
         }
     }
 
@@ -174,6 +204,7 @@ impl Flood {
             burst: 1,
             reading: Reading::Fast,
             ending: Ending::Repeats,
+            delay: Duration::ZERO,
         }
     }
 }
@@ -194,11 +225,17 @@ fn encode(method: &Method, values: &mut Values) -> Vec<Vec<u8>> {
 const GRPC: &str = "application/grpc";
 
 impl Transport {
-    fn draw(called: &Method, values: &mut Values, random: &mut Random) -> Self {
+    fn draw(
+        called: &Method,
+        values: &mut Values,
+        random: &mut Random,
+        has_own_frames: bool,
+    ) -> Self {
         let ((method, target), content_type) = match called {
             Method::Frame { is_json, .. } => return Self::WebSocket { is_json: *is_json },
             Method::Ping => return Self::WebSocket { is_json: false },
             Method::Grpc { path, .. } => (("POST", path.clone()), GRPC),
+            Method::DeleteAll => (("POST", "/etcdserverpb.KV/DeleteRange".to_owned()), GRPC),
             Method::Gateway { path, .. } => (("POST", path.clone()), "application/json"),
             Method::Http { route } => (routes::line(route, values), "application/octet-stream"),
         };
@@ -207,7 +244,9 @@ impl Transport {
         let is_streaming = called.is_client_streaming();
         let stays_open = is_streaming && content_type == GRPC && values.random("open").chance(60);
         let head = Head { method, target, content_type, is_streaming, stays_open, padding_bytes };
-        if content_type == GRPC || random.chance(50) {
+        if has_own_frames {
+            Self::Frames(head, Framing::draw(random))
+        } else if content_type == GRPC || random.chance(50) {
             Self::Http2(head)
         } else {
             Self::Http1(head)
@@ -238,6 +277,10 @@ impl fmt::Display for Flood {
             Ending::Disconnects(_) => "disconnected",
         };
         let size = size(self.payload.mean_bytes());
-        write!(f, "{caller} {name} {connections}x{streams}x{burst}x{size}{reading} {ending}")
+        write!(f, "{caller} {name} {connections}x{streams}x{burst}x{size}{reading} {ending}")?;
+        if let Transport::Frames(_, framing) = &self.transport {
+            write!(f, " [{framing}]")?;
+        }
+        Ok(())
     }
 }

@@ -224,11 +224,26 @@ impl<'de> VariantAccess<'de> for Field<'_> {
 /// Encodes a frame as a client's WebSocket message (RFC 6455 §5.2). Its mask is zero, so that the
 /// bytes can be changed and sent again as they are.
 pub(super) fn message(frame: &Frame, is_json: bool) -> Vec<u8> {
+    fragments(&encode(frame, is_json), is_json, usize::MAX)
+}
+
+/// The payload of such a message.
+pub(super) fn encode(frame: &Frame, is_json: bool) -> Vec<u8> {
     if is_json {
-        masked(0x81, &serde_json::to_vec(frame).expect("every frame has a JSON form"))
+        serde_json::to_vec(frame).expect("every frame has a JSON form")
     } else {
-        masked(0x82, &frame.encode())
+        frame.encode()
     }
+}
+
+/// Encodes a message in fragments of at most `bytes_max`.
+pub(super) fn fragments(mut payload: &[u8], is_json: bool, bytes_max: usize) -> Vec<u8> {
+    let (mut out, mut opcode) = (Vec::new(), if is_json { 1 } else { 2 });
+    while let Some(fragment) = payload.split_off(..bytes_max) {
+        out.extend(masked(std::mem::take(&mut opcode), fragment));
+    }
+    out.extend(masked(0x80 | opcode, payload));
+    out
 }
 
 /// A WebSocket ping of the largest size.

@@ -1,7 +1,7 @@
 //! Every method of every API, and how often the search tries each.
 
 use super::values::Values;
-use super::{frames, protobuf, routes};
+use super::{damage, data, frames, protobuf, routes};
 use crate::random::Random;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
@@ -9,11 +9,24 @@ use std::fmt;
 
 #[derive(Clone)]
 pub(super) enum Method {
-    Grpc { path: String, descriptor: MethodDescriptor },
-    Gateway { path: String, descriptor: MethodDescriptor },
-    Http { route: &'static str },
-    Frame { path: frames::Path, is_json: bool },
+    Grpc {
+        path: String,
+        descriptor: MethodDescriptor,
+    },
+    Gateway {
+        path: String,
+        descriptor: MethodDescriptor,
+    },
+    Http {
+        route: &'static str,
+    },
+    Frame {
+        path: frames::Path,
+        is_json: bool,
+    },
     Ping,
+    /// One delete of all the data, while the other floods are running.
+    DeleteAll,
 }
 
 pub(super) struct Methods {
@@ -27,7 +40,7 @@ impl Methods {
     /// Attacks will use only the methods whose names contain `only`.
     pub(super) fn all(only: &str) -> Result<Self, String> {
         let pool = DescriptorPool::decode(raft_etcd_api::DESCRIPTORS).expect("valid descriptors");
-        let mut all = vec![Method::Ping];
+        let mut all = vec![Method::Ping, Method::DeleteAll];
         for (path, api, name) in raft_server::testing::calls() {
             let is_it = |it: &MethodDescriptor| short_name(it) == name;
             let descriptor = pool.services().find_map(|service| service.methods().find(is_it));
@@ -71,25 +84,23 @@ impl Methods {
     }
 
     /// Returns the seeds of an attack's floods: one or two by weight, and often one of any method.
+    /// Watches are most costly when everything changes at once, so some get a delete as well.
     pub(super) fn draw_attack(&self, random: &mut Random) -> Vec<u32> {
         let weighted: Vec<_> =
             self.selected.iter().flat_map(|at| vec![*at; self.all[*at].0.weight()]).collect();
         let (skipped, count) = random.pick(&[(0, 2), (0, 3), (0, 3), (1, 1), (1, 2)]);
-        let draw = |positions: &Vec<usize>| {
-            let wanted = random.pick(positions);
-            loop {
-                let seed = random.below(100_000_000) as u32;
-                if self.position(seed) == wanted {
-                    return seed;
-                }
+        let lists = [&self.selected, &weighted, &weighted].into_iter().skip(skipped).take(count);
+        let mut wanted: Vec<_> = lists.map(|positions| random.pick(positions)).collect();
+        if wanted.iter().any(|at| self.all[*at].0.mentions(&["watch"])) && random.chance(30) {
+            wanted.extend(self.all.iter().position(|(it, _)| matches!(it, Method::DeleteAll)));
+        }
+        let find_seed = |wanted| loop {
+            let seed = random.below(100_000_000) as u32;
+            if self.position(seed) == wanted {
+                return seed;
             }
         };
-        [&self.selected, &weighted, &weighted]
-            .into_iter()
-            .skip(skipped)
-            .take(count)
-            .map(draw)
-            .collect()
+        wanted.into_iter().map(find_seed).collect()
     }
 }
 
@@ -125,18 +136,32 @@ impl Method {
     /// Encodes one message or request body. Returns `None` if there is none with these values.
     pub(super) fn encode(&self, values: &mut Values) -> Option<Vec<u8>> {
         values.begin_request();
+        let (random, is_damaged) = (&mut values.random("damage"), values.is_damaged);
         Some(match self {
             Self::Grpc { descriptor, .. } => {
-                protobuf::framed(&protobuf::message(&descriptor.input(), values).encode_to_vec())
+                let message = protobuf::message(&descriptor.input(), values).encode_to_vec();
+                if is_damaged {
+                    damage::grpc(&descriptor.input(), message, random)
+                } else {
+                    protobuf::framed(&message)
+                }
             }
             Self::Gateway { descriptor, .. } => {
-                serde_json::to_vec(&protobuf::message(&descriptor.input(), values)).ok()?
+                let message =
+                    serde_json::to_vec(&protobuf::message(&descriptor.input(), values)).ok()?;
+                if is_damaged { damage::json(message, random) } else { message }
             }
             Self::Http { route } => routes::body(route, values),
             Self::Frame { path, is_json } => {
-                frames::message(&frames::frame(path, values)?, *is_json)
+                let message = frames::encode(&frames::frame(path, values)?, *is_json);
+                let damage = if *is_json { damage::json } else { damage::bytes };
+                let message = if is_damaged { damage(message, random) } else { message };
+                let bytes_max =
+                    if random.chance(15) { random.pick(&[1, 125, 5_000]) } else { usize::MAX };
+                frames::fragments(&message, *is_json, bytes_max)
             }
             Self::Ping => frames::ping(),
+            Self::DeleteAll => protobuf::framed(&data::delete_all().encode_to_vec()),
         })
     }
 }
@@ -154,6 +179,7 @@ impl fmt::Display for Method {
             Self::Frame { path, is_json: false } => write!(f, "ws {}", path.join(".")),
             Self::Frame { path, is_json: true } => write!(f, "ws-json {}", path.join(".")),
             Self::Ping => write!(f, "ws ping"),
+            Self::DeleteAll => write!(f, "grpc delete of all data"),
         }
     }
 }

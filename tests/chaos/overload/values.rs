@@ -16,7 +16,7 @@ const ELEMENTS_MAX: usize = 6_000;
 const DEPTH_MAX: usize = 40;
 
 /// Just below the limit on a request, and beyond every API's limit.
-const LARGE_BYTES: usize = 1_400_000;
+pub(super) const LARGE_BYTES: usize = 1_400_000;
 const EXCESSIVE_BYTES: usize = 5_000_000;
 
 pub(super) struct Values {
@@ -27,6 +27,8 @@ pub(super) struct Values {
     is_mixed: bool,
     /// Whether choices are the same at every depth, so that nesting goes on to the limit.
     is_recursive: bool,
+    /// Whether messages are [damaged](super::damage).
+    pub(super) is_damaged: bool,
     requests: u64,
     keys: usize,
     /// How many lists enclose the current field.
@@ -46,6 +48,7 @@ impl Values {
             may_write,
             is_mixed: random.chance(15),
             is_recursive: random.chance(10),
+            is_damaged: random.chance(20),
             requests: 0,
             keys: 0,
             depth: 0,
@@ -128,6 +131,10 @@ impl Values {
         let mut random = self.random(name);
         match name {
             "start" | "prefix" | "from" if random.chance(75) => PREFIX.to_owned(),
+            // These bounds differ only at their end, so that comparing them takes long.
+            "end" | "range_end" if random.chance(20) => {
+                format!("{PREFIX}zz{}{SERIAL}", "z".repeat(self.filler(&mut random).len() / 3 * 3))
+            }
             "end" | "range_end" => {
                 let end = range_end(PREFIX);
                 (if random.chance(85) { &end } else { random.pick(&["", "", "\0"]) }).to_owned()
