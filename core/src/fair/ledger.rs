@@ -31,6 +31,9 @@ pub enum Purpose {
 
 const PURPOSES: usize = Purpose::Events as usize + 1;
 
+/// A message up to this size is granted without [room](Ledger::set_room).
+const SMALL_BYTES_MAX: usize = 64 << 10;
+
 /// Bytes by purpose.
 type Balance = [usize; PURPOSES];
 
@@ -49,6 +52,8 @@ pub struct Share {
 #[derive(Clone, Debug)]
 pub struct Ledger<K> {
     capacity: usize,
+    /// See [`Ledger::set_room`].
+    room: usize,
     total: Balance,
     tenants: BTreeMap<u64, Balance>,
     flows: BTreeMap<Flow, Balance>,
@@ -68,7 +73,14 @@ impl<K: Copy + Ord> Ledger<K> {
     /// Creates a budget of `capacity` bytes. One reservation may take [`share_max`] of it.
     pub fn new(capacity: usize) -> Self {
         let (tenants, flows) = (BTreeMap::new(), BTreeMap::new());
-        Self { capacity, total: Balance::default(), tenants, flows, waiting: Default::default() }
+        let (total, waiting) = Default::default();
+        Self { capacity, room: usize::MAX, total, tenants, flows, waiting }
+    }
+
+    /// Limits further reservations to `bytes` in total, because the driver has measured that no
+    /// more memory is left. [`Purpose::Control`] and the small messages of running calls go on.
+    pub fn set_room(&mut self, bytes: usize) {
+        self.room = bytes;
     }
 
     /// The reserved bytes.
@@ -76,10 +88,9 @@ impl<K: Copy + Ord> Ledger<K> {
         self.total.iter().sum()
     }
 
-    /// The flows of `tenant` that hold memory, with their bytes.
-    pub fn flows_of(&self, tenant: u64) -> impl Iterator<Item = (Flow, usize)> {
-        let [first, last] = [0, u64::MAX].map(|connection| Flow { tenant, connection });
-        self.flows.range(first..=last).map(|(flow, balance)| (*flow, balance.iter().sum()))
+    /// The flows that hold memory, with their bytes.
+    pub fn flows(&self) -> impl Iterator<Item = (Flow, usize)> {
+        self.flows.iter().map(|(flow, balance)| (*flow, balance.iter().sum()))
     }
 
     /// The flows that hold memory which they free by reading or sending.
@@ -102,6 +113,7 @@ impl<K: Copy + Ord> Ledger<K> {
     /// Reserves `share` even without room. The caller must bound such memory by other means.
     pub fn force(&mut self, Share { flow, purpose, bytes }: Share) {
         if bytes > 0 {
+            self.room = self.room.saturating_sub(bytes);
             self.total[purpose as usize] += bytes;
             self.tenants.entry(flow.tenant).or_default()[purpose as usize] += bytes;
             self.flows.entry(flow).or_default()[purpose as usize] += bytes;
@@ -110,6 +122,7 @@ impl<K: Copy + Ord> Ledger<K> {
 
     /// Returns all or part of a reservation.
     pub fn release(&mut self, share: Share) {
+        self.room = self.room.saturating_add(share.bytes);
         self.total[share.purpose as usize] -= share.bytes;
         subtract(&mut self.tenants, share.flow.tenant, share);
         subtract(&mut self.flows, share.flow, share);
@@ -162,7 +175,12 @@ impl<K: Copy + Ord> Ledger<K> {
 
     fn fits(&self, Share { purpose, bytes, .. }: Share, [total, tenant, flow]: Balances) -> bool {
         let capacity = self.capacity;
-        if bytes > capacity {
+        let needs_room = match purpose {
+            Purpose::Read | Purpose::Write | Purpose::Watch => true,
+            Purpose::Transfer | Purpose::Reply | Purpose::Events => bytes > SMALL_BYTES_MAX,
+            Purpose::Control => false,
+        };
+        if bytes > capacity || (needs_room && bytes > self.room) {
             return false;
         }
         let sum = |balance: Balance| balance.iter().sum::<usize>() + bytes;
@@ -239,6 +257,17 @@ mod tests {
         assert!(ledger.try_reserve(share(2, 1, Reply, share_max(1_600))));
         assert!(fill(&mut ledger, 2, 1, Events) > 40);
         assert!(fill(&mut ledger, 3, 1, Write) > 10);
+    }
+
+    #[test]
+    fn measured_room_bounds_new_work_and_large_messages_but_not_control() {
+        let mut ledger = Ledger::new(100 << 20);
+        ledger.set_room(10);
+        assert_eq!([Read, Write, Watch].map(|it| fill(&mut ledger, 1, 1, it)), [10, 0, 0]);
+        assert!(ledger.try_reserve(share(1, 1, Control, 1 << 20)));
+        assert!(ledger.try_reserve(share(1, 1, Events, SMALL_BYTES_MAX)));
+        ledger.wait(7, share(1, 1, Reply, SMALL_BYTES_MAX + 1), Instant(5));
+        assert_eq!((ledger.poll(Instant(4)), ledger.poll(Instant(5))), (vec![], vec![(7, None)]));
     }
 
     #[test]

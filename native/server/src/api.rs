@@ -51,6 +51,8 @@ use std::time::Duration;
 pub struct Capacity {
     /// Maximum number of client connections. The limit on open files may lower it.
     pub clients_max: usize,
+    /// The memory for the buffers of those connections, in bytes.
+    pub connection_bytes: usize,
     /// The memory for their requests, replies, watches and events, in bytes.
     pub budget_bytes: usize,
 }
@@ -58,7 +60,7 @@ pub struct Capacity {
 impl Default for Capacity {
     /// What fits a small machine.
     fn default() -> Self {
-        Self { clients_max: 1_024, budget_bytes: 64 << 20 }
+        Self { clients_max: 1_024, connection_bytes: 80 << 20, budget_bytes: 64 << 20 }
     }
 }
 
@@ -98,12 +100,13 @@ impl Api {
     pub fn new(node: Arc<LocalNode>, addresses: &[String], capacity: Capacity) -> Self {
         let hosts = AllowedHosts::new(&node.address, addresses);
         let methods = Methods::new(&node.metrics.requests);
-        let limits = Arc::new(ConnectionLimits::new(capacity.clients_max));
+        let limits =
+            Arc::new(ConnectionLimits::new(capacity.clients_max, capacity.connection_bytes));
         let memory = Arc::<Memory>::default();
         Self {
             auth: Authenticator::new(node.clone(), memory.clone()),
             methods,
-            budget: Budget::new(capacity.budget_bytes),
+            budget: Budget::new(capacity.budget_bytes, memory.clone()),
             node,
             hosts,
             memory,

@@ -13,6 +13,7 @@ pub(crate) mod turns;
 pub(crate) use account::{Account, Charge, CurrentAccount};
 pub(crate) use consumers::Tenant;
 
+use crate::memory::Memory;
 use crate::net::limits::{NO_LOGIN, Usage};
 use crate::throttle::Throttle;
 use consumers::{Consumer, Consumers};
@@ -43,7 +44,7 @@ pub(crate) const REQUEST_COPIES: usize = 3;
 pub(crate) const ELEMENT_BYTES: usize = 640;
 
 /// All callers without a log-in share this fraction of the budget, in addition to it.
-const NO_LOGIN_DIVISOR: usize = 24;
+pub(crate) const NO_LOGIN_DIVISOR: usize = 24;
 
 /// Their connections count as equally heavy unless they differ by about this many bytes.
 const WEIGHT_BYTES: usize = 64 << 10;
@@ -63,6 +64,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct Budget {
     capacity: usize,
+    memory: Arc<Memory>,
     clock: Clock,
     state: Mutex<State>,
     /// Notified when a waiter may have room.
@@ -100,7 +102,7 @@ type Transfers = HashMap<Flow, (u64, Instant)>;
 
 impl Budget {
     /// Creates a budget of `capacity` bytes. [`Budget::run`] must run for as long as it is used.
-    pub(crate) fn new(capacity: usize) -> Arc<Self> {
+    pub(crate) fn new(capacity: usize, memory: Arc<Memory>) -> Arc<Self> {
         let state = State {
             ledger: Ledger::new(capacity),
             no_login: (Ledger::new(0), 0),
@@ -112,6 +114,7 @@ impl Budget {
         };
         Arc::new(Self {
             capacity,
+            memory,
             clock: Clock::start(),
             state: Mutex::new(state),
             changed: Notify::new(),
@@ -135,6 +138,15 @@ impl Budget {
     pub(crate) fn charged(&self) -> usize {
         let state = self.state();
         state.ledger.used() + state.no_login.0.used()
+    }
+
+    /// The bytes that are charged to each connection.
+    pub(crate) fn charged_by_connection(&self) -> HashMap<u64, u64> {
+        let (state, mut sums) = (self.state(), HashMap::new());
+        for (flow, bytes) in state.ledger.flows().chain(state.no_login.0.flows()) {
+            *sums.entry(flow.connection).or_default() += bytes as u64;
+        }
+        sums
     }
 
     /// What the heaviest clients have used.
@@ -172,6 +184,7 @@ impl Budget {
 
     fn serve_waiters(&self, now: Instant) {
         let mut state = self.state();
+        state.ledger.set_room(self.memory.room());
         let decided = state.ledger.poll(now).into_iter();
         let decided: Vec<_> =
             decided.map(|(id, share)| (state.waiters.remove(&id), share)).collect();
@@ -213,6 +226,7 @@ impl Budget {
         let is_granted = if share.flow.tenant == NO_LOGIN {
             state.reserve_without_login(share, self.capacity / NO_LOGIN_DIVISOR)
         } else {
+            state.ledger.set_room(self.memory.room());
             state.ledger.try_reserve(share)
         };
         state.is_short |= !is_granted;
@@ -228,7 +242,9 @@ impl Budget {
     }
 
     fn warn_of_overload(&self) {
-        if self.shortage_throttle.allows()
+        // The backstop has its own warning.
+        if self.memory.room() > 0
+            && self.shortage_throttle.allows()
             && let Some(largest) = self.clients().into_iter().max_by_key(|it| it.memory_bytes)
         {
             warn!(
@@ -257,7 +273,7 @@ impl State {
         let (ledger, count) = &mut self.no_login;
         let wanted = ledger.used() + share.bytes;
         if wanted > bytes_max {
-            let ranked = ledger.flows_of(NO_LOGIN).filter_map(|(flow, bytes)| {
+            let ranked = ledger.flows().filter_map(|(flow, bytes)| {
                 let Owner { connection, reserved_at, .. } = self.owners.get(&flow)?;
                 let rank = (bytes / WEIGHT_BYTES, !connection.has_owner(), Reverse(*reserved_at));
                 (!connection.is_evicted()).then_some((rank, flow))
@@ -288,7 +304,8 @@ pub(crate) mod tests {
 
     /// Opens accounts on different connections, in a budget of 2,400,000 bytes.
     pub(crate) fn accounts<const N: usize>(tenant: Tenant) -> [Account; N] {
-        let (budget, limits) = (Budget::new(2_400_000), Arc::new(ConnectionLimits::new(8)));
+        let (budget, limits) =
+            (Budget::new(2_400_000, Arc::default()), Arc::new(ConnectionLimits::new(8, 0)));
         [(); N].map(|()| Account::open(&budget, connect(&limits, 1).usage(), tenant.clone()))
     }
 

@@ -1,10 +1,22 @@
 //! The memory that the process really holds, as opposed to what the [budget](crate::budget) and the
 //! quota estimate.
+//!
+//! The node's backstop takes a reading every few milliseconds, and sheds load in [`steps`] as it
+//! nears the limit. In between, [`Memory`] adds what the heap has grown by, so that a burst of
+//! requests cannot slip through. All this concerns only the node's own clients. It never changes
+//! what the node replicates or applies.
+
+pub(crate) mod steps;
 
 use raft_net::password::HASH_BYTES;
 use std::fmt::Debug;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use steps::Step;
+
+/// A password is hashed only if that leaves this fraction of the limit free. It is less than other
+/// work must leave, because an operator needs to log in during a shortage.
+const HASH_MARGIN_DIVISOR: u64 = 32;
 
 /// Tells a node how much memory its process holds. Only the program knows its allocator, so it
 /// supplies this in [`Hooks`](crate::Hooks). [`ProcessMemory`](crate::ProcessMemory) is enough for
@@ -36,10 +48,22 @@ pub struct MemoryReading {
     pub limit_bytes: u64,
 }
 
+impl MemoryReading {
+    pub(crate) fn calls_for(self, step: Step) -> bool {
+        self.held_bytes >= step.threshold(self.limit_bytes)
+    }
+}
+
 /// What the parts of a node share about its memory.
 #[derive(Debug, Default)]
 pub struct Memory {
     pub(crate) gauge: OnceLock<Arc<dyn MemoryGauge>>,
+    /// The latest reading, with a limit of 0 if there is none, and the size of the heap before it.
+    held_bytes: AtomicU64,
+    limit_bytes: AtomicU64,
+    heap_at_reading: AtomicU64,
+    /// Whether each [`Step`] is in effect, and how often it has begun.
+    steps: [(AtomicBool, AtomicU64); Step::ALL.len()],
     /// The estimate for the store and the log in bytes, or 0 while a state is being loaded.
     pub(crate) replica_bytes: AtomicU64,
     hash_bytes: AtomicU64,
@@ -52,6 +76,51 @@ pub struct Memory {
 impl Memory {
     pub(crate) fn heap_bytes(&self) -> Option<u64> {
         self.gauge.get()?.heap_bytes()
+    }
+
+    /// Takes a reading, and remembers it.
+    pub(crate) fn read(&self) -> Option<MemoryReading> {
+        let (heap_bytes, reading) = (self.heap_bytes(), self.gauge.get()?.read());
+        self.heap_at_reading.store(heap_bytes.unwrap_or(0), Relaxed);
+        self.held_bytes.store(reading.map_or(0, |it| it.held_bytes), Relaxed);
+        self.limit_bytes.store(reading.map_or(0, |it| it.limit_bytes), Relaxed);
+        reading
+    }
+
+    /// The latest reading, plus the growth of the heap since.
+    fn projected(&self) -> Option<MemoryReading> {
+        let limit_bytes = Some(self.limit_bytes.load(Relaxed)).filter(|bytes| *bytes > 0)?;
+        let growth =
+            self.heap_bytes().unwrap_or(0).saturating_sub(self.heap_at_reading.load(Relaxed));
+        Some(MemoryReading { held_bytes: self.held_bytes.load(Relaxed) + growth, limit_bytes })
+    }
+
+    /// How many more bytes the clients can really be given. It is 0 while new work is refused.
+    pub(crate) fn room(&self) -> usize {
+        if self.is_active(Step::RefuseWork) {
+            return 0;
+        }
+        let room = |it: MemoryReading| {
+            Step::CloseLargest.threshold(it.limit_bytes).saturating_sub(it.held_bytes)
+        };
+        self.projected().and_then(|it| room(it).try_into().ok()).unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn is_active(&self, step: Step) -> bool {
+        self.steps[step as usize].0.load(Relaxed)
+    }
+
+    /// How often `step` has begun.
+    pub(crate) fn count(&self, step: Step) -> u64 {
+        self.steps[step as usize].1.load(Relaxed)
+    }
+
+    /// Returns whether `step` begins with this call.
+    pub(crate) fn set_active(&self, step: Step, is_active: bool) -> bool {
+        let (flag, count) = &self.steps[step as usize];
+        let begins = !flag.swap(is_active, Relaxed) && is_active;
+        count.fetch_add(begins.into(), Relaxed);
+        begins
     }
 
     /// Compares the heap with the estimates. `client_bytes` returns those for all clients.
@@ -69,11 +138,48 @@ impl Memory {
         }
     }
 
-    /// Runs `hash`, which hashes a password.
-    pub(crate) fn hashing<T>(&self, hash: impl FnOnce() -> T) -> T {
+    /// Runs `hash`, which hashes a password, unless there is no memory for that.
+    pub(crate) fn hashing<T>(&self, hash: impl FnOnce() -> T) -> Option<T> {
+        if let Some(MemoryReading { held_bytes, limit_bytes }) = self.projected()
+            && held_bytes + HASH_BYTES > limit_bytes - limit_bytes / HASH_MARGIN_DIVISOR
+        {
+            return None;
+        }
         self.hash_bytes.fetch_add(HASH_BYTES, Relaxed);
         let result = hash();
         self.hash_bytes.fetch_sub(HASH_BYTES, Relaxed);
-        result
+        Some(result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A process that holds its heap and 100 MB more, of 1,000 MB.
+    #[derive(Debug)]
+    struct Heap(AtomicU64);
+
+    impl MemoryGauge for Heap {
+        fn read(&self) -> Option<MemoryReading> {
+            let held_bytes = self.heap_bytes()? + 100_000_000;
+            Some(MemoryReading { held_bytes, limit_bytes: 1_000_000_000 })
+        }
+
+        fn heap_bytes(&self) -> Option<u64> {
+            Some(self.0.load(Relaxed))
+        }
+    }
+
+    #[test]
+    fn growth_of_the_heap_takes_the_room_before_the_next_reading() {
+        let (memory, heap) = (Memory::default(), Arc::new(Heap(20_000_000.into())));
+        memory.gauge.set(heap.clone()).unwrap();
+        memory.read();
+        assert_eq!(memory.room(), 800_000_000);
+        heap.0.store(830_000_000, Relaxed);
+        assert_eq!((memory.room(), memory.hashing(|| ())), (0, Some(())));
+        heap.0.store(860_000_000, Relaxed);
+        assert_eq!(memory.hashing(|| ()), None);
     }
 }

@@ -5,6 +5,7 @@
 //! that talks to the driver through the [inbox](crate::inbox). Peer and WebSocket connections
 //! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
 
+mod backstop;
 pub(crate) mod bootstrap;
 mod by_address;
 mod certificates;
@@ -12,7 +13,6 @@ pub(crate) mod control;
 pub(crate) mod driver;
 mod init;
 pub(crate) mod loader;
-mod memory;
 mod monitor;
 mod quota;
 pub(crate) mod resources;
@@ -36,12 +36,12 @@ use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::storage::{diverged, etcd_directory, superseded};
 use crate::transport::dial::REDIAL_DELAY_MAX;
 use crate::transport::{LocalNode, Tls};
+use backstop::Sampler;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap, random};
 use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use driver::Driver;
 use futures_util::future::OptionFuture;
-use memory::Sampler;
 use raft_core::config::{Config, Extensions, Limits};
 use raft_core::id::Incarnation;
 use raft_core::raft::membership::{Configuration, Member};

@@ -61,6 +61,16 @@ impl Stream {
         matches!(self.0, Inner::Tls(..))
     }
 
+    /// Limits the encrypted output that may wait for the socket, if this side has accepted the
+    /// connection. The default is 64 KiB.
+    pub fn limit_output(&mut self, bytes_max: usize) {
+        if let Inner::Tls(tls, _) = &mut self.0
+            && let TlsStream::Server(tls) = &mut **tls
+        {
+            tls.get_mut().1.set_buffer_limit(Some(bytes_max));
+        }
+    }
+
     /// Whether the TLS handshake selected HTTP/2.
     pub fn negotiated_http2(&self) -> bool {
         matches!(&self.0, Inner::Tls(tls, _) if tls.get_ref().1.alpn_protocol() == Some(ALPN_HTTP2))

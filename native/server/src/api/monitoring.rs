@@ -9,6 +9,7 @@ use crate::api::Api;
 use crate::budget::{Account, Charge};
 use crate::inbox::CallContext;
 use crate::memory::Memory;
+use crate::memory::steps::Step;
 use crate::metrics::Metrics;
 use crate::metrics::histogram::Histogram;
 use crate::metrics::requests::Outcome;
@@ -344,7 +345,11 @@ fn memory(out: &mut Output<'_>, memory: &Memory) -> fmt::Result {
     ] {
         out.gauges(name, help, value.map(|value| (Vec::new(), value)))?;
     }
-    Ok(())
+    let label = |step: Step| vec![("step", step.label().to_owned())];
+    let active = Step::ALL.map(|step| (label(step), u64::from(memory.is_active(step))));
+    out.gauges("raft_kv_memory_backstop_active", "Whether a step is in effect.", active)?;
+    let counts = Step::ALL.map(|step| (label(step), memory.count(step)));
+    out.counters("raft_kv_memory_backstop_steps_total", "How often a step has begun.", counts)
 }
 
 type Labels = Vec<(&'static str, String)>;

@@ -24,10 +24,10 @@ use crate::api::methods::Timer;
 use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
 use crate::api::{Api, http};
 use crate::budget::meter::{self, Meter};
-use crate::budget::{Account, Budget, CurrentAccount, REQUEST_BYTES, Tenant, turns};
+use crate::budget::{Account, CurrentAccount, REQUEST_BYTES, Tenant, turns};
 use crate::error::StartupError;
 use crate::inbox::{CallContext, Format};
-use crate::net::limits::ConnectionPermit;
+use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit};
 use crate::net::listener::Listener;
 use crate::transport::{PEER_PATH, accept};
 use axum::Router;
@@ -189,11 +189,6 @@ fn new_runtime() -> io::Result<Runtime> {
     builder.worker_threads(threads).thread_name(THREAD_NAME).enable_all().build()
 }
 
-/// The HTTP/2 flow-control window of a stream, in bytes.
-fn stream_window(budget: &Budget) -> usize {
-    (budget.capacity() / 512).min(STREAM_WINDOW_BYTES_MAX)
-}
-
 fn http1_builder() -> conn::http1::Builder {
     let mut builder = conn::http1::Builder::new();
     builder
@@ -209,7 +204,7 @@ fn http1_builder() -> conn::http1::Builder {
 fn http2_builder(Api { budget, node, .. }: &Api) -> conn::http2::Builder<TokioExecutor> {
     // A client would wait forever for a stream beyond this limit, so the budget refuses it sooner.
     let streams_max = budget.capacity() / REQUEST_BYTES;
-    let window = stream_window(budget) as u32;
+    let window = (budget.capacity() / 512).min(STREAM_WINDOW_BYTES_MAX) as u32;
     let mut builder = conn::http2::Builder::new(TokioExecutor::new());
     builder
         .auto_date_header(false)
@@ -342,6 +337,10 @@ async fn serve_connection(
         sleep(HANDSHAKE_TIMEOUT.saturating_sub(permit.age())).await;
         pending_unless(!(permit.is_client() || is_grpc_client && permit.admit_as_client())).await;
     };
+    let never_logged_in = async {
+        sleep(ANONYMOUS_AGE_MAX).await;
+        pending_unless(!permit.usage().has_owner()).await;
+    };
     let too_old = async {
         sleep(CONNECTION_AGE_MAX + IDLE_TIMEOUT).await;
         pending_unless(!has_streams.initialized()).await;
@@ -356,6 +355,7 @@ async fn serve_connection(
         result = turns.run(serving.as_mut()) => return connection.log.closed(result),
         () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
+        () = never_logged_in => {}
         () = too_old => {}
         () = shared.api.node.becomes(Availability::Unavailable), if is_http2 => {}
         () = async { limits.shutting_down().await; sleep(SHUTDOWN_GRACE).await } => {}

@@ -18,7 +18,7 @@ use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
 use crate::inbox::{Format, Inbound, Ready, Responder, WatchStream, Watched};
 use crate::metrics::requests::{Outcome, Series};
-use crate::net::limits::{ConnectionPermit, InUse};
+use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit, InUse};
 use crate::options::Traffic;
 use crate::transport::PEER_PATH;
 use futures_util::future::BoxFuture;
@@ -239,6 +239,9 @@ impl<'a> Connection<'a> {
                 self.send_ready(socket, None, None).await?;
                 return Err(ConnectionError::Protocol(error));
             }
+            if !self.permit.usage().has_owner() && self.permit.age() >= ANONYMOUS_AGE_MAX {
+                return Err(ConnectionError::Closed("nobody has logged in".to_owned()));
+            }
             // A connection that is not admitted holds a slot that others need.
             let time_left = (!self.permit.is_client())
                 .then(|| HANDSHAKE_TIMEOUT.saturating_sub(self.permit.age()));
@@ -342,6 +345,7 @@ impl<'a> Connection<'a> {
     ) -> Result<(), ConnectionError> {
         self.in_use.get_or_insert_with(|| self.permit.usage().start());
         self.account.consumer().count_received(1, bytes);
+        self.permit.usage().record_traffic(bytes);
         if !matches!(frame, Frame::Request { .. }) {
             self.submit(requests);
         }
@@ -376,6 +380,8 @@ impl<'a> Connection<'a> {
         if !matches!(self.login, Login::Valid(_))
             && let Err(error) = Box::pin(self.check_login()).await
         {
+            // A frame can take a hundred times its encoded size, and the client may not be reading.
+            drop(frame);
             let refusal = asked.refusal(error.clone())?;
             self.pings.count().map_err(|_| ConnectionError::Protocol(error))?;
             return self.feed(socket, &refusal).await;

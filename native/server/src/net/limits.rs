@@ -8,6 +8,10 @@
 //!
 //! The node never stops accepting. Some slots are reserved for pending connections, and once those
 //! are taken too, a new connection replaces a pending one.
+//!
+//! The libraries' buffers of a connection can grow far beyond their usual size, and many never
+//! shrink. Each connection reports that growth. Once all together exceed their part of the memory,
+//! the largest ones are closed.
 
 use crate::descriptors;
 use crate::throttle::Throttle;
@@ -25,8 +29,14 @@ use tracing::warn;
 /// The most slots reserved for pending connections. They can also use the free client slots.
 const PENDING_MAX: usize = 256;
 
-/// The approximate memory of a connection apart from its calls, in bytes.
-pub(crate) const CONNECTION_BYTES: usize = 48 << 10;
+/// The usual memory of a connection apart from its calls, in bytes.
+const CONNECTION_BYTES: usize = 64 << 10;
+
+/// The memory that is set aside for each client slot, in bytes. It leaves room for some to grow.
+pub(crate) const SLOT_BYTES: usize = 80 << 10;
+
+/// A connection on which nobody has logged in is closed at this age.
+pub(crate) const ANONYMOUS_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// A client counts as idle after this long without a request in flight.
 const IDLE_MIN: Duration = Duration::from_secs(1);
@@ -38,13 +48,15 @@ pub(crate) const NO_LOGIN: u64 = 1;
 #[derive(Debug)]
 pub struct ConnectionLimits {
     clients_max: usize,
+    /// The limit on [`ConnectionLimits::memory_bytes`].
+    bytes_max: usize,
     /// One permit for each open socket that is not a peer's.
     sockets: Arc<Semaphore>,
     table: Mutex<Table>,
     /// Each connection that has sent a request as a client holds a receiver.
     served: watch::Sender<()>,
     shutdown: SetOnce<()>,
-    throttles: [Throttle; 2],
+    throttles: [Throttle; 3],
 }
 
 #[derive(Debug, Default)]
@@ -60,11 +72,13 @@ struct Table {
 struct Pool<G> {
     by_id: HashMap<u64, (G, Arc<Activity>)>,
     count_by_group: HashMap<G, usize>,
+    /// The memory of these connections.
+    bytes: usize,
 }
 
 impl<G> Default for Pool<G> {
     fn default() -> Self {
-        Self { by_id: HashMap::new(), count_by_group: HashMap::new() }
+        Self { by_id: HashMap::new(), count_by_group: HashMap::new(), bytes: 0 }
     }
 }
 
@@ -79,8 +93,13 @@ struct Activity {
     owner: OnceLock<(u64, String)>,
     /// Changes whenever the client takes or delivers data.
     progress: AtomicU64,
-    /// The number of [`InUse`] guards.
+    /// The bytes that the client has sent or asked for.
+    traffic_bytes: AtomicU64,
+    /// Its memory beyond [`CONNECTION_BYTES`]. It changes only while the table is locked.
+    grown_bytes: AtomicUsize,
+    /// The number of [`InUse`] guards, and its highest value.
     uses: AtomicUsize,
+    uses_peak: AtomicUsize,
     /// The connection's age in milliseconds when it was last used.
     used_at_ms: AtomicU64,
     evicted: SetOnce<()>,
@@ -91,6 +110,19 @@ impl Activity {
     fn idle_time(&self, now: Instant) -> Duration {
         let used_at = self.accepted_at + Duration::from_millis(self.used_at_ms.load(Relaxed));
         if self.uses.load(Relaxed) > 0 { Duration::ZERO } else { now.duration_since(used_at) }
+    }
+
+    fn tenant(&self) -> u64 {
+        self.owner.get().map_or(NO_LOGIN, |(tenant, _)| *tenant)
+    }
+
+    fn name(&self) -> String {
+        self.owner.get().map_or(self.source.to_string(), |(_, name)| name.clone())
+    }
+
+    /// Whether the connection has had time to log in, and has not.
+    fn is_late(&self, now: Instant) -> bool {
+        self.owner.get().is_none() && now - self.accepted_at >= IDLE_MIN
     }
 
     fn evict(&self) {
@@ -105,11 +137,13 @@ impl<G: Copy + Eq + Hash> Pool<G> {
 
     fn insert(&mut self, group: G, connection: Arc<Activity>) {
         *self.count_by_group.entry(group).or_default() += 1;
+        self.bytes += CONNECTION_BYTES + connection.grown_bytes.load(Relaxed);
         self.by_id.insert(connection.id, (group, connection));
     }
 
     fn remove(&mut self, id: u64) -> Option<Arc<Activity>> {
         let (group, connection) = self.by_id.remove(&id)?;
+        self.bytes -= CONNECTION_BYTES + connection.grown_bytes.load(Relaxed);
         match self.count(group) {
             1 => self.count_by_group.remove(&group),
             count => self.count_by_group.insert(group, count - 1),
@@ -117,11 +151,16 @@ impl<G: Copy + Eq + Hash> Pool<G> {
         Some(connection)
     }
 
+    fn set_grown_bytes(&mut self, id: u64, bytes: usize) {
+        if let Some((_, connection)) = self.by_id.get(&id) {
+            self.bytes = self.bytes + bytes - connection.grown_bytes.swap(bytes, Relaxed);
+        }
+    }
+
     /// Names the group with the most connections.
     fn largest(&self) -> String {
         let largest = self.by_id.values().max_by_key(|(group, _)| self.count(*group));
-        let name = |it: &Activity| it.owner.get().map_or(it.source.to_string(), |it| it.1.clone());
-        largest.map(|(_, connection)| name(connection)).unwrap_or_default()
+        largest.map(|(_, connection)| connection.name()).unwrap_or_default()
     }
 
     /// Evicts the connection with the highest rank, which may depend on the size of its group.
@@ -146,19 +185,60 @@ impl Pool<u64> {
     /// of the tenant that has the most, if that leaves it with no fewer.
     fn make_room_for(&mut self, tenant: u64) -> bool {
         let (now, own) = (Instant::now(), self.count(tenant));
-        let is_late = |it: &Activity| it.owner.get().is_none() && now - it.accepted_at >= IDLE_MIN;
         let idle = |count, it: &Activity| {
             Some((count, it.idle_time(now))).filter(|(_, idle)| count >= own && *idle >= IDLE_MIN)
         };
         let is_outnumbered = self.count_by_group.values().any(|count| *count > own + 1);
-        self.evict(|_, it| is_late(it).then_some(()))
+        self.evict(|_, it| it.is_late(now).then_some(()))
             || (tenant != NO_LOGIN && (self.evict(idle) || (is_outnumbered && self.evict_any())))
     }
 }
 
+impl Table {
+    fn bytes(&self) -> usize {
+        self.pending.bytes + self.clients.bytes
+    }
+
+    /// All connections, except those of peers.
+    fn connections(&self) -> impl Iterator<Item = &Activity> {
+        let pending = self.pending.by_id.values().map(|(_, it)| &**it);
+        pending.chain(self.clients.by_id.values().map(|(_, it)| &**it))
+    }
+
+    fn evict(&mut self, id: u64) -> Option<Arc<Activity>> {
+        self.pending.remove(id).or_else(|| self.clients.remove(id)).inspect(|it| it.evict())
+    }
+
+    /// Finds the tenant with the highest sum of weights. If that exceeds `weight_min`, evicts its
+    /// heaviest connections until a quarter of the sum is gone, and returns one of them.
+    fn evict_heaviest(
+        &mut self,
+        weight_min: u64,
+        weight: impl Fn(&Activity) -> u64,
+    ) -> Option<Arc<Activity>> {
+        let mut tenants = HashMap::<u64, (u64, Vec<_>)>::new();
+        for connection in self.connections() {
+            let ((sum, ranked), weight) =
+                (tenants.entry(connection.tenant()).or_default(), weight(connection));
+            *sum += weight;
+            ranked.push((weight, Reverse(connection.id)));
+        }
+        let (sum, mut ranked) = tenants.into_values().max().filter(|(sum, _)| *sum > weight_min)?;
+        ranked.sort_unstable();
+        let (mut gone, mut victim) = (0, None);
+        while gone < sum.div_ceil(4)
+            && let Some((weight, Reverse(id))) = ranked.pop()
+        {
+            (gone, victim) = (gone + weight, self.evict(id));
+        }
+        victim
+    }
+}
+
 impl ConnectionLimits {
-    /// Raises the limit on open files, and fits `clients_max` into it.
-    pub fn new(clients_max: usize) -> Self {
+    /// Raises the limit on open files, and fits `clients_max` into it. Their buffers get `bytes`,
+    /// or what that many clients need.
+    pub fn new(clients_max: usize, bytes: usize) -> Self {
         let files = descriptors::raise_limit();
         // Storage keeps every segment open, and each peer takes four connections.
         let sockets_max = files - (128 + files / 16).min(files / 2);
@@ -166,6 +246,7 @@ impl ConnectionLimits {
         let clients_max = clients_max.min(sockets_max.saturating_sub(pending_max));
         Self {
             clients_max,
+            bytes_max: bytes.max(clients_max * SLOT_BYTES) + pending_max * CONNECTION_BYTES,
             sockets: Arc::new(Semaphore::new(clients_max + pending_max)),
             table: Mutex::default(),
             served: watch::Sender::default(),
@@ -181,8 +262,7 @@ impl ConnectionLimits {
 
     /// The approximate memory of all connections apart from their calls, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        let table = self.table();
-        (table.clients.by_id.len() + table.pending.by_id.len()) * CONNECTION_BYTES
+        self.table().bytes()
     }
 
     /// The current use of connections. The other fields are left empty.
@@ -219,7 +299,10 @@ impl ConnectionLimits {
             is_client: AtomicBool::new(false),
             owner: OnceLock::new(),
             progress: AtomicU64::new(0),
+            traffic_bytes: AtomicU64::new(0),
+            grown_bytes: AtomicUsize::new(0),
             uses: AtomicUsize::new(0),
+            uses_peak: AtomicUsize::new(0),
             used_at_ms: AtomicU64::new(0),
             evicted: SetOnce::new(),
         });
@@ -237,6 +320,33 @@ impl ConnectionLimits {
                 || table.clients.evict(idle)
                 || table.clients.evict_any()
                 || table.pending.evict_any();
+        }
+    }
+
+    /// Closes the connections that have had a second to log in, and have not. The younger ones
+    /// may be peers, probes or an operator.
+    pub fn close_anonymous(&self) {
+        let (mut table, now) = (self.table(), Instant::now());
+        let late: Vec<_> =
+            table.connections().filter(|it| it.is_late(now)).map(|it| it.id).collect();
+        late.into_iter().for_each(|id| drop(table.evict(id)));
+    }
+
+    /// Closes some connections of the largest tenant, if it may hold more than `bytes_min`.
+    /// `estimate` gives the memory of a connection's calls, from its ID and its traffic in bytes.
+    pub fn close_largest(&self, bytes_min: u64, estimate: impl Fn(u64, u64) -> u64) {
+        let victim = self.table().evict_heaviest(bytes_min, |it| {
+            it.grown_bytes.load(Relaxed) as u64 + estimate(it.id, it.traffic_bytes.load(Relaxed))
+        });
+        self.warn_of_closing(victim);
+    }
+
+    fn warn_of_closing(&self, victim: Option<Arc<Activity>>) {
+        if let Some(victim) = victim.filter(|_| self.throttles[2].allows()) {
+            warn!(
+                "closing connections of {} to free their memory; check that client",
+                victim.name()
+            );
         }
     }
 
@@ -314,7 +424,7 @@ impl ConnectionPermit {
                 clients.largest()
             );
         }
-        let tenant = activity.owner.get().map_or(NO_LOGIN, |(tenant, _)| *tenant);
+        let tenant = activity.tenant();
         if pending.by_id.contains_key(&activity.id)
             && (!is_full || clients.make_room_for(tenant))
             && let Some(activity) = pending.remove(activity.id)
@@ -366,8 +476,41 @@ pub struct Usage {
 impl Usage {
     /// Keeps the connection from counting as idle until the guard is dropped.
     pub fn start(&self) -> InUse {
-        self.activity.uses.fetch_add(1, Relaxed);
+        let uses = self.activity.uses.fetch_add(1, Relaxed) + 1;
+        self.activity.uses_peak.fetch_max(uses, Relaxed);
         InUse(self.activity.clone())
+    }
+
+    /// The most calls that the connection has had at once.
+    pub fn calls_peak(&self) -> usize {
+        self.activity.uses_peak.load(Relaxed)
+    }
+
+    /// Records that the client has sent or asked for `bytes`.
+    pub fn record_traffic(&self, bytes: usize) {
+        self.activity.traffic_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    /// Records by how many bytes the connection's buffers exceed their usual size. If there is no
+    /// room for that, closes the connections that have grown most, first those without a log-in.
+    pub fn set_grown_bytes(&self, bytes: usize) {
+        if self.activity.grown_bytes.load(Relaxed) == bytes {
+            return;
+        }
+        let mut table = self.limits.table();
+        table.pending.set_grown_bytes(self.id(), bytes);
+        table.clients.set_grown_bytes(self.id(), bytes);
+        let grown = |it: &Activity| it.grown_bytes.load(Relaxed) as u64;
+        let anonymous = |it: &Activity| if it.tenant() == NO_LOGIN { grown(it) } else { 0 };
+        // A few clients that are logging in are not the cause.
+        let anonymous_min = self.limits.bytes_max as u64 / 32;
+        while table.bytes() > self.limits.bytes_max
+            && let victim @ Some(_) = table
+                .evict_heaviest(anonymous_min, anonymous)
+                .or_else(|| table.evict_heaviest(0, grown))
+        {
+            self.limits.warn_of_closing(victim);
+        }
     }
 
     /// The connection's number on this node.
@@ -428,8 +571,29 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn growth_closes_connections_without_a_login_and_then_those_of_the_largest_tenant() {
+        let limits = Arc::new(ConnectionLimits::new(8, 100 << 20));
+        let all = [0, 1, 2, 2, 2].map(|tenant| {
+            let permit = connect(&limits, 1);
+            permit.set_owner(NO_LOGIN + tenant, String::new());
+            permit
+        });
+        let grow = |percents: [usize; 5]| {
+            for (permit, percent) in all.iter().zip(percents) {
+                permit.usage().set_grown_bytes(limits.bytes_max / 100 * percent);
+            }
+            all.each_ref().map(|permit| u8::from(permit.usage().is_evicted()))
+        };
+        assert_eq!(grow([10, 40, 10, 30, 5]), [0; 5]);
+        assert_eq!(grow([10, 40, 10, 30, 15]), [1, 0, 0, 0, 0]);
+        assert_eq!(grow([10, 50, 10, 30, 15]), [1, 0, 0, 1, 0]);
+        drop(all);
+        assert_eq!(limits.memory_bytes(), 0);
+    }
+
+    #[test]
     fn busy_clients_make_way_only_for_a_tenant_with_fewer_connections() {
-        let limits = Arc::new(ConnectionLimits::new(4));
+        let limits = Arc::new(ConnectionLimits::new(4, 0));
         let admit = |tenant| {
             let permit = connect(&limits, 1);
             permit.set_owner(NO_LOGIN + tenant, String::new());

@@ -1,25 +1,29 @@
 //! Divides the node's memory between its consumers.
 
 use crate::api::Capacity;
-use crate::budget::{ELEMENT_BYTES, REQUEST_BYTES, REQUEST_COPIES};
+use crate::budget::{ELEMENT_BYTES, NO_LOGIN_DIVISOR, REQUEST_BYTES, REQUEST_COPIES};
 use crate::error::StartupError;
-use crate::net::limits::CONNECTION_BYTES;
+use crate::net::limits::SLOT_BYTES;
 use raft_core::config::{Limits, REQUEST_BYTES_DEFAULT};
 use raft_core::fair::share_max;
 
+/// This fraction of the memory is given to nobody. It absorbs wrong estimates, and leaves the
+/// [backstop](super::backstop) time to act.
+const MARGIN_DIVISOR: u64 = 8;
+
 /// The memory of an empty node in bytes: threads, the allocator's caches, buffers for peers and the
-/// disk, a password hash, and sessions.
-const BASE_BYTES: u64 = 96 << 20;
+/// disk, a password hash, and the connections that have no slot yet.
+const BASE_BYTES: u64 = 80 << 20;
 
 /// How many copies of the largest request the buffers for peers and the disk may take. Each window
 /// and each queue admits one entry beyond its limit, and the allocator reuses large blocks poorly.
 /// [`BASE_BYTES`] covers that for the default limit.
 const REPLICATION_COPIES: u64 = 32;
 
-/// The least memory that is divided, in bytes. With less, a request of 1.5 MiB would not fit.
-const DIVIDED_BYTES_MIN: u64 = 128 << 20;
+/// The least memory that is planned with, in bytes. With less, a request of 1.5 MiB would not fit.
+const MEMORY_BYTES_MIN: u64 = 256 << 20;
 
-/// The clients of a small node get this many bytes, but at most half of what is divided.
+/// The clients of a small node get this many bytes, but at most 5/16 of the memory.
 const CLIENT_BYTES_MIN: u64 = 128 << 20;
 
 /// The least memory for the log, in bytes. It must hold several windows of writes.
@@ -35,8 +39,9 @@ pub(crate) fn replication_bytes(bytes_max: usize) -> u64 {
 
 /// The memory that a node divides between the store, the log and its connections.
 ///
-/// From 1 GiB on, the quota is half of it and the clients get a fifth. Another fifth is for the
-/// log, the history beyond the quota, and the versions that only a snapshot or a backup still has.
+/// The clients get a quarter. Of what the margin and the base leave, 5/7 are the quota. The rest is
+/// for the log, the history beyond the quota, and the versions that only a snapshot or a backup
+/// still has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryPlan {
     quota_bytes: usize,
@@ -46,9 +51,9 @@ pub(crate) struct MemoryPlan {
 impl MemoryPlan {
     /// Plans for a process that may use `memory_bytes`.
     pub(crate) fn new(memory_bytes: u64) -> Self {
-        let bytes = memory_bytes.saturating_sub(BASE_BYTES).max(DIVIDED_BYTES_MIN);
-        let clients = (memory_bytes / 5).max(CLIENT_BYTES_MIN.min(bytes / 2));
-        let quota = ((bytes - clients) / 7 * 5).min((bytes + BASE_BYTES) / 2) >> 20 << 20;
+        let memory = memory_bytes.max(MEMORY_BYTES_MIN);
+        let clients = (memory / 4).max(CLIENT_BYTES_MIN.min(memory / 16 * 5));
+        let quota = ((memory - memory / MARGIN_DIVISOR - BASE_BYTES - clients) / 7 * 5) >> 20 << 20;
         let [quota_bytes, client_bytes] =
             [quota, clients].map(|it| it.try_into().unwrap_or(usize::MAX));
         Self { quota_bytes, client_bytes }
@@ -69,7 +74,7 @@ impl MemoryPlan {
         let reserved = replication_bytes(bytes_max);
         let plan = |memory: u64| Self::new(memory.saturating_sub(reserved));
         let suffices = |memory| {
-            (reserved == 0 || memory >= reserved + BASE_BYTES + DIVIDED_BYTES_MIN)
+            (reserved == 0 || memory >= reserved + MEMORY_BYTES_MIN)
                 && needed <= share_max(plan(memory).capacity(None).budget_bytes)
         };
         if suffices(memory_bytes) {
@@ -112,21 +117,36 @@ impl MemoryPlan {
 
     /// What the connections may use. `clients_max` overrides the default number of clients.
     pub(crate) fn capacity(self, clients_max: Option<usize>) -> Capacity {
-        Capacity {
-            clients_max: clients_max.unwrap_or(self.client_bytes / 4 / CONNECTION_BYTES),
-            budget_bytes: BUDGET_BYTES_MAX.min(self.client_bytes / 4 * 3),
-        }
+        let budget_bytes = BUDGET_BYTES_MAX.min(self.client_bytes / 5 * 3);
+        // Callers without a log-in can briefly hold twice their share.
+        let connection_bytes = self.client_bytes / 5 * 2 - 2 * budget_bytes / NO_LOGIN_DIVISOR;
+        let clients_max = clients_max.unwrap_or(connection_bytes / SLOT_BYTES);
+        Capacity { clients_max, connection_bytes, budget_bytes }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::memory::steps::Step;
 
     #[test]
-    fn quota_is_half_of_the_memory_unless_that_is_small() {
+    fn quota_is_about_two_fifths_of_the_memory_unless_that_is_small() {
         let quota = |mib: u64| MemoryPlan::new(mib << 20).quota_bytes() >> 20;
-        assert_eq!([256, 512, 1_024, 16_384].map(quota), [57, 205, 512, 8_192]);
+        assert_eq!([256, 512, 1_024, 16_384].map(quota), [45, 171, 400, 7_257]);
+    }
+
+    #[test]
+    fn worst_cases_of_all_shares_stay_below_the_refusal_of_work() {
+        for memory in (256..65_536).step_by(64).map(|mib: u64| mib << 20) {
+            let plan = MemoryPlan::new(memory);
+            let Capacity { connection_bytes, budget_bytes, .. } = plan.capacity(None);
+            let clients = connection_bytes + budget_bytes + 2 * budget_bytes / NO_LOGIN_DIVISOR;
+            // A full store still has history, and a backlog of it.
+            let store = plan.quota_bytes + 2 * plan.quota_bytes / 16;
+            let sum = BASE_BYTES + (clients + store + plan.limits().log_bytes_max) as u64;
+            assert!(sum < Step::RefuseWork.threshold(memory), "{} MiB", memory >> 20);
+        }
     }
 
     #[test]

@@ -88,7 +88,7 @@ impl Hashing {
             let _heads = heads;
             memory.hashing(work)
         };
-        spawn_blocking(work).await.map_err(|_| BUSY)
+        spawn_blocking(work).await.ok().flatten().ok_or(BUSY)
     }
 
     fn queue(&self, name: Queue) -> Arc<sync::Mutex<()>> {

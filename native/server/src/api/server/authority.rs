@@ -87,6 +87,13 @@ impl Repair {
         self.input.extend_from_slice(bytes);
     }
 
+    /// The memory of the header block that is being received or forwarded, in bytes.
+    pub(super) fn block_bytes(&self) -> usize {
+        let receiving =
+            self.block.as_ref().map(|it| it.fragments.capacity() + self.input.capacity());
+        receiving.unwrap_or(0) + self.output.capacity()
+    }
+
     /// Whether the rest of the connection can bypass the filter.
     pub(super) fn is_finished(&self) -> bool {
         self.mode == Mode::Unneeded && self.input.is_empty()

@@ -4,10 +4,10 @@
 //! charges the caller's account, and only then receives the body. The result is a [`CallContext`],
 //! without which a handler cannot reach the store.
 
+use super::Connection;
 use super::body::ChargedBody;
 use super::routes::{Access, Route};
 use super::upload::Upload;
-use super::{Connection, stream_window};
 use crate::api::auth::ANONYMOUS_BYTES_MAX;
 use crate::api::etcd;
 use crate::api::http::is_grpc;
@@ -141,12 +141,9 @@ impl Connection {
         let account = self.account.switch(Tenant::NoLogin, &self.permit);
         let mut charge = account.charge(route.purpose, memory_of(request, route))?;
         tokio::select! {
-            caller = &mut identifying => return caller,
-            // A longer body collects in the flow-control window meanwhile.
-            Ok(true) = upload.fill(ANONYMOUS_BYTES_MAX), if is_http2 => {}
+            caller = identifying => caller,
+            Err(error) = upload.read_ahead(&mut charge), if is_http2 => Err(error),
         }
-        charge.grow(stream_window(&api.budget))?;
-        identifying.await
     }
 
     /// Receives a whole body, and charges for what decoding it will take.

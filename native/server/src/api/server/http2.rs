@@ -21,6 +21,11 @@ impl Http2Filter {
         Self { repair: Some(Box::new(Repair::new())), resets: ResetScanner::default(), log }
     }
 
+    /// The memory of the input that h2 has not been given yet, in bytes.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.repair.as_ref().map_or(0, |repair| repair.block_bytes())
+    }
+
     /// Reads from `stream` on behalf of h2.
     pub(super) fn poll_read(
         &mut self,

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 
 /// The most bytes that wait. It is enough for the largest frame.
-const BYTES_MAX: usize = 20 << 10;
+pub(super) const BYTES_MAX: usize = 20 << 10;
 
 /// Output that has not been written yet. It takes no memory while it is empty.
 #[derive(Debug, Default)]

@@ -3,8 +3,11 @@
 //! h2 allocates for every frame that it can read, before the gate has seen the first call, and it
 //! keeps reading while the client ignores the responses. The pacer forwards a bounded amount each
 //! time that the connection's task runs, and no new calls while the socket accepts no output.
+//!
+//! h2's queues and tables keep their largest size until the connection ends, so the pacer also
+//! tracks how large they may have become.
 
-use super::frame::{HEAD_BYTES, HEADERS, Head};
+use super::frame::{CONTINUATION, END_HEADERS, HEAD_BYTES, HEADERS, Head, PAYLOAD_BYTES_MAX};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -22,12 +25,36 @@ const CALL_COST: usize = 640;
 /// How many calls may begin while the output is blocked.
 const BLOCKED_CALLS_MAX: usize = 32;
 
+/// What h2 keeps for each frame that it has queued, and for each stream that it has had open at
+/// once, in bytes. Both include the spare capacity of its tables.
+const FRAME_BYTES: usize = 512;
+const STREAM_BYTES: usize = 1_536;
+
+/// The most memory of a partly decoded header block. One byte of HPACK can stand for a header.
+const OPEN_BLOCK_BYTES: usize = 160 << 10;
+
+/// What waits in our buffer and in that of TLS while the output is blocked, in bytes.
+const BLOCKED_BYTES: usize = super::output::BYTES_MAX + super::stream::TLS_OUTPUT_BYTES_MAX;
+
+/// Growth is reported in multiples of this, so that it rarely changes.
+const GROWTH_STEP_BYTES: usize = 8 << 10;
+
 /// Follows the input of an HTTP/2 connection.
 #[derive(Default)]
 pub(super) struct Pacer {
     /// The connection's task sets this whenever it is polled.
     pub(super) is_new_turn: Arc<AtomicBool>,
     cost: usize,
+    /// The number of frames so far.
+    pub(super) frames: u64,
+    /// The memory that h2 needs for the frames of this turn, and its highest value.
+    turn_bytes: usize,
+    turn_bytes_peak: usize,
+    /// The length of the header block that has not ended yet, and the longest so far.
+    open_block: Option<usize>,
+    block_peak: usize,
+    /// Whether the current frame is the last of its header block.
+    ends_block: bool,
     /// The calls since the output became blocked, if it is.
     blocked_calls: Option<usize>,
     preface_bytes: usize,
@@ -42,6 +69,30 @@ pub(super) struct Pacer {
 impl Pacer {
     fn is_blocked(&self) -> bool {
         self.blocked_calls.is_some_and(|calls| calls >= BLOCKED_CALLS_MAX)
+    }
+
+    /// By how many bytes the buffers may have grown, if there were `calls_peak` calls at once.
+    pub(super) fn grown_bytes(&self, calls_peak: usize) -> usize {
+        let kept = self.turn_bytes_peak + calls_peak * STREAM_BYTES + 3 * self.block_peak;
+        let passing = self.open_block.map_or(0, |_| OPEN_BLOCK_BYTES)
+            + self.blocked_calls.map_or(0, |_| BLOCKED_BYTES);
+        (kept + passing) / GROWTH_STEP_BYTES * GROWTH_STEP_BYTES
+    }
+
+    fn on_frame(&mut self, head @ Head { length, kind, .. }: Head) {
+        let is_call = kind == HEADERS;
+        self.frames += 1;
+        self.cost += length + if is_call { CALL_COST } else { FRAME_COST };
+        self.blocked_calls = self.blocked_calls.map(|calls| calls + usize::from(is_call));
+        self.turn_bytes += length + if is_call { STREAM_BYTES } else { FRAME_BYTES };
+        self.turn_bytes_peak = self.turn_bytes_peak.max(self.turn_bytes);
+        if is_call || kind == CONTINUATION {
+            let block = self.open_block.unwrap_or(0) + length;
+            self.block_peak = self.block_peak.max(block);
+            // A block stays open until its last frame has arrived in full.
+            self.open_block = Some(block).filter(|_| !is_call || !head.has(END_HEADERS));
+            self.ends_block = head.has(END_HEADERS);
+        }
     }
 
     fn must_stop(&self) -> bool {
@@ -64,7 +115,7 @@ impl Pacer {
         read: impl FnOnce(&mut Context<'_>, &mut ReadBuf<'_>) -> Poll<io::Result<()>>,
     ) -> Poll<io::Result<()>> {
         if self.is_new_turn.swap(false, Relaxed) {
-            self.cost = 0;
+            (self.cost, self.turn_bytes) = (0, 0);
         }
         if self.must_stop() {
             if !self.is_blocked() {
@@ -95,17 +146,17 @@ impl Pacer {
             if self.remaining > 0 {
                 let count = self.remaining.min(rest.len());
                 (self.remaining, at) = (self.remaining - count, at + count);
-                continue;
+            } else {
+                let count = rest.len().min(HEAD_BYTES - self.head.len());
+                self.head.extend_from_slice(&rest[..count]);
+                at += count;
+                let Some(head) = Head::parse(&self.head) else { break };
+                self.head.clear();
+                self.remaining = head.length;
+                // h2 ends the connection instead of reading a longer frame.
+                self.on_frame(Head { length: head.length.min(PAYLOAD_BYTES_MAX), ..head });
             }
-            let count = rest.len().min(HEAD_BYTES - self.head.len());
-            self.head.extend_from_slice(&rest[..count]);
-            at += count;
-            let Some(Head { length, kind, .. }) = Head::parse(&self.head) else { break };
-            self.head.clear();
-            self.remaining = length;
-            self.cost += length + if kind == HEADERS { CALL_COST } else { FRAME_COST };
-            self.blocked_calls =
-                self.blocked_calls.map(|calls| calls + usize::from(kind == HEADERS));
+            self.open_block.take_if(|_| self.remaining == 0 && self.ends_block);
         }
         at
     }
@@ -130,6 +181,22 @@ mod tests {
             Some(buffer.filled().len()).filter(|count| *count > 0)
         };
         std::iter::from_fn(read).sum()
+    }
+
+    #[test]
+    fn burst_of_frames_counts_for_good_and_a_header_block_until_it_ends() {
+        let mut pacer = Pacer::default();
+        let mut grown_after = |input: &[u8]| {
+            turn(&mut pacer, &mut { input }, 4_096);
+            pacer.grown_bytes(1)
+        };
+        let last = encode(CONTINUATION, END_HEADERS, 1, &[0x90]);
+        assert_eq!(grown_after(PREFACE), 0);
+        assert_eq!(grown_after(&encode(HEADERS, 0, 1, &[0x90])), OPEN_BLOCK_BYTES);
+        assert_eq!(grown_after(&last[..HEAD_BYTES]), OPEN_BLOCK_BYTES);
+        assert_eq!(grown_after(&last[HEAD_BYTES..]), 0);
+        assert_eq!(grown_after(&encode(0, 0, 1, &[0]).repeat(160)), 160 * FRAME_BYTES);
+        assert_eq!(grown_after(&encode(0, 0, 1, &[0])), 160 * FRAME_BYTES);
     }
 
     #[test]

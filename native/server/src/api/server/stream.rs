@@ -25,6 +25,13 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 /// How often [`SharedStream::closed`] checks the connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// How much encrypted output may wait for the socket, in bytes.
+pub(super) const TLS_OUTPUT_BYTES_MAX: usize = 36 << 10;
+
+/// An HTTP/2 connection is closed if it sends more frames before anyone logs in. That is enough for
+/// thousands of calls with an expired token.
+const ANONYMOUS_FRAMES_MAX: u64 = 16_384;
+
 /// An accepted connection.
 pub(super) struct SharedStream {
     stream: Arc<Mutex<Stream>>,
@@ -38,10 +45,11 @@ pub(super) struct SharedStream {
 impl SharedStream {
     /// Sets the socket's options and wraps it.
     pub(super) fn new(
-        stream: Stream,
+        mut stream: Stream,
         http2: Option<Http2Filter>,
         usage: Usage,
     ) -> io::Result<Self> {
+        stream.limit_output(TLS_OUTPUT_BYTES_MAX);
         // Responses are small and clients wait for them, so Nagle's algorithm only adds latency.
         stream.tcp().set_nodelay(true)?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
@@ -132,12 +140,22 @@ impl AsyncRead for SharedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, http2, pacer, .. } = self.get_mut();
-        let stream = &mut *lock(stream);
-        let Some(filter) = http2 else { return Pin::new(stream).poll_read(context, buffer) };
-        pacer.poll_read(context, buffer, |context, buffer| {
-            filter.poll_read(Pin::new(stream), context, buffer)
-        })
+        let Self { stream, http2, pacer, usage, .. } = self.get_mut();
+        let (stream, start) = (&mut *lock(stream), buffer.filled().len());
+        let polled = match http2 {
+            None => Pin::new(stream).poll_read(context, buffer),
+            Some(filter) => pacer.poll_read(context, buffer, |context, buffer| {
+                filter.poll_read(Pin::new(stream), context, buffer)
+            }),
+        };
+        usage.record_traffic(buffer.filled().len() - start);
+        if let Some(filter) = http2 {
+            usage.set_grown_bytes(pacer.grown_bytes(usage.calls_peak()) + filter.held_bytes());
+        }
+        if pacer.frames > ANONYMOUS_FRAMES_MAX && !usage.has_owner() {
+            usage.evict();
+        }
+        polled
     }
 }
 
@@ -161,6 +179,9 @@ impl AsyncWrite for SharedStream {
             None => Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices),
         };
         pacer.on_write(written.is_ready(), context);
+        if let Some(filter) = http2 {
+            usage.set_grown_bytes(pacer.grown_bytes(usage.calls_peak()) + filter.held_bytes());
+        }
         let count = ready!(written)?;
         match http2 {
             // In HTTP/2 a write may be a mere reply to a ping, so there the bodies record progress.

@@ -91,12 +91,27 @@ impl Upload {
 
     /// Reads until the buffer has `length` bytes. Returns `false` if the body ends before that.
     /// Cancel safe.
-    pub(super) async fn fill(&mut self, length: usize) -> Result<bool, Error> {
+    async fn fill(&mut self, length: usize) -> Result<bool, Error> {
         while self.buffer.len() < length && self.has_more(PAUSE_MAX).await? {
             let count = self.rest.len().min(length - self.buffer.len());
             self.buffer.extend_from_slice(&self.rest.split_to(count));
         }
         Ok(self.buffer.len() >= length)
+    }
+
+    /// Buffers whatever arrives while the caller is being identified, and adds it to `charge`.
+    /// Cancel safe.
+    pub(super) async fn read_ahead(&mut self, charge: &mut Charge) -> Result<(), Error> {
+        while self.has_more(Duration::MAX).await? {
+            let (length, capacity) = (self.buffer.len() + self.rest.len(), self.buffer.capacity());
+            if length > capacity {
+                let wanted = length.max(capacity + capacity / 4);
+                charge.grow(wanted - capacity)?;
+                self.buffer.reserve_exact(wanted - self.buffer.len());
+            }
+            self.buffer.extend_from_slice(&std::mem::take(&mut self.rest));
+        }
+        Ok(())
     }
 
     /// Reads a body of at most `limit` bytes, and adds its memory to `charge`.
@@ -243,6 +258,17 @@ mod tests {
         assert_eq!(read(&[1; 1_000], false, 1_000).await, Ok((1_000, REQUEST_COPIES * 488)));
         assert!(matches!(read(&[1; 1_001], false, 1_000).await, Err(Error::TooLarge { .. })));
         assert_eq!(read(&[0, 0, 16, 0, 0], true, 2 << 20).await, Err(OVERLOADED));
+    }
+
+    #[tokio::test]
+    async fn body_of_an_unidentified_caller_is_read_to_its_end_or_refused() {
+        let [account] = accounts(Tenant::NoLogin);
+        for (length, result) in [(50_000, Ok(())), (500_000, Err(OVERLOADED))] {
+            let (mut upload, mut charge) =
+                (upload(&vec![1; length], 9), account.force_charge(Purpose::Read, 0));
+            assert_eq!(upload.read_ahead(&mut charge).await, result);
+            assert!(upload.buffer.len() >= 50_000 && upload.buffer.capacity() == charge.bytes());
+        }
     }
 
     #[tokio::test]
