@@ -6,6 +6,7 @@
 pub mod address;
 pub mod certificates;
 pub mod clock;
+pub mod json;
 pub mod password;
 pub mod tls;
 pub mod websocket;

@@ -5,6 +5,7 @@ mod reader;
 
 pub use reader::Gate;
 
+use crate::json;
 use crate::tls;
 use futures_util::future::poll_immediate;
 use futures_util::{SinkExt, StreamExt};
@@ -185,9 +186,7 @@ pub async fn feed_in_fragments(
 pub fn encode(frame: &Frame, encoding: Encoding) -> Message {
     match encoding {
         Encoding::Binary => Message::Binary(frame.encode().into()),
-        Encoding::Text => {
-            Message::Text(serde_json::to_string(frame).expect("frames always encode").into())
-        }
+        Encoding::Text => Message::Text(json::encode(frame).into()),
     }
 }
 
@@ -211,7 +210,8 @@ pub fn decode(
         Some(Ok(Message::Text(text))) => match serde_json::from_str(&text) {
             Ok(frame) => Ok(Some((frame, Encoding::Text))),
             Err(error) => Err(ConnectionError::Protocol(invalid(&format!(
-                "invalid JSON frame ({error}); see docs/formats.md"
+                "invalid JSON frame ({}); see docs/formats.md",
+                json::describe(&error)
             )))),
         },
         Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => Ok(None),

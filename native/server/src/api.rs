@@ -46,6 +46,10 @@ use raft_core::wire::client_frame_bytes_max;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// An error may quote the request, so it is cut off after this many characters. The charge of every
+/// call covers that much.
+const MESSAGE_CHARS_MAX: usize = 600;
+
 /// What the clients of a node may use in total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {

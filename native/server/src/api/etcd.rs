@@ -10,7 +10,7 @@
 //! | `alarms` | The alarms that `maintenance` and `health` report |
 //! | `gateway`, `json` | JSON over HTTP, under `/v3` |
 //! | `backend` | The services' access to the node |
-//! | `framing`, `items` | Measuring requests, and encoding large responses |
+//! | `measure`, `framing`, `items` | Measuring requests, and encoding large responses |
 //! | `convert`, `errors` | Translation of messages and of errors |
 
 mod alarms;
@@ -29,6 +29,7 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod measure;
 mod queue;
 mod watch;
 
@@ -37,6 +38,7 @@ pub(crate) use convert::key_value;
 pub(crate) use framing::{PREFIX_BYTES, framed_length};
 pub use gateway::calls;
 pub(crate) use gateway::{method_name, methods};
+pub(crate) use measure::most_elements;
 
 use crate::api::Api;
 use crate::api::auth::Remote;
@@ -115,6 +117,7 @@ pub(crate) fn refusal(path: &str, format: Format, error: Error) -> Response {
         Error::Auth { .. } if is_recipe => errors::as_unknown(errors::status(error)),
         error => refusal_status(error),
     };
+    let status = errors::from_transport(status);
     if format == Format::Gateway { gateway::failure(path, status) } else { status.into_http() }
 }
 
@@ -124,10 +127,7 @@ pub(crate) fn refusal(path: &str, format: Format, error: Error) -> Response {
 /// [`Error::TooManyOperations`] if no valid request has that many.
 pub(crate) fn count_elements(format: Format, path: &str, body: &[u8]) -> Result<usize, Error> {
     let (count, count_max) = match format {
-        Format::Protobuf => {
-            let message = body.get(PREFIX_BYTES..).unwrap_or_default();
-            (framing::count_elements(message, path.ends_with("/Txn")), ELEMENTS_MAX)
-        }
+        Format::Protobuf => (most_elements(path, body)?, ELEMENTS_MAX),
         Format::Gateway => {
             (body.iter().filter(|byte| matches!(byte, b'{' | b',')).count(), 3 * ELEMENTS_MAX)
         }

@@ -4,7 +4,7 @@ use super::consumers::{Consumer, Tenant};
 use super::{Budget, OVERLOADED, Owner};
 use crate::net::limits::{ConnectionPermit, Usage};
 use raft_core::error::Error;
-use raft_core::fair::{Flow, Purpose, Share};
+use raft_core::fair::{Flow, Purpose, Share, share_max};
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError, Weak};
@@ -84,6 +84,13 @@ impl Account {
     /// Reserves `bytes`, or [refuses](Account::refuse) the request that needs them.
     pub(crate) fn charge(&self, purpose: Purpose, bytes: usize) -> Result<Charge, Error> {
         self.try_charge(purpose, bytes).ok_or_else(|| self.refuse())
+    }
+
+    /// Reserves what the parser may need in order to reject `json`, which is usually nothing.
+    pub(crate) fn charge_for_parsing(&self, json: &[u8]) -> Result<Option<Charge>, Error> {
+        let bytes = raft_net::json::error_bytes(json);
+        Error::check_size(share_max(self.budget().capacity()), bytes)?;
+        (bytes > 0).then(|| self.charge(Purpose::Transfer, bytes)).transpose()
     }
 
     /// Like [`Account::charge`], but [waits](raft_core::fair::Ledger::wait) for room. The caller

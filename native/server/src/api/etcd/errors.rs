@@ -1,5 +1,6 @@
 //! etcd's status codes and error texts. Clients match the texts, so they must be exact.
 
+use crate::api::MESSAGE_CHARS_MAX;
 use raft_core::error::{AuthError, ConfChangeError, Error};
 use raft_core::store::alarm::AlarmKind;
 use tonic::{Code, Status};
@@ -131,13 +132,12 @@ fn refusal(reason: ConfChangeError) -> Status {
 }
 
 /// Gives an oversized message the code that other gRPC servers use. tonic's is `OutOfRange`, which
-/// etcd's clients associate with revisions.
+/// etcd's clients associate with revisions. Also bounds the length of the text.
 pub(super) fn from_transport(status: Status) -> Status {
-    if status.code() == Code::OutOfRange && !status.message().starts_with("etcdserver: ") {
-        Status::resource_exhausted(status.message())
-    } else {
-        status
-    }
+    let is_oversized =
+        status.code() == Code::OutOfRange && !status.message().starts_with("etcdserver: ");
+    let code = if is_oversized { Code::ResourceExhausted } else { status.code() };
+    Status::new(code, format!("{:.MESSAGE_CHARS_MAX$}", status.message()))
 }
 
 /// etcd's Lock and Election services report the store's errors with the code `Unknown`.

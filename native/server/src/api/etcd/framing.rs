@@ -1,8 +1,7 @@
 //! The framing of gRPC messages.
 //!
-//! tonic decodes any number of list elements, doubles its buffer while it encodes, and keeps its
-//! largest one for as long as a stream is open. Requests are therefore measured first, and streams
-//! and large replies are encoded here.
+//! tonic doubles its buffer while it encodes, and keeps its largest one for as long as a stream is
+//! open. Streams and large replies are therefore encoded here.
 
 use crate::budget::Charge;
 use axum::body::{Body, Bytes};
@@ -10,7 +9,6 @@ use axum::http::HeaderMap;
 use futures_util::{Stream, StreamExt as _, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use raft_core::fair::Pieces;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,9 +17,6 @@ use tonic::{Response, Status};
 /// The length of a message's prefix: a compression flag and a 32-bit length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
-/// How deeply protobuf messages may nest before prost rejects them.
-const NESTING_MAX: usize = 100;
-
 /// A segment is closed at about this size, so that no buffer doubles far beyond its content.
 const SEGMENT_BYTES: usize = 15 << 10;
 
@@ -29,37 +24,6 @@ const SEGMENT_BYTES: usize = 15 << 10;
 pub(crate) fn framed_length(bytes: &[u8]) -> Option<usize> {
     let [_, length @ ..] = *bytes.first_chunk::<PREFIX_BYTES>()?;
     Some(PREFIX_BYTES.saturating_add(u32::from_be_bytes(length) as usize))
-}
-
-/// Counts the strings and messages in a request, without decoding it.
-pub(super) fn count_elements(message: &[u8], is_txn: bool) -> usize {
-    if is_txn { count_operations(message, 0) } else { fields(message).count() }
-}
-
-/// Counts the comparisons and operations of an encoded `TxnRequest`, without decoding it.
-fn count_operations(txn: &[u8], depth: usize) -> usize {
-    const COMPARE: u32 = 1;
-    const NESTED_TXN: u32 = 4;
-    let count = |(number, element): (u32, &[u8])| {
-        let is_searched = number != COMPARE && depth < NESTING_MAX;
-        let nested = fields(element).filter(|(number, _)| is_searched && *number == NESTED_TXN);
-        1 + nested.map(|(_, txn)| count_operations(txn, depth + 1)).sum::<usize>()
-    };
-    fields(txn).map(count).sum()
-}
-
-/// The numbers and contents of a message's length-delimited fields, up to the first invalid field.
-fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
-    std::iter::from_fn(move || {
-        loop {
-            let (number, kind) = decode_key(&mut message).ok()?;
-            if kind == WireType::LengthDelimited {
-                let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
-                return Some((number, message.split_off(..length)?));
-            }
-            skip_field(kind, number, &mut message, DecodeContext::default()).ok()?;
-        }
-    })
 }
 
 /// An encoded message in segments, of which some are shared with the store.
@@ -156,25 +120,5 @@ impl EncodedBody {
 
     pub(super) fn take(&self) -> Option<Body> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use prost::Message as _;
-    use raft_etcd_api::etcdserverpb::{Compare, RequestOp, TxnRequest, request_op};
-
-    #[test]
-    fn elements_of_nested_transactions_are_counted() {
-        let txn = |success| TxnRequest {
-            compare: vec![Compare::default(); 2],
-            success,
-            failure: vec![RequestOp::default()],
-        };
-        let nested = RequestOp { request: Some(request_op::Request::RequestTxn(txn(vec![]))) };
-        let unknown_number = [0x78, 1];
-        let encoded = [&unknown_number[..], &txn(vec![nested; 2]).encode_to_vec()].concat();
-        assert_eq!(count_elements(&encoded, true), 5 + 2 * 3);
     }
 }

@@ -21,6 +21,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor};
 use raft_core::fair::share_max;
+use raft_net::json::describe;
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::LazyLock;
@@ -174,7 +175,7 @@ pub(crate) fn method_name(method: &MethodDescriptor) -> String {
     format!("{}.{}", method.parent_service().name(), method.name())
 }
 
-fn grpc_path(method: &MethodDescriptor) -> String {
+pub(super) fn grpc_path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 
@@ -207,8 +208,11 @@ async fn call(
 ) -> Result<(Option<String>, BoxStream<'static, Result<String, Status>>), Status> {
     let (mut head, body) = request.into_parts();
     let (body, called) = (received(body).await, method.clone());
-    let parsing =
-        context.account().convert(WORK_FACTOR * body.len(), move || parse(&called, &body));
+    let account = context.account().clone();
+    let parsing = context.account().convert(WORK_FACTOR * body.len(), move || {
+        let _charge = account.charge_for_parsing(&body).map_err(errors::status)?;
+        parse(&called, &body)
+    });
     let messages = parsing.await.map_err(errors::status)??;
     if let Some(value) = std::mem::take(&mut head.headers).remove("grpc-metadata-hasleader") {
         head.headers.insert(REQUIRE_LEADER, value);
@@ -266,7 +270,7 @@ fn parse(method: &MethodDescriptor, body: &[u8]) -> Result<Vec<u8>, Status> {
     // `end` succeeds if only whitespace is left.
     while json.end().is_err() && (segments.is_empty() || method.is_client_streaming()) {
         let message = DynamicMessage::deserialize_with_options(method.input(), &mut json, &options);
-        let message = message.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let message = message.map_err(|error| Status::invalid_argument(describe(&error)))?;
         segments.extend(Encoded::of(&message).into_segments());
     }
     if segments.is_empty() && !method.is_client_streaming() {

@@ -1,5 +1,6 @@
 //! Builds the responses of the HTTP API.
 
+use crate::api::MESSAGE_CHARS_MAX;
 use axum::body::Body;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
@@ -22,8 +23,7 @@ pub(crate) fn content(content_type: &'static str, body: impl Into<Body>) -> Http
 
 /// A response with a JSON body.
 pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> HttpResponse {
-    let bytes = serde_json::to_vec(value).expect("responses always encode");
-    let mut response = content("application/json", bytes);
+    let mut response = content("application/json", raft_net::json::encode(value));
     *response.status_mut() = status;
     response
 }
@@ -82,6 +82,7 @@ pub(super) fn or_rejection(result: Result<HttpResponse, Error>) -> HttpResponse 
 }
 
 pub(super) fn error_response(status: StatusCode, code: &str, message: &str) -> HttpResponse {
+    let message = format!("{message:.MESSAGE_CHARS_MAX$}");
     json(status, &serde_json::json!({ "error": { "code": code, "message": message } }))
 }
 

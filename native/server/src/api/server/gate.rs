@@ -90,8 +90,12 @@ impl Connection {
         let mut charge = account.charge(route.purpose, memory_of(request, route))?;
         if route.is_duplex {
             let context = CallContext::new(caller, route.format, charge);
-            *request.body_mut() =
-                std::mem::take(upload).into_stream(context.clone(), login, api.message_bytes_max());
+            *request.body_mut() = std::mem::take(upload).into_stream(
+                request.uri().clone(),
+                context.clone(),
+                login,
+                api.message_bytes_max(),
+            );
             return Ok(context);
         }
         self.receive(request, route, upload, &mut charge, login).await?;
@@ -162,11 +166,16 @@ impl Connection {
             Format::Gateway => 2 * self.shared.api.message_bytes_max(),
             Format::Binary | Format::Json => self.shared.api.node.inbox.limits().request_bytes_max,
         };
-        let body = match upload.read_all(route.format == Format::Protobuf, limit, charge).await {
+        let mut body = match upload.read_all(route.format == Format::Protobuf, limit, charge).await
+        {
             Err(error @ Error::TooLarge { .. }) => return login.and(Err(error)),
             body => body?,
         };
         charge.account().consumer().count_received(0, body.len());
+        // etcd ignores any further message of such a call, but tonic would decode it.
+        if route.format == Format::Protobuf {
+            body.truncate(etcd::framed_length(&body).unwrap_or(usize::MAX));
+        }
         let elements = etcd::count_elements(route.format, request.uri().path(), &body)?;
         charge.grow(elements.saturating_sub(4) * ELEMENT_BYTES)?;
         *request.body_mut() = body.into();

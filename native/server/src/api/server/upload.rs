@@ -11,6 +11,7 @@ use crate::metrics::rpcs::Rpc;
 use axum::body::{Body, Bytes};
 use futures_util::{FutureExt as _, stream};
 use http_body_util::BodyExt as _;
+use hyper::Uri;
 use hyper::body::Body as _;
 use raft_core::error::Error;
 use raft_core::fair::Purpose;
@@ -26,6 +27,9 @@ const COVERED_BYTES: usize = 512;
 
 /// An open stream always has room for this many such messages, so that it can renew its leases.
 const COVERED_MESSAGES: usize = 4;
+
+/// The most list elements in a message of a stream. The only such list has two possible values.
+const STREAM_ELEMENTS_MAX: usize = 512;
 
 /// The memory of queued messages apart from their bytes.
 const QUEUED_BYTES: usize = 128;
@@ -147,6 +151,7 @@ impl Upload {
     /// the stream if its client has no room for them, or if one exceeds `bytes_max`.
     pub(super) fn into_stream(
         mut self,
+        uri: Uri,
         context: CallContext,
         login: Result<(), Error>,
         bytes_max: usize,
@@ -154,7 +159,7 @@ impl Upload {
         let (sender, receiver) = mpsc::unbounded_channel();
         tokio::spawn(async move {
             let result = tokio::select! {
-                result = self.queue_messages(&context, login, bytes_max, &sender) => result,
+                result = self.queue_messages(uri.path(), &context, login, bytes_max, &sender) => result,
                 () = sender.closed() => Ok(()),
             };
             if let Err(error) = result {
@@ -179,6 +184,7 @@ impl Upload {
 
     async fn queue_messages(
         &mut self,
+        path: &str,
         context: &CallContext,
         login: Result<(), Error>,
         bytes_max: usize,
@@ -217,6 +223,11 @@ impl Upload {
             self.buffer.reserve_exact(length - self.buffer.len());
             // tonic reports a message that is cut off.
             self.fill(length).await?;
+            if length > STREAM_ELEMENTS_MAX
+                && etcd::most_elements(path, &self.buffer)? > STREAM_ELEMENTS_MAX
+            {
+                return Err(Error::TooManyOperations);
+            }
             let _ =
                 sender.send(Ok((std::mem::take(&mut self.buffer).into(), charge, queued.clone())));
         }
@@ -278,8 +289,9 @@ mod tests {
         for chunk in 1..=sent.len() {
             let charge = account.charge(Purpose::Watch, 0).unwrap();
             let context = CallContext::new(Caller::Anonymous, Format::Protobuf, charge);
-            let body =
-                upload(&sent, chunk).into_stream(context, Ok(()), 2 << 20).into_data_stream();
+            let body = upload(&sent, chunk)
+                .into_stream(Uri::default(), context, Ok(()), 2 << 20)
+                .into_data_stream();
             let pieces: Vec<_> = body.map(Result::unwrap).collect().await;
             assert!(pieces.iter().all(|piece| piece.len() % 7 == 0) && pieces.concat() == sent);
         }

@@ -38,7 +38,12 @@ pub(super) async fn decode_large(
         let reason = "only a request or a watch may exceed 8 KiB; see docs/formats.md";
         return Err(ConnectionError::Protocol(invalid(reason)));
     }
-    let decoding = account.convert(4 * message.len(), || websocket::decode(Some(Ok(message))));
+    let payer = account.clone();
+    let decoding = account.convert(4 * message.len(), move || {
+        let json = if let Message::Text(text) = &message { text.as_bytes() } else { &[] };
+        let _charge = payer.charge_for_parsing(json).map_err(ConnectionError::Protocol)?;
+        websocket::decode(Some(Ok(message)))
+    });
     Ok(decoding.await.map_err(ConnectionError::Protocol)??.map(|(frame, _)| frame))
 }
 
