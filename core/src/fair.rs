@@ -13,7 +13,8 @@ mod queue;
 pub use ledger::{Ledger, Purpose, Share, share_max};
 pub use queue::FairQueue;
 
-use crate::id::{Revision, Ticket};
+use crate::id::Ticket;
+use crate::store::watch::KeyChange;
 use serde::{Deserialize, Serialize};
 
 /// The requests of one tenant on one connection. The default is the node's own.
@@ -45,28 +46,12 @@ pub struct Demand {
     pub flow: Flow,
     /// The size of the message in memory, together with its binary encoding.
     pub bytes: usize,
-    /// Empty unless the changes are the first piece of a revision. A driver that joins the pieces
-    /// must reserve for all of them.
-    pub pieces: Pieces,
+    /// If the changes are the first piece of a revision, the [length](Accounts::encoded_bytes) of
+    /// all its pieces, and otherwise 0. A driver that joins them must reserve that much more.
+    pub revision_bytes: usize,
     /// Whether the replica waits if there is no room. The driver must then step
     /// [`Input::Room`](crate::replica::Input::Room), unless the client goes away first.
     pub may_wait: bool,
-}
-
-/// The changes of one revision that a watch gets. Watches with the same changes have equal values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Pieces {
-    /// The revision, and the number of the last change within it.
-    pub last: (Revision, u64),
-    /// Their encoded size.
-    pub bytes: usize,
-    /// The part of that in keys and values of at least [`Pieces::SHARED_BYTES_MIN`].
-    pub shared_bytes: usize,
-}
-
-impl Pieces {
-    /// A driver need not copy keys and values of this length, so watches can share them.
-    pub const SHARED_BYTES_MIN: usize = 512;
 }
 
 /// The driver's accounts of its clients. The methods must not block.
@@ -74,6 +59,12 @@ pub trait Accounts {
     /// Reserves memory, which the driver releases once it has sent or dropped the message. Returns
     /// `false` if there is no room.
     fn reserve(&mut self, demand: Demand) -> bool;
+
+    /// The length of `change` in a message that has a whole revision. With the exact length, a
+    /// driver can begin to send that message before it has all the pieces.
+    fn encoded_bytes(&self, change: &KeyChange) -> usize {
+        change.size()
+    }
 
     /// Releases any memory that a watch `stream` has waited for, and has not used in its turn.
     fn release(&mut self, _stream: Ticket) {}

@@ -111,8 +111,8 @@ pub enum Input {
         /// What has waited.
         holder: Holder,
         /// Whether the driver now holds the memory, for which the replica will ask again. If not,
-        /// the request or the watch fails.
-        is_granted: bool,
+        /// the request or the watch fails with this error.
+        result: Result<(), Error>,
     },
     /// All writes up to and including this one are durable.
     Persisted(WriteSeq),
@@ -322,11 +322,11 @@ impl Replica {
                 self.on_call(ticket, flow, caller, request);
             }
             Input::Release(ticket) => self.release(ticket),
-            Input::Room { holder: Holder::Reply(ticket), is_granted } => {
-                self.on_room_for_reply(ticket, is_granted);
+            Input::Room { holder: Holder::Reply(ticket), result } => {
+                self.on_room_for_reply(ticket, result);
             }
-            Input::Room { holder: Holder::Changes(stream), is_granted } => {
-                self.watchers.on_room(stream, is_granted, &self.store, &mut self.effects.watch);
+            Input::Room { holder: Holder::Changes(stream), result } => {
+                self.watchers.on_room(stream, result, &self.store, &mut self.effects.watch);
             }
             Input::Persisted(seq) => self.raft.persisted(now, seq),
             Input::Wake => self.raft.wake(now),

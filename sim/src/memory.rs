@@ -1,6 +1,7 @@
 //! A node's budget for replies and watch events. It is the real [`Ledger`], with clients that take
 //! a random time to read.
 
+use raft_core::error::Error;
 use raft_core::fair::{Accounts, Demand, Flow, Holder, Ledger, Purpose, Share, share_max};
 use raft_core::id::Ticket;
 use raft_core::replica::Input;
@@ -36,7 +37,8 @@ impl Memory {
         for (holder, share) in self.ledger.poll(Instant(0)) {
             self.granted.extend(share.map(|share| (holder, share.bytes)));
             self.taken.extend(share);
-            inputs.push(Input::Room { holder, is_granted: share.is_some() });
+            let result = share.map(drop).ok_or(Error::Overloaded { retry_after_ms: 1_000 });
+            inputs.push(Input::Room { holder, result });
         }
         inputs
     }
@@ -46,7 +48,8 @@ impl Accounts for Memory {
     fn reserve(&mut self, demand: Demand) -> bool {
         let Some(capacity) = self.capacity else { return true };
         let Demand { holder, flow, may_wait, .. } = demand;
-        let bytes = (demand.bytes + demand.pieces.bytes).min(share_max(capacity));
+        // The capacity is tiny so that small messages wait. Larger ones must still get through.
+        let bytes = (demand.bytes + demand.revision_bytes).min(share_max(capacity));
         if may_wait && self.granted.get(&holder).is_some_and(|granted| bytes <= *granted) {
             return true;
         }

@@ -54,7 +54,7 @@ pub(crate) struct Memory {
 
 impl Accounts for Memory {
     fn reserve(&mut self, demand: Demand) -> bool {
-        let fits = self.bytes_max.is_none_or(|max| demand.bytes + demand.pieces.bytes <= max);
+        let fits = self.bytes_max.is_none_or(|max| demand.bytes + demand.revision_bytes <= max);
         self.waiting.extend((!fits && demand.may_wait).then_some(demand.holder));
         fits
     }

@@ -73,7 +73,9 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let id = args.node()?;
                 cluster.memory.bytes_max = args.named("bytes")?;
                 for holder in std::mem::take(&mut cluster.memory.waiting) {
-                    cluster.step(id, Input::Room { holder, is_granted: name == "memory" })?;
+                    let refusal = raft_core::error::Error::Overloaded { retry_after_ms: 1_000 };
+                    let result = if name == "memory" { Ok(()) } else { Err(refusal) };
+                    cluster.step(id, Input::Room { holder, result })?;
                 }
             }
             "gone" => {

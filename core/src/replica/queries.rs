@@ -6,7 +6,7 @@
 //! point only after it has been applied, so nothing here ever waits for a commit.
 
 use crate::error::Error;
-use crate::fair::{Accounts, Demand, FairQueue, Flow, Holder, Pieces};
+use crate::fair::{Accounts, Demand, FairQueue, Flow, Holder};
 use crate::id::{Revision, Ticket};
 use crate::replica::Replica;
 use crate::replica::jobs::{Built, Job, Query};
@@ -188,13 +188,12 @@ impl Replica {
     }
 
     /// Handles the end of a query's wait for memory.
-    pub(super) fn on_room_for_reply(&mut self, ticket: Ticket, is_granted: bool) {
-        if is_granted {
-            self.await_loop(ticket);
-        } else if let Some(query) = self.queries.remove(ticket) {
+    pub(super) fn on_room_for_reply(&mut self, ticket: Ticket, result: Result<(), Error>) {
+        let Err(error) = result else { return self.await_loop(ticket) };
+        if let Some(query) = self.queries.remove(ticket) {
             // The node must not retry: that would keep the memory which is in the way.
             self.calls.cancel(ticket, false);
-            self.effects.reply.push((ticket, Err(query.omitted(OVERLOADED))));
+            self.effects.reply.push((ticket, Err(query.omitted(error))));
         }
     }
 
@@ -232,13 +231,7 @@ impl Replica {
         let (holder, flow) = (Holder::Reply(ticket), deferred.flow);
         deferred.reserved_items = items;
         if bytes > self.config.limits.small_reply_bytes_max
-            && !accounts.reserve(Demand {
-                holder,
-                flow,
-                bytes,
-                pieces: Pieces::default(),
-                may_wait: true,
-            })
+            && !accounts.reserve(Demand { holder, flow, bytes, revision_bytes: 0, may_wait: true })
         {
             return;
         }

@@ -9,8 +9,9 @@
 //! unacknowledged bytes, is *lagging* and has a cursor of its own. A slow client therefore costs no
 //! memory beyond its window, delays no other client, and loses no event.
 //!
-//! A response has whole revisions, or one piece of a revision. A stream sends only one revision in
-//! pieces at a time, and measures it first, so that a driver can reserve the memory to join them.
+//! A response has whole revisions, or one piece of a revision. A stream measures such a revision
+//! first, and sends no other changes between its pieces, so that a driver can forward them as one
+//! message.
 
 mod delivery;
 mod index;
@@ -174,8 +175,9 @@ pub enum WatchEvent {
         /// The watch.
         id: WatchId,
     },
-    /// The watch has ended, because its creator may no longer read its keys or, if the error is
-    /// retriable, because the node cannot serve it.
+    /// The watch has ended, because its creator may no longer read its keys, because a response
+    /// is too large for the node's memory or, if the error is retriable, because the node cannot
+    /// serve it now.
     Ended {
         /// The watch.
         id: WatchId,
@@ -494,15 +496,17 @@ impl Watchers {
     pub(crate) fn on_room(
         &mut self,
         ticket: Ticket,
-        is_granted: bool,
+        result: Result<(), Error>,
         store: &Store,
         out: &mut Responses,
     ) {
         let Some(stream) = self.streams.get_mut(&ticket) else { return };
         stream.awaits_memory = false;
         self.runnable.push(ticket, stream.flow, stream.turn_work, ());
-        let (id, error) = (stream.turn, Error::Overloaded { retry_after_ms: 1_000 });
-        if !is_granted && stream.lagging.contains(&id) {
+        let id = stream.turn;
+        if let Err(error) = result
+            && stream.lagging.contains(&id)
+        {
             stream.send(ticket, store.revision(), WatchEvent::Ended { id, error }, out);
             self.remove((ticket, id));
         }

@@ -346,16 +346,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn shared_memory_is_charged_once_and_until_its_last_user_is_done() {
-        let [first, second] = accounts(Tenant::Address);
-        let mut whole = first.charge(Purpose::Reply, 1_000).unwrap();
-        let mut own = second.charge(Purpose::Reply, 10).unwrap();
-        own.share_beyond(10, whole.share_beyond(10, None).upgrade());
-        assert_eq!(first.budget().used(), 1_010);
-        drop(whole);
-        assert_eq!(first.budget().used(), 1_000);
-        drop(own);
-        assert_eq!(first.budget().used(), 0);
+    fn charge_that_could_never_be_granted_is_refused_at_once() {
+        let [account] = accounts(Tenant::Address);
+        let refusal = account.wait_for(Purpose::Reply, 800_001).now_or_never().unwrap();
+        assert_eq!(refusal.err(), Some(Error::TooLarge { limit: 800_000, actual: 800_001 }));
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod context;
 mod responder;
 mod watch;
 
+pub(crate) use context::FRAGMENT_BYTES_MAX;
 pub(crate) use context::{CallContext, Format};
 pub(crate) use responder::Ready;
 pub use responder::Responder;
@@ -57,7 +58,7 @@ pub enum Inbound {
     /// Requests from one caller.
     Client(Caller, Vec<(Request, Responder)>),
     /// The result of a wait for memory.
-    Room(Holder, Option<Charge>),
+    Room(Holder, Result<Charge, Error>),
     /// Registers a watch stream.
     OpenWatchStream(Ticket, WatchSink),
     /// A message on a watch stream, with its place among those that the stream may queue.

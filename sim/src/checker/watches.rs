@@ -148,8 +148,8 @@ impl Stream {
                 let cursor = self.running.get_mut(id).ok_or(unknown)?;
                 cursor.pass(changes, *partial, model, state.revision)?;
                 self.unfinished.take_if(|it| it == id || !self.running.contains_key(it));
-                let is_alone = !partial || self.unfinished.replace(*id).is_none();
-                require(is_alone, "splits a revision while another of its stream does")?;
+                require(self.unfinished.is_none(), "interrupts the pieces of another watch")?;
+                self.unfinished = partial.then_some(*id);
                 sometimes.hit_if(*partial, Point::WatchSplitRevision);
                 for change in changes {
                     let size = change.item.size() + change.previous.as_ref().map_or(0, Item::size);

@@ -4,7 +4,7 @@ use super::{
     KeyChange, Responses, Stream, WatchEvent, WatchId, WatcherId, Watchers, report_progress,
 };
 use crate::config::Limits;
-use crate::fair::{Accounts, Demand, Holder, Pieces};
+use crate::fair::{Accounts, Demand, Holder};
 use crate::id::{Revision, Ticket};
 use crate::store::Store;
 use crate::store::mvcc::Position;
@@ -27,11 +27,11 @@ pub(super) enum LargeRevision {
     /// The watch's changes before `next` have this size.
     Measuring {
         next: Position,
-        pieces: Pieces,
+        bytes: usize,
     },
     /// All of them have this size, and none has been sent.
     Measured {
-        pieces: Pieces,
+        bytes: usize,
     },
     Sending,
 }
@@ -51,29 +51,29 @@ impl Stream {
     fn demand(&self, ticket: Ticket, changes: &[Arc<KeyChange>]) -> Demand {
         let bytes = size_of_all(changes) + 2 * (1 + changes.len()) * Item::OVERHEAD_BYTES;
         let (holder, flow) = (Holder::Changes(ticket), self.flow);
-        Demand { holder, flow, bytes, pieces: Pieces::default(), may_wait: false }
+        Demand { holder, flow, bytes, revision_bytes: 0, may_wait: false }
     }
 
     /// Continues to measure a large revision.
-    fn measure(&mut self, from: Position, mut pieces: Pieces, store: &Store, limits: &Limits) {
+    fn measure(
+        &mut self,
+        from: Position,
+        mut bytes: usize,
+        store: &Store,
+        limits: &Limits,
+        accounts: &dyn Accounts,
+    ) {
         let end = Position::after(from.revision);
         let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
-        let (next, work) = watcher.find_changes(store, from..end, limits, |position, change| {
-            let items = [&change.item].into_iter().chain(&change.previous);
-            let lengths = items.flat_map(|it| it.value.iter().chain([&it.key]).map(|it| it.len()));
-            let shared = lengths.filter(|length| *length >= Pieces::SHARED_BYTES_MIN).sum();
-            pieces = Pieces {
-                last: (position.revision, position.sub),
-                bytes: pieces.bytes.saturating_add(change.size()),
-                shared_bytes: pieces.shared_bytes.saturating_add(shared),
-            };
+        let (next, work) = watcher.find_changes(store, from..end, limits, |_, change| {
+            bytes = bytes.saturating_add(accounts.encoded_bytes(&change));
             end
         });
         self.turn_work = FIXED_WORK + work;
         self.large = Some(if next < end {
-            LargeRevision::Measuring { next, pieces }
+            LargeRevision::Measuring { next, bytes }
         } else {
-            LargeRevision::Measured { pieces }
+            LargeRevision::Measured { bytes }
         });
     }
 
@@ -106,8 +106,7 @@ impl Stream {
         } else if next.revision > watcher.next.revision {
             Some((changes, Position::start_of(next.revision)))
         } else {
-            self.large =
-                Some(LargeRevision::Measuring { next: watcher.next, pieces: Pieces::default() });
+            self.large = Some(LargeRevision::Measuring { next: watcher.next, bytes: 0 });
             None
         }
     }
@@ -121,8 +120,8 @@ impl Stream {
         accounts: &mut dyn Accounts,
         out: &mut Responses,
     ) -> Option<Position> {
-        if let Some(LargeRevision::Measuring { next, pieces }) = self.large {
-            self.measure(next, pieces, store, limits);
+        if let Some(LargeRevision::Measuring { next, bytes }) = self.large {
+            self.measure(next, bytes, store, limits, accounts);
             return None;
         }
         let (changes, next) = self.collect(end, store, limits)?;
@@ -131,8 +130,8 @@ impl Stream {
             return Some(next);
         }
         let mut demand = self.demand(ticket, &changes);
-        if let (Some(LargeRevision::Measured { pieces }), true) = (self.large, partial) {
-            demand.pieces = pieces;
+        if let (Some(LargeRevision::Measured { bytes }), true) = (self.large, partial) {
+            demand.revision_bytes = bytes;
         }
         // A response with several revisions is made smaller instead of waiting.
         let revision = |change: &Arc<KeyChange>| change.item.mod_revision;
@@ -198,7 +197,8 @@ impl Watchers {
             let mut shared = [None, None];
             for (ticket, id) in matches.drain(..) {
                 let stream = self.streams.get_mut(&ticket).expect("an indexed watch exists");
-                let can_send = stream.can_send(limits);
+                let is_sending_pieces = matches!(stream.large, Some(LargeRevision::Sending));
+                let can_send = stream.can_send(limits) && !is_sending_pieces;
                 let watcher = stream.watchers.get_mut(&id).expect("an indexed watch exists");
                 let is_wanted = watcher.wants(*position, change);
                 if is_crowded || (is_wanted && !can_send) {

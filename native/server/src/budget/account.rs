@@ -7,7 +7,7 @@ use raft_core::error::Error;
 use raft_core::fair::{Flow, Purpose, Share, share_max};
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::spawn_blocking;
@@ -69,9 +69,9 @@ impl Account {
     }
 
     /// Wraps a share that is reserved in the ledger.
-    pub(super) fn adopt(self, Share { flow, purpose, bytes }: Share) -> Charge {
+    pub(super) fn adopt(self, Share { purpose, bytes, .. }: Share) -> Charge {
         self.0.consumer.memory_bytes.fetch_add(bytes as u64, Relaxed);
-        Charge { account: self, connection: flow.connection, purpose, bytes, shared: None }
+        Charge { account: self, purpose, bytes }
     }
 
     /// Reserves `bytes`, if there is room.
@@ -95,7 +95,11 @@ impl Account {
 
     /// Like [`Account::charge`], but [waits](raft_core::fair::Ledger::wait) for room. The caller
     /// must not hold memory of this purpose that it frees only afterwards.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] if there could never be room, and otherwise [`Error::Overloaded`].
     pub(crate) async fn wait_for(&self, purpose: Purpose, bytes: usize) -> Result<Charge, Error> {
+        Error::check_size(share_max(self.budget().capacity()), bytes)?;
         if let Some(charge) = self.try_charge(purpose, bytes) {
             return Ok(charge);
         }
@@ -118,10 +122,7 @@ impl Account {
 
     /// Charges for memory that another charge of this account, or its connection, has room for.
     pub(crate) fn force_charge(&self, purpose: Purpose, bytes: usize) -> Charge {
-        self.force(self.share(purpose, bytes))
-    }
-
-    fn force(&self, share: Share) -> Charge {
+        let share = self.share(purpose, bytes);
         self.0.budget.state().ledger_of(share).force(share);
         self.clone().adopt(share)
     }
@@ -189,11 +190,8 @@ impl Drop for Waiting<'_> {
 #[must_use]
 pub struct Charge {
     account: Account,
-    /// That of the account, or 0 if the charge belongs to its whole tenant.
-    connection: u64,
     purpose: Purpose,
     bytes: usize,
-    shared: Option<Arc<Self>>,
 }
 
 impl Charge {
@@ -232,29 +230,13 @@ impl Charge {
         self.account.clone().convert(self.bytes, move || (work(), self)).await
     }
 
-    /// Keeps `bytes`, and shares the rest with other connections: in the `existing` charge for the
-    /// same memory, or else in a new one.
-    pub(crate) fn share_beyond(&mut self, bytes: usize, existing: Option<Arc<Self>>) -> Weak<Self> {
-        let shared = existing.unwrap_or_else(|| {
-            let flow = Flow { connection: 0, ..self.account.flow() };
-            Arc::new(self.account.force(Share {
-                flow,
-                purpose: self.purpose,
-                bytes: self.bytes.saturating_sub(bytes),
-            }))
-        });
-        self.shrink_to(bytes);
-        Arc::downgrade(self.shared.insert(shared))
-    }
-
     /// Lowers the charge to at most `bytes`.
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         let excess = self.bytes.saturating_sub(bytes);
         if excess > 0 {
             self.bytes = bytes;
             self.account.0.consumer.memory_bytes.fetch_sub(excess as u64, Relaxed);
-            let flow = Flow { connection: self.connection, ..self.account.flow() };
-            self.account.0.budget.release(Share { flow, purpose: self.purpose, bytes: excess });
+            self.account.0.budget.release(self.account.share(self.purpose, excess));
         }
     }
 }

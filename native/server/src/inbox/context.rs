@@ -6,6 +6,10 @@ use raft_core::fair::Demand;
 use raft_core::store::auth::Caller;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+/// The most bytes of events in one fragment of etcd's watch response. With its header, it fits
+/// etcd's default of 2 MiB.
+pub(crate) const FRAGMENT_BYTES_MAX: usize = (2 << 20) - 256;
+
 /// How a client's responses are encoded, which decides how much memory they take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -29,10 +33,16 @@ impl Format {
         }
     }
 
-    /// The memory for a message of this format. Only etcd's API joins the pieces of a revision.
-    pub(crate) fn memory(self, demand: Demand) -> usize {
-        let joins = matches!(self, Self::Protobuf | Self::Gateway);
-        let bytes = demand.bytes.saturating_add(if joins { demand.pieces.bytes } else { 0 });
+    /// Whether a revision of this length is collected in memory before it is sent. Only etcd's API
+    /// has a whole revision in one message, and only protobuf can begin that before it is complete.
+    pub(crate) fn joins(self, revision_bytes: usize) -> bool {
+        self == Self::Gateway || (self == Self::Protobuf && revision_bytes <= FRAGMENT_BYTES_MAX)
+    }
+
+    /// The memory for a message of this format.
+    pub(crate) fn memory(self, Demand { bytes, revision_bytes, .. }: Demand) -> usize {
+        let bytes =
+            bytes.saturating_add(if self.joins(revision_bytes) { revision_bytes } else { 0 });
         bytes.saturating_mul(self.copies())
     }
 }

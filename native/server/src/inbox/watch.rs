@@ -31,7 +31,8 @@ pub(crate) type Watched = (WatchResponse, Option<Charge>);
 /// The driver's end of a watch stream.
 #[derive(Debug)]
 pub struct WatchSink {
-    pub(crate) responses: mpsc::UnboundedSender<Watched>,
+    /// Takes each response with its [`WatchStream::revision_bytes`].
+    pub(crate) responses: mpsc::UnboundedSender<(Watched, usize)>,
     pub(crate) account: Account,
     pub(crate) format: Format,
 }
@@ -48,7 +49,10 @@ pub(crate) struct WatchStream {
     pub(crate) caller: Caller,
     account: Account,
     queued: Arc<Semaphore>,
-    responses: mpsc::UnboundedReceiver<Watched>,
+    responses: mpsc::UnboundedReceiver<(Watched, usize)>,
+    /// If the latest response is the first piece of a revision, the length of all its pieces as
+    /// etcd's events. Otherwise 0.
+    pub(crate) revision_bytes: usize,
     /// The size of the responses that have been received but not yet acknowledged.
     consumed_bytes: usize,
     /// The charges of the watches that the replica has yet to create or reject, in order.
@@ -70,6 +74,7 @@ impl WatchStream {
             account,
             queued: Arc::new(Semaphore::new(QUEUED_MAX)),
             responses,
+            revision_bytes: 0,
             consumed_bytes: 0,
             requested: VecDeque::new(),
             watches: BTreeMap::new(),
@@ -112,7 +117,8 @@ impl WatchStream {
             self.send_control(WatchRequest::Acknowledge { bytes: self.consumed_bytes });
             self.consumed_bytes = 0;
         }
-        let (response, charge) = self.responses.recv().await?;
+        let ((response, charge), revision_bytes) = self.responses.recv().await?;
+        self.revision_bytes = revision_bytes;
         self.consumed_bytes += response.size();
         let count = &self.account.consumer().watches;
         match response.event {

@@ -239,8 +239,9 @@ impl Driver {
                 }
                 Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
                 Inbound::Room(holder, charge) => {
-                    self.replica.step(now, Input::Room { holder, is_granted: charge.is_some() });
-                    self.clients.on_room(holder, charge);
+                    let result = charge.as_ref().map(drop).map_err(Error::clone);
+                    self.replica.step(now, Input::Room { holder, result });
+                    self.clients.on_room(holder, charge.ok());
                 }
                 Inbound::OpenWatchStream(stream, sink) => self.clients.open_stream(stream, sink),
                 Inbound::Watch(stream, caller, request, _permit) => {

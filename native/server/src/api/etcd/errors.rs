@@ -99,7 +99,13 @@ fn auth(reason: AuthError) -> Status {
 /// The reason for denying a watch. etcd's is the text of a Go error, which its client matches in
 /// order to log in again.
 pub(super) fn cancel_reason(error: Error) -> String {
-    let status = status(error);
+    let status = match error {
+        // etcd's text is about requests.
+        Error::TooLarge { .. } => Status::resource_exhausted(
+            "the events are too large for this node to convert to JSON; watch over gRPC",
+        ),
+        error => status(error),
+    };
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 

@@ -9,7 +9,6 @@ use axum::http::HeaderMap;
 use futures_util::{Stream, StreamExt as _, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use raft_core::fair::Pieces;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use tonic::{Response, Status};
@@ -19,6 +18,9 @@ pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// A segment is closed at about this size, so that no buffer doubles far beyond its content.
 const SEGMENT_BYTES: usize = 15 << 10;
+
+/// Keys and values of this length are not copied, so all responses share them with the store.
+const SHARED_BYTES_MIN: usize = 512;
 
 /// The length of the first message in `bytes` with its prefix, if the prefix is complete.
 pub(crate) fn framed_length(bytes: &[u8]) -> Option<usize> {
@@ -32,6 +34,19 @@ pub(super) struct Encoded {
     segments: Vec<Bytes>,
     segment_bytes: usize,
     tail: Vec<u8>,
+    pub(super) part: Part,
+}
+
+/// How much of its message an [`Encoded`] has.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Part {
+    #[default]
+    Whole,
+    /// The start. Exactly this many bytes must follow.
+    First {
+        following: usize,
+    },
+    Later,
 }
 
 impl Encoded {
@@ -62,7 +77,7 @@ impl Encoded {
     }
 
     pub(super) fn push_shared(&mut self, bytes: &raft_core::bytes::Bytes) {
-        if bytes.len() < Pieces::SHARED_BYTES_MIN {
+        if bytes.len() < SHARED_BYTES_MIN {
             return self.tail().extend_from_slice(bytes);
         }
         self.close_tail();
@@ -70,10 +85,17 @@ impl Encoded {
         self.segments.push(Bytes::from_owner(bytes.clone()));
     }
 
-    /// The message with its prefix.
+    /// The bytes to send. The start of a message gets its prefix.
     pub(super) fn into_segments(mut self) -> Vec<Bytes> {
-        let length = u32::try_from(self.len()).unwrap_or(u32::MAX).to_be_bytes();
-        self.segments.insert(0, [&[0][..], &length].concat().into());
+        let length = match self.part {
+            Part::Whole => Some(self.len()),
+            Part::First { following } => Some(self.len() + following),
+            Part::Later => None,
+        };
+        if let Some(length) = length {
+            let length = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
+            self.segments.insert(0, [&[0][..], &length].concat().into());
+        }
         self.segments.push(self.tail.into());
         self.segments
     }

@@ -20,7 +20,6 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor};
-use raft_core::fair::share_max;
 use raft_net::json::describe;
 use serde_json::json;
 use std::convert::Infallible;
@@ -225,8 +224,7 @@ async fn call(
     let state = (response.into_body(), method.output(), context);
     let responses = stream::try_unfold(state, |(mut body, output, context)| async move {
         let account = context.account();
-        let bytes_max = share_max(account.budget().capacity()) / 2;
-        let Some(message) = next_message(&mut body, bytes_max).await? else { return Ok(None) };
+        let Some(message) = next_message(&mut body).await? else { return Ok(None) };
         let (descriptor, work) = (output.clone(), WORK_FACTOR * message.len());
         let json = account.convert(work, move || convert(&descriptor, &message[PREFIX_BYTES..]));
         Ok(Some((json.await.map_err(errors::status)??, (body, output, context))))
@@ -240,7 +238,7 @@ fn check_status(headers: &HeaderMap) -> Result<(), Status> {
 }
 
 /// Reads a message with its prefix. The services begin a new frame with each message.
-async fn next_message(body: &mut Body, bytes_max: usize) -> Result<Option<Vec<u8>>, Status> {
+async fn next_message(body: &mut Body) -> Result<Option<Vec<u8>>, Status> {
     let mut message = Vec::new();
     while let Some(frame) = body.frame().await {
         match frame.map_err(|error| Status::from_error(error.into_inner()))?.into_data() {
@@ -249,12 +247,6 @@ async fn next_message(body: &mut Body, bytes_max: usize) -> Result<Option<Vec<u8
         }
         match framed_length(&message) {
             Some(length) if length <= message.len() => return Ok(Some(message)),
-            Some(length) if length > bytes_max => {
-                return Err(Status::resource_exhausted(format!(
-                    "the response has {length} bytes, and this node converts at most {bytes_max} \
-                     to JSON; use gRPC, or ask for less"
-                )));
-            }
             Some(length) => message.reserve_exact(length - message.len()),
             None => {}
         }

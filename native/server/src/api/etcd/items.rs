@@ -5,6 +5,7 @@
 
 use super::convert;
 use super::framing::Encoded;
+use crate::inbox::FRAGMENT_BYTES_MAX;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use raft_core::bytes::Bytes;
@@ -12,9 +13,6 @@ use raft_core::store::range::Item;
 use raft_core::store::watch::KeyChange;
 use raft_etcd_api::etcdserverpb::RangeResponse;
 use raft_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
-
-/// The most bytes of events in one fragment. With its header, it fits etcd's default of 2 MiB.
-const FRAGMENT_BYTES_MAX: usize = (2 << 20) - 256;
 
 // The numbers of `WatchResponse.events`, `Event.kv`, `Event.prev_kv`, and the key and the value.
 const EVENTS: u32 = 11;
@@ -47,14 +45,26 @@ fn split(item: &Item) -> (KeyValue, impl Iterator<Item = (u32, &Bytes)>, usize) 
     (numbers, fields, length)
 }
 
+/// The event for `change`, without its items.
+fn bare_event(change: &KeyChange) -> Event {
+    let kind = if change.item.value.is_some() { EventType::Put } else { EventType::Delete };
+    Event { r#type: kind.into(), ..Event::default() }
+}
+
+/// The number of bytes that [`append_event`] adds for `change`.
+pub(crate) fn event_bytes(change: &KeyChange) -> usize {
+    let items = [&change.item].into_iter().chain(&change.previous);
+    let item_bytes: usize = items.map(|item| field_length(split(item).2)).sum();
+    field_length(bare_event(change).encoded_len() + item_bytes)
+}
+
 /// Appends an event to the last of `fragments`, or to a new one. A fragment has at least one event.
 pub(super) fn append_event(
     fragments: &mut Vec<Encoded>,
     change: &KeyChange,
     allows_fragments: bool,
 ) {
-    let kind = if change.item.value.is_some() { EventType::Put } else { EventType::Delete };
-    let event = Event { r#type: kind.into(), ..Event::default() };
+    let event = bare_event(change);
     let items =
         [Some((KV, split(&change.item))), change.previous.as_ref().map(|it| (PREV_KV, split(it)))];
     let lengths = items.iter().flatten().map(|(_, (.., length))| field_length(*length));
@@ -124,6 +134,7 @@ mod tests {
             let (item, previous, mut fragments) = (item(bytes), item(Some(70_000)), Vec::new());
             let change = KeyChange { item: item.clone(), previous: Some(previous.clone()) };
             append_event(&mut fragments, &change, false);
+            assert_eq!(fragments[0].len(), event_bytes(&change));
             let value = previous.value.as_ref().unwrap().as_ptr();
             assert!(fragments[0].clone().into_segments().iter().any(|it| it.as_ptr() == value));
             let [kv, prev_kv] = [item, previous].map(convert::key_value).map(Some);

@@ -2,10 +2,11 @@
 //!
 //! The store sends changes only as fast as they are taken from it, and they are taken only as fast
 //! as the client reads. The store may split a revision over responses, which etcd's clients do not
-//! expect, so its pieces are encoded into one message.
+//! expect, so its pieces are encoded into one message. A large one is sent while its pieces arrive,
+//! so a revision of any size takes no more memory than the stream's window.
 
 use super::backend::{Answer, Backend, Outbox};
-use super::framing::Encoded;
+use super::framing::{Encoded, Part};
 use super::{convert, errors, items};
 use crate::budget::Charge;
 use crate::budget::turns::pause_if_due;
@@ -17,7 +18,7 @@ use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchReques
 use raft_etcd_api::etcdserverpb::watch_create_request::FilterType;
 use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use raft_etcd_api::etcdserverpb::{self as pb, watch_server};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -30,6 +31,12 @@ const NO_WATCH: WatchId = WatchId::MAX;
 /// How many compacted watches a stream remembers, in order to confirm their cancellation.
 const COMPACTED_MAX: usize = 1_024;
 
+/// The most bytes of events in one message. gRPC's clients accept messages below 2 GiB.
+const MESSAGE_BYTES_MAX: usize = 2_047 << 20;
+
+/// Some changes of a watch, with their charge.
+type Piece = (Vec<Arc<KeyChange>>, Option<Charge>);
+
 #[tonic::async_trait]
 impl watch_server::Watch for Backend {
     type WatchStream = BoxStream<pb::WatchResponse>;
@@ -41,9 +48,17 @@ impl watch_server::Watch for Backend {
         self.respond_with_stream(request, |backend, requests, outbox| async move {
             let store = backend.api.watch(&backend.context).await;
             let (watches, compacted) = (BTreeMap::new(), BTreeSet::new());
-            let pending = None;
-            let session =
-                Session { backend, store, outbox, watches, compacted, next_id: 0, pending };
+            let (pending, postponed) = (None, VecDeque::new());
+            let session = Session {
+                backend,
+                store,
+                outbox,
+                watches,
+                compacted,
+                next_id: 0,
+                pending,
+                postponed,
+            };
             session.run(requests).await
         })
     }
@@ -62,11 +77,13 @@ struct Session {
     /// The request that the store has yet to answer. The next one is not read until then, because
     /// its ID and its response can depend on the answer.
     pending: Option<Pending>,
+    /// The responses that have arrived between the pieces of a revision. None has changes.
+    postponed: VecDeque<Watched>,
 }
 
 enum Pending {
     Create { state: WatchState, is_range_empty: bool },
-    Cancel,
+    Cancel(WatchId),
 }
 
 struct WatchState {
@@ -76,8 +93,6 @@ struct WatchState {
     is_active: bool,
     /// Whether a progress report has been requested and has not arrived.
     awaits_progress: bool,
-    /// The fragments so far of a revision that continues, and the charge for all of it.
-    joined: Option<(Vec<Encoded>, Option<Charge>)>,
 }
 
 impl Session {
@@ -96,7 +111,8 @@ impl Session {
                         None => is_half_closed = true,
                     }
                     // This keeps progress reports from piling up.
-                    for _ in 0..self.store.backlog() {
+                    let mut backlog = 0..self.store.backlog();
+                    while backlog.next().is_some() && self.store.backlog() > 0 {
                         let response = self.store.receive().await;
                         self.on_response(response).await?;
                     }
@@ -113,7 +129,7 @@ impl Session {
                 let id = cancel.watch_id.cast_unsigned();
                 // An unknown ID gets no response.
                 if self.watches.contains_key(&id) || self.compacted.contains(&id) {
-                    self.pending = Some(Pending::Cancel);
+                    self.pending = Some(Pending::Cancel(id));
                     self.store.send(WatchRequest::Cancel { id }).await.map_err(errors::status)?;
                 }
             }
@@ -152,7 +168,6 @@ impl Session {
             allows_fragments: request.fragment,
             is_active: false,
             awaits_progress: false,
-            joined: None,
         };
         self.pending = Some(Pending::Create { state, is_range_empty });
         match self.store.send(WatchRequest::Create { id, watch }).await {
@@ -192,10 +207,27 @@ impl Session {
     }
 
     async fn on_response(&mut self, response: Option<Watched>) -> Result<(), Status> {
-        let (WatchResponse { revision, event }, charge) = response.ok_or_else(errors::stopped)?;
+        let mut next = Some(response.ok_or_else(errors::stopped)?);
+        while let Some(response) = next {
+            self.forward(response).await?;
+            next = self.postponed.pop_front();
+        }
+        Ok(())
+    }
+
+    async fn forward(
+        &mut self,
+        (WatchResponse { revision, event }, charge): Watched,
+    ) -> Result<(), Status> {
         let response = match event {
             WatchEvent::Changes { id, changes, partial } => {
-                return self.on_changes(id, changes, (!partial).then_some(revision), charge).await;
+                let Some(state) = self.watches.get_mut(&id) else { return Ok(()) };
+                state.is_active = true;
+                return if self.backend.context.format.joins(self.store.revision_bytes) {
+                    self.join(id, revision, (changes, charge), partial).await
+                } else {
+                    Box::pin(self.stream(id, revision, (changes, charge))).await
+                };
             }
             // Clients treat a cancellation as final, but reopen a failed stream at another node.
             WatchEvent::Ended { error, .. } if error.is_retriable() => {
@@ -272,30 +304,115 @@ impl Session {
         self.outbox.send(refusal).await
     }
 
-    /// Encodes `changes`, and sends them with the node's `revision` unless more pieces follow.
-    async fn on_changes(
-        &mut self,
+    /// Waits for the next piece of a revision, and returns whether more follow. Returns `None` if
+    /// the watch has ended instead.
+    async fn next_piece(&mut self, id: WatchId) -> Result<Option<(Piece, bool)>, Status> {
+        loop {
+            let (response, charge) = self.store.receive().await.ok_or_else(errors::stopped)?;
+            let has_ended = match response.event {
+                WatchEvent::Changes { changes, partial, .. } => {
+                    return Ok(Some(((changes, charge), partial)));
+                }
+                WatchEvent::Created { .. }
+                | WatchEvent::Rejected { .. }
+                | WatchEvent::Progress { .. } => false,
+                ref event => event.id() == Some(id),
+            };
+            self.postponed.push_back((response, charge));
+            if has_ended {
+                return Ok(None);
+            }
+        }
+    }
+
+    async fn encode(
+        &self,
         id: WatchId,
         changes: Vec<Arc<KeyChange>>,
-        revision: Option<Revision>,
-        charge: Option<Charge>,
-    ) -> Result<(), Status> {
-        let Some(state) = self.watches.get_mut(&id) else { return Ok(()) };
-        state.is_active = true;
-        let (mut fragments, mut charge) = state.joined.take().unwrap_or((Vec::new(), charge));
-        for change in changes {
-            items::append_event(&mut fragments, &change, state.allows_fragments);
-        }
+        fragments: &mut Vec<Encoded>,
+    ) {
+        let allows_fragments = self.watches[&id].allows_fragments;
+        changes.into_iter().for_each(|it| items::append_event(fragments, &it, allows_fragments));
         pause_if_due().await;
-        let Some(revision) = revision else {
-            state.joined = Some((fragments, charge));
+    }
+
+    /// Sends a response once all its pieces are here. The charge of the first covers them all.
+    async fn join(
+        &mut self,
+        id: WatchId,
+        revision: Revision,
+        (changes, charge): Piece,
+        mut continues: bool,
+    ) -> Result<(), Status> {
+        let mut fragments = Vec::new();
+        self.encode(id, changes, &mut fragments).await;
+        while continues {
+            let Some(((changes, _charge), partial)) = self.next_piece(id).await? else {
+                return Ok(());
+            };
+            self.encode(id, changes, &mut fragments).await;
+            continues = partial;
+        }
+        self.send_fragments(self.response(id, revision), fragments, charge).await
+    }
+
+    /// Sends each piece of a revision as it arrives: as fragments, or as parts of one message.
+    async fn stream(
+        &mut self,
+        id: WatchId,
+        revision: Revision,
+        first: Piece,
+    ) -> Result<(), Status> {
+        // The cancellation would cut off the message.
+        if matches!(self.pending, Some(Pending::Cancel(it)) if it == id) {
+            self.watches.remove(&id);
             return Ok(());
-        };
-        // A client expects the fragments of one response without other responses in between.
+        }
+        let (head, mut remaining) = (self.response(id, revision), self.store.revision_bytes);
+        let allows_fragments = self.watches[&id].allows_fragments;
+        if !allows_fragments {
+            if remaining > MESSAGE_BYTES_MAX {
+                let reason = "a revision exceeds gRPC's largest message; watch with `fragment`";
+                return Err(Status::resource_exhausted(reason));
+            }
+            let mut start = Encoded::of(&head);
+            start.part = Part::First { following: remaining };
+            self.outbox.send_encoded(start, None).await?;
+        }
+        let mut next = Some((first, true));
+        while let Some(((changes, charge), continues)) = next {
+            let mut fragments = Vec::new();
+            self.encode(id, changes, &mut fragments).await;
+            let left = remaining.checked_sub(fragments.iter().map(Encoded::len).sum());
+            let Some(left) = left.filter(|left| continues || *left == 0) else { break };
+            remaining = left;
+            if allows_fragments {
+                let head = pb::WatchResponse { fragment: remaining > 0, ..head.clone() };
+                self.send_fragments(head, fragments, charge).await?;
+            } else if let Some(mut encoded) = fragments.pop() {
+                encoded.part = Part::Later;
+                self.outbox.send_encoded(encoded, charge).await?;
+            }
+            next = if continues { self.next_piece(id).await? } else { None };
+        }
+        if remaining > 0 {
+            // The client discards what it has of the revision, and learns the reason on resuming.
+            return Err(Status::unavailable("a watch has ended within a revision; resume it"));
+        }
+        Ok(())
+    }
+
+    /// Sends each of `fragments` as a message with the fields of `head`.
+    async fn send_fragments(
+        &self,
+        head: pb::WatchResponse,
+        fragments: Vec<Encoded>,
+        mut charge: Option<Charge>,
+    ) -> Result<(), Status> {
         for (following, mut encoded) in (0..fragments.len()).rev().zip(fragments) {
-            let fragment = following > 0;
-            encoded.push_fields(&pb::WatchResponse { fragment, ..self.response(id, revision) });
-            self.outbox.send_encoded(encoded, charge.take_if(|_| !fragment)).await?;
+            let fragment = head.fragment || following > 0;
+            encoded.push_fields(&pb::WatchResponse { fragment, ..head.clone() });
+            self.outbox.send_encoded(encoded, charge.take_if(|_| following == 0)).await?;
         }
         Ok(())
     }

@@ -163,7 +163,7 @@ impl Encoder {
                         self.open = Some(revision);
                         text += &format!("data: {{\"revision\":{revision},\"changes\":[");
                     }
-                    text += &serde_json::to_string(&change).expect("changes always encode");
+                    text += &raft_net::json::encode(&change);
                 }
                 if !partial {
                     self.end_event(&mut text);
@@ -173,7 +173,12 @@ impl Encoder {
             WatchEvent::Ended { error, .. } => {
                 let data =
                     serde_json::json!({ "code": error.code(), "message": error.to_string() });
-                text = self.end(if error.is_retriable() { "unavailable" } else { "denied" }, &data);
+                let name = match error {
+                    Error::TooLarge { .. } => "too_large",
+                    _ if error.is_retriable() => "unavailable",
+                    _ => "denied",
+                };
+                text = self.end(name, &data);
             }
             WatchEvent::Compacted { compact_revision, .. } => {
                 let message = Error::Compacted { compact_revision }.to_string();
@@ -183,6 +188,7 @@ impl Encoder {
             }
             _ => {}
         }
+        text.shrink_to_fit();
         text
     }
 

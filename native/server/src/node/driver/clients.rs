@@ -1,16 +1,17 @@
 //! The driver's open requests and watch streams, and the memory that the replica reserves for them.
 
+use crate::api::etcd::event_bytes;
 use crate::budget::{Account, Budget, Charge};
 use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink};
 use crate::node::monitor::RequestKind;
 use hashbrown::HashMap;
 use raft_core::error::Error;
-use raft_core::fair::{Accounts, Demand, Flow, Holder, Pieces, Purpose, share_max};
+use raft_core::fair::{Accounts, Demand, Flow, Holder, Purpose, share_max};
 use raft_core::id::Ticket;
 use raft_core::request::Response;
-use raft_core::store::watch::{WatchEvent, WatchResponse};
+use raft_core::store::watch::{KeyChange, WatchEvent, WatchResponse};
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// A reply up to this size may count as part of its request, so that it does not wait behind lists.
@@ -22,16 +23,15 @@ pub(super) struct Clients {
     inbox: Inbox,
     requests: HashMap<Ticket, (Responder, RequestKind, Reservation)>,
     streams: HashMap<Ticket, Stream>,
-    /// The charges for large revisions, which each tenant pays once for all its watches.
-    revisions: HashMap<(u64, Pieces), Weak<Charge>>,
 }
 
 #[derive(Debug)]
 struct Stream {
     sink: WatchSink,
     reservation: Reservation,
-    /// The charges for the changes in the replica's current effects, in order.
-    charges: VecDeque<Charge>,
+    /// The charges for the changes in the replica's current effects, in order, each with its
+    /// [`Demand::revision_bytes`].
+    charges: VecDeque<(Charge, usize)>,
 }
 
 #[derive(Debug, Default)]
@@ -51,11 +51,13 @@ impl Reservation {
         demand: Demand,
         inbox: &Inbox,
     ) -> bool {
-        // More could never be granted. Most of such a message is shared with the store.
+        account.connection().record_traffic(bytes);
         let bytes_max = share_max(account.budget().capacity());
-        let bytes = bytes.min(bytes_max);
         let is_usable = |it: &mut Charge| purposes.contains(&it.purpose()) && it.try_grow_to(bytes);
-        if !self.charge.as_mut().is_some_and(is_usable) {
+        if bytes > bytes_max {
+            // The wait fails at once.
+            self.charge = None;
+        } else if !self.charge.as_mut().is_some_and(is_usable) {
             self.charge = None;
             self.charge = purposes.iter().find_map(|purpose| account.try_charge(*purpose, bytes));
         }
@@ -63,8 +65,9 @@ impl Reservation {
             let (account, purpose, inbox) = (account.clone(), *purpose, inbox.clone());
             self.waiting.insert(JoinSet::new()).spawn(async move {
                 // The result may have grown by the time that it is built again.
-                let charge = account.wait_for(purpose, bytes_max.min(bytes + bytes / 16)).await;
-                inbox.send_for_client(Inbound::Room(demand.holder, charge.ok()));
+                let charge =
+                    account.wait_for(purpose, bytes_max.min(bytes + bytes / 16).max(bytes)).await;
+                inbox.send_for_client(Inbound::Room(demand.holder, charge));
             });
         }
         self.charge.is_some()
@@ -73,13 +76,7 @@ impl Reservation {
 
 impl Clients {
     pub(super) fn new(budget: Arc<Budget>, inbox: Inbox) -> Self {
-        Self {
-            budget,
-            inbox,
-            requests: HashMap::new(),
-            streams: HashMap::new(),
-            revisions: HashMap::new(),
-        }
+        Self { budget, inbox, requests: HashMap::new(), streams: HashMap::new() }
     }
 
     pub(super) fn add_request(&mut self, ticket: Ticket, responder: Responder, kind: RequestKind) {
@@ -131,12 +128,12 @@ impl Clients {
     pub(super) fn send_watched(&mut self, ticket: Ticket, response: WatchResponse) {
         let Some(stream) = self.streams.get_mut(&ticket) else { return };
         let has_changes = matches!(response.event, WatchEvent::Changes { .. });
-        let charge = stream.charges.pop_front_if(|_| has_changes);
+        let (charge, revision_bytes) = stream.charges.pop_front_if(|_| has_changes).unzip();
         if stream.charges.is_empty() {
             stream.charges.shrink_to(4);
         }
         // Sending fails if the stream was dropped and its `Close` is still in the inbox.
-        let _ = stream.sink.responses.send((response, charge));
+        let _ = stream.sink.responses.send(((response, charge), revision_bytes.unwrap_or(0)));
     }
 
     /// Keeps the result of a wait for the replica's next reservation.
@@ -170,31 +167,23 @@ impl Accounts for Clients {
                     return true;
                 };
                 // A revision is held while its pieces wait, so they must not wait behind revisions.
-                let purpose =
-                    if demand.pieces.bytes > 0 { Purpose::Reply } else { Purpose::Events };
-                // Each use of a shared value still takes some memory.
-                let shared = if sink.format == Format::Protobuf {
-                    demand.pieces.shared_bytes / 8 * 7
-                } else {
-                    0
-                };
-                let (own, key) =
-                    (sink.format.memory(demand) - shared, (demand.flow.tenant, demand.pieces));
-                let paid = self.revisions.get(&key).and_then(Weak::upgrade);
-                let bytes = if paid.is_some() { own } else { own + shared };
+                let is_joined =
+                    demand.revision_bytes > 0 && sink.format.joins(demand.revision_bytes);
+                let purpose = if is_joined { Purpose::Reply } else { Purpose::Events };
+                let bytes = sink.format.memory(demand);
                 // Memory that was waited for must not go to another watch of the stream.
                 let reservation =
                     if demand.may_wait { reservation } else { &mut Reservation::default() };
                 let is_granted =
                     reservation.reserve(&sink.account, &[purpose], bytes, demand, &self.inbox);
-                if let Some(charge) = reservation.charge.as_mut().filter(|_| shared > 0) {
-                    self.revisions.retain(|_, charge| charge.strong_count() > 0);
-                    self.revisions.insert(key, charge.share_beyond(own, paid));
-                }
-                charges.extend(reservation.charge.take());
+                charges.extend(reservation.charge.take().map(|it| (it, demand.revision_bytes)));
                 is_granted
             }
         }
+    }
+
+    fn encoded_bytes(&self, change: &KeyChange) -> usize {
+        event_bytes(change)
     }
 
     fn add_work(&mut self, flow: Flow, units: usize) {
