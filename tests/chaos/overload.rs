@@ -29,7 +29,7 @@ use cluster::Cluster;
 use data::Data;
 use flood::Flood;
 use heap::HeapCheck;
-use methods::Methods;
+use methods::{Method, Methods};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::BTreeSet;
 use std::fs;
@@ -198,10 +198,12 @@ impl Search<'_> {
             self.latest = Some(label.clone());
             let plan: Vec<_> = seeds.iter().map(|it| (*it, self.methods.of(*it).clone())).collect();
             self.called.extend(plan.iter().map(|(_, method)| method.to_string()));
+            let deletes_all = plan.iter().any(|(_, method)| matches!(method, Method::DeleteAll));
             let floods =
                 move || plan.iter().map(|(seed, it)| Flood::draw(*seed, it, data)).collect();
             self.observe(&format!("--attack {label}"), floods, cluster, bystander).await?;
-            let has_changed = cluster.store_bytes().await?.abs_diff(size) > CHANGE_BYTES;
+            let has_changed =
+                cluster.store_bytes().await?.abs_diff(size) > CHANGE_BYTES || deletes_all;
             if has_changed || !given.is_empty() || Instant::now() >= self.end {
                 break;
             }

@@ -8,7 +8,7 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask chaos --minutes M [--seed S] [--nodes 3|5] [--tls yes|no] [--only TEXT]
                          [--stale-reads]
        cargo xtask chaos --overload --minutes M [--seed S] [--tls yes|no] [--only TEXT]
-                         [--attack FLOOD,...] [--binary FILE] [--keep-going]
+                         [--attack FLOOD,...] [--memory MIB] [--binary FILE] [--keep-going]
 
 Runs clusters of release-built nodes under client load and injects faults:
 kill -9, SIGSTOP, cut, delayed and broken links, full, slow and failing disks,
@@ -35,18 +35,21 @@ names the directory with the histories and the nodes' output.
   cargo xtask chaos --minutes 2 --seed 7                repeat a fault sequence
   cargo xtask chaos --minutes 0.5 --only 'power cut'    only faults with this name
 
-With --overload, hostile clients attack three nodes of 256 MiB instead. It fails
-if a node dies, if a well-behaved bystander loses a lease or an event or waits
-for 5 seconds, or if the cluster cannot restart and rebuild a member afterwards.
+With --overload, hostile clients attack three nodes of 256 MiB or 1 GiB instead.
+It fails if a node dies, if its heap exceeds its own estimates by 40 MiB, if a
+well-behaved bystander loses a lease or an event or waits for 5 seconds, or if
+the cluster cannot restart and rebuild a member afterwards.
 It needs Linux, but no privileges.
 
 An attack is a few floods at once. Its line gives for each flood
   CALLER API METHOD CONNECTIONSxSTREAMSxMESSAGESxSIZE MANNER (SENT > RECEIVED)
-and then the largest node's peak resident memory and the bystander's latency.
+and then the most memory that a node has held, the most that it could not account
+for, whether its backstop has refused work, and the bystander's latency.
 
   --seed S             start with the cluster that was printed with this seed
   --attack FLOOD,...   run only these floods on it; omit some to find the cause
   --only TEXT          only methods with this name, such as 'grpc KV' or ws-json
+  --memory MIB         give every node this much memory
   --binary FILE        attack another build of raft-kv
   --keep-going         continue with a new cluster after a failure
 ";

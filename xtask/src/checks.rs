@@ -45,7 +45,7 @@ change to the core, and before a release.
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
   chaos           1 minute of real nodes under real faults
-  overload        1 minute of hostile clients against nodes with 256 MiB
+  overload        1 minute of hostile clients against nodes with little memory
   full-store      a full store on nodes with 1 GiB: backup, refill, restart
   browser         the released page: at most 2 MB gzipped; all end-to-end tests
   mutants         mutation tests of the quorum arithmetic

@@ -193,6 +193,12 @@ impl Sender {
         match self.flood.caller {
             Caller::Anonymous => None,
             Caller::Forger => Some(FORGED_TOKEN.to_owned()),
+            // A new name each time, in base64, so that the guesses are not throttled.
+            Caller::Guesser if matches!(self.flood.transport, Transport::Frames(..)) => {
+                let name: String =
+                    self.next_serial().chars().flat_map(|digit| ['Y', 'W', 'F', digit]).collect();
+                Some(format!("Basic {name}OnB3"))
+            }
             // `reader:pw` in base64, and more of the password.
             Caller::Guesser => Some(format!("Basic cmVhZGVyOnB3{}", self.next_serial())),
             Caller::User(name) => Some(self.target.tokens[name].clone()),

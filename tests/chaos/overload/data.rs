@@ -56,7 +56,7 @@ impl Data {
             padding_bytes,
             value_bytes,
             is_leased,
-            is_nearly_full: versions == 1 && random.chance(35),
+            is_nearly_full: versions == 1 && random.chance(45),
             has_huge_revision,
             revision: 1,
         }

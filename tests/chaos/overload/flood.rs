@@ -42,6 +42,26 @@ pub(super) struct Flood {
     pub(super) delay: Duration,
 }
 
+/// What a flood concentrates on. Some faults need several rare choices together, which independent
+/// draws would hardly ever make.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Theme {
+    Mixed,
+    /// Many connections that write their own HTTP/2 frames.
+    Framing,
+    /// A user's malformed messages.
+    Damage,
+    /// A reader's few calls, which stay open.
+    Listening,
+}
+
+impl Theme {
+    /// The theme of the flood with this seed.
+    pub(super) fn of(seed: u32) -> Self {
+        [Self::Mixed, Self::Framing, Self::Damage, Self::Listening][seed as usize % 4]
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(super) enum Caller {
     Anonymous,
@@ -114,14 +134,17 @@ impl Flood {
                 ..Self::ordinary()
             };
         }
-        let has_own_frames = matches!(method, Method::Grpc { .. }) && random.chance(20);
+        let theme = Theme::of(seed);
+        let has_own_frames = theme == Theme::Framing;
         // Most floods use the weakest caller that can make the method do any work. Anyone can open
         // a stream.
         let (reader, writer) = (Caller::User("reader"), Caller::User("writer"));
         let caller = match random.below(10) {
+            _ if theme == Theme::Damage => writer,
+            _ if theme == Theme::Listening => reader,
             0..2 => random.pick(&[Caller::Anonymous, Caller::Forger, Caller::Guesser]),
             // The node reads frames before it knows the caller.
-            2..6 if has_own_frames => Caller::Guesser,
+            2..7 if has_own_frames => Caller::Guesser,
             2..4 => random.pick(&[reader, writer]),
             4..7 if method.is_client_streaming() => Caller::Anonymous,
             _ if method.mentions(&["read", ".range", "watch", "http get"]) => reader,
@@ -130,6 +153,8 @@ impl Flood {
         let (mut values, messages) = loop {
             let mut values =
                 Values::new(&mut random, data, matches!(caller, Caller::User("writer")));
+            values.is_damaged =
+                theme == Theme::Damage || (theme == Theme::Mixed && random.chance(10));
             let messages = encode(method, &mut values);
             if !messages.is_empty() {
                 break (values, messages);
@@ -137,19 +162,25 @@ impl Flood {
         };
         let transport = Transport::draw(method, &mut values, &mut random, has_own_frames);
         // Many handshakes leave little time for the method.
-        let is_crowd = random.chance(if has_own_frames { 70 } else { 15 });
+        let is_crowd = has_own_frames || (theme == Theme::Mixed && random.chance(15));
         let choices = if is_crowd { [300, 300, 300, 2_000] } else { [1, 4, 8, 32] };
-        let connections = random.pick(&choices);
+        let is_listening = theme == Theme::Listening;
+        let connections = random.pick(&choices[..if is_listening { 2 } else { 4 }]);
         let streams =
             random.pick(&[1, 16, 100, 100, 200, 200, 1_000]).min(STREAMS_MAX / connections);
         let burst = random.pick(&[1, 16, 500, 500, 500, 5_000, 5_000, 50_000]);
         let (streams, burst) = match &transport {
+            _ if is_listening => (1, burst.min(16)),
+            // Thousands of uploads at once would only be refused.
+            Transport::Http2(_) if theme == Theme::Damage => (1, 1),
             Transport::Http2(head) => (streams, if head.is_streaming { burst } else { 1 }),
-            Transport::Frames(..) => (random.pick(&[1, streams]), 1),
+            Transport::Frames(..) => (random.pick(&[1, 1, streams]), 1),
             _ => (1, burst),
         };
         let timeout = Duration::from_millis(random.pick(&[5, 100, 500]));
         let ending = match random.below(10) {
+            _ if is_listening => Ending::Holds,
+            0..4 if has_own_frames => Ending::Holds,
             0..4 => Ending::Repeats,
             4..6 => Ending::Holds,
             6 => Ending::Unfinished,

@@ -55,9 +55,13 @@ impl Framing {
             extra_headers: random.pick(&[0, 0, 0, 0, 500, 30_000]),
             first_bytes: random.pick(&[0, PAYLOAD_BYTES_MAX, PAYLOAD_BYTES_MAX]),
             frame_bytes: random.pick(&[1, 1, 1, 16, 300]),
-            frames: if filler == Some(UNKNOWN) { 50 } else { random.pick(&[1, 300, 1_400, 4_000]) },
+            frames: if filler == Some(UNKNOWN) {
+                50
+            } else {
+                random.pick(&[1, 300, 1_400, 1_400, 4_000])
+            },
             filler,
-            end: random.pick(&[End::Complete, End::Open, End::Open, End::Reset, End::InHeaders]),
+            end: random.pick(&[End::Complete, End::Open, End::Reset, End::Reset, End::InHeaders]),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Every method of every API, and how often the search tries each.
 
+use super::flood::Theme;
 use super::values::Values;
 use super::{damage, data, frames, protobuf, routes};
 use crate::random::Random;
@@ -83,20 +84,28 @@ impl Methods {
         (0..self.all.len()).max_by_key(score).expect("there are methods")
     }
 
-    /// Returns the seeds of an attack's floods: one or two by weight, and often one of any method.
-    /// Watches are most costly when everything changes at once, so some get a delete as well.
+    /// Returns the seeds of an attack's floods. Most attacks have one or two methods by weight, and
+    /// often one of any method. The others have several floods of one [`Theme`].
     pub(super) fn draw_attack(&self, random: &mut Random) -> Vec<u32> {
-        let weighted: Vec<_> =
-            self.selected.iter().flat_map(|at| vec![*at; self.all[*at].0.weight()]).collect();
-        let (skipped, count) = random.pick(&[(0, 2), (0, 3), (0, 3), (1, 1), (1, 2)]);
-        let lists = [&self.selected, &weighted, &weighted].into_iter().skip(skipped).take(count);
-        let mut wanted: Vec<_> = lists.map(|positions| random.pick(positions)).collect();
-        if wanted.iter().any(|at| self.all[*at].0.mentions(&["watch"])) && random.chance(30) {
-            wanted.extend(self.all.iter().position(|(it, _)| matches!(it, Method::DeleteAll)));
-        }
+        let weighted = |theme| -> Vec<_> {
+            let suitable = self.selected.iter().filter(|at| self.all[**at].0.suits(theme));
+            suitable.flat_map(|at| vec![*at; self.all[*at].0.weight()]).collect()
+        };
+        let themed = random.pick(&[(Theme::Framing, 2), (Theme::Damage, 6), (Theme::Listening, 5)]);
+        let is_themed = random.chance(50) && !weighted(themed.0).is_empty();
+        let (theme, count) =
+            if is_themed { themed } else { (Theme::Mixed, random.pick(&[1, 2, 2])) };
+        let choices = weighted(theme);
+        let mut wanted: Vec<_> = (0..count).map(|_| random.pick(&choices)).collect();
+        wanted.extend(match theme {
+            Theme::Mixed | Theme::Damage => random.chance(60).then(|| random.pick(&self.selected)),
+            // Watches cost most when everything changes at once.
+            Theme::Listening => self.all.iter().position(|(it, _)| matches!(it, Method::DeleteAll)),
+            Theme::Framing => None,
+        });
         let find_seed = |wanted| loop {
             let seed = random.below(100_000_000) as u32;
-            if self.position(seed) == wanted {
+            if Theme::of(seed) == theme && self.position(seed) == wanted {
                 return seed;
             }
         };
@@ -105,6 +114,16 @@ impl Methods {
 }
 
 impl Method {
+    fn suits(&self, theme: Theme) -> bool {
+        match theme {
+            Theme::Mixed => true,
+            Theme::Framing => matches!(self, Self::Grpc { .. }),
+            // A renewal has a single number, and would crowd out the richer messages.
+            Theme::Damage => !self.mentions(&["keepalive", "http"]),
+            Theme::Listening => self.mentions(&["watch", "observe"]),
+        }
+    }
+
     /// Most methods only refuse these callers. Those that reach the keys or keep state have far
     /// more cases to explore.
     fn weight(&self) -> usize {

@@ -48,7 +48,7 @@ impl Values {
             may_write,
             is_mixed: random.chance(15),
             is_recursive: random.chance(10),
-            is_damaged: random.chance(20),
+            is_damaged: false,
             requests: 0,
             keys: 0,
             depth: 0,
@@ -93,7 +93,7 @@ impl Values {
     /// A boolean, or whether an optional field is present.
     pub(super) fn flag(&mut self, name: &str) -> bool {
         let percent = match name {
-            "value" | "prefix" | "from_revision" => 65,
+            "value" | "prefix" | "from_revision" | "prev_kv" => 65,
             "session" | "max" | "ignore_lease" | "keep_lease" | "no_puts" | "no_deletes" => 15,
             _ => 35,
         };
