@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-async fn connect(cluster: &Cluster, id: u64) -> Channel {
+pub(crate) async fn connect(cluster: &Cluster, id: u64) -> Channel {
     let endpoint = Channel::from_shared(format!("http://{}", cluster.address(id))).unwrap();
     endpoint.timeout(WAIT_TIMEOUT).connect().await.unwrap()
 }
@@ -34,7 +34,7 @@ fn follower(cluster: &Cluster) -> u64 {
 }
 
 /// Returns the revision of the put.
-async fn put(channel: &Channel, key: &str, value: Vec<u8>) -> Result<i64, Status> {
+pub(crate) async fn put(channel: &Channel, key: &str, value: Vec<u8>) -> Result<i64, Status> {
     let (key, value) = (key.to_owned().into(), value.into());
     let request = pb::PutRequest { key, value, ..Default::default() };
     Ok(KvClient::new(channel.clone()).put(request).await?.into_inner().header.unwrap().revision)
@@ -58,7 +58,7 @@ async fn watch(channel: &Channel, requires_leader: bool) -> Streaming<WatchRespo
     responses
 }
 
-async fn next<T>(responses: &mut Streaming<T>) -> Result<T, Status> {
+pub(crate) async fn next<T>(responses: &mut Streaming<T>) -> Result<T, Status> {
     let message = timeout(WAIT_TIMEOUT, responses.message()).await.expect("a response arrives");
     Ok(message?.expect("the stream continues"))
 }
@@ -70,7 +70,7 @@ fn assert_fails<T>(result: Result<T, Status>, code: Code, text: &str) {
 }
 
 /// Posts to the gateway, and returns the HTTP status and the body.
-fn post(address: &str, path: &str, body: &str) -> (u16, String) {
+pub(crate) fn post(address: &str, path: &str, body: &str) -> (u16, String) {
     let (status, _, body) = http::call(address, &format!("POST /v3/{path}"), "", body);
     (status, body)
 }

@@ -22,7 +22,7 @@ const GROUP_KEYS: u32 = 12;
 
 /// The size of the values, and how many groups of them nearly fill the quota.
 const VALUE_BYTES: usize = 30_000;
-const GROUPS: u32 = 1_300;
+const GROUPS: u32 = 1_000;
 
 fn connect(cluster: &Cluster) -> Client {
     Client::new(cluster.running_addresses(), WAIT_TIMEOUT)
@@ -44,7 +44,7 @@ async fn put_groups(
 async fn fill(client: &Client, first_group: u32, value_bytes: usize) {
     let result = put_groups(client, first_group.., value_bytes).await;
     let Err(ClientError::Api(error)) = result else { panic!("{result:?}") };
-    assert_eq!(error, Error::QuotaExceeded { quota: 512 << 20 });
+    assert_eq!(error, Error::QuotaExceeded { quota: 400 << 20 });
 }
 
 fn start_all(cluster: &mut Cluster) {
@@ -154,7 +154,7 @@ fn one_command_can_delete_all_of_the_smallest_keys() {
     let client = connect(&cluster);
     block_on(async {
         fill(&client, 0, 1).await;
-        assert!(client.delete(KeyRange::Prefix("".into())).await.unwrap().count > 1_000_000);
+        assert!(client.delete(KeyRange::Prefix("".into())).await.unwrap().count > 900_000);
     });
     cluster.kill(1);
     start_all(&mut cluster);

@@ -113,6 +113,18 @@ fn any_authority_is_served_and_refusals_are_logged() {
 }
 
 #[test]
+fn second_message_of_a_unary_call_is_not_decoded() {
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let mut client = Client::new(TcpStream::connect(cluster.address(1)).await.unwrap()).await;
+        client.start_call(1, "KV/Range", ["te", "trailers"]).await;
+        let malformed = b"\0\0\0\0\x01\xff";
+        client.send(DATA, END_STREAM, 1, &[RANGE, malformed].concat()).await;
+        assert_eq!(client.response().await, [HEADERS, DATA, HEADERS]);
+    });
+}
+
+#[test]
 fn early_error_follows_the_request_without_a_reset() {
     let cluster = Cluster::start_with_size(1, 0);
     block_on(async {

@@ -96,7 +96,7 @@ fn default_quota_keeps_a_node_within_its_memory_limit() {
     start_with_little_memory(&mut cluster);
     let value = vec![b'x'; 1 << 20];
     let put = |number| ask(&cluster, &format!("PUT /v1/kv/{number}"), &value).0;
-    assert_eq!((0..200).position(|number| put(number) == 507), Some(148));
+    assert_eq!((0..200).position(|number| put(number) == 507), Some(121));
     cluster.kill(1);
     start_with_little_memory(&mut cluster);
     assert!(is_committed(&cluster.cli(["delete", "0"])));
@@ -123,7 +123,7 @@ fn unfinished_large_frames_do_not_exhaust_the_memory() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux enforces the limit on memory")]
 fn large_replies_are_complete_and_do_not_exhaust_the_memory() {
-    const KEYS: usize = 40_000;
+    const KEYS: usize = 30_000;
     const RANGES: usize = 3;
     let mut cluster = Cluster::with_size(1, 0);
     start_with_little_memory(&mut cluster);

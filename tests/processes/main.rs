@@ -27,6 +27,7 @@ mod incarnations;
 mod limits;
 mod load;
 mod membership;
+mod memory;
 mod monitoring;
 mod one_port;
 mod operator;

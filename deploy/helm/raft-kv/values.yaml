@@ -22,7 +22,8 @@ bootstrap: true
 # "[::]:8001" and, with monitoring, `metrics-listen` to "[::]:8002".
 settings: {}
 
-# The default quota is half of the memory limit. A CPU limit would make a leader miss heartbeats.
+# The default quota is about 40 % of the memory limit. A CPU limit would make a leader miss
+# heartbeats.
 resources:
   requests:
     cpu: 500m

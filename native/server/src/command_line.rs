@@ -135,7 +135,8 @@ struct Args {
 
     /// The size of the keys and leases, such as 2GiB, at which writes that add to them are
     /// rejected. History is compacted to fit too. The smallest value among the voters applies, or
-    /// less if disk space is short [default: half of the memory, at most a quarter of the disk]
+    /// less if disk space is short [default: about 40 % of the memory, at most a quarter of the
+    /// disk]
     #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
     quota: Option<u64>,
 

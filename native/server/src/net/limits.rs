@@ -325,8 +325,8 @@ impl ConnectionLimits {
 
     /// Closes the connections that have had a second to log in, and have not. The younger ones
     /// may be peers, probes or an operator.
-    pub fn close_anonymous(&self) {
-        let (mut table, now) = (self.table(), Instant::now());
+    pub fn close_anonymous(&self, now: Instant) {
+        let mut table = self.table();
         let late: Vec<_> =
             table.connections().filter(|it| it.is_late(now)).map(|it| it.id).collect();
         late.into_iter().for_each(|id| drop(table.evict(id)));
@@ -589,6 +589,18 @@ pub(crate) mod tests {
         assert_eq!(grow([10, 50, 10, 30, 15]), [1, 0, 0, 1, 0]);
         drop(all);
         assert_eq!(limits.memory_bytes(), 0);
+    }
+
+    #[test]
+    fn shortage_spares_peers_users_and_whoever_may_still_log_in() {
+        let limits = Arc::new(ConnectionLimits::new(8, 0));
+        let (start, all) = (Instant::now(), [(); 3].map(|()| connect(&limits, 1)));
+        all[0].admit_as_peer();
+        all[1].set_owner(NO_LOGIN + 1, String::new());
+        for (now, is_late) in [(start, false), (Instant::now() + IDLE_MIN, true)] {
+            limits.close_anonymous(now);
+            assert_eq!(all.each_ref().map(|it| it.usage().is_evicted()), [false, false, is_late]);
+        }
     }
 
     #[test]

@@ -92,7 +92,7 @@ impl Backstop {
             }
         }
         if needed >= Some(Step::CloseAnonymous) && now >= self.close_at {
-            limits.close_anonymous();
+            limits.close_anonymous(now);
             if let (Some(Step::CloseLargest), Some(reading)) = (needed, reading) {
                 self.close_largest(reading.limit_bytes);
             }

@@ -2,7 +2,7 @@
 
 use crate::api::etcd::event_bytes;
 use crate::budget::{Account, Budget, Charge};
-use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink};
+use crate::inbox::{Inbound, Inbox, Responder, WatchSink};
 use crate::node::monitor::RequestKind;
 use hashbrown::HashMap;
 use raft_core::error::Error;
