@@ -171,7 +171,7 @@ async fn run_incarnation(
     };
     let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = bootstrapped;
     if is_by_address {
-        etcd_directory::keep_etcd_out(&options.data_dir);
+        etcd_directory::keep_etcd_out(&options.data_dir, opened.identity.incarnation);
     }
     let quota_bytes =
         options.quota_bytes.unwrap_or_else(|| quota::default_bytes(plan, &options.data_dir));

@@ -345,7 +345,7 @@ impl Restore {
 
         let (dir, list) = (data_dir.display(), addresses.join(","));
         let start = if runs_as_etcd {
-            etcd_directory::keep_etcd_out(&data_dir);
+            etcd_directory::keep_etcd_out(&data_dir, identity.incarnation);
             format!("  raft-kv etcd --data-dir {dir}")
         } else {
             format!("  raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap")
