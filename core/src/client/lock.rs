@@ -24,6 +24,17 @@ const ACQUIRE_BIT: u64 = 1 << 63;
 /// How often a release starts over, because a Lock call has claimed the key between its writes.
 const RELEASE_ROUNDS_MAX: u32 = 8;
 
+/// What follows the lock's name in a contender's key. etcd formats the ID as a signed number.
+fn suffix(lease: LeaseId) -> String {
+    let signed = lease.0.cast_signed();
+    format!("/{}{:x}", if signed < 0 { "-" } else { "" }, signed.unsigned_abs())
+}
+
+/// Whether `item` has the form of a contender's key: it is named after its own lease.
+pub(super) fn is_contender(item: &Item) -> bool {
+    item.lease.is_some_and(|lease| item.key.ends_with(suffix(lease).as_bytes()))
+}
+
 /// A sequence of calls and waits. Its driver stops advancing it as soon as its caller has gone.
 pub trait Recipe {
     /// The result.
@@ -112,12 +123,9 @@ impl Acquire {
     /// Prepares a call for the lock or election `name`. Without a `value`, an existing key keeps
     /// its own. The lower 62 bits of `unique` must differ from those of every other call.
     pub fn new(name: &[u8], lease: LeaseId, value: Option<Bytes>, unique: u64) -> Self {
-        // etcd formats the ID as a signed number.
-        let signed = lease.0.cast_signed();
-        let suffix = format!("/{}{:x}", if signed < 0 { "-" } else { "" }, signed.unsigned_abs());
         Self {
             queue: queue(name),
-            key: [name, suffix.as_bytes()].concat().into(),
+            key: [name, suffix(lease).as_bytes()].concat().into(),
             lease,
             value,
             as_creator: ClaimId(ACQUIRE_BIT | unique << 1),

@@ -9,6 +9,7 @@ mod plan;
 pub use plan::{Progress, Revert, Skip, Summary};
 
 use crate::bytes::Bytes;
+use crate::client::lock::is_contender;
 use crate::id::{LeaseId, Revision};
 use crate::request::TxnLimits;
 use crate::store::changes::StampedChange;
@@ -130,6 +131,11 @@ impl Difference {
     /// deleted when that lease ends, so a preview must say so.
     pub fn gains_lease(&self) -> bool {
         self.needed_lease().is_some_and(|id| self.new.as_ref().and_then(|it| it.lease) != Some(id))
+    }
+
+    /// Whether the key belongs to a lock or an election, in either state.
+    fn is_of_lock(&self) -> bool {
+        self.old.iter().chain(&self.new).any(is_contender)
     }
 
     /// The lease that must still exist for the key to be put back.

@@ -19,9 +19,10 @@ Examples:
   raft-cli revert name --revision 17 --yes
   raft-cli revert app/ --prefix --time 2d --from s3://backups/db --dry-run
 Keys that existed then get their value and lease back, and keys that did not are deleted. A key
-whose lease has ended is skipped. If a key changes after the preview, the revert stops with exit
-code 4. It is one transaction if the node's --max-txn-ops and --max-request-bytes allow that.
-Otherwise it is several, and can be run again with the same --revision if it is interrupted.";
+whose lease has ended is skipped, and so are the keys of locks and elections. If a key changes after
+the preview, the revert stops with exit code 4. It is one transaction if the node's --max-txn-ops
+and --max-request-bytes allow that. Otherwise it is several, and can be run again with the same
+--revision if it is interrupted.";
 
 /// How many keys the preview lists, except in a dry run.
 const PREVIEW_KEYS_MAX: usize = 40;
@@ -75,10 +76,12 @@ pub(super) async fn run(
         );
         return Err(CliError::reworded(&Error::TooLarge { limit, actual }.into(), message));
     }
-    let skipped = match revert.skipped().len() {
+    let note = |reason, which: &str| match skipped(&revert, reason).count() {
         0 => String::new(),
-        count => format!(", and skipped {} whose lease has ended", count_keys(count as u64)),
+        count => format!(", and skipped {} {which}", count_keys(count as u64)),
     };
+    let skipped = note(Skip::LeaseEnded, "whose lease has ended")
+        + &note(Skip::Lock, "of locks or elections");
     let at = revert.progress().revision.map(|revision| format!(" at revision {revision}"));
     let text = format!("OK (reverted {reverted}{}{skipped})", at.unwrap_or_default());
     Ok(output.line(&as_json(&revert, moment), &text)?)
@@ -144,7 +147,7 @@ fn preview(revert: &Revert, moment: &str, keys_max: usize) -> String {
     let line =
         |it: &Difference| format!("{}\t{}{}", it.action().name(), escape(&it.key), last_change(it));
     list(&mut revert.pending().iter().map(line));
-    for reason in [Skip::LeaseEnded, Skip::TooLarge] {
+    for reason in [Skip::LeaseEnded, Skip::TooLarge, Skip::Lock] {
         list(&mut skipped(revert, reason).map(|it| skip_line(it, reason)));
     }
     lines.push(format!("Back to {moment}: {}", revert.summary()));

@@ -36,6 +36,9 @@ pub enum Skip {
     LeaseEnded,
     /// Its old value and its condition together exceed the limit on a request.
     TooLarge,
+    /// It belongs to a lock or an election. Deleting it would admit a second holder, and creating
+    /// it would block all contenders.
+    Lock,
 }
 
 /// What a revert has committed.
@@ -67,9 +70,12 @@ pub struct Summary {
 impl Revert {
     /// Plans to undo `differences` at a node with these `limits`.
     pub fn new(mut differences: Vec<Difference>, limits: TxnLimits) -> Self {
+        let locks = differences.extract_if(.., |difference| difference.is_of_lock());
+        let mut skipped: Vec<_> = locks.map(|difference| (difference, Skip::Lock)).collect();
         let too_large = differences.extract_if(.., |difference| !difference.fits(limits));
+        skipped.extend(too_large.map(|difference| (difference, Skip::TooLarge)));
         Self {
-            skipped: too_large.map(|difference| (difference, Skip::TooLarge)).collect(),
+            skipped,
             unchecked: differences.iter().filter_map(Difference::needed_lease).collect(),
             limits,
             differences,
@@ -176,6 +182,7 @@ impl fmt::Display for Skip {
         f.write_str(match self {
             Self::LeaseEnded => "its lease has ended",
             Self::TooLarge => "its value is too large",
+            Self::Lock => "it belongs to a lock or an election",
         })
     }
 }

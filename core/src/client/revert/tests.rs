@@ -186,3 +186,26 @@ fn a_missing_lease_that_no_key_accounts_for_is_not_retried_forever() {
     assert_eq!(revert.on_response(Err(Error::LeaseNotFound)), Ok(()));
     assert_eq!(revert.on_response(Err(Error::LeaseNotFound)), Err(Error::LeaseNotFound));
 }
+
+#[test]
+fn keys_of_locks_and_elections_are_skipped() {
+    let (mut store, lease) = (Store::default(), Some(LeaseId(0x1f)));
+    let put = |key: &str, value: &str, lease| {
+        Condition::Any.put(Put { lease, ..Put::new(key.into(), value.into()) })
+    };
+    apply(&mut store, Write::Grant { id: lease, ttl: 60 });
+    succeeds(&mut store, put("k/released/1f", "", lease));
+    succeeds(&mut store, put("k/leader/1f", "old", lease));
+    let since = store.revision();
+    succeeds(&mut store, Condition::Any.delete("k/released/1f".into()));
+    for (key, lease) in
+        [("k/leader/1f", lease), ("k/held/1f", lease), ("k/11f", lease), ("k/1f", None)]
+    {
+        succeeds(&mut store, put(key, "new", lease));
+    }
+    let revert = Revert::new(from_history(&store, since), LIMITS);
+    let skipped = revert.skipped().iter().map(|(it, reason)| (it.key.clone(), *reason));
+    let locks = ["k/held/1f", "k/leader/1f", "k/released/1f"];
+    assert_eq!(Vec::from_iter(skipped), locks.map(|key| (Bytes::from(key), Skip::Lock)));
+    assert_eq!(revert.pending().len(), 2);
+}
