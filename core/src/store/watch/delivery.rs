@@ -1,5 +1,6 @@
 //! Moves the cursors of synced and lagging watches, and sends what they find.
 
+use super::index::check_work;
 use super::{
     KeyChange, Responses, Stream, WatchEvent, WatchId, WatcherId, Watchers, report_progress,
 };
@@ -190,7 +191,7 @@ impl Watchers {
                 return;
             }
             work += change.new.work();
-            self.index.for_each_containing(&change.new.key, |id| matches.push(id));
+            self.index.for_each_candidate(&change.new.key, |id| matches.push(id));
             let is_crowded =
                 self.late_dispatches > LATE_DISPATCHES_MAX && matches.len() > CROWD_MAX;
             // Built on demand, without and with the previous item.
@@ -200,8 +201,15 @@ impl Watchers {
                 let is_sending_pieces = matches!(stream.large, Some(LargeRevision::Sending));
                 let can_send = stream.can_send(limits) && !is_sending_pieces;
                 let watcher = stream.watchers.get_mut(&id).expect("an indexed watch exists");
-                let is_wanted = watcher.wants(*position, change);
-                if is_crowded || (is_wanted && !can_send) {
+                let (keys, key) = (&watcher.watch.keys, change.new.key.as_bytes());
+                let check = check_work(keys, key);
+                // A comparison for which this dispatch has no time is left to the watch's own turn.
+                let must_lag = is_crowded || (check > 0 && work >= 2 * limits.watch_work_max);
+                let is_wanted = !must_lag
+                    && watcher.wants(*position, change)
+                    && (check == 0 || keys.contains(key));
+                work += check;
+                if must_lag || (is_wanted && !can_send) {
                     // This is not counted, because it took a turn or a request to become synced.
                     self.fall_behind((ticket, id), position.revision, limits);
                     continue;
