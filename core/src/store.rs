@@ -46,6 +46,7 @@ pub mod usage;
 mod value;
 pub mod watch;
 
+pub(crate) use budget::BYTES_PER_UNIT;
 pub use budget::{Budget, ReadError};
 pub use history::Evictions;
 pub use quota::write_bytes_max;
@@ -146,7 +147,6 @@ impl Store {
     }
 
     /// The index and outcome of the write that `session` identifies, if it has succeeded.
-    #[cfg(injected_bugs)]
     pub(crate) fn cached_outcome(
         &self,
         session: &command::Session,
@@ -194,7 +194,8 @@ impl Store {
         time: ClusterTime,
         budget: &mut Budget,
     ) -> Result<(), ReadError> {
-        let mut charge_lease = |id| self.leases.keys(id).try_for_each(|_| budget.spend(1));
+        let mut charge_lease =
+            |id| self.leases.keys(id).try_for_each(|key| budget.spend(key.work()));
         match write {
             Write::Txn(txn) => self.charge_txn(txn, budget),
             Write::Revoke { id } => charge_lease(*id),
@@ -298,7 +299,8 @@ impl Store {
         if self.len() < limits.prefetch_keys_min {
             return;
         }
-        let keys: Vec<Key> = keys.map(Key::new).collect();
+        // No budget covers this, and a long key costs more to compare than a cache miss.
+        let keys: Vec<Key> = keys.filter(|key| key.len() < BYTES_PER_UNIT).map(Key::new).collect();
         let load = |key: &Key| _ = black_box(matches!(key, Key::Long(_)));
         let versions = self.mvcc.index().get_many(&keys, load);
         for version in &versions {
@@ -331,9 +333,10 @@ impl Store {
         self.mvcc.has_garbage(pinned)
     }
 
-    /// Frees up to `count` compacted changes, but none that a read at `pinned` or later needs.
-    pub fn collect_garbage(&mut self, pinned: Revision, count: usize) {
-        self.mvcc.collect_garbage(pinned, count.max(1));
+    /// Frees compacted changes for about `work_max` units of [work](Budget), but none that a read
+    /// at `pinned` or later needs.
+    pub fn collect_garbage(&mut self, pinned: Revision, work_max: usize) {
+        self.mvcc.collect_garbage(pinned, work_max.max(1));
     }
 
     /// Does a bounded part of the work that lets the allocator free sparsely used pages. Returns
@@ -392,7 +395,7 @@ impl Store {
 
     /// The most [work](Budget) that one scan can take.
     pub(crate) fn scan_work(&self) -> usize {
-        self.mvcc.index().len() + self.mvcc.history().len() + self.bytes() / budget::BYTES_PER_UNIT
+        self.mvcc.index().len() + self.mvcc.history().len() + self.bytes() / BYTES_PER_UNIT
     }
 
     /// The session table.

@@ -409,6 +409,12 @@ impl Model {
         self.read(index, read)
     }
 
+    /// Why `caller` may not execute `write` after entry `index`, if that is so.
+    pub(crate) fn denial(&self, caller: &Caller, index: Index, write: &Write) -> Option<Error> {
+        let state = self.state(index);
+        state.rules.may_write(caller, write, self.keys(state.revision)).err().map(Error::from)
+    }
+
     /// The correct response to a permitted `read` after entry `index`.
     pub(crate) fn read(&self, index: Index, read: &Read) -> Response {
         let state = self.state(index);
@@ -496,6 +502,12 @@ impl State {
         let revision = self.revision;
         Reply::Lease(LeaseInfo { revision, id, ttl, remaining: ttl, keys: Vec::new() })
     }
+}
+
+/// Whether all operations of all branches are reads.
+pub(crate) fn only_reads(txn: &Txn) -> bool {
+    let reads = |op: &Op| matches!(op, Op::Range(_)) || matches!(op, Op::Txn(it) if only_reads(it));
+    txn.success.iter().chain(&txn.failure).all(reads)
 }
 
 fn has_put(txn: &Txn) -> bool {

@@ -240,8 +240,8 @@ fn holds_for_all_attempts(error: &Error) -> bool {
         | Error::QuotaExceeded { .. }
         | Error::Alarm { .. }
         | Error::ResultOmitted { .. } => true,
-        // A node refuses an unknown caller without consulting the session.
-        Error::Auth { reason } => !reason.may_mean_unknown_caller(),
+        // A denial has no log entry, so it does not stop an attempt that is still on its way.
+        Error::Auth { reason } => !reason.is_denial(),
         _ => false,
     }
 }

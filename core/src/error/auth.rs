@@ -71,9 +71,8 @@ impl AuthError {
         }
     }
 
-    /// Whether a node gives this reason to a caller that it does not know. A certificate that names
-    /// no user is denied permission, as in etcd.
-    pub(crate) fn may_mean_unknown_caller(self) -> bool {
+    /// Whether this reason rejects the caller, as opposed to a change of users or roles.
+    pub(crate) fn is_denial(self) -> bool {
         self.needs_login() || self == Self::PermissionDenied
     }
 

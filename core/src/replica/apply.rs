@@ -11,7 +11,7 @@ use crate::request::{Applied, Reply};
 use crate::store::command::{Command, Outcome, Write};
 use crate::store::lease::LeaseInfo;
 use crate::store::txn::Txn;
-use crate::store::{Budget, Store};
+use crate::store::{BYTES_PER_UNIT, Budget, Store};
 
 /// One call to `effects` stops applying and responding after this many times
 /// [`inline_work_max`](crate::config::Limits::inline_work_max).
@@ -39,6 +39,8 @@ impl Replica {
                 continue;
             };
             let command = Command::decode(bytes).expect("cannot decode a committed command");
+            // Decoding and checksums take too little time for a job, but add up over many entries.
+            self.work_done += bytes.len() / BYTES_PER_UNIT;
             if self
                 .within_budget(|this, budget| this.store.charge(&command.write, time, budget))
                 .is_ok()

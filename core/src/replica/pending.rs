@@ -8,7 +8,7 @@ use crate::raft::change::ChangePreview;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
 use crate::request::{Applied, Response};
 use crate::store::auth::Caller;
-use crate::store::command::Read;
+use crate::store::command::{Command, Read};
 use crate::store::txn::Txn;
 use crate::time::Instant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -82,12 +82,22 @@ pub(super) struct ConfirmedForward {
     pub(super) applied: Applied,
 }
 
-/// A read and its caller, whose permissions are checked when the read is served.
+/// What a request needs from the store. Permissions are checked when it is served.
 #[derive(Clone, Debug)]
-pub(super) struct ClientRead {
-    pub(super) caller: Caller,
-    /// `None` for a write whose caller this node does not know. Only that is checked.
-    pub(super) read: Option<Read>,
+pub(super) enum ClientRead {
+    Read(Caller, Read),
+    /// The verdict on a write that this node's state, which may be stale, did not permit.
+    Permission {
+        command: Box<Command>,
+        count_replicas: bool,
+    },
+}
+
+impl ClientRead {
+    /// The key, if this reads exactly one.
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        if let Self::Read(_, read) = self { read.key() } else { None }
+    }
 }
 
 /// A linearizable read, waiting for its read index to be confirmed and then applied.

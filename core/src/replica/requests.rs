@@ -11,7 +11,7 @@ use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward, 
 use crate::replica::{Availability, PeerBody, Replica};
 use crate::request::{Consistency, Reply, Request, Response};
 use crate::store::auth::Caller;
-use crate::store::command::Command;
+use crate::store::command::{Command, Read, Write};
 use crate::store::txn::ReplicaCount;
 use crate::store::watch::WatchRequest;
 use crate::store::{Store, write_bytes_max};
@@ -25,6 +25,14 @@ impl Replica {
         if self.cannot_identify(&caller) {
             return self.respond(origin, Err(Error::Incomplete));
         }
+        let is_of_client = matches!(origin, Origin::Client(..));
+        let request = match request {
+            // In the log, its comparisons would hold up the writes of every node.
+            Request::Write { write: Write::Txn(txn), .. } if is_of_client && txn.is_read_only() => {
+                Read::Txn(txn).into()
+            }
+            request => request,
+        };
         let valid = self.validate(origin, &request);
         let valid = valid.and_then(|()| self.authorize(&caller, &request));
         if let Err(error) = valid.and_then(|()| self.check_version(&request)) {
@@ -32,7 +40,7 @@ impl Replica {
         }
         match &request {
             Request::Status => self.respond(origin, Ok(Reply::Status(Box::new(self.status())))),
-            _ if self.is_diverged() && matches!(origin, Origin::Client(..)) => {
+            _ if self.is_diverged() && is_of_client => {
                 self.respond(origin, Err(Error::Diverged));
             }
             Request::Read { .. }
@@ -51,7 +59,7 @@ impl Replica {
                 self.respond(origin, Err(Error::Incomplete));
             }
             Request::Read { read, consistency: Consistency::Local } if read.is_point_read() => {
-                self.serve_read(origin, ClientRead { caller, read: Some(read.clone()) });
+                self.serve_read(origin, ClientRead::Read(caller, read.clone()));
             }
             // Catching up can take long, so redirect the read to the leader.
             Request::Read { consistency: Consistency::Linearizable, .. }
@@ -72,11 +80,11 @@ impl Replica {
             | Request::Change { .. }
             | Request::Transfer { .. }
             | Request::Finalize { .. } => {
-                let is_unknown_writer =
-                    matches!((&request, origin), (Request::Write { .. }, Origin::Client(..)))
-                        && self.store.auth().require_login(&caller).is_err();
+                let is_denied = is_of_client
+                    && matches!(&request, Request::Write { write, .. }
+                        if self.store.authorize_write(&caller, write).is_err());
                 let pending_count = match request {
-                    _ if is_unknown_writer => self.pending.read_count(),
+                    _ if is_denied => self.pending.read_count(),
                     Request::Read { .. } => self.pending.read_count() + self.queries.len(),
                     _ => self.pending.non_read_count() + self.writes.len(),
                 };
@@ -86,15 +94,19 @@ impl Replica {
                 let hint = self.raft.leader();
                 match (request, hint, origin) {
                     (Request::Read { read, consistency: Consistency::Local }, ..) => {
-                        self.serve_read(origin, ClientRead { caller, read: Some(read) });
+                        self.serve_read(origin, ClientRead::Read(caller, read));
                     }
                     (Request::Read { read, .. }, Some(leader), _) => {
-                        self.start_read(leader, origin, ClientRead { caller, read: Some(read) });
+                        self.start_read(leader, origin, ClientRead::Read(caller, read));
                     }
                     // The store would refuse this write only after it had taken space in the log.
-                    // This node may not know a new user yet, so it checks as for a read.
-                    (_, Some(leader), _) if is_unknown_writer => {
-                        self.start_read(leader, origin, ClientRead { caller, read: None });
+                    // This node may not know a new permission yet, so it checks as for a read.
+                    (Request::Write { session, write, count_replicas }, Some(leader), _)
+                        if is_denied =>
+                    {
+                        let command = Box::new(Command::of(caller, session, write));
+                        let read = ClientRead::Permission { command, count_replicas };
+                        self.start_read(leader, origin, read);
                     }
                     (request, Some(leader), _) if leader == self.config.id => {
                         self.handle_as_leader(origin, caller, request);
@@ -142,7 +154,7 @@ impl Replica {
         #[cfg(injected_bugs)]
         if self.raft.has_committed_by_counting()
             && let Request::Write { session: Some(session), write, .. } = &request
-            && let crate::store::command::Write::Txn(txn) = write
+            && let Write::Txn(txn) = write
             && write.as_key_write().is_some_and(|it| it.value.is_some())
             && let Some((index, outcome)) = self.store.cached_outcome(session, &caller, write)
         {
@@ -286,25 +298,24 @@ impl Replica {
         for count in 0.. {
             if count % Store::PREFETCH_BATCH == 0 {
                 let batch = ready.as_slice().iter().take(Store::PREFETCH_BATCH);
-                self.store.prefetch(
-                    &self.config.limits,
-                    batch.filter_map(|(_, it)| it.read.as_ref()?.key()),
-                );
+                self.store.prefetch(&self.config.limits, batch.filter_map(|(_, it)| it.key()));
             }
             let Some((origin, read)) = ready.next() else { break };
             self.serve_read(origin, read);
         }
     }
 
-    fn serve_read(&mut self, origin: Origin, ClientRead { caller, read }: ClientRead) {
+    fn serve_read(&mut self, origin: Origin, read: ClientRead) {
         // Peers forward only writes.
         let Origin::Client(ticket, flow) = origin else { return };
-        if let Some(read) = read {
-            return self.run_query(ticket, flow, Query::Read(caller, read));
+        match read {
+            ClientRead::Read(caller, read) => {
+                self.run_query(ticket, flow, Query::Read(caller, read))
+            }
+            ClientRead::Permission { command, count_replicas } => {
+                self.recheck_write(origin, *command, count_replicas);
+            }
         }
-        // If the caller is known after all, the next attempt of its write is accepted.
-        let refusal = self.store.auth().require_login(&caller).err();
-        self.reply(ticket, Err(refusal.map_or(Error::Incomplete, Error::from)));
     }
 
     /// Responds to writes with `count_replicas`, once every live voter has the entry on disk or the

@@ -1,5 +1,7 @@
 //! Tests of a single node, for what the golden scripts cannot express.
 
+mod admission;
+
 use super::*;
 use crate::config::{Extensions, Limits, Member, Timing};
 use crate::error::ConfChangeError;
@@ -164,4 +166,11 @@ fn pages_of_the_log_follow_each_other() {
         let Ok(Reply::Log(page)) = call(&mut replica, read) else { panic!() };
         assert_eq!(page.segment.unwrap().end.index, Index(end));
     }
+}
+
+#[test]
+fn large_entries_are_applied_over_several_calls() {
+    let write = Write::set("a".into(), vec![0; 1 << 20].into(), Condition::Any);
+    let replica = restored(vec![encode(write); 12], 12);
+    assert_eq!(replica.applied.index, Index(8));
 }

@@ -61,6 +61,8 @@ struct Waiting {
     /// How long the write lasts at its pace.
     duration: Duration,
     slot: Slot,
+    /// What the write counts for in the fair queue.
+    turn_cost: usize,
     since: Instant,
 }
 
@@ -77,6 +79,15 @@ impl Writes {
         self.queue.contains((None, ticket))
     }
 
+    fn push(&mut self, write: Waiting) {
+        let key = match write.origin {
+            Origin::Client(ticket, _) => (None, ticket),
+            Origin::Peer { node, ticket, .. } => (Some(node), ticket),
+        };
+        let flow = Flow { tenant: write.slot.lane, ..write.origin.flow() };
+        self.queue.push(key, flow, write.turn_cost, write);
+    }
+
     /// Drops a client's write. Returns whether it was waiting.
     pub(super) fn cancel(&mut self, ticket: Ticket) -> bool {
         self.queue.remove((None, ticket)).is_some()
@@ -86,22 +97,35 @@ impl Writes {
 impl Replica {
     /// Proposes or forwards a write, at once or when it is its turn.
     pub(super) fn submit_write(&mut self, origin: Origin, command: Command, count_replicas: bool) {
+        let write = self.prepare_write(origin, command, count_replicas);
+        if !self.writes.queue.has_tenant(write.slot.lane) && self.may_start(&write) {
+            return self.start_write(write);
+        }
+        self.writes.push(write);
+    }
+
+    /// Submits a write after Raft's output has been taken. It starts with the next effects, which
+    /// become due at once.
+    pub(super) fn submit_write_later(
+        &mut self,
+        origin: Origin,
+        command: Command,
+        count_replicas: bool,
+    ) {
+        let write = self.prepare_write(origin, command, count_replicas);
+        self.writes.push(write);
+        self.writes.sweep_at = self.now;
+    }
+
+    fn prepare_write(&self, origin: Origin, command: Command, count_replicas: bool) -> Waiting {
         let (flow, can_put) = (origin.flow(), command.write.can_put());
         let is_renewal = matches!(command.write, Write::KeepAlive { .. });
         let lane = flow.tenant << 2 | u64::from(can_put) << 1 | u64::from(is_renewal);
         let cost = self.cost_of(&command.write);
         let slot = Slot { lane, cost: cost.min(self.config.limits.write_window_bytes) };
         let (put_bytes, duration) = self.turnover_of(&command.write);
-        let write =
-            Waiting { origin, command, count_replicas, can_put, duration, slot, since: self.now };
-        if !self.writes.queue.has_tenant(lane) && self.may_start(&write) {
-            return self.start_write(write);
-        }
-        let key = match origin {
-            Origin::Client(ticket, _) => (None, ticket),
-            Origin::Peer { node, ticket, .. } => (Some(node), ticket),
-        };
-        self.writes.queue.push(key, Flow { tenant: lane, ..flow }, cost.max(put_bytes), write);
+        let (turn_cost, since) = (cost.max(put_bytes), self.now);
+        Waiting { origin, command, count_replicas, can_put, duration, slot, turn_cost, since }
     }
 
     /// A scan is charged for the whole store, because its range may fill up before it is applied.

@@ -5,7 +5,7 @@ use crate::store::failure::Failure;
 use crate::store::range::Item;
 
 /// Comparing this many bytes is one unit of work.
-pub(super) const BYTES_PER_UNIT: usize = 512;
+pub(crate) const BYTES_PER_UNIT: usize = 512;
 
 /// Limits the work of an operation, and the items that its result keeps. A unit of work is a visit
 /// to one key or version, or a comparison of 512 bytes.
@@ -70,6 +70,11 @@ impl Budget {
     pub(crate) fn spend(&mut self, units: usize) -> Result<(), ReadError> {
         self.work = self.work.saturating_add(units);
         if self.work > self.work_max { Err(ReadError::OverBudget) } else { Ok(()) }
+    }
+
+    /// Spends the work of copying or comparing `bytes`.
+    pub(super) fn spend_bytes(&mut self, bytes: usize) -> Result<(), ReadError> {
+        self.spend(bytes / BYTES_PER_UNIT)
     }
 
     /// Measures an item of the result with this encoded size. Returns whether to keep it.

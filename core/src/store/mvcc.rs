@@ -370,20 +370,26 @@ impl Mvcc {
         self.floor < self.compacted.min(pinned) || self.collected < Position::after(self.floor)
     }
 
-    /// Frees up to `count` compacted changes, but keeps the revisions from `pinned` on readable.
+    /// Frees compacted changes for about `work_max` units, but keeps the revisions from `pinned` on
+    /// readable.
     ///
     /// The changes of the lowest readable revision stay in the history, because a watch may start
     /// there and must see its deletes (etcd #18089). Only the versions they replaced are freed.
-    pub(crate) fn collect_garbage(&mut self, pinned: Revision, count: usize) {
+    pub(crate) fn collect_garbage(&mut self, pinned: Revision, work_max: usize) {
         let target = self.compacted.min(pinned);
         if target > self.floor {
             (self.floor, self.collected) = (target, Position::default());
         }
         let end = Position::after(self.floor);
-        let positions = self.history.iter_from(&self.collected).map(|(position, _)| *position);
-        let positions: Vec<Position> =
-            positions.take_while(|position| *position < end).take(count).collect();
-        let last = positions.last().filter(|_| positions.len() == count);
+        let mut work = 0;
+        let batch = self.history.iter_from(&self.collected).map_while(|(position, change)| {
+            (*position < end && work < work_max).then(|| {
+                work += change.new.work();
+                *position
+            })
+        });
+        let positions: Vec<Position> = batch.collect();
+        let last = positions.last().filter(|_| work >= work_max);
         self.collected = last.map_or(end, |last| last.next());
         for position in positions {
             let Some(change) = self.history.remove(&position) else { continue };

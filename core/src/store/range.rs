@@ -69,6 +69,14 @@ impl KeyRange {
         }
     }
 
+    /// Whether `key` is below the [end](KeyRange::end). It reads no more of a bound than of `key`.
+    pub(super) fn ends_after(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Between { end, .. } => key < &end[..],
+            _ => key < &self.start()[..] || self.contains(key),
+        }
+    }
+
     /// Whether no key can be in the range.
     pub fn is_empty(&self) -> bool {
         match self {

@@ -47,6 +47,7 @@ impl Store {
         budget: &mut Budget,
     ) -> Result<History, ReadError> {
         let compact_revision = self.compact_revision();
+        budget.spend_bytes(key.len())?;
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
         let (mut next, mut stamps) = (self.mvcc.index().get(&Key::new(key)), Vec::new());
         if let Some((newest, before)) = next.zip(before) {

@@ -246,7 +246,7 @@ pub struct TxnResult {
     pub succeeded: bool,
     /// One result for each operation of the executed branch.
     pub results: Vec<OpResult>,
-    /// Set in the reply to a write. `None` for a read, and for a nested transaction.
+    /// `None` for a transaction that [cannot write](Txn::is_read_only), and for a nested one.
     pub receipt: Option<Receipt>,
 }
 
@@ -549,7 +549,8 @@ fn collect_writes<'a>(branch: &'a [Op], all: &mut Writes<'a>) -> Result<(), Erro
             }
         }
     }
-    puts.sort_unstable();
+    // The stable sort only merges the puts of nested transactions, which are sorted already.
+    puts.sort();
     puts.dedup();
     if puts.windows(2).any(|pair| pair[0].0 == pair[1].0) {
         return Err(Error::DuplicateKey);
@@ -748,7 +749,10 @@ impl Store {
             charge(keys, if let Target::Value(value) = target { value.len() } else { 0 }, budget)?;
         }
         txn.operations().try_for_each(|op| match op {
-            Op::Range(_) | Op::Put(_) | Op::Claim { .. } => budget.spend(1),
+            Op::Range(_) => budget.spend(1),
+            Op::Put(Put { key, .. }) | Op::Claim { key, .. } => {
+                budget.spend(1 + key.len() / BYTES_PER_UNIT)
+            }
             Op::Delete(delete) => charge(&delete.keys, 0, budget),
             Op::Txn(nested) => self.charge_txn(nested, budget),
         })
@@ -831,6 +835,7 @@ impl Store {
                     let mut previous = None;
                     if put.previous {
                         check_intact(before)?;
+                        budget.spend_bytes(put.key.len())?;
                         let change = self.mvcc.history().get(&replay.position);
                         // A retry with a forged digest can differ from what was executed.
                         let change = change.filter(|it| it.new.key.as_bytes() == &put.key[..]);
@@ -876,7 +881,7 @@ impl Store {
             if !is_own || !delete.keys.contains(change.new.key.as_bytes()) {
                 break;
             }
-            budget.spend(1)?;
+            budget.spend(change.new.work())?;
             replay.position = position.next();
             deleted += 1;
             if delete.previous {

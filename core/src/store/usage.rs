@@ -76,6 +76,7 @@ impl Store {
             parts.sort_by_key(|part| Reverse(part.quota_bytes + part.written_bytes));
             parts.truncate(limits.list_keys_max);
         };
+        budget.spend_bytes(prefix.len())?;
         let keys = self.mvcc.index().iter_from(&Key::new(prefix));
         for (key, newest) in keys.take_while(|(key, _)| key.as_bytes().starts_with(prefix)) {
             let usage = self.usage_of(newest, since, budget)?;

@@ -6,14 +6,14 @@ use crate::checker::exemption::Exemption;
 use crate::checker::validity;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
-use crate::model::Model;
 use crate::model::validity::request_flaws;
+use crate::model::{Model, only_reads};
 use crate::sometimes::{Point, Sometimes};
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, Revision, Ticket};
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::store::auth::Caller;
-use raft_core::store::command::{Read, StoreHash};
+use raft_core::store::command::{Read, StoreHash, Write};
 use raft_core::store::txn::{Txn, TxnResult};
 use std::collections::BTreeMap;
 
@@ -32,6 +32,8 @@ struct Pending {
     request: Request,
     /// The first log position that can explain the response.
     earliest: Index,
+    /// The entry that the node had applied when the request arrived.
+    applied: Index,
 }
 
 impl Responses {
@@ -47,7 +49,7 @@ impl Responses {
         let earliest = match request {
             Request::Read { consistency: Consistency::Local, .. } => applied,
             Request::Read { consistency: Consistency::Linearizable, .. } => model.last(),
-            // A retry has an entry of its own too, for which the model repeats the first response.
+            // A permitted retry has an entry too, for which the model repeats the first response.
             Request::Write { .. } => model.last().next(),
             Request::Status
             | Request::Change { .. }
@@ -56,7 +58,7 @@ impl Responses {
         };
         self.pending.insert(
             ticket,
-            Pending { node, caller: caller.clone(), request: request.clone(), earliest },
+            Pending { node, caller: caller.clone(), request: request.clone(), earliest, applied },
         );
     }
 
@@ -80,13 +82,20 @@ impl Responses {
         model: &Model,
         sometimes: &mut Sometimes,
     ) -> Check {
-        let Some(Pending { node, caller, request, earliest }) = self.pending.remove(ticket) else {
-            return Ok(());
-        };
+        let Some(mut pending) = self.pending.remove(ticket) else { return Ok(()) };
         if matches!(response, Err(error) if error.is_retriable() || *error == Error::DiskFull) {
             return Ok(());
         }
-        let flaws = request_flaws(&request, view.limits);
+        if let Request::Write { write: Write::Txn(txn), .. } = &pending.request
+            && only_reads(txn)
+            && *response != Err(Error::OutcomeUnknown)
+        {
+            sometimes.hit_if(response.is_ok(), Point::WriteServedAsRead);
+            pending.request = Read::Txn(txn.clone()).into();
+            pending.earliest = pending.earliest.prev();
+        }
+        let Pending { node, ref caller, ref request, earliest, .. } = pending;
+        let flaws = request_flaws(request, view.limits);
         // The limit on a reply is no verdict on the request. The model's response decides it below.
         let is_reply_too_large = matches!(response, Err(Error::TooLarge { limit, .. })
             if *limit == model.limits.reply_bytes_max as u64);
@@ -120,21 +129,21 @@ impl Responses {
         };
         sometimes
             .hit_if(matches!(response, Err(Error::Compacted { .. })), Point::RevisionCompacted);
-        match &request {
+        match request {
             // The model does not know how large a page of the log is.
             Request::Read { read: Read::Log { .. }, .. } if is_reply_too_large => Ok(()),
             Request::Read { read: read @ Read::Log { after }, .. }
                 if let Ok(Reply::Log(page)) = response =>
             {
                 let is_allowed = (earliest..=view.applied).contains(&page.head.index)
-                    && model.read_as(&caller, page.head.index, read).is_ok()
+                    && model.read_as(caller, page.head.index, read).is_ok()
                     && model.allows_log_page(*after, page);
                 let is_cut = page.segment.as_ref().is_some_and(|it| it.end != page.head);
                 sometimes.hit_if(is_cut, Point::LogPaged);
                 if is_allowed { Ok(()) } else { Err(wrong(None)) }
             }
             Request::Read { read, consistency } => {
-                let expected = |at| model.read_as(&caller, at, read);
+                let expected = |at| model.read_as(caller, at, read);
                 let at = positions(view.applied).rfind(|at| model.allows(&expected(*at), response));
                 let at = at.ok_or_else(|| wrong(Some(expected(view.applied))))?;
                 sometimes.hit_if(response.as_ref().is_err_and(is_denial), Point::ReadDenied);
@@ -144,50 +153,87 @@ impl Responses {
                     .hit_if(is_stale && *consistency == Consistency::Local, Point::LocalReadStale);
                 Ok(())
             }
-            Request::Write { .. } if *response == Err(Error::OutcomeUnknown) => Ok(()),
-            Request::Write { session, write, .. } => {
-                // A node refuses an unknown caller without an entry, as it would refuse a read.
-                let login = |at| model.read_as(&caller, Index(at), &Read::Txn(Txn::default()));
-                let mut states = earliest.prev().0..=view.applied.0;
-                if response.is_err() && states.any(|at| login(at) == *response) {
-                    return Ok(());
-                }
-                let mut response = response.clone();
-                if let Ok(Reply::Txn(TxnResult { receipt: Some(receipt), .. })) = &mut response {
-                    receipt.replicas = None;
-                }
-                // A node that forwards a write without a session lends it one.
-                let mut entries = positions(model.last()).filter_map(|at| {
-                    let (command, expected) = model.state(at).command.as_deref()?;
-                    let is_own = session.is_none() || command.session == *session;
-                    (is_own && command.write == *write && command.caller == caller)
-                        .then_some((at, expected))
-                });
-                let first = entries.clone().next().map(|(_, expected)| expected);
-                let found = entries.find(|(_, expected)| model.allows(expected, &response));
-                let (at, _) = found.ok_or_else(|| wrong(first.cloned()))?;
-                let Ok(reply) = &response else { return Ok(()) };
-                let revision = match reply {
-                    Reply::Done { revision } => *revision,
-                    Reply::Txn(txn) => txn.revision,
-                    Reply::Lease(lease) => lease.revision,
-                    _ => model.state(at).revision,
-                };
-                let is_old_txn = write.needs_history() && revision < view.store.revision();
-                sometimes.hit_if(is_old_txn, Point::TxnResultFromHistory);
-                // Local reads are checked against the applied index, so this extends to them.
-                let is_blocked =
-                    view.disk_is_full || view.is_receiving_snapshot || view.is_unavailable;
-                let is_applied = revision <= model.state(view.applied).revision
-                    || Exemption::FollowerCannotApply.applies_if(is_blocked);
-                ensure(is_applied, Property::Model, || {
-                    format!("node {node} acknowledges entry {at} before its local reads can see it")
-                })
-            }
+            Request::Write { .. } => check_write(&pending, view, response, model, sometimes, wrong),
             Request::Status
             | Request::Change { .. }
             | Request::Transfer { .. }
             | Request::Finalize { .. } => Ok(()),
         }
     }
+}
+
+/// Checks the response to a valid write. `wrong` describes a failure, given the expected response.
+fn check_write(
+    pending: &Pending,
+    view: &View<'_>,
+    response: &Response,
+    model: &Model,
+    sometimes: &mut Sometimes,
+    wrong: impl Fn(Option<Response>) -> CheckFailure,
+) -> Check {
+    let Pending { node, ref caller, earliest, applied, .. } = *pending;
+    let Request::Write { session, write, .. } = &pending.request else { return Ok(()) };
+    if *response == Err(Error::OutcomeUnknown) {
+        let mut entries =
+            (1..earliest.0).filter_map(|at| model.state(Index(at)).command.as_deref());
+        let is_denied_retry = session.is_some()
+            && model.denial(caller, view.applied, write).is_some()
+            && entries.any(|(it, result)| it.session == *session && result.is_ok());
+        sometimes.hit_if(is_denied_retry, Point::RetryDenied);
+        return Ok(());
+    }
+    let denial = |at| model.denial(caller, Index(at), write);
+    let mut denials = (earliest.prev().0..=view.applied.0).filter_map(denial);
+    let mut response = response.clone();
+    if let Ok(Reply::Txn(TxnResult { receipt: Some(receipt), .. })) = &mut response {
+        receipt.replicas = None;
+    }
+    // A node that forwards a write without a session lends it one.
+    let entry = |at| {
+        let (command, expected) = model.state(at).command.as_deref()?;
+        let is_own = session.is_none() || command.session == *session;
+        // An earlier attempt may have had another token.
+        let is_callers =
+            command.caller == *caller || (at < earliest && command.caller.name() == caller.name());
+        (is_own && command.write == *write && is_callers).then_some((at, expected))
+    };
+    let mut entries = (earliest.0..=model.last().0).map(Index).filter_map(entry);
+    let first = entries.clone().next().map(|(_, expected)| expected);
+    let found = entries.find(|(_, expected)| model.allows(expected, &response));
+    let is_user = |at| model.read_as(caller, at, &Read::Txn(Txn::default())).is_ok();
+    let found = match (found, &response) {
+        // A denial needs no entry, but must be as recent as a linearizable read.
+        (None, Err(error)) if denials.clone().any(|it| it == *error) => {
+            let is_lease = matches!(write, Write::KeepAlive { .. } | Write::Revoke { .. });
+            sometimes.hit_if(is_user(view.applied), Point::DeniedBeforeLog);
+            sometimes.hit_if(is_user(view.applied) && is_lease, Point::LeaseDenied);
+            return Ok(());
+        }
+        // Nor does a retry that has lost its permission. Its session has the outcome.
+        (None, _) if session.is_some() && !write.needs_history() && denials.next().is_some() => {
+            sometimes.hit(Point::RetryDenied);
+            let mut earlier = (1..earliest.0).map(Index).filter_map(entry);
+            earlier.find(|(_, it)| it.is_ok() && model.allows(it, &response))
+        }
+        (found, _) => found,
+    };
+    let (at, _) = found.ok_or_else(|| wrong(first.cloned()))?;
+    let Ok(reply) = &response else { return Ok(()) };
+    let was_denied = at >= earliest && denial(applied.0).is_some();
+    sometimes.hit_if(was_denied, Point::PermittedAfterCatchUp);
+    let revision = match reply {
+        Reply::Done { revision } => *revision,
+        Reply::Txn(txn) => txn.revision,
+        Reply::Lease(lease) => lease.revision,
+        _ => model.state(at).revision,
+    };
+    let is_old_txn = write.needs_history() && revision < view.store.revision();
+    sometimes.hit_if(is_old_txn, Point::TxnResultFromHistory);
+    // Local reads are checked against the applied index, so this extends to them.
+    let is_blocked = view.disk_is_full || view.is_receiving_snapshot || view.is_unavailable;
+    let is_applied = revision <= model.state(view.applied).revision
+        || Exemption::FollowerCannotApply.applies_if(is_blocked);
+    ensure(is_applied, Property::Model, || {
+        format!("node {node} acknowledges entry {at} before its local reads can see it")
+    })
 }

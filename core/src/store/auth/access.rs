@@ -96,10 +96,10 @@ impl Restricted<'_> {
         if let KeyRange::Key(key) = keys {
             return self.key(right, key);
         }
-        let (mut next, wanted) = (FIRST_KEY.max(&keys.start()[..]), End::of(keys));
+        let mut next = FIRST_KEY.max(&keys.start()[..]);
         loop {
             match self.reach(right, next)? {
-                reached @ End::Before(end) if *reached < wanted => next = end,
+                End::Before(end) if keys.ends_after(end) => next = end,
                 _ => return Ok(()),
             }
         }
@@ -146,7 +146,7 @@ impl Store {
     }
 
     /// Checks that `caller` may execute `write` in the current state.
-    pub(in crate::store) fn authorize_write(&self, caller: &Caller, write: &Write) -> Verdict {
+    pub(crate) fn authorize_write(&self, caller: &Caller, write: &Write) -> Verdict {
         let Some(user) = self.auth.restrictions(caller)? else { return Ok(()) };
         match write {
             Write::Txn(txn) => user.txn(txn, &self.leases),

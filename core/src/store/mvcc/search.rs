@@ -54,7 +54,7 @@ impl Change {
 impl Version {
     /// The work of visiting this version and comparing its key.
     pub(crate) fn work(&self) -> usize {
-        1 + self.key.as_bytes().len() / BYTES_PER_UNIT
+        self.key.work()
     }
 }
 
@@ -148,6 +148,7 @@ impl Mvcc {
         budget: &mut Budget,
         mut visit: impl FnMut(&'a Arc<Version>, &mut Budget) -> bool,
     ) -> Result<(), ReadError> {
+        budget.spend_bytes(keys.size())?;
         let may_have_keys = |subtree: &Subtree| subtree.live > 0 || subtree.newest >= at;
         self.walk(keys, descending, may_have_keys, |newest| {
             let version = self.version_at(newest, at, budget)?.filter(|it| it.is_live());
@@ -157,10 +158,10 @@ impl Mvcc {
 
     /// The number of keys in `keys` that exist at `at`.
     fn count(&self, keys: &KeyRange, at: Position, budget: &mut Budget) -> Result<u64, ReadError> {
+        budget.spend(1 + keys.size() / BYTES_PER_UNIT)?;
         if keys.is_empty() {
             return Ok(0);
         }
-        budget.spend(1 + keys.size() / BYTES_PER_UNIT)?;
         let end = self.index.summary_before(keys.end().map(|end| Key::new(&end)).as_ref());
         let current = end.minus(self.index.summary_before(Some(&Key::new(keys.start()))));
         let (mut created, mut deleted) = (0, 0);
@@ -250,6 +251,7 @@ impl Mvcc {
         from: Position,
         budget: &mut Budget,
     ) -> Result<Changes<'_>, ReadError> {
+        budget.spend_bytes(keys.size())?;
         let mut changes = Changes { mvcc: self, next: BTreeMap::new() };
         let has_changed = |subtree: &Subtree| subtree.newest >= from;
         self.walk(keys, false, has_changed, |newest| {

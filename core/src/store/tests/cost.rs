@@ -198,7 +198,7 @@ fn survivors_of_a_large_delete_are_moved() {
 
 #[test]
 fn long_keys_and_bounds_cost_in_proportion_to_their_length() {
-    let long = "k".repeat(10 * budget::BYTES_PER_UNIT);
+    let long = "k".repeat(10 * BYTES_PER_UNIT);
     let spent = |key_in_store: &str, keys: KeyRange, count_only| {
         let (mut it, mut budget) = (Fixture::default(), Budget::new(usize::MAX));
         it.txn(put(key_in_store, "1")).unwrap();
@@ -231,7 +231,7 @@ fn defragmentation_of_small_keys_takes_several_steps() {
     let revision = it.put_all([10]).unwrap();
     it.write(Write::Compact { revision }).unwrap();
     it.collect_all();
-    it.txn(put("large", &"v".repeat(3 * budget::BYTES_PER_UNIT))).unwrap();
+    it.txn(put("large", &"v".repeat(3 * BYTES_PER_UNIT))).unwrap();
     let steps = (1..).find(|_| {
         it.store.mvcc.defragment(5);
         it.store.mvcc.hole_bytes() == 0
@@ -253,4 +253,69 @@ fn one_dispatch_to_a_synced_watch_does_bounded_work() {
         _ => 0,
     });
     assert_eq!(delivered.sum::<usize>(), 5, "a change costs a unit to visit, and one to deliver");
+}
+
+/// A key that takes 100 units of work to compare.
+fn long_name(number: u32) -> String {
+    "k".repeat(100 * BYTES_PER_UNIT) + &name(number)
+}
+
+#[test]
+fn a_long_bound_costs_work_although_nothing_is_found() {
+    let (store, long) = (Store::default(), Bytes::from(long_name(0)));
+    let keys = KeyRange::Between { start: "a".into(), end: long.clone() };
+    assert!(store.mvcc.changes_to(&keys, store.mvcc.head(), &mut Budget::new(99)).is_err());
+    for read in [
+        command::Read::get(long.clone()),
+        command::Read::Range(Range::new(keys)),
+        command::Read::History { key: long.clone(), before: None },
+        command::Read::Usage { prefix: long, since: UnixTime(0) },
+    ] {
+        let result = store.read(&read, &Limits::default(), &mut Budget::new(99));
+        assert!(matches!(result, Err(ReadError::OverBudget)));
+    }
+}
+
+#[test]
+fn long_keys_cost_work_from_their_put_to_their_collection() {
+    let (mut it, id) = (Fixture::default(), LeaseId(1));
+    let exceeds = |it: &Fixture, write: &Write, work_max| {
+        it.store.charge(write, it.time, &mut Budget::new(work_max)).is_err()
+    };
+    it.write(Write::Grant { id: Some(id), ttl: 60 }).unwrap();
+    for number in 0..5 {
+        let put = Put { lease: Some(id), ..Put::new(long_name(number).into(), "".into()) };
+        let write = Write::Txn(Op::Put(put).into());
+        assert!(exceeds(&it, &write, 100));
+        it.write(write).unwrap();
+    }
+    assert!(exceeds(&it, &Write::Revoke { id }, 500));
+    let txn = Txn::from(delete(all()));
+    let Ok(Outcome::Txn(outcome)) = it.write(Write::Txn(txn.clone())) else { panic!() };
+    assert!(it.store.txn_result(&txn, outcome, &mut Budget::new(500)).is_err());
+    it.write(Write::Compact { revision: outcome.revision }).unwrap();
+    it.store.collect_garbage(Revision(u64::MAX), 200);
+    assert_eq!(it.store.mvcc.history().len(), 8);
+}
+
+#[test]
+fn watches_with_long_bounds_are_compared_over_several_dispatches() {
+    let (mut it, mut watchers, mut out) = (Fixture::default(), Watchers::default(), Vec::new());
+    let limits =
+        Limits { watch_work_max: 300, watch_window_bytes: usize::MAX, ..Limits::default() };
+    for id in 0..40 {
+        let client = (Ticket(1), Flow::default(), Caller::Anonymous);
+        let watch = Watch::new(KeyRange::Prefix(long_name(id % 2).into()));
+        let create = WatchRequest::Create { id: id.into(), watch };
+        watchers.on_request(client, create, &it.store, Ok(()), &limits, &mut out);
+    }
+    it.txn(put(&long_name(0), "")).unwrap();
+    let mut served = Vec::new();
+    while watchers.has_work(&it.store) {
+        out.clear();
+        watchers.dispatch(&it.store, &limits, &mut Work(0), &mut out);
+        assert!(out.len() <= 5);
+        served.extend(out.iter().filter_map(|(_, response)| response.event.id()));
+    }
+    assert_eq!(served, Vec::from_iter((0..40).step_by(2)));
 }
