@@ -13,6 +13,10 @@ use std::sync::Arc;
 /// A node splits when it reaches this many entries or children.
 const NODE_CAPACITY: usize = 32;
 
+/// Only the last node of a level has fewer entries or children. No node has room for more than
+/// [`NODE_CAPACITY`], so this bounds the memory per entry, whatever the order of the writes.
+const NODE_LEN_MIN: usize = 14;
+
 /// Describes a set of values. The default describes the empty set.
 pub trait Summary<V>: Copy + Default {
     /// The summary of one value.
@@ -227,6 +231,25 @@ fn child_index<K: Ord>(separators: &[K], key: &K) -> usize {
     separators.partition_point(|separator| separator <= key)
 }
 
+/// Inserts into a vector of a node. `Vec` would double a clone's capacity beyond what a node needs.
+fn insert_at<T>(items: &mut Vec<T>, at: usize, item: T) {
+    if items.len() == items.capacity() {
+        items.reserve_exact(items.len().max(4).min(NODE_CAPACITY - items.len()));
+    }
+    items.insert(at, item);
+}
+
+/// Moves items between the vectors of two siblings, until `left` has `len` of them or all.
+fn shift<T>(left: &mut Vec<T>, right: &mut Vec<T>, len: usize) {
+    if let Some(missing) = len.checked_sub(left.len()) {
+        left.reserve_exact(NODE_CAPACITY - left.len());
+        left.extend(right.drain(..missing.min(right.len())));
+    } else {
+        right.reserve_exact(NODE_CAPACITY - right.len());
+        right.splice(..0, left.drain(len..));
+    }
+}
+
 impl<K: Ord + Clone, V: Clone, S: Summary<V>> Node<K, V, S> {
     fn len(&self) -> usize {
         match self {
@@ -290,8 +313,8 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> Node<K, V, S> {
                     return (Some(previous), S::of(&values[at]), None);
                 }
                 Err(at) => {
-                    values.insert(at, make(&key, None));
-                    keys.insert(at, key);
+                    insert_at(values, at, make(&key, None));
+                    insert_at(keys, at, key);
                     (at, S::of(&values[at]))
                 }
             },
@@ -306,9 +329,9 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> Node<K, V, S> {
                     return (previous, added, None);
                 };
                 summaries[at] = children[at].summary();
-                summaries.insert(at + 1, upper.summary());
-                separators.insert(at, separator);
-                children.insert(at + 1, Arc::new(upper));
+                insert_at(summaries, at + 1, upper.summary());
+                insert_at(separators, at, separator);
+                insert_at(children, at + 1, Arc::new(upper));
                 (at + 1, added)
             }
         };
@@ -360,7 +383,7 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> Node<K, V, S> {
                 {
                     separators[at - 1] = first.clone();
                 }
-                // Drop an empty child, and merge a small one into a neighbour that has room.
+                // Drop an empty child, and balance a small one with a neighbour.
                 let lower = at.saturating_sub(1);
                 if children[at].len() == 0 {
                     children.remove(at);
@@ -368,24 +391,34 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> Node<K, V, S> {
                     if !separators.is_empty() {
                         separators.remove(lower);
                     }
-                } else if children[at].len() < NODE_CAPACITY / 4
-                    && let Some([left, right]) = children.get(lower..lower + 2)
-                    && left.len() + right.len() < NODE_CAPACITY
+                } else if children[at].len() < NODE_LEN_MIN
+                    && let Some([left, right]) = children.get_mut(lower..lower + 2)
                 {
-                    summaries[lower] = summaries.remove(lower + 1).plus(summaries[lower]);
-                    let right = Arc::unwrap_or_clone(children.remove(lower + 1));
-                    Arc::make_mut(&mut children[lower]).append(separators.remove(lower), right);
+                    let (left, right) = (Arc::make_mut(left), Arc::make_mut(right));
+                    if let Some(separator) = left.balance(separators.remove(lower), right) {
+                        separators.insert(lower, separator);
+                        (summaries[lower], summaries[lower + 1]) =
+                            (left.summary(), right.summary());
+                    } else {
+                        summaries[lower] = summaries.remove(lower + 1).plus(summaries[lower]);
+                        children.remove(lower + 1);
+                    }
                 }
                 Some(value)
             }
         }
     }
 
-    fn append(&mut self, separator: K, right: Self) {
+    /// Takes all of the next sibling's content if that fits. Otherwise each node gets half of the
+    /// whole, and the result is their new separator.
+    fn balance(&mut self, separator: K, right: &mut Self) -> Option<K> {
+        let total = self.len() + right.len();
+        let len = if total < NODE_CAPACITY { total } else { total / 2 };
         match (self, right) {
             (Self::Leaf { keys, values }, Self::Leaf { keys: more_keys, values: more_values }) => {
-                keys.extend(more_keys);
-                values.extend(more_values);
+                shift(keys, more_keys, len);
+                shift(values, more_values, len);
+                more_keys.first().cloned()
             }
             (
                 Self::Branch { separators, children, summaries },
@@ -395,10 +428,11 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> Node<K, V, S> {
                     summaries: more_summaries,
                 },
             ) => {
-                separators.push(separator);
-                separators.extend(more_separators);
-                children.extend(more_children);
-                summaries.extend(more_summaries);
+                insert_at(separators, children.len() - 1, separator);
+                shift(separators, more_separators, len);
+                shift(children, more_children, len);
+                shift(summaries, more_summaries, len);
+                separators.pop_if(|_| len < total)
             }
             _ => unreachable!("siblings are at the same depth"),
         }
@@ -496,6 +530,16 @@ mod tests {
         }
     }
 
+    fn assert_dense(node: &Node<u32, u32, u64>, is_last: bool) {
+        let (Node::Leaf { keys, .. } | Node::Branch { separators: keys, .. }) = node;
+        assert!(keys.capacity() <= NODE_CAPACITY && (is_last || node.len() >= NODE_LEN_MIN));
+        if let Node::Branch { children, .. } = node {
+            for (at, child) in children.iter().enumerate() {
+                assert_dense(child, is_last && at == keys.len());
+            }
+        }
+    }
+
     #[test]
     fn removed_keys_are_freed() {
         let (keys, mut map) = (Vec::from_iter((0..3_000).map(Arc::new)), CowMap::<_, _>::default());
@@ -528,6 +572,7 @@ mod tests {
             assert_eq!(map.iter_after(Some(&probe)).next(), model.range(probe + 1..).next());
             assert_eq!((map.len(), map.last_key()), (model.len(), model.keys().next_back()));
             if step % 50 == 0 {
+                assert_dense(&map.root, true);
                 let sum = model.range(..probe).map(|(_, value)| u64::from(*value)).sum();
                 assert_eq!(map.summary_before(Some(&probe)), sum);
                 let mut walked = Vec::new();
