@@ -82,6 +82,7 @@ impl Intervals {
                 _ => merged.push((keys.start().clone(), End::of(keys))),
             }
         }
+        merged.shrink_to_fit();
         Self(merged)
     }
 
@@ -106,6 +107,7 @@ pub(super) struct Role {
 impl From<Vec<Permission>> for Role {
     fn from(mut permissions: Vec<Permission>) -> Self {
         permissions.sort_by(|a, b| a.keys.start().cmp(b.keys.start()));
+        permissions.shrink_to_fit();
         let all_but = |excluded| {
             let included = permissions.iter().filter(|it| it.access != excluded);
             Intervals::union(included.map(|it| &it.keys))
