@@ -75,6 +75,7 @@ fn swarm_seeds_pass() {
         Point::ReadJobOvertaken,
         Point::LeaseExpiredAfterFailover,
         Point::LeaseRenewedAfterFailover,
+        Point::LeaseRevokedByOwner,
         Point::SnapshotUnderWatches,
         Point::WatchSplitRevision,
         Point::WatchOvertakenByCompaction,

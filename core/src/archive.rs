@@ -92,9 +92,12 @@ impl Segment {
     /// renewals do not, because a restore renews all leases.
     pub fn changes_leases_or_users(&self) -> bool {
         let commands = self.entries.iter().filter_map(|entry| command_of(entry).ok().flatten());
-        commands
-            .map(|command| command.write)
-            .any(|it| matches!(it, Write::Grant { .. } | Write::Revoke { .. } | Write::Auth(_)))
+        commands.map(|command| command.write).any(|it| {
+            matches!(
+                it,
+                Write::Grant { .. } | Write::Revoke { .. } | Write::RevokeOwned(_) | Write::Auth(_)
+            )
+        })
     }
 
     /// Encodes the segment for an archive.
@@ -212,7 +215,9 @@ impl Replay {
         let is_beyond = match command.write {
             Write::Auth(_) => time > self.time_max,
             Write::Tick => store.cut_tick(cluster_time, command, self.revision_max),
-            Write::Txn(_) | Write::Revoke { .. } if store.revision() >= self.revision_max => {
+            Write::Txn(_) | Write::Revoke { .. } | Write::RevokeOwned(_)
+                if store.revision() >= self.revision_max =>
+            {
                 let mut trial = store.clone();
                 let _ = trial.apply(meta.last.index.next(), cluster_time, command);
                 trial.revision() > self.revision_max

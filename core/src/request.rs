@@ -20,7 +20,7 @@ use crate::store::auth::AuthInfo;
 use crate::store::backups::Backups;
 use crate::store::changes::ChangePage;
 use crate::store::command::{History, LeaseList, Outcome, Read, Session, StoreHash, Write};
-use crate::store::lease::LeaseInfo;
+use crate::store::lease::{LeaseInfo, LeasePage, LeaseUsage};
 use crate::store::range::RangeResult;
 use crate::store::txn::{Receipt, ReplicaCount, Txn, TxnResult};
 use crate::store::usage::Usage;
@@ -132,6 +132,10 @@ pub enum Reply {
     Usage(Box<Usage>),
     /// The result of [`Read::Log`].
     Log(Box<LogPage>),
+    /// The result of [`Read::LeasePage`].
+    LeasePage(LeasePage),
+    /// The result of [`Read::LeaseUsage`].
+    LeaseUsage(LeaseUsage),
 }
 
 /// The result or preview of a membership change.
@@ -427,6 +431,8 @@ typed_replies! {
     History: Reply::History(history) => history,
     LeaseInfo: Reply::Lease(lease) => lease,
     LeaseList: Reply::Leases(leases) => leases,
+    LeasePage: Reply::LeasePage(page) => page,
+    LeaseUsage: Reply::LeaseUsage(usage) => usage,
     StoreHash: Reply::Hash(hash) => hash,
     AuthInfo: Reply::Auth(info) => info,
     ChangePage: Reply::Changes(page) => *page,
@@ -444,7 +450,8 @@ impl Store {
     /// # Errors
     ///
     /// [`Error::LeaseNotFound`], [`Error::Compacted`], [`Error::FutureRevision`], [`Error::Auth`]
-    /// for an unknown user or role, or [`ReadError::OverBudget`].
+    /// for an unknown user or role, [`Error::TooLarge`] for a list of too many leases, or
+    /// [`ReadError::OverBudget`].
     pub fn read(
         &self,
         read: &Read,
@@ -458,7 +465,11 @@ impl Store {
                 Reply::History(self.history(key, *before, limits, budget)?)
             }
             Read::Lease { id, keys } => Reply::Lease(self.lease_info(*id, *keys, budget)?),
-            Read::Leases => Reply::Leases(self.lease_list(budget)?),
+            Read::Leases => Reply::Leases(self.lease_list(limits, budget)?),
+            Read::LeasePage { owner, after } => {
+                Reply::LeasePage(self.lease_page(owner, *after, limits, budget)?)
+            }
+            Read::LeaseUsage => Reply::LeaseUsage(self.lease_usage(limits, budget)?),
             Read::Hash { revision } => {
                 Reply::Hash(self.checksum(revision.unwrap_or(self.revision()), budget)?)
             }

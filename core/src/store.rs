@@ -9,7 +9,8 @@
 //! | [`range`], [`txn`] | Range reads and transactions |
 //! | [`stamp`], [`changes`] | Who made each revision and when; what has changed since a moment |
 //! | [`usage`] | What the keys under a prefix take |
-//! | [`lease`] | Leases and their clock |
+//! | [`lease`] | Leases, their owners and their clock |
+//! | `claims` | The claims with which locks mark their keys |
 //! | [`watch`] | Streams of changes, which are local to a node and not replicated |
 //! | [`auth`] | Users, roles and permissions |
 //! | [`session`], `digest`, `failure` | Deduplication of retried writes, and what it stores |
@@ -27,6 +28,7 @@ pub mod auth;
 pub mod backups;
 mod budget;
 pub mod changes;
+mod claims;
 pub mod command;
 mod digest;
 mod failure;
@@ -51,15 +53,15 @@ pub use budget::{Budget, ReadError};
 pub use history::Evictions;
 pub use quota::write_bytes_max;
 
-use crate::collections::cow_map::CowMap;
 use crate::config::Limits;
 use crate::error::Error;
-use crate::id::{ClaimId, Incarnation, Index, LeaseId, Revision};
+use crate::id::{Incarnation, Index, LeaseId, Revision};
 use crate::time::ClusterTime;
 use alarm::Alarm;
 use auth::Auth;
 use backups::Backups;
-use command::{Command, Outcome, Settings, Write};
+use claims::Claims;
+use command::{Command, OWNERS_VERSION, Outcome, Settings, Write};
 use digest::Digest;
 use failure::Failure;
 use key::Key;
@@ -89,8 +91,7 @@ const PREFETCH_BYTES: usize = 512;
 pub struct Store {
     mvcc: Mvcc,
     leases: Leases,
-    /// See [`txn::Op::Claim`]. Only existing keys have an entry.
-    claims: CowMap<Key, ClaimId>,
+    claims: Claims,
     sessions: Sessions,
     settings: Settings,
     auth: Auth,
@@ -140,7 +141,7 @@ impl Store {
             sequence: session.sequence,
             digest,
             result,
-            user: caller.name().cloned(),
+            user: caller.name().map(|name| self.stamps.share_name(name)),
         };
         self.sessions.record(session.client, response, self.settings.sessions_max as usize);
         (index, result.map_err(Error::from))
@@ -194,11 +195,11 @@ impl Store {
         time: ClusterTime,
         budget: &mut Budget,
     ) -> Result<(), ReadError> {
-        let mut charge_lease =
-            |id| self.leases.keys(id).try_for_each(|key| budget.spend(key.work()));
+        let mut charge_lease = |id| self.charge_lease(id, budget);
         match write {
             Write::Txn(txn) => self.charge_txn(txn, budget),
             Write::Revoke { id } => charge_lease(*id),
+            Write::RevokeOwned(selection) => self.charge_owned(selection, budget),
             Write::Tick => {
                 let expired = self.leases.expired(self.leases.clock.advanced_to(time));
                 expired.take(EXPIRIES_MAX).try_for_each(charge_lease)
@@ -206,6 +207,10 @@ impl Store {
             Write::RenewAll => budget.spend(self.lease_count()),
             _ => Ok(()),
         }
+    }
+
+    fn charge_lease(&self, id: LeaseId, budget: &mut Budget) -> Result<(), ReadError> {
+        self.leases.keys(id).try_for_each(|key| budget.spend(key.work()))
     }
 
     fn execute(&mut self, index: Index, write: &Write) -> Result<Outcome, Failure> {
@@ -227,12 +232,15 @@ impl Store {
                 if self.leases.get(id).is_some() {
                     return Err(Failure::LeaseExists);
                 }
-                self.check_space()?;
-                return Ok(self.start_lease(id, TTL_MIN.max(*ttl)));
+                self.check_space_for_lease()?;
+                let has_owners = self.settings.cluster_version >= OWNERS_VERSION;
+                let (ttl, owner) = (TTL_MIN.max(*ttl), self.stamps.user().filter(|_| has_owners));
+                self.leases.grant(id, ttl, owner.cloned());
+                return Ok(Outcome::Lease { revision: self.revision(), id, ttl });
             }
             Write::KeepAlive { id } => {
-                let lease = self.leases.get(*id).ok_or(Failure::LeaseNotFound)?;
-                return Ok(self.start_lease(*id, lease.ttl));
+                let ttl = self.leases.renew(*id).ok_or(Failure::LeaseNotFound)?;
+                return Ok(Outcome::Lease { revision: self.revision(), id: *id, ttl });
             }
             Write::Revoke { id } => {
                 self.leases.get(*id).ok_or(Failure::LeaseNotFound)?;
@@ -242,6 +250,7 @@ impl Store {
                 let expired = self.leases.expired(self.leases.clock).take(EXPIRIES_MAX);
                 expired.collect::<Vec<_>>().into_iter().for_each(|id| self.revoke(id));
             }
+            Write::RevokeOwned(selection) => self.revoke_owned(selection),
             Write::RenewAll => self.leases.renew_all(),
             Write::Compact { revision } => self.mvcc.compact(*revision)?,
             Write::Configure(settings) => {
@@ -262,28 +271,22 @@ impl Store {
         let (stamp, time) = (self.stamps.current.clone(), self.leases.clock.last_command);
         let (key, replaced) = self.mvcc.write(key, value, lease, stamp, time);
         self.leases.move_key(&key, replaced.as_ref().map_or(LeaseId::NONE, |old| old.lease), lease);
-        self.end_claim(&key);
+        self.claims.remove(&key);
         replaced.is_some()
-    }
-
-    fn end_claim(&mut self, key: &Key) {
-        if !self.claims.is_empty() {
-            self.claims.remove(key);
-        }
-    }
-
-    fn start_lease(&mut self, id: LeaseId, ttl: u64) -> Outcome {
-        self.leases.start(id, ttl);
-        Outcome::Lease { revision: self.revision(), id, ttl }
     }
 
     /// Ends a lease and deletes its keys in key order, in one revision.
     fn revoke(&mut self, id: LeaseId) {
+        self.end_lease(id);
+        self.mvcc.commit();
+    }
+
+    /// Ends a lease and deletes its keys, as part of the next revision.
+    fn end_lease(&mut self, id: LeaseId) {
         let keys: Vec<Key> = self.leases.keys(id).cloned().collect();
         for key in keys {
             self.write_key(key, None, LeaseId::NONE);
         }
-        self.mvcc.commit();
         self.leases.remove(id);
     }
 }

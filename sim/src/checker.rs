@@ -405,6 +405,8 @@ impl Checker {
     pub fn on_request(&mut self, node: NodeId, ticket: Ticket, caller: &Caller, request: &Request) {
         if let Request::Write { write: Write::Revoke { id }, .. } = request {
             self.leases.revoked_by_clients.insert(*id);
+        } else if let Request::Write { write: Write::RevokeOwned(selection), .. } = request {
+            self.leases.selected_by_clients.push(selection.clone());
         }
         let node = (node, self.applied(node));
         self.responses.on_request(node, ticket, caller, request, &self.reference.model);

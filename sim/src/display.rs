@@ -66,6 +66,7 @@ impl fmt::Display for DisplayRequest<'_> {
                     Write::Raise(alarm) => write!(f, "raise {alarm}"),
                     Write::Disarm(alarm) => write!(f, "disarm {alarm}"),
                     Write::RecordBackup(_) => write!(f, "record a backup"),
+                    Write::RevokeOwned(_) => write!(f, "revoke the leases of an owner"),
                     Write::RenewAll => write!(f, "renew all leases"),
                     Write::Configure(_) => write!(f, "configure"),
                     Write::Auth(change) => write!(f, "{change}"),
@@ -78,7 +79,9 @@ impl fmt::Display for DisplayRequest<'_> {
             Request::Read { read, .. } => f.write_str(match read {
                 Read::Txn(_) => "read-only transaction",
                 Read::History { .. } => "history",
-                Read::Lease { .. } | Read::Leases => "lease query",
+                Read::Lease { .. } | Read::Leases | Read::LeasePage { .. } | Read::LeaseUsage => {
+                    "lease query"
+                }
                 Read::Changes(_) => "changes",
                 Read::Usage { .. } => "usage",
                 Read::Log { .. } => "log",
@@ -124,6 +127,8 @@ impl fmt::Display for DisplayResponse<'_> {
             Ok(Reply::Leases(leases)) => write!(f, "{} leases", leases.ids.len()),
             Ok(Reply::Hash(hash)) => write!(f, "hash {:08x}", hash.hash),
             Ok(Reply::Changes(page)) => write!(f, "{} changes", page.changes.len()),
+            Ok(Reply::LeasePage(page)) => write!(f, "{} leases", page.leases.len()),
+            Ok(Reply::LeaseUsage(usage)) => write!(f, "leases of {} owners", usage.count),
             Ok(Reply::Usage(usage)) => write!(f, "usage of {} keys", usage.total.keys),
             Ok(Reply::Log(page)) => write!(f, "log up to {}", page.head.index),
             Ok(Reply::Auth(_)) => write!(f, "users or roles"),

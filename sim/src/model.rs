@@ -6,6 +6,7 @@
 
 mod access;
 mod keys;
+mod owners;
 mod past;
 mod sessions;
 pub(crate) mod validity;
@@ -21,9 +22,9 @@ use raft_core::error::Error;
 use raft_core::id::{ClaimId, Index, LeaseId, Revision};
 use raft_core::request::{Reply, Response};
 use raft_core::store::alarm::{Alarm, AlarmKind};
-use raft_core::store::auth::Caller;
+use raft_core::store::auth::{Caller, Name};
 use raft_core::store::command::{Command, History, LeaseList, Read, StoreHash, Write};
-use raft_core::store::lease::LeaseInfo;
+use raft_core::store::lease::{LeaseInfo, OwnedLeases};
 use raft_core::store::range::{Item, KeyRange};
 use raft_core::store::stamp::{Author, Stamp};
 use raft_core::store::txn::{Op, OpResult, Receipt, Target, Txn, TxnResult};
@@ -45,9 +46,8 @@ pub(crate) const EXPIRIES_MAX: usize = 1_000;
 
 const TTL_MIN: u64 = 2;
 
-/// What the quota counts for a key apart from its bytes, for a lease and for a claim.
+/// What the quota counts for a key and for a claim, apart from their bytes.
 const KEY_BYTES: usize = 416;
-const LEASE_BYTES: usize = 128;
 const CLAIM_BYTES: usize = 64;
 
 /// What the history counts for a change, and for a replaced version or a tombstone.
@@ -78,6 +78,8 @@ pub(crate) struct State {
     /// The latest time of any command, and the author of the last one.
     stamp: Stamp,
     quota: Option<u64>,
+    /// Whether leases get owners, and the quota counts as it does from cluster version 3 on.
+    has_version_3: bool,
     alarms: BTreeSet<Alarm>,
     claims: Arc<Claims>,
     pub(crate) leases: Arc<BTreeMap<LeaseId, Lease>>,
@@ -86,12 +88,20 @@ pub(crate) struct State {
     pub(crate) command: Option<Arc<(Command, Response)>>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Lease {
     /// In seconds.
     pub(crate) ttl: u64,
     /// Negative once the lease has run out.
     left_us: i64,
+    pub(crate) owner: Option<Name>,
+}
+
+impl Lease {
+    /// The whole seconds that are reported as left.
+    fn remaining(&self) -> u64 {
+        u64::try_from(self.left_us).unwrap_or(0).saturating_sub(LEASE_REPORT_MARGIN_US) / SECOND_US
+    }
 }
 
 impl Model {
@@ -167,7 +177,7 @@ impl Model {
             (Some(Ok(_)), Err(_)) if write.needs_history() => Err(Error::OutcomeUnknown),
             (Some(known), _) => known,
             (None, Err(reason)) => Err(reason.into()),
-            (None, Ok(())) => self.execute(index, &mut state, write, unused_id),
+            (None, Ok(())) => self.execute(index, &mut state, command, unused_id),
         };
         if let Some(session) = session.filter(|_| is_executed) {
             self.sessions.record(session, write, caller.name(), index, response.clone());
@@ -182,13 +192,15 @@ impl Model {
         &mut self,
         index: Index,
         state: &mut State,
-        write: &Write,
+        Command { write, caller, .. }: &Command,
         unused_id: LeaseId,
     ) -> Response {
         let stopped_by: &[AlarmKind] = match write {
             Write::Txn(txn) if !has_put(txn) => &[AlarmKind::Corrupt],
             Write::Txn(_) | Write::Grant { .. } => &[AlarmKind::Corrupt, AlarmKind::NoSpace],
-            Write::Compact { .. } | Write::Revoke { .. } => &[AlarmKind::Corrupt],
+            Write::Compact { .. } | Write::Revoke { .. } | Write::RevokeOwned(_) => {
+                &[AlarmKind::Corrupt]
+            }
             _ => &[],
         };
         if let Some(alarm) = state.alarms.iter().find(|it| stopped_by.contains(&it.kind)) {
@@ -213,23 +225,39 @@ impl Model {
                     return Err(Error::LeaseExists);
                 }
                 self.check_space(state)?;
-                return Ok(state.start_lease(id, TTL_MIN.max(*ttl)));
+                // A grant makes no revision, so it cannot evict the newest one.
+                if let Some(quota) = state.quota.filter(|_| state.has_version_3)
+                    && self.used(state) + self.own_bytes(state.revision)
+                        >= quota.saturating_add(quota / 16)
+                {
+                    return Err(Error::QuotaExceeded { quota });
+                }
+                let owner = caller.name().filter(|_| state.has_version_3).cloned();
+                return Ok(state.start_lease(id, TTL_MIN.max(*ttl), owner));
             }
-            Write::KeepAlive { id } => return Ok(state.start_lease(*id, state.lease(*id)?.ttl)),
+            Write::KeepAlive { id } => {
+                let Lease { ttl, owner, .. } = state.lease(*id)?;
+                return Ok(state.start_lease(*id, ttl, owner));
+            }
+            Write::RevokeOwned(OwnedLeases { owner, first, last }) => {
+                let mut ids: Vec<LeaseId> = state.leases.keys().copied().collect();
+                ids.retain(|id| (first..=last).contains(&id) && state.leases[id].owner == *owner);
+                self.end_leases(state, &ids);
+            }
             Write::Revoke { id } => {
                 state.lease(*id)?;
-                self.end_lease(state, *id);
+                self.end_leases(state, &[*id]);
             }
             Write::Tick => {
                 // Leases end in the order in which they ran out.
                 let mut expired: Vec<LeaseId> = state.leases.keys().copied().collect();
                 expired.retain(|id| state.leases[id].left_us <= 0);
                 expired.sort_by_key(|id| state.leases[id].left_us);
-                expired.into_iter().take(EXPIRIES_MAX).for_each(|id| self.end_lease(state, id));
+                expired.into_iter().take(EXPIRIES_MAX).for_each(|id| self.end_leases(state, &[id]));
             }
             Write::RenewAll => {
                 for (id, lease) in &*state.leases.clone() {
-                    state.start_lease(*id, lease.ttl);
+                    state.start_lease(*id, lease.ttl, lease.owner.clone());
                 }
             }
             Write::Compact { revision } if *revision <= state.compacted => {
@@ -240,16 +268,21 @@ impl Model {
             Write::Disarm(alarm) => _ = state.alarms.remove(alarm),
             Write::RecordBackup(_) => {}
             Write::SetQuota { bytes } => state.quota = Some(*bytes),
-            Write::Configure(settings) => self.sessions.limit = settings.sessions_max as usize,
+            Write::Configure(settings) => {
+                self.sessions.limit = settings.sessions_max as usize;
+                state.has_version_3 |= settings.cluster_version >= 3;
+            }
             Write::Auth(change) => state.rules = Arc::new(state.rules.after(change)?),
         }
         Ok(Reply::Done { revision: state.revision })
     }
 
-    fn end_lease(&mut self, state: &mut State, id: LeaseId) {
-        Arc::make_mut(&mut state.leases).remove(&id);
+    fn end_leases(&mut self, state: &mut State, ids: &[LeaseId]) {
         let mut draft = self.draft(state);
-        draft.delete(|item| item.lease == Some(id));
+        for id in ids {
+            Arc::make_mut(&mut state.leases).remove(id);
+            draft.delete(|item| item.lease == Some(*id));
+        }
         self.commit(state, draft);
     }
 
@@ -289,20 +322,25 @@ impl Model {
 
     fn used(&self, state: &State) -> u64 {
         let keys: usize = self.keys(state.revision).values().map(size).sum();
-        (keys + state.leases.len() * LEASE_BYTES + state.claims.len() * CLAIM_BYTES) as u64
+        let claimed = state.claims.keys().filter(|_| state.has_version_3).map(|key| key.len());
+        let claims = state.claims.len() * CLAIM_BYTES + claimed.sum::<usize>();
+        (keys + claims) as u64 + state.owners().iter().map(|it| it.quota_bytes).sum::<u64>()
+    }
+
+    /// What the changes and the tombstones of a revision count for.
+    fn own_bytes(&self, revision: Revision) -> u64 {
+        let changes = self.changes(revision);
+        let tombstones = changes.iter().map(|it| &it.item).filter(|it| it.value.is_none());
+        (changes.len() * CHANGE_BYTES + tombstones.map(version_size).sum::<usize>()) as u64
     }
 
     /// If the history exceeds its room in the quota, compacts it to 15/16 of that room.
     fn evict(&self, state: &mut State) {
         let Some(quota) = state.quota else { return };
         let room = quota.saturating_sub(self.used(state)).max(quota / 16);
-        let version =
-            |it: &Item| VERSION_BYTES + memory(&it.key) + it.value.as_deref().map_or(0, memory);
         let (mut bytes, mut oldest_fitting) = (0, state.revision);
         for revision in (state.compacted.0..=state.revision.0).rev().map(Revision) {
-            let changes = self.changes(revision);
-            let tombstones = changes.iter().map(|it| &it.item).filter(|it| it.value.is_none());
-            bytes += (changes.len() * CHANGE_BYTES + tombstones.map(version).sum::<usize>()) as u64;
+            bytes += self.own_bytes(revision);
             if bytes > room {
                 state.compacted = oldest_fitting;
                 return;
@@ -310,7 +348,8 @@ impl Model {
                 oldest_fitting = revision;
             }
             // The replaced versions belong to the revision before.
-            bytes += changes.iter().flat_map(|it| &it.previous).map(version).sum::<usize>() as u64;
+            let replaced = self.changes(revision).iter().flat_map(|it| &it.previous);
+            bytes += replaced.map(version_size).sum::<usize>() as u64;
         }
     }
 
@@ -439,9 +478,7 @@ impl Model {
                 Reply::History(History { items, stamps, next, compact_revision: state.compacted })
             }
             Read::Lease { id, keys } => {
-                let Lease { ttl, left_us } = state.lease(*id)?;
-                let left_us = u64::try_from(left_us).unwrap_or(0);
-                let remaining = left_us.saturating_sub(LEASE_REPORT_MARGIN_US) / SECOND_US;
+                let (ttl, remaining) = state.lease(*id).map(|it| (it.ttl, it.remaining()))?;
                 let attached = current.values().filter(|item| *keys && item.lease == Some(*id));
                 let keys = attached.map(|item| item.key.clone()).collect();
                 Reply::Lease(LeaseInfo { revision, id: *id, ttl, remaining, keys })
@@ -451,6 +488,10 @@ impl Model {
                 ids.sort_by_key(|id| state.leases[id].left_us);
                 Reply::Leases(LeaseList { revision, ids })
             }
+            Read::LeasePage { owner, after } => {
+                Reply::LeasePage(self.lease_page(state, owner, *after))
+            }
+            Read::LeaseUsage => Reply::LeaseUsage(self.lease_usage(state)),
             Read::Changes(query) => Reply::Changes(Box::new(self.change_page(state, query)?)),
             Read::Usage { prefix, since } => {
                 Reply::Usage(Box::new(self.usage(state, prefix, *since)))
@@ -474,6 +515,11 @@ fn size(item: &Item) -> usize {
     item.value.as_ref().map_or(0, |value| KEY_BYTES + memory(&item.key) + memory(value))
 }
 
+/// What a replaced version or a tombstone counts for in the history.
+fn version_size(item: &Item) -> usize {
+    VERSION_BYTES + memory(&item.key) + item.value.as_deref().map_or(0, memory)
+}
+
 /// With a header of 16 bytes, a key or value takes the next size class from 1 to 512 KiB.
 fn memory(bytes: &[u8]) -> usize {
     let classes = (8..17).flat_map(|shift| (5..=8).map(move |quarters| (quarters << shift) - 16));
@@ -493,12 +539,12 @@ impl State {
     }
 
     fn lease(&self, id: LeaseId) -> Result<Lease, Error> {
-        self.leases.get(&id).copied().ok_or(Error::LeaseNotFound)
+        self.leases.get(&id).cloned().ok_or(Error::LeaseNotFound)
     }
 
-    fn start_lease(&mut self, id: LeaseId, ttl: u64) -> Reply {
+    fn start_lease(&mut self, id: LeaseId, ttl: u64, owner: Option<Name>) -> Reply {
         Arc::make_mut(&mut self.leases)
-            .insert(id, Lease { ttl, left_us: (ttl * SECOND_US).cast_signed() });
+            .insert(id, Lease { ttl, left_us: (ttl * SECOND_US).cast_signed(), owner });
         let revision = self.revision;
         Reply::Lease(LeaseInfo { revision, id, ttl, remaining: ttl, keys: Vec::new() })
     }

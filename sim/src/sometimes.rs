@@ -227,6 +227,7 @@ points! {
     LeaseExpiredAfterFailover: "a lease expired under a later leader than that of its renewal",
     LeaseRenewedAfterFailover: "a lease was renewed under a later leader",
     LeaseOutlivedOutage: "a lease was renewed after an outage had outlasted its time to live",
+    LeaseRevokedByOwner: "an administrator revoked the leases of a user",
     SnapshotWithLeases: "an installed snapshot contained leases",
     SnapshotUnderWatches: "a node with watches installed a snapshot",
     StateVerified: "a quorum confirmed the hash of a node's state",

@@ -27,7 +27,9 @@ use raft_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 use raft_core::store::command::{
     Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
 };
-use raft_core::store::lease::LeaseInfo;
+use raft_core::store::lease::{
+    LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter, OwnerUsage,
+};
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
 use raft_core::store::stamp::{Author, Stamp};
 use raft_core::store::txn::{
@@ -487,6 +489,17 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("revoke", write(Write::Revoke { id: LEASE }, None)),
         ("set quota", write(Write::SetQuota { bytes: 8192 }, None)),
         ("tick", write(Write::Tick, None)),
+        (
+            "revoke by owner",
+            write(
+                Write::RevokeOwned(OwnedLeases {
+                    owner: Some("ann".into()),
+                    first: LeaseId(1),
+                    last: LEASE,
+                }),
+                None,
+            ),
+        ),
         ("renew all", write(Write::RenewAll, None)),
         ("raise", write(Write::Raise(ALARM), None)),
         ("disarm", write(Write::Disarm(ALARM), None)),
@@ -504,6 +517,14 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("record backup", write(Write::RecordBackup(BACKUP), None)),
         ("changes", read(Read::Changes(changes(Moment::Revision(Revision(600)))))),
         ("changes since a time", read(Read::Changes(changes(Moment::Time(POINT.time))))),
+        (
+            "lease page",
+            read(Read::LeasePage {
+                owner: OwnerFilter::Only(Some("ann".into())),
+                after: Some(LEASE),
+            }),
+        ),
+        ("lease usage", read(Read::LeaseUsage)),
         ("usage", read(Read::Usage { prefix: "n".into(), since: POINT.time })),
         ("log", read(Read::Log { after: Some(Index(900)) })),
     ]
@@ -535,7 +556,7 @@ fn stamp(author: Author) -> Stamp {
 }
 
 /// The replies to reads of the past.
-fn past_replies() -> [(&'static str, Response); 3] {
+fn past_replies() -> [(&'static str, Response); 5] {
     let Point { revision, time, .. } = POINT;
     let (previous, stamp) = (Some(item(Some("Bob"))), stamp(Author::LeaseExpiry));
     let changes = ChangePage {
@@ -554,6 +575,8 @@ fn past_replies() -> [(&'static str, Response); 3] {
         writes: 4,
         written_bytes: 5,
     };
+    let leases = vec![ListedLease { id: LEASE, ttl: 60, remaining: 59, owner: Some("ann".into()) }];
+    let owners = vec![OwnerUsage { owner: None, leases: 2, quota_bytes: 512 }];
     let usage = Usage { revision, since: time, parts: vec![total.clone()], total, count: 1 };
     let command = Command { time, ..Command::new(None, Write::Tick) };
     let entry =
@@ -567,6 +590,11 @@ fn past_replies() -> [(&'static str, Response); 3] {
     };
     [
         ("changes", Ok(Reply::Changes(Box::new(changes)))),
+        (
+            "lease page",
+            Ok(Reply::LeasePage(LeasePage { revision, leases, next: Some(LEASE), count: 2 })),
+        ),
+        ("lease usage", Ok(Reply::LeaseUsage(LeaseUsage { owners, count: 1 }))),
         ("usage", Ok(Reply::Usage(Box::new(usage)))),
         ("log", Ok(Reply::Log(Box::new(log)))),
     ]

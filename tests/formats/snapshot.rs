@@ -12,6 +12,7 @@ use model::{
 use raft_core::bytes::Bytes;
 use raft_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
 use raft_core::store::Store;
+use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, Condition, Outcome, Session, Settings, Write};
 use raft_core::store::txn::{Op, Put};
 use raft_core::time::ClusterTime;
@@ -318,6 +319,24 @@ fn random_mutations_are_decoded_in_bounded_memory() {
         read += u32::from(result.is_ok());
     }
     assert!(read > 100, "only {read} got as far as the checksum");
+}
+
+#[test]
+fn a_lease_has_its_owner_only_from_cluster_version_3_on() {
+    let parts: [&[u8]; 2] = [b"\x06\0\0\0\x02\x07\x02\x82\x89z", b"\x0a\x07\x02\x82\x89z\x03ann"];
+    for (cluster_version, part) in (2..).zip(parts) {
+        let mut store = Store::default();
+        let settings = Settings { cluster_version, ..Settings::default() };
+        apply(&mut store, 1, &Command::new(None, Write::Configure(settings)));
+        let ann = Caller::User { name: "ann".into(), password_revision: None };
+        apply(
+            &mut store,
+            2,
+            &Command::of(ann, None, Write::Grant { id: Some(LeaseId(7)), ttl: 2 }),
+        );
+        let bytes = encode(&meta(), &store);
+        assert!(bytes[..bytes.len() - 8].ends_with(part), "{bytes:x?}");
+    }
 }
 
 /// Every kind of part, a session with a cached error, and compacted history that is not freed yet.

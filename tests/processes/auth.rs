@@ -72,6 +72,31 @@ fn authentication_stays_off_while_root_could_not_log_in() {
     ok(&cluster, "set key value");
 }
 
+#[test]
+fn leases_of_a_deleted_user_are_found_and_revoked() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let anonymous = ok(&cluster, "lease grant 3600");
+    enable(&mut cluster);
+    let kept = ok(&cluster, "lease grant 3600");
+    // They take two pages.
+    block_on(async {
+        let ann = client(&cluster, "ann");
+        for _ in 0..22 {
+            futures_util::future::try_join_all((0..50).map(|_| ann.grant(3_600))).await.unwrap();
+        }
+    });
+    let own = ok(&cluster, &format!("--user ann:{PASSWORD} lease list --owner ann"));
+    assert_eq!(own.lines().count(), 1_100);
+    ok(&cluster, &format!("set ann/key value --lease {}", own.lines().last().unwrap()));
+    ok(&cluster, "user delete ann");
+    let usage = ok(&cluster, "usage");
+    assert!(usage.lines().any(|it| it.split_whitespace().take(2).eq(["ann", "1100"])), "{usage}");
+    assert_eq!(ok(&cluster, "lease revoke --owner ann"), "OK (revoked 1100 leases)\n");
+    assert_eq!(ok(&cluster, "lease list --no-owner"), anonymous);
+    ok(&cluster, "lease revoke --no-owner");
+    assert_eq!(ok(&cluster, "list") + &ok(&cluster, "lease list"), kept);
+}
+
 /// Returns the status and the body of the response.
 fn http(address: &str, line: &str, authorization: Option<&str>, body: &str) -> (u16, String) {
     let header = authorization.map(|value| format!("Authorization: {value}"));
@@ -290,6 +315,9 @@ fn try_cli(cluster: &Cluster) {
         "get top",
         "watch top",
         "lease revoke 7",
+        "lease revoke --owner root",
+        "lease list --owner root",
+        "lease list --long",
         "lock top -- true",
         "compact",
         "transfer",

@@ -50,11 +50,11 @@ fn restart(cluster: &mut Cluster, id: u64, start: fn(&mut Cluster, u64)) {
 
 fn finalize(cluster: &Cluster) {
     let output = cluster.cli(["--timeout", "50", "upgrade", "finalize"]);
-    assert_eq!(output.stdout, "OK (raised the cluster version from 1 to 2)\n", "{output:?}");
+    assert_eq!(output.stdout, "OK (raised the cluster version from 1 to 3)\n", "{output:?}");
 }
 
 fn assert_too_old(output: &CommandOutput) {
-    let expected = "supports cluster version 1, but the cluster is at version 2; upgrade";
+    let expected = "supports cluster version 1, but the cluster is at version 3; upgrade";
     assert!(output.stderr.contains(expected), "{}", output.stderr);
 }
 
@@ -97,14 +97,14 @@ fn upgrade_under_load_can_be_rolled_back_until_it_is_finalized() {
     cluster.leader();
     assert_eq!(upgrade_state(&cluster), "in_progress");
     let refused = cluster.cli(["--timeout", "50", "upgrade", "finalize"]);
-    assert!(refused.stderr.contains("node 2 supports cluster version 1, not 2"), "{refused:?}");
+    assert!(refused.stderr.contains("node 2 supports cluster version 1, not 3"), "{refused:?}");
     assert_eq!(cluster_version(&cluster, 1), 1);
 
     restart(&mut cluster, 2, start_new);
     finalize(&cluster);
     assert_eq!(upgrade_state(&cluster), "finalized");
     for id in 1..=3 {
-        wait_until("the version rises", || cluster_version(&cluster, id) == 2);
+        wait_until("the version rises", || cluster_version(&cluster, id) == 3);
         wait_until("state checks run", || {
             status(&cluster, id)["state_check"]["result"] == "verified"
         });
@@ -141,7 +141,7 @@ fn old_node_that_connected_before_the_upgrade_is_not_added() {
 fn downgrade_is_refused_without_a_peer_to_ask() {
     let mut cluster = Cluster::start_with_size(1, 0);
     call_json(cluster.address(1), "PUT /v1/kv/key", "");
-    wait_until("the version is chosen", || cluster_version(&cluster, 1) == 2);
+    wait_until("the version is chosen", || cluster_version(&cluster, 1) == 3);
     cluster.terminate(1);
     assert_downgrade_is_refused(&cluster, 1);
     cluster.start_node(1);

@@ -203,6 +203,7 @@ fn change(write: &Write) -> String {
         Write::Raise(alarm) => format!("raise {}", alarm.kind),
         Write::Disarm(alarm) => format!("disarm {}", alarm.kind),
         Write::RecordBackup(_) => "record a backup".to_owned(),
+        Write::RevokeOwned(_) => "revoke the leases of an owner".to_owned(),
         Write::RenewAll => "renew all leases".to_owned(),
         Write::Configure(settings) => format!("configure sessions_max={}", settings.sessions_max),
     }

@@ -35,7 +35,7 @@ impl Replica {
         };
         let valid = self.validate(origin, &request);
         let valid = valid.and_then(|()| self.authorize(&caller, &request));
-        if let Err(error) = valid.and_then(|()| self.check_version(&request)) {
+        if let Err(error) = valid.and_then(|()| self.check_version(origin, &request)) {
             return self.respond(origin, Err(error));
         }
         match &request {

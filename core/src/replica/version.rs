@@ -111,9 +111,12 @@ impl Replica {
 
     /// Rejects a write that some member may be unable to apply, and the admission of a node that is
     /// known to be too old.
-    pub(super) fn check_version(&self, request: &Request) -> Result<(), Error> {
+    pub(super) fn check_version(&self, origin: Origin, request: &Request) -> Result<(), Error> {
         match request {
-            Request::Write { write, .. } => check_write(write.version(), self.cluster_version()),
+            // The forwarding node has checked it, and may have applied more than this one.
+            Request::Write { .. } if matches!(origin, Origin::Peer { .. }) => Ok(()),
+            Request::Write { write, .. } => check_write(write.version(), self.cluster_version())
+                .map_err(|error| if self.has_complete_state() { error } else { Error::Incomplete }),
             Request::Change {
                 change: Change::Add { member, .. } | Change::Replace { by: member, .. },
                 ..

@@ -4,8 +4,9 @@ use crate::binary;
 use crate::error::Error;
 use crate::raft::message::Entry;
 use crate::request::Reply;
+use crate::store::auth::Name;
 use crate::store::changes::StampedChange;
-use crate::store::command::History;
+use crate::store::command::{History, LeaseList};
 use crate::store::range::Item;
 use crate::store::txn::{OpResult, TxnResult};
 
@@ -32,6 +33,10 @@ impl ReplySize {
     fn add(&mut self, bytes: usize) {
         self.encoded_bytes = self.encoded_bytes.saturating_add(bytes);
         self.own_bytes += Item::OVERHEAD_BYTES;
+    }
+
+    fn add_owned(&mut self, owner: Option<&Name>) {
+        self.add(RESULT_BYTES + owner.map_or(0, |name| name.len()));
     }
 
     fn add_items(&mut self, items: &[Item]) {
@@ -78,7 +83,13 @@ impl Reply {
             Self::Range(range) => size.add_items(&range.items),
             Self::Txn(txn) => size.add_txn(txn),
             Self::Lease(lease) => lease.keys.iter().for_each(|key| size.add(key.len() + 4)),
-            Self::Leases(leases) => size.add(leases.ids.len() * 32),
+            Self::Leases(leases) => size.add(leases.ids.len() * LeaseList::ID_BYTES),
+            Self::LeasePage(page) => {
+                page.leases.iter().for_each(|it| size.add_owned(it.owner.as_ref()))
+            }
+            Self::LeaseUsage(usage) => {
+                usage.owners.iter().for_each(|it| size.add_owned(it.owner.as_ref()))
+            }
             Self::Auth(info) => size.add(2 * binary::length(info)),
             _ => {}
         }

@@ -57,9 +57,10 @@ impl Store {
     /// Fails if an alarm stops `write`.
     pub(crate) fn check_alarms(&self, write: &Write) -> Result<(), Failure> {
         let stops = |kind: &AlarmKind| match write {
-            Write::Txn(_) | Write::Compact { .. } | Write::Revoke { .. } => {
-                *kind == AlarmKind::Corrupt || write.can_put()
-            }
+            Write::Txn(_)
+            | Write::Compact { .. }
+            | Write::Revoke { .. }
+            | Write::RevokeOwned(_) => *kind == AlarmKind::Corrupt || write.can_put(),
             Write::Grant { .. } => true,
             _ => false,
         };

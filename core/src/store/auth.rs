@@ -483,7 +483,7 @@ impl Auth {
     }
 
     /// What counts against [`AUTH_BYTES_MAX`].
-    fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         let users = self.users.iter().map(|(name, user)| {
             let grants: usize = user.roles.iter().map(|role| ITEM_BYTES + role.len()).sum();
             name.len() + grants + user.password_hash.as_ref().map_or(0, |hash| hash.0.len())

@@ -12,7 +12,7 @@ use crate::store::alarm::Alarm;
 use crate::store::auth::{AuthChange, AuthQuery, Caller};
 use crate::store::backups::BackupRecord;
 use crate::store::changes::ChangeQuery;
-use crate::store::lease::TTL_MAX;
+use crate::store::lease::{OwnedLeases, OwnerFilter, TTL_MAX};
 use crate::store::range::{Item, KeyRange, Range};
 use crate::store::stamp::Stamp;
 use crate::store::txn::{Shape, Txn, TxnOutcome, check_key, check_keys};
@@ -20,9 +20,13 @@ use crate::text;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
-/// The highest cluster version that this build supports. Version 1 has all current
-/// [writes](Write::version), and version 2 adds state checks.
-pub const CLUSTER_VERSION_MAX: u32 = 2;
+/// The highest cluster version that this build supports. Version 2 adds state checks, and version 3
+/// is [`OWNERS_VERSION`].
+pub const CLUSTER_VERSION_MAX: u32 = 3;
+
+/// The cluster version from which leases have owners. It also changes what the quota counts for
+/// leases, claims and tombstones.
+pub const OWNERS_VERSION: u32 = 3;
 
 /// Identifies a write within a client session, for deduplication. See [`crate::store::session`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +50,7 @@ pub enum Write {
         /// Must be above the last compacted revision, and at most the current one.
         revision: Revision,
     },
-    /// Creates a lease.
+    /// Creates a lease, whose owner is the caller.
     Grant {
         /// The lease's ID. By default the store chooses one.
         #[serde(default)]
@@ -85,6 +89,9 @@ pub enum Write {
     Disarm(Alarm),
     /// Records that a backup is stored.
     RecordBackup(BackupRecord),
+    /// Ends these leases and deletes their keys in one revision. A client bounds the work by taking
+    /// the range from a [page](Read::LeasePage).
+    RevokeOwned(OwnedLeases),
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -130,7 +137,7 @@ pub enum Read {
         #[serde(default)]
         keys: bool,
     },
-    /// Lists all leases.
+    /// Lists the IDs of all leases, if they fit into one reply.
     Leases,
     /// Computes a checksum of the keys and their retained history, to compare replicas.
     Hash {
@@ -157,6 +164,17 @@ pub enum Read {
         #[serde(default)]
         after: Option<Index>,
     },
+    /// Reads one page of leases, with their owners.
+    LeasePage {
+        /// Whose leases to list.
+        #[serde(default)]
+        owner: OwnerFilter,
+        /// Start after this ID: the `next` cursor of the previous page.
+        #[serde(default)]
+        after: Option<LeaseId>,
+    },
+    /// Counts the leases of each owner.
+    LeaseUsage,
 }
 
 /// What applying a [`Write`] did. It is small, because sessions cache it.
@@ -202,6 +220,11 @@ pub struct LeaseList {
     pub revision: Revision,
     /// The leases in the order in which they expire, as in etcd.
     pub ids: Vec<LeaseId>,
+}
+
+impl LeaseList {
+    /// The memory of one ID while the list is encoded.
+    pub(crate) const ID_BYTES: usize = 32;
 }
 
 /// A checksum that is equal on all replicas with equal `hashed_revision` and `compact_revision`.
@@ -259,6 +282,7 @@ impl Write {
             | Self::Disarm(_)
             | Self::RecordBackup(_)
             | Self::Auth(_) => 1,
+            Self::RevokeOwned(_) => OWNERS_VERSION,
         }
     }
 
@@ -267,6 +291,7 @@ impl Write {
         match self {
             Self::Txn(txn) => txn.size(),
             Self::Auth(change) => change.size(),
+            Self::RevokeOwned(OwnedLeases { owner: Some(name), .. }) => name.len(),
             _ => 0,
         }
     }
@@ -301,6 +326,7 @@ impl Write {
             }
             Self::Compact { .. } | Self::Grant { .. } | Self::Raise(_) | Self::Disarm(_) => Ok(()),
             Self::KeepAlive { .. } | Self::Revoke { .. } | Self::RecordBackup(_) => Ok(()),
+            Self::RevokeOwned(_) => Ok(()),
             Self::Tick | Self::RenewAll | Self::Configure(_) | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")
             }
@@ -336,9 +362,10 @@ impl Read {
                 keys.size()
             }
             Self::Txn(txn) => txn.size(),
-            Self::Auth(AuthQuery::User(name) | AuthQuery::Role(name)) => name.len(),
+            Self::Auth(AuthQuery::User(name) | AuthQuery::Role(name))
+            | Self::LeasePage { owner: OwnerFilter::Only(Some(name)), .. } => name.len(),
             Self::Lease { .. } | Self::Leases | Self::Hash { .. } | Self::Auth(_) => 0,
-            Self::Log { .. } => 0,
+            Self::Log { .. } | Self::LeasePage { .. } | Self::LeaseUsage => 0,
         }
     }
 
@@ -359,6 +386,7 @@ impl Read {
             }),
             Self::Lease { .. } | Self::Leases | Self::Hash { .. } => Ok(()),
             Self::Auth(_) | Self::Usage { .. } | Self::Log { .. } => Ok(()),
+            Self::LeasePage { .. } | Self::LeaseUsage => Ok(()),
         }
     }
 

@@ -47,6 +47,7 @@ impl Digest {
                 | Write::Raise(_)
                 | Write::Disarm(_)
                 | Write::RecordBackup(_)
+                | Write::RevokeOwned(_)
         );
         Self { is_administrative, hash }
     }

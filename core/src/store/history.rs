@@ -3,7 +3,7 @@
 //! The leader proposes compactions according to its [retention](crate::config::Retention). The
 //! quota needs no proposal: a command that leaves more history than the quota has room for *evicts*
 //! the oldest revisions as part of being applied. Every version counts in full, even if it shares
-//! its value in memory, so no state is larger in a snapshot or after a restart.
+//! its value in memory, so a state counts for the same after a restart.
 //!
 //! A node may keep a bounded *backlog* of compacted history for its own clients.
 
@@ -14,7 +14,7 @@ use crate::time::{ClusterTime, micros};
 use std::time::Duration;
 
 /// The history may always take this fraction of the quota, so that watches work in a full store.
-const HISTORY_DIVISOR: u64 = 16;
+pub(super) const HISTORY_DIVISOR: u64 = 16;
 
 /// An eviction leaves this fraction of the history's room free, so that evictions are batched.
 const EVICTION_DIVISOR: u64 = 16;

@@ -9,13 +9,20 @@
 //! [`TICK_INTERVAL`]. A longer gap means that it could not accept renewals either (it was paused,
 //! or disks were full), so a gap counts as at most [`GAP_MAX`].
 
+mod owners;
+
+pub use owners::{LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter, OwnerUsage};
+
 use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
 use crate::id::{LeaseId, Revision};
+use crate::store::auth::Name;
 use crate::store::key::Key;
+use crate::store::quota::owner_bytes;
 use crate::text;
 use crate::time::{ClusterTime, micros};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A shorter time to live is raised to this, in seconds, as in etcd.
@@ -46,12 +53,16 @@ pub struct LeaseInfo {
     pub keys: Vec<Bytes>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Lease {
     /// In seconds.
     pub(crate) ttl: u64,
     /// On the lease clock.
     pub(crate) expires_at: u64,
+    /// The second `Arc` halves the size of the pointer. A snapshot has the owner in the
+    /// [part](super::state::Part).
+    #[serde(skip)]
+    pub(crate) owner: Option<Arc<Name>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -63,6 +74,11 @@ pub(crate) struct LeaseClock {
 }
 
 impl LeaseClock {
+    /// The reading in `ttl` seconds.
+    fn after(self, ttl: u64) -> u64 {
+        self.now.saturating_add(ttl.saturating_mul(1_000_000))
+    }
+
     pub(crate) fn advanced_to(self, time: ClusterTime) -> Self {
         let elapsed = time.0.saturating_sub(self.last_command.0).min(micros(GAP_MAX));
         Self { now: self.now.saturating_add(elapsed), last_command: time.max(self.last_command) }
@@ -77,6 +93,10 @@ pub(crate) struct Leases {
     by_expiry: CowMap<(u64, LeaseId), ()>,
     /// Derived from the keys' `lease` fields.
     keys: CowMap<(LeaseId, Key), ()>,
+    /// How many leases each owner has. They share this copy of the name.
+    owners: CowMap<Option<Arc<Name>>, u64>,
+    /// What the owners count for against the quota.
+    owner_bytes: u64,
 }
 
 impl Leases {
@@ -89,8 +109,12 @@ impl Leases {
         self.by_expiry.iter().map(|((_, id), ())| *id)
     }
 
-    pub(crate) fn get(&self, id: LeaseId) -> Option<Lease> {
-        self.by_id.get(&id).copied()
+    pub(crate) fn get(&self, id: LeaseId) -> Option<&Lease> {
+        self.by_id.get(&id)
+    }
+
+    pub(crate) fn owner_bytes(&self) -> u64 {
+        self.owner_bytes
     }
 
     /// Derives an unused ID from `seed`. It is positive as an `i64`, as etcd's clients expect.
@@ -101,30 +125,55 @@ impl Leases {
         unused.expect("there are fewer leases than IDs")
     }
 
-    /// Grants or renews a lease: it expires `ttl` seconds from now.
-    pub(crate) fn start(&mut self, id: LeaseId, ttl: u64) {
-        let expires_at = self.clock.now.saturating_add(ttl.saturating_mul(1_000_000));
-        self.insert(id, Lease { ttl, expires_at });
+    /// Adds a lease with an unused ID. It expires `ttl` seconds from now.
+    pub(crate) fn grant(&mut self, id: LeaseId, ttl: u64, owner: Option<Name>) {
+        self.insert(
+            id,
+            Lease { ttl, expires_at: self.clock.after(ttl), owner: owner.map(Arc::new) },
+        );
     }
 
-    /// Gives every lease its full time to live.
+    /// Restarts a lease's time to live and returns it, if the lease exists.
+    pub(crate) fn renew(&mut self, id: LeaseId) -> Option<u64> {
+        let (_, lease) = self.by_id.entry_mut(&id)?;
+        self.by_expiry.remove(&(lease.expires_at, id));
+        lease.expires_at = self.clock.after(lease.ttl);
+        self.by_expiry.insert((lease.expires_at, id), ());
+        Some(lease.ttl)
+    }
+
+    /// Gives every lease its full time to live. New trees are denser than copies of the old ones.
     pub(crate) fn renew_all(&mut self) {
-        for (id, lease) in self.by_id.clone().iter() {
-            self.start(*id, lease.ttl);
+        self.by_expiry = CowMap::default();
+        for (id, lease) in std::mem::take(&mut self.by_id).iter() {
+            let expires_at = self.clock.after(lease.ttl);
+            self.by_id.insert(*id, Lease { expires_at, ..lease.clone() });
+            self.by_expiry.insert((expires_at, *id), ());
         }
     }
 
-    pub(crate) fn insert(&mut self, id: LeaseId, lease: Lease) {
-        if let Some(old) = self.by_id.insert(id, lease) {
-            self.by_expiry.remove(&(old.expires_at, id));
+    /// Adds a lease with an unused ID.
+    pub(crate) fn insert(&mut self, id: LeaseId, mut lease: Lease) {
+        let known = self.owners.insert_with(lease.owner.take(), |shared, count| {
+            lease.owner.clone_from(shared);
+            count.map_or(1, |count| count + 1)
+        });
+        if known.is_none() {
+            self.owner_bytes += owner_bytes(lease.owner.as_deref());
         }
         self.by_expiry.insert((lease.expires_at, id), ());
+        self.by_id.insert(id, lease);
     }
 
     /// Removes a lease. The caller deletes its keys.
     pub(crate) fn remove(&mut self, id: LeaseId) {
-        if let Some(lease) = self.by_id.remove(&id) {
-            self.by_expiry.remove(&(lease.expires_at, id));
+        let Some(lease) = self.by_id.remove(&id) else { return };
+        self.by_expiry.remove(&(lease.expires_at, id));
+        let (_, count) = self.owners.entry_mut(&lease.owner).expect("every lease is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.owners.remove(&lease.owner);
+            self.owner_bytes -= owner_bytes(lease.owner.as_deref());
         }
     }
 
@@ -156,7 +205,7 @@ impl Leases {
     }
 
     /// The whole seconds that `lease` has left, allowing for the time since the last command.
-    pub(crate) fn remaining(&self, lease: Lease) -> u64 {
+    pub(crate) fn remaining(&self, lease: &Lease) -> u64 {
         let now = self.clock.now.saturating_add(micros(TICK_INTERVAL));
         lease.expires_at.saturating_sub(now) / 1_000_000
     }

@@ -233,6 +233,10 @@ impl Mvcc {
         self.history_bytes
     }
 
+    pub(crate) fn newest_bytes(&self) -> u64 {
+        self.newest_bytes
+    }
+
     /// The bytes of history that remain after a compaction to `revision`, which must be intact.
     /// The result does not depend on garbage collection, so it is the same on every replica.
     pub(crate) fn history_bytes_from(&self, revision: Revision) -> u64 {

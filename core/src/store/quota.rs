@@ -6,10 +6,16 @@
 //!
 //! The [history](super::history) gets the part of the quota that is unused, so a delete frees space
 //! at once. The log and the sessions are bounded in proportion to the quota.
+//!
+//! `tests/quota.rs` compares these counts with the real heap. They decide the results of commands,
+//! so changing one needs a new cluster version.
 
 use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::store::Store;
+use crate::store::auth::Name;
+use crate::store::command::OWNERS_VERSION;
 use crate::store::failure::Failure;
+use crate::store::history::HISTORY_DIVISOR;
 use crate::store::key::Key;
 use crate::store::mvcc::{VERSION_OVERHEAD_BYTES, allocated};
 use crate::store::txn::{Op, Put};
@@ -19,11 +25,27 @@ use crate::store::txn::{Op, Put};
 /// because one command can delete all keys before any of them is freed.
 pub(super) const KEY_OVERHEAD_BYTES: u64 = 256;
 
-/// What a lease counts for, in bytes.
-const LEASE_BYTES: u64 = 128;
+/// What a lease counts for, in bytes. Half of it is for a copy, because one command renews all
+/// leases on a clone of the store.
+const LEASE_BYTES: u64 = 256;
 
-/// What a claim counts for, in bytes.
+/// What a lease counts for before [`OWNERS_VERSION`].
+const OLD_LEASE_BYTES: u64 = 128;
+
+/// What an owner of leases counts for apart from its name, in bytes.
+const OWNER_BYTES: u64 = 128;
+
+/// What a claim counts for apart from its key, which a snapshot repeats.
 const CLAIM_BYTES: u64 = 64;
+
+/// The most memory of a session in bytes.
+const SESSION_BYTES: u64 = 288;
+
+/// The most memory that a change in the history takes beyond what it counts for, in bytes.
+const CHANGE_EXCESS_BYTES: u64 = 96;
+
+/// Users and roles take at most this many times what their own limit counts.
+const AUTH_FACTOR: u64 = 4;
 
 /// How far a write may take the store beyond its quota, in bytes. Any put within the default
 /// limit can cross it, so the store is full, and says so, before it rejects one.
@@ -46,6 +68,11 @@ pub fn write_bytes_max(quota: Option<u64>) -> usize {
     bytes.clamp(REQUEST_BYTES_DEFAULT as u64, REQUEST_BYTES_CEILING as u64) as usize
 }
 
+/// What an owner counts for while it has leases.
+pub(super) fn owner_bytes(owner: Option<&Name>) -> u64 {
+    owner.map_or(0, |name| OWNER_BYTES + name.len() as u64)
+}
+
 impl Store {
     /// The replicated quota in bytes, or `None` if no leader has set one.
     pub fn quota(&self) -> Option<u64> {
@@ -56,8 +83,43 @@ impl Store {
     pub fn used_bytes(&self) -> u64 {
         self.mvcc.live_bytes() as u64
             + self.len() as u64 * KEY_OVERHEAD_BYTES
-            + self.lease_count() as u64 * LEASE_BYTES
-            + self.claims.len() as u64 * CLAIM_BYTES
+            + self.lease_count() as u64 * self.lease_bytes()
+            + self.leases.owner_bytes()
+            + self.claim_bytes(self.claims.by_key().len(), self.claims.key_bytes())
+    }
+
+    /// An upper bound on the heap of the whole store, without its clones and the allocator's holes.
+    /// It takes time in proportion to the number of users, roles and permissions.
+    pub fn heap_bytes(&self) -> u64 {
+        // A value may keep its log entry alive, if that is only a sixteenth longer.
+        self.total_bytes()
+            + self.bytes() as u64 / 16
+            + self.mvcc.history().len() as u64 * CHANGE_EXCESS_BYTES
+            + self.sessions.len() as u64 * SESSION_BYTES
+            + self.stamps.known_bytes as u64
+            + self.auth.size() as u64 * AUTH_FACTOR
+    }
+
+    /// Whether the quota counts as in raft-kv 0.3, whose logs must keep their results.
+    fn has_old_counts(&self) -> bool {
+        self.settings.cluster_version < OWNERS_VERSION
+    }
+
+    /// What one lease counts for.
+    pub(super) fn lease_bytes(&self) -> u64 {
+        if self.has_old_counts() { OLD_LEASE_BYTES } else { LEASE_BYTES }
+    }
+
+    /// What `count` claims count for, whose keys have this total length.
+    fn claim_bytes(&self, count: usize, key_bytes: usize) -> u64 {
+        count as u64 * CLAIM_BYTES + if self.has_old_counts() { 0 } else { key_bytes as u64 }
+    }
+
+    /// How far the newest revision exceeds the history's own part of `quota`. Only a later revision
+    /// can evict its tombstones, so a write that makes none must leave room for them.
+    fn unevictable_bytes(&self, quota: u64) -> u64 {
+        let bytes = if self.has_old_counts() { 0 } else { self.mvcc.newest_bytes() };
+        bytes.saturating_sub(quota / HISTORY_DIVISOR)
     }
 
     /// The approximate memory of the history in bytes, including garbage. It differs between nodes.
@@ -77,9 +139,19 @@ impl Store {
     }
 
     /// Fails if the store is full.
-    pub(super) fn check_space(&self) -> Result<(), Failure> {
+    fn check_space(&self) -> Result<(), Failure> {
         match self.quota {
             Some(quota) if self.used_bytes() >= quota => Err(Failure::QuotaExceeded { quota }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the store is full, or would be with the history that a grant cannot evict.
+    pub(super) fn check_space_for_lease(&self) -> Result<(), Failure> {
+        match self.quota {
+            Some(quota) if self.used_bytes() + self.unevictable_bytes(quota) >= quota => {
+                Err(Failure::QuotaExceeded { quota })
+            }
             _ => Ok(()),
         }
     }
@@ -89,14 +161,20 @@ impl Store {
     /// store whose quota has shrunk thus keeps its remaining disk space for deletes.
     pub(super) fn check_space_for(&self, operations: &[Op]) -> Result<(), Failure> {
         let Some(quota) = self.quota else { return Ok(()) };
-        let room = self.room();
+        let has_put = operations.iter().any(|op| matches!(op, Op::Put(_)));
+        let taken = if has_put { 0 } else { self.unevictable_bytes(quota) };
+        let room = self.room().and_then(|room| room.checked_sub(taken));
         let size = |put: &Put| {
             let bytes = allocated(put.key.len())
                 + put.value.as_ref().map_or(0, |value| allocated(value.len()));
             KEY_OVERHEAD_BYTES + (VERSION_OVERHEAD_BYTES + bytes) as u64
         };
         // Most writes fit even if they replace nothing, which saves the lookups.
-        let most = |op: &Op| if let Op::Put(put) = op { size(put) } else { CLAIM_BYTES };
+        let most = |op: &Op| match op {
+            Op::Put(put) => size(put),
+            Op::Claim { key, .. } => self.claim_bytes(1, key.len()),
+            _ => 0,
+        };
         if !self.is_full() && Some(operations.iter().map(most).sum()) <= room {
             return Ok(());
         }
@@ -111,7 +189,7 @@ impl Store {
                     }
                     size(put).saturating_sub(old)
                 }
-                Op::Claim { key, .. } if self.claims.get(&Key::new(key)).is_none() => CLAIM_BYTES,
+                Op::Claim { key, .. } if self.claims.get(&Key::new(key)).is_none() => most(op),
                 _ => continue,
             };
             if Some(total) > room {

@@ -22,7 +22,12 @@ impl Store {
         self.mvcc.range(range, self.mvcc.head(), budget)
     }
 
-    pub(crate) fn lease_list(&self, budget: &mut Budget) -> Result<LeaseList, ReadError> {
+    pub(crate) fn lease_list(
+        &self,
+        limits: &Limits,
+        budget: &mut Budget,
+    ) -> Result<LeaseList, ReadError> {
+        Error::check_size(limits.reply_bytes_max, self.lease_count() * LeaseList::ID_BYTES)?;
         budget.spend(self.lease_count())?;
         let ids = self.leases.by_expiry().collect();
         Ok(LeaseList { revision: self.revision(), ids })

@@ -127,7 +127,8 @@ impl Import {
     /// Adds a lease with a time to live in seconds.
     pub fn add_lease(&mut self, id: LeaseId, ttl: u64) {
         if id != LeaseId::NONE {
-            self.store.leases.start(id, ttl.clamp(TTL_MIN, TTL_MAX));
+            self.store.leases.remove(id);
+            self.store.leases.grant(id, ttl.clamp(TTL_MIN, TTL_MAX), None);
         }
     }
 

@@ -10,8 +10,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// How many authors are remembered, so that their versions can share one copy of the name.
-const KNOWN_MAX: usize = 4_096;
+/// Authors that are no longer in use are forgotten only beyond this many.
+const KNOWN_MIN: usize = 4_096;
+
+/// The most memory of a known author apart from its name, in bytes.
+const AUTHOR_BYTES: usize = 96;
 
 /// The time and the author of a revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -32,6 +35,16 @@ pub enum Author {
     LeaseExpiry,
 }
 
+impl Author {
+    fn name(&self) -> Option<&Name> {
+        if let Self::User(name) = self { Some(name) } else { None }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        AUTHOR_BYTES + self.name().map_or(0, |name| name.len())
+    }
+}
+
 impl Stamp {
     /// The approximate encoded size in bytes.
     pub(crate) fn size(&self) -> usize {
@@ -46,7 +59,12 @@ pub(super) struct Stamps {
     pub(super) current: Stamp,
     /// The time in the last command that had one.
     pub(super) proposed_at: UnixTime,
+    /// The one copy of each name, which versions and sessions share.
     known: Arc<BTreeSet<Arc<Author>>>,
+    /// The memory of `known`.
+    pub(super) known_bytes: usize,
+    /// How many authors were in use when the others were last forgotten.
+    in_use: usize,
 }
 
 impl Stamps {
@@ -65,14 +83,33 @@ impl Stamps {
         }
     }
 
+    /// The user who sent the command that is being applied.
+    pub(super) fn user(&self) -> Option<&Name> {
+        self.current.author.as_ref()?.name()
+    }
+
+    /// Returns the shared copy of a user's name.
+    pub(super) fn share_name(&mut self, name: &Name) -> Name {
+        match self.user() {
+            Some(current) if current == name => current.clone(),
+            _ => self.share(Author::User(name.clone())).name().unwrap_or(name).clone(),
+        }
+    }
+
     /// Returns the shared copy of `author`.
     pub(super) fn share(&mut self, author: Author) -> Arc<Author> {
         if let Some(known) = self.known.get(&author) {
             return known.clone();
         }
-        if self.known.len() >= KNOWN_MAX {
-            self.known = Arc::default();
+        if self.known.len() >= KNOWN_MIN.max(2 * self.in_use) {
+            let is_used = |it: &&Arc<Author>| {
+                Arc::strong_count(it) > 1 || it.name().is_some_and(|it| Arc::strong_count(it) > 1)
+            };
+            self.known = Arc::new(self.known.iter().filter(is_used).cloned().collect());
+            self.known_bytes = self.known.iter().map(|it| it.heap_bytes()).sum();
+            self.in_use = self.known.len();
         }
+        self.known_bytes += author.heap_bytes();
         let author = Arc::new(author);
         Arc::make_mut(&mut self.known).insert(author.clone());
         author

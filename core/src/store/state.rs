@@ -8,7 +8,7 @@ use crate::checksum::crc32;
 use crate::id::{ClaimId, ClientId, Incarnation, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::alarm::Alarm;
-use crate::store::auth::Auth;
+use crate::store::auth::{Auth, Name};
 use crate::store::backups::Backups;
 use crate::store::command::Settings;
 use crate::store::key::Key;
@@ -58,7 +58,7 @@ pub(crate) enum Part {
         /// The base version that it replaced, if any.
         base: Option<Arc<Version>>,
     },
-    /// In ID order.
+    /// A lease without an owner. In ID order.
     Lease(LeaseId, Lease),
     /// In ID order.
     Session(ClientId, CachedResponse),
@@ -74,6 +74,8 @@ pub(crate) enum Part {
     Alarm(Alarm),
     /// It follows the quota, unless all its fields are unset.
     Provenance(Provenance),
+    /// A lease with its owner. In ID order, among the other leases.
+    OwnedLease(LeaseId, Lease, Name),
 }
 
 /// The store's times, [`Store::backups`] and [`Store::ancestor`].
@@ -205,7 +207,13 @@ impl Store {
             _ => Some(self.leases.by_id().iter()),
         };
         let leases = leases.into_iter().flatten();
-        let leases = leases.map(|(id, lease)| (Cursor::Lease(*id), Some(Part::Lease(*id, *lease))));
+        let leases = leases.map(|(id, lease)| {
+            let part = match lease.owner.as_deref() {
+                None => Part::Lease(*id, lease.clone()),
+                Some(owner) => Part::OwnedLease(*id, lease.clone(), owner.clone()),
+            };
+            (Cursor::Lease(*id), Some(part))
+        });
 
         let sessions = match cursor {
             Cursor::Session(last) => Some(self.sessions.after(Some(*last))),
@@ -224,6 +232,7 @@ impl Store {
         let last_claim = if let Cursor::Claim(last) = cursor { Some(last) } else { None };
         let claims = self
             .claims
+            .by_key()
             .iter_after(last_claim)
             .map(|(key, id)| (Cursor::Claim(key.clone()), Some(Part::Claim(key.clone(), *id))));
         let data = quota.into_iter().chain(provenance).chain(alarms).chain(keys).chain(changes);
@@ -334,7 +343,7 @@ impl Builder {
             Part::Alarm(alarm) => Cursor::Alarm(*alarm),
             Part::Key(version) => Cursor::Key(version.key.clone()),
             Part::Change { new, .. } => Cursor::Change(new.position),
-            Part::Lease(id, _) => Cursor::Lease(*id),
+            Part::Lease(id, _) | Part::OwnedLease(id, ..) => Cursor::Lease(*id),
             Part::Session(client, _) => Cursor::Session(*client),
             Part::Auth(_) => Cursor::Auth,
             Part::BcryptCost(_) => Cursor::BcryptCost,
@@ -366,7 +375,14 @@ impl Builder {
                 self.store.leases.insert(id, lease);
                 id != LeaseId::NONE
             }
-            Part::Session(client, cached) => self.store.sessions.push(client, cached),
+            Part::OwnedLease(id, lease, owner) => {
+                self.store.leases.insert(id, Lease { owner: Some(Arc::new(owner)), ..lease });
+                id != LeaseId::NONE
+            }
+            Part::Session(client, cached) => {
+                let user = cached.user.as_ref().map(|name| self.store.stamps.share_name(name));
+                self.store.sessions.push(client, CachedResponse { user, ..cached })
+            }
             Part::Claim(key, id) => {
                 let key = self.store.mvcc.get(key.as_bytes()).map(|current| current.key.clone());
                 key.map(|key| self.store.claims.insert(key, id)).is_some()

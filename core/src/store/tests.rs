@@ -7,7 +7,7 @@ use super::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnR
 use super::*;
 use crate::bytes::Bytes;
 use crate::config::Retention;
-use crate::id::{ClientId, NodeId, Sequence};
+use crate::id::{ClaimId, ClientId, NodeId, Sequence};
 use crate::time::UnixTime;
 use std::time::Duration;
 
@@ -234,6 +234,22 @@ fn a_full_store_rejects_only_the_writes_that_add_to_it() {
     it.txn(delete(key("a"))).unwrap();
     it.txn(put("c", "")).unwrap();
     assert_eq!(it.store.compact_revision(), Revision(5));
+}
+
+#[test]
+fn tombstones_limit_leases_until_the_next_revision_but_not_in_an_old_log() {
+    for (cluster_version, counts) in [(2, [1_250, 0]), (3, [117, 507])] {
+        let mut it = Fixture::default();
+        it.write(Write::Configure(Settings { cluster_version, ..Settings::default() })).unwrap();
+        it.write(Write::SetQuota { bytes: 160_000 }).unwrap();
+        (0..125).for_each(|number| _ = it.txn(put(&format!("{number:1000}"), "")));
+        it.txn(delete(all())).unwrap();
+        for count in counts {
+            let grants = (0..).map_while(|_| it.write(Write::Grant { id: None, ttl: 3 }).ok());
+            assert_eq!(grants.count(), count, "version {cluster_version}");
+            let _ = it.txn(put("a", ""));
+        }
+    }
 }
 
 #[test]

@@ -691,7 +691,7 @@ impl Store {
         self.choose_branches(txn, &mut plan, unlimited).expect("the budget is unlimited");
         self.check_plan(&plan)?;
         if let Some(key) = txn.key_to_create() {
-            self.end_claim(&Key::new(key));
+            self.claims.remove(&Key::new(key));
         }
         for op in &*plan.operations {
             match op {

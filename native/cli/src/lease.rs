@@ -2,12 +2,17 @@
 
 use super::child::Signals;
 use super::error::CliError;
-use super::output::{Output, escape};
+use super::output::{Output, escape, print};
 use super::values::{lease_id, ttl};
-use clap::Subcommand;
-use raft_client::Client;
+use clap::{Args, Subcommand};
+use raft_client::{Client, ClientError};
+use raft_core::error::{AuthError, Error};
 use raft_core::id::LeaseId;
+use raft_core::store::auth::Name;
+use raft_core::store::lease::{ListedLease, OwnerFilter};
 use serde_json::json;
+use std::io::Write as _;
+use std::time::{Duration, Instant};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -15,7 +20,11 @@ Examples:
   raft-cli set services/web/1 10.0.0.1:80 --lease $id
   raft-cli lease keep-alive $id &
   raft-cli lease show $id
-  raft-cli lease revoke $id";
+  raft-cli lease revoke $id
+  raft-cli lease list --long
+  raft-cli lease revoke --owner ann";
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -34,11 +43,14 @@ pub(super) enum Command {
         #[arg(long)]
         once: bool,
     },
-    /// End a lease and delete its keys
+    /// End a lease, or all leases of an owner, and delete their keys
     Revoke {
         /// The lease
-        #[arg(value_parser = lease_id)]
-        id: LeaseId,
+        #[arg(value_parser = lease_id, conflicts_with_all = ["owner", "no_owner"])]
+        #[arg(required_unless_present_any = ["owner", "no_owner"])]
+        id: Option<LeaseId>,
+        #[command(flatten)]
+        owner: OwnerArgs,
     },
     /// Show a lease's remaining time and its keys
     #[command(alias = "timetolive")]
@@ -47,8 +59,24 @@ pub(super) enum Command {
         #[arg(value_parser = lease_id)]
         id: LeaseId,
     },
-    /// List the IDs of all leases
-    List,
+    /// List the IDs of all leases, or of an owner's
+    List {
+        #[command(flatten)]
+        owner: OwnerArgs,
+        /// Also print the seconds left, the time to live and the owner
+        #[arg(long)]
+        long: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(super) struct OwnerArgs {
+    /// The leases that this user has granted, even if the user is deleted
+    #[arg(long, value_name = "NAME")]
+    owner: Option<String>,
+    /// The leases that were granted without a log-in, by etcd or by raft-kv 0.3
+    #[arg(long, conflicts_with = "owner")]
+    no_owner: bool,
 }
 
 pub(super) async fn run(
@@ -74,7 +102,10 @@ pub(super) async fn run(
                 () = lease.lost() => return Err(lost()),
             }
         }
-        Command::Revoke { id } => {
+        Command::Revoke { id: None, owner } => {
+            revoke_owned(owner.owner.map(Name::from), client, output).await?
+        }
+        Command::Revoke { id: Some(id), .. } => {
             let revision = client.revoke(id).await?;
             output.line(&json!({ "id": id, "revision": revision }), "OK (revoked)")?;
         }
@@ -84,13 +115,72 @@ pub(super) async fn run(
             text.extend(lease.keys.iter().map(|key| format!("\n  {}", escape(key))));
             output.line(&lease, &text)?;
         }
-        Command::List => {
-            for id in client.leases().await? {
-                output.line(&json!({ "id": id }), &id.to_string())?;
-            }
-        }
+        Command::List { owner, long } => list(owner, long, client, output).await?,
     }
     Ok(())
+}
+
+async fn list(
+    args: OwnerArgs,
+    long: bool,
+    client: &Client,
+    output: &Output,
+) -> Result<(), CliError> {
+    let filter = match args {
+        OwnerArgs { owner: None, no_owner: false } => OwnerFilter::Any,
+        OwnerArgs { owner, .. } => OwnerFilter::Only(owner.map(Name::from)),
+    };
+    let line = |lease: &ListedLease| match lease {
+        _ if output.json => json!(lease).to_string(),
+        ListedLease { id, ttl, remaining, owner } if long => {
+            format!("{id}\t{remaining}\t{ttl}\t{}", owner_name(owner.as_ref()))
+        }
+        _ => lease.id.to_string(),
+    };
+    let mut after = None;
+    loop {
+        let needs_only_ids = filter == OwnerFilter::Any && !long && after.is_none();
+        let page = match client.lease_page(filter.clone(), after).await {
+            // A user who may not see the owners may still be allowed to see the IDs.
+            Err(error) if needs_only_ids && is_denied(&error) => {
+                for id in client.leases().await? {
+                    output.line(&json!({ "id": id }), &id.to_string())?;
+                }
+                return Ok(());
+            }
+            page => page?,
+        };
+        print(|out| page.leases.iter().try_for_each(|lease| writeln!(out, "{}", line(lease))))?;
+        after = page.next;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+async fn revoke_owned(
+    owner: Option<Name>,
+    client: &Client,
+    output: &Output,
+) -> Result<(), CliError> {
+    let mut reported_at = Instant::now();
+    let progress = |ended, left| {
+        if reported_at.elapsed() >= PROGRESS_INTERVAL {
+            reported_at = Instant::now();
+            output.info(&format!("Revoked {ended} leases, {left} left"));
+        }
+    };
+    let revoked = client.revoke_owned(owner.clone(), progress).await?;
+    let text = format!("OK (revoked {revoked} lease{})", if revoked == 1 { "" } else { "s" });
+    Ok(output.line(&json!({ "owner": owner, "revoked": revoked }), &text)?)
+}
+
+pub(super) fn owner_name(owner: Option<&Name>) -> String {
+    owner.map_or("(no owner)".to_owned(), |name| escape(name.as_bytes()))
+}
+
+pub(super) fn is_denied(error: &ClientError) -> bool {
+    matches!(error, ClientError::Api(error) if *error == Error::from(AuthError::PermissionDenied))
 }
 
 fn lost() -> CliError {

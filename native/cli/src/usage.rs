@@ -1,16 +1,19 @@
-//! `raft-cli usage`: which prefixes take the space, and which are written.
+//! `raft-cli usage`: which prefixes and whose leases take the space, and which are written.
 
 use super::error::CliError;
-use super::output::{Output, escape, print_table, size};
+use super::lease::{is_denied, owner_name};
+use super::output::{Output, escape, print, print_table, size};
 use super::values::bytes;
 use clap::Args;
 use raft_client::Client;
 use raft_core::store::command::Read;
+use raft_core::store::lease::LeaseUsage;
 use raft_core::store::usage::{PrefixUsage, Usage};
 use raft_core::time::UnixTime;
 use raft_net::clock::{format_time, parse_time, wall_time};
 use serde_json::json;
 use std::ffi::OsString;
+use std::io::Write as _;
 use std::time::Duration;
 
 pub(super) const EXAMPLES: &str = "\
@@ -19,7 +22,8 @@ Examples:
   raft-cli usage /registry/events/ --since 1m
 Prints one line for each folder or key below the prefix, the heaviest first. A folder ends at the
 next /, and one that holds everything is opened. BYTES counts names and values, and QUOTA adds what
-each key costs the store. WRITES counts puts and deletes as far back as the history reaches.";
+each key costs the store. WRITES counts puts and deletes as far back as the history reaches.
+Without a prefix, an administrator also sees the leases of each owner.";
 
 const COLUMNS: [&str; 7] = ["PREFIX", "KEYS", "BYTES", "QUOTA", "WRITES", "WRITES/S", "WRITTEN"];
 
@@ -51,9 +55,11 @@ pub(super) async fn run(args: UsageArgs, client: &Client, output: &Output) -> Re
         usage = measure(only.prefix.clone()).await?;
     }
     usage.parts.truncate(args.limit);
+    let leases = lease_usage(&args, client).await?;
     if output.json {
         let mut value = json!(usage);
         value["since"] = json!(format_time(usage.since));
+        value["leases"] = json!(leases);
         return Ok(output.json(&value)?);
     }
     let seconds = (wall_time() - usage.since).max(Duration::from_secs(1)).as_secs_f64();
@@ -71,5 +77,30 @@ pub(super) async fn run(args: UsageArgs, client: &Client, output: &Output) -> Re
         String::new()
     };
     output.info(&format!("Writes are those of the last {seconds:.0} s.{hidden}"));
+    leases.filter(|it| it.count > 0).map_or(Ok(()), |it| print_owners(&it, output))
+}
+
+/// The leases of each owner, if the whole store is measured and the user may see them.
+async fn lease_usage(args: &UsageArgs, client: &Client) -> Result<Option<LeaseUsage>, CliError> {
+    if !args.prefix.is_empty() {
+        return Ok(None);
+    }
+    let mut usage = match client.lease_usage().await {
+        Err(error) if is_denied(&error) => return Ok(None),
+        usage => usage?,
+    };
+    usage.owners.truncate(args.limit);
+    Ok(Some(usage))
+}
+
+fn print_owners(usage: &LeaseUsage, output: &Output) -> Result<(), CliError> {
+    let owners = usage.owners.iter();
+    let rows = owners
+        .map(|it| [owner_name(it.owner.as_ref()), it.leases.to_string(), size(it.quota_bytes)]);
+    print(|out| writeln!(out))?;
+    print_table(["OWNER", "LEASES", "QUOTA"], 1, rows)?;
+    if let hidden @ 1.. = usage.count.saturating_sub(usage.owners.len() as u64) {
+        output.info(&format!("{hidden} more owners have leases."));
+    }
     Ok(())
 }

@@ -5,8 +5,9 @@ use crate::error::ClientError;
 use raft_core::client::LeaseTimer;
 use raft_core::error::Error;
 use raft_core::id::{LeaseId, Revision};
+use raft_core::store::auth::Name;
 use raft_core::store::command::{LeaseList, Read, Write};
-use raft_core::store::lease::LeaseInfo;
+use raft_core::store::lease::{LeaseInfo, LeasePage, LeaseUsage, OwnedLeases, OwnerFilter};
 use raft_net::clock::Clock;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -67,8 +68,52 @@ impl Client {
     }
 
     /// Lists all leases in the order in which they expire.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] if they do not fit into one reply; use [`Client::lease_page`].
     pub async fn leases(&self) -> Result<Vec<LeaseId>, ClientError> {
         Ok(self.call::<LeaseList>(Read::Leases).await?.ids)
+    }
+
+    /// Reads one page of leases in the order of their IDs. Pass its `next` as `after` to continue.
+    /// Without the role `root`, users may list only their own.
+    pub async fn lease_page(
+        &self,
+        owner: OwnerFilter,
+        after: Option<LeaseId>,
+    ) -> Result<LeasePage, ClientError> {
+        self.call(Read::LeasePage { owner, after }).await
+    }
+
+    /// Counts the leases of each owner. Needs the role `root`.
+    pub async fn lease_usage(&self) -> Result<LeaseUsage, ClientError> {
+        self.call(Read::LeaseUsage).await
+    }
+
+    /// Ends the leases of `owner`, or those without an owner, and deletes their keys. Needs the
+    /// role `root`. Returns how many it has found.
+    ///
+    /// Each page of leases is one write, after which `progress` gets the numbers of leases ended
+    /// and left. Leases that are granted meanwhile may survive. After an error, call it again.
+    pub async fn revoke_owned(
+        &self,
+        owner: Option<Name>,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<u64, ClientError> {
+        let (mut ended, mut after) = (0, None);
+        loop {
+            let page = self.lease_page(OwnerFilter::Only(owner.clone()), after).await?;
+            if let Some((first, last)) = page.leases.first().zip(page.leases.last()) {
+                let leases = OwnedLeases { owner: owner.clone(), first: first.id, last: last.id };
+                self.call::<Revision>(Write::RevokeOwned(leases)).await?;
+                ended += page.leases.len() as u64;
+                progress(ended, page.count.saturating_sub(page.leases.len() as u64));
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(ended);
+            }
+        }
     }
 
     async fn start_renewing(&self, write: Write) -> Result<Lease, ClientError> {

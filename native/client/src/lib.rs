@@ -51,7 +51,9 @@ pub use raft_core::id::{LeaseId, Revision};
 pub use raft_core::request::{Consistency, Reply, Request};
 pub use raft_core::store::auth::{AuthChange, AuthInfo, AuthQuery, Secret};
 pub use raft_core::store::command::Condition;
-pub use raft_core::store::lease::LeaseInfo;
+pub use raft_core::store::lease::{
+    LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage,
+};
 pub use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
 pub use raft_core::store::stamp::{Author, Stamp};
 pub use raft_core::store::txn::{

@@ -17,6 +17,7 @@ use raft_core::id::{Index, LeaseId, NodeId, Term};
 use raft_core::raft::event::Event;
 use raft_core::request::Reply;
 use raft_core::store::command::Write;
+use raft_core::store::lease::OwnedLeases;
 use raft_core::time::{Instant, micros};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +36,8 @@ pub(super) struct Leases {
     pub(super) clock_skew_ppm: Option<u32>,
     /// The leases whose revocation a client has requested.
     pub(super) revoked_by_clients: BTreeSet<LeaseId>,
+    /// The same for revocations by owner.
+    pub(super) selected_by_clients: Vec<OwnedLeases>,
     renewals: BTreeMap<LeaseId, Renewal>,
     /// The term and true creation time of the last committed entry.
     last_entry: (Term, Instant),
@@ -125,6 +128,15 @@ impl Leases {
                 self.renewals.remove(id);
                 ensure(self.revoked_by_clients.contains(id), Property::Lease, || {
                     format!("entry {index} revokes lease {id}, although no client asked for that")
+                })?;
+            }
+            (Write::RevokeOwned(selection), Ok(_)) if is_executed => {
+                let has_ended = state.leases.len() < self.renewals.len();
+                sometimes
+                    .hit_if(has_ended && selection.owner.is_some(), Point::LeaseRevokedByOwner);
+                self.renewals.retain(|id, _| state.leases.contains_key(id));
+                ensure(self.selected_by_clients.contains(selection), Property::Lease, || {
+                    format!("entry {index} revokes {selection:?}, but no client asked for that")
                 })?;
             }
             (Write::RenewAll, _) => {

@@ -9,6 +9,7 @@ use raft_core::error::AuthError;
 use raft_core::id::LeaseId;
 use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Caller, Name, Permission};
 use raft_core::store::command::{Read, Write};
+use raft_core::store::lease::OwnerFilter;
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::{Op, Txn};
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,7 +78,10 @@ impl Rules {
                 let leased = keys.values().filter(|item| item.lease.is_some());
                 leased.map(|item| Need::Read(only(&item.key))).collect()
             }
-            Read::Auth(AuthQuery::User(name)) => vec![Need::ToBe(name.clone())],
+            Read::Auth(AuthQuery::User(name))
+            | Read::LeasePage { owner: OwnerFilter::Only(Some(name)), .. } => {
+                vec![Need::ToBe(name.clone())]
+            }
             Read::Auth(AuthQuery::Role(name)) => vec![Need::Role(name.clone())],
             _ => vec![Need::Role(ROOT.into())],
         };

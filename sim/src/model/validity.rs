@@ -10,6 +10,7 @@ use raft_core::raft::membership::{Change, Member};
 use raft_core::request::Request;
 use raft_core::store::auth::{AuthChange, AuthQuery};
 use raft_core::store::command::{Read, Write};
+use raft_core::store::lease::OwnerFilter;
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::{Op, Target, Txn};
 use raft_core::store::watch::Watch;
@@ -147,6 +148,7 @@ impl<'a> Review<'a> {
         match write {
             Write::Txn(txn) => self.outer_txn(txn),
             Write::Grant { ttl, .. } => self.flag(*ttl > TTL_MAX, Flaw::LongTtl),
+            Write::RevokeOwned(it) => self.bytes += it.owner.as_deref().map_or(0, str::len),
             Write::Auth(change) => self.auth_change(change),
             Write::Tick | Write::RenewAll | Write::Configure(_) | Write::SetQuota { .. } => {
                 self.flaws.push(Flaw::LeaderOnly);
@@ -164,7 +166,11 @@ impl<'a> Review<'a> {
             Read::Usage { prefix, .. } => self.bytes += prefix.len(),
             Read::Log { .. } => {}
             Read::Txn(txn) => self.outer_txn(txn),
-            Read::Auth(AuthQuery::User(name) | AuthQuery::Role(name)) => self.bytes += name.len(),
+            Read::Auth(AuthQuery::User(name) | AuthQuery::Role(name))
+            | Read::LeasePage { owner: OwnerFilter::Only(Some(name)), .. } => {
+                self.bytes += name.len()
+            }
+            Read::LeasePage { .. } | Read::LeaseUsage => {}
             Read::Lease { .. } | Read::Leases | Read::Hash { .. } | Read::Auth(_) => {}
         }
         self.flag(self.has_writes, Flaw::WriteInRead);

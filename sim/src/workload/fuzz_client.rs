@@ -14,7 +14,8 @@ use raft_core::request::{Consistency, Request};
 use raft_core::store::Store;
 use raft_core::store::alarm::{Alarm, AlarmKind};
 use raft_core::store::auth::Caller;
-use raft_core::store::command::{Session, Write};
+use raft_core::store::command::{OWNERS_VERSION, Read, Session, Write};
+use raft_core::store::lease::{OwnedLeases, OwnerFilter};
 use raft_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -84,12 +85,36 @@ impl FuzzClient {
             self.last = Some((self.caller(replica.store()), self.request(replica, limits)));
             burst.extend(self.last.clone());
         }
+        let has_owners = replica.cluster_version() >= OWNERS_VERSION;
+        if self.random.chance(if has_owners { 500_000 } else { 100_000 }) {
+            burst.extend(self.owner_requests(replica));
+        }
         // An alarm stops the other clients too, so it is rare and ends with a later burst.
         burst.extend(disarm_all(replica.store()));
         if self.random.chance(20_000) {
             let kind = self.random.pick(&[AlarmKind::Corrupt, AlarmKind::NoSpace]);
             let raise = Write::Raise(Alarm { kind, node: replica.raft().id() });
             burst.insert(0, (self.caller(replica.store()), write(None, raise)));
+        }
+        burst
+    }
+
+    /// Grants a few leases, lists their owner's, and revokes some of those.
+    fn owner_requests(&mut self, replica: &Replica) -> Vec<(Caller, Request)> {
+        let (holder, other) = (self.caller(replica.store()), self.caller(replica.store()));
+        let random = &mut self.random;
+        // The leases of locks have higher IDs. Their holders rely on them.
+        let [first, last] = [[0, 2, 3, 4], [3, 4, 500, 2_000]].map(|it| LeaseId(random.pick(&it)));
+        let owner = holder.name().filter(|_| random.chance(750_000)).cloned();
+        let filter = random.pick(&[OwnerFilter::Any, OwnerFilter::Only(owner.clone())]);
+        let page = Read::LeasePage { owner: filter, after: random.pick(&[None, Some(first)]) };
+        let grant = |id| (holder.clone(), Write::Grant { id: Some(LeaseId(id)), ttl: 2 }.into());
+        let mut burst: Vec<_> = (2..=random.between(2, 5)).map(grant).collect();
+        burst.push((random.pick(&[holder, other.clone()]), page.into()));
+        burst.push((other.clone(), Read::LeaseUsage.into()));
+        if replica.cluster_version() >= OWNERS_VERSION {
+            let caller = random.pick(&[other, access::root()]);
+            burst.push((caller, Write::RevokeOwned(OwnedLeases { owner, first, last }).into()));
         }
         burst
     }

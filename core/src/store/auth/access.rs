@@ -6,7 +6,7 @@ use crate::store::Store;
 use crate::store::auth::role::{FIRST_KEY, Intervals, Role};
 use crate::store::auth::{Auth, AuthQuery, Caller, ROOT, User};
 use crate::store::command::{Read, Write};
-use crate::store::lease::Leases;
+use crate::store::lease::{Leases, OwnerFilter};
 use crate::store::range::{End, KeyRange, Range};
 use crate::store::txn::{Op, Txn};
 
@@ -155,6 +155,7 @@ impl Store {
             Write::Compact { .. }
             | Write::Tick
             | Write::RenewAll
+            | Write::RevokeOwned(_)
             | Write::Raise(_)
             | Write::Disarm(_)
             | Write::RecordBackup(_)
@@ -179,10 +180,15 @@ impl Store {
             Read::Leases => {
                 leases.by_id().iter().try_for_each(|it| user.lease(READ, leases, *it.0))
             }
-            Read::Auth(AuthQuery::User(name)) => permit_if(caller.name() == Some(name)),
+            Read::Auth(AuthQuery::User(name))
+            | Read::LeasePage { owner: OwnerFilter::Only(Some(name)), .. } => {
+                permit_if(caller.name() == Some(name))
+            }
             Read::Auth(AuthQuery::Role(name)) => permit_if(user.user.roles.contains(name)),
             Read::Auth(AuthQuery::Status | AuthQuery::Users | AuthQuery::Roles)
             | Read::Hash { .. }
+            | Read::LeasePage { .. }
+            | Read::LeaseUsage
             | Read::Log { .. } => Err(AuthError::PermissionDenied),
         }
     }

@@ -84,7 +84,7 @@ impl Methods {
                 Write::Compact { .. } => &methods.compact,
                 Write::Grant { .. } => &methods.lease_grant,
                 Write::KeepAlive { .. } => &methods.lease_keep_alive,
-                Write::Revoke { .. } => &methods.lease_revoke,
+                Write::Revoke { .. } | Write::RevokeOwned(_) => &methods.lease_revoke,
                 Write::Auth(_) => &methods.auth,
                 _ => &methods.other,
             },
@@ -93,7 +93,9 @@ impl Methods {
                 Read::Range(_) => &methods.range,
                 Read::Txn(_) => &methods.txn,
                 Read::History { .. } | Read::Changes(_) => &methods.history,
-                Read::Lease { .. } | Read::Leases => &methods.lease_read,
+                Read::Lease { .. } | Read::Leases | Read::LeasePage { .. } | Read::LeaseUsage => {
+                    &methods.lease_read
+                }
                 Read::Auth(_) => &methods.auth,
                 _ => &methods.other,
             },

@@ -95,7 +95,13 @@ impl Lease for Backend {
         _: Request<pb::LeaseLeasesRequest>,
     ) -> Answer<pb::LeaseLeasesResponse> {
         let answer = self.try_call::<LeaseList>(Read::Leases).await;
-        let list = answer.map_err(|error| self.read_status(error))?;
+        let list = answer.map_err(|error| match error {
+            Error::TooLarge { .. } => Status::resource_exhausted(
+                "too many leases for one reply; list them with raft-cli lease list, find their \
+                 owners with raft-cli usage, and end them with raft-cli lease revoke --owner",
+            ),
+            error => errors::status(error),
+        })?;
         let leases = list.ids.iter().map(|id| pb::LeaseStatus { id: id.0.cast_signed() }).collect();
         let header = self.header(list.revision);
         self.respond(move || pb::LeaseLeasesResponse { header, leases }).await

@@ -55,6 +55,10 @@ fn describe(request: &Request) -> Option<String> {
         }
         Request::Write { write: Write::Raise(alarm), .. } => format!("raise alarm {alarm}"),
         Request::Write { write: Write::Disarm(alarm), .. } => format!("disarm alarm {alarm}"),
+        Request::Write { write: Write::RevokeOwned(it), .. } => {
+            let owner = it.owner.as_ref().map_or("no owner".into(), |it| format!("owner {it:?}"));
+            format!("revoke the leases from {} to {} with {owner}", it.first, it.last)
+        }
         Request::Change { change, dry_run: false } => match change {
             Change::Add { member, .. } if member.id.0 == 0 => {
                 format!("add a node at {}", member.address)

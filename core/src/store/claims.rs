@@ -1,0 +1,40 @@
+//! The table of [claims](super::txn::Op::Claim).
+
+use crate::collections::cow_map::CowMap;
+use crate::id::ClaimId;
+use crate::store::key::Key;
+
+/// The claim of each key that has one. Only existing keys do.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Claims {
+    by_key: CowMap<Key, ClaimId>,
+    key_bytes: usize,
+}
+
+impl Claims {
+    pub(super) fn by_key(&self) -> &CowMap<Key, ClaimId> {
+        &self.by_key
+    }
+
+    /// The total length of the claimed keys.
+    pub(super) fn key_bytes(&self) -> usize {
+        self.key_bytes
+    }
+
+    pub(super) fn get(&self, key: &Key) -> Option<&ClaimId> {
+        self.by_key.get(key)
+    }
+
+    pub(super) fn insert(&mut self, key: Key, id: ClaimId) {
+        let bytes = key.as_bytes().len();
+        if self.by_key.insert(key, id).is_none() {
+            self.key_bytes += bytes;
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) {
+        if !self.by_key.is_empty() && self.by_key.remove(key).is_some() {
+            self.key_bytes -= key.as_bytes().len();
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Finds and revokes leases by their owner, which is the user who granted them.
+//!
+//! There is no index by owner, because every lease would pay for it. A client pages through the
+//! leases in the order of their IDs, so a whole listing visits each lease once.
+
+use crate::config::Limits;
+use crate::id::{LeaseId, Revision};
+use crate::store::auth::Name;
+use crate::store::lease::{Lease, Leases};
+use crate::store::quota::owner_bytes;
+use crate::store::{Budget, ReadError, Store};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+
+/// Selects leases by their owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OwnerFilter {
+    /// All leases.
+    #[default]
+    Any,
+    /// The leases of this user, who need not exist any more, or those without an owner.
+    Only(Option<Name>),
+}
+
+/// The leases of one owner within a range of IDs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnedLeases {
+    /// `None` for the leases without an owner. JSON must spell that out as null.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub owner: Option<Name>,
+    /// The lowest ID.
+    pub first: LeaseId,
+    /// The highest ID.
+    pub last: LeaseId,
+}
+
+/// A page of leases.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeasePage {
+    /// The store's current revision.
+    pub revision: Revision,
+    /// The leases in the order of their IDs.
+    pub leases: Vec<ListedLease>,
+    /// The cursor for the next page, if any.
+    pub next: Option<LeaseId>,
+    /// The number of leases that match the filter, on all pages.
+    pub count: u64,
+}
+
+/// A lease in a [`LeasePage`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedLease {
+    /// The lease.
+    pub id: LeaseId,
+    /// The granted time to live in seconds.
+    pub ttl: u64,
+    /// The whole seconds left without a renewal.
+    pub remaining: u64,
+    /// `None` if it was granted anonymously, by etcd, or before cluster version 3.
+    pub owner: Option<Name>,
+}
+
+/// What the leases of each owner take.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseUsage {
+    /// The owners with the most leases, in descending order.
+    pub owners: Vec<OwnerUsage>,
+    /// The number of all owners, including those that are left out.
+    pub count: u64,
+}
+
+/// What the leases of one owner take.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnerUsage {
+    /// `None` for the leases without an owner.
+    pub owner: Option<Name>,
+    /// The number of leases.
+    pub leases: u64,
+    /// The bytes that they count for against the quota, without their keys.
+    pub quota_bytes: u64,
+}
+
+impl Lease {
+    fn belongs_to(&self, owner: Option<&Name>) -> bool {
+        self.owner.as_deref() == owner
+    }
+}
+
+impl Leases {
+    /// Each lease in the range of `selection`, with whether it is selected.
+    fn scan(&self, selection: &OwnedLeases) -> impl Iterator<Item = (LeaseId, bool)> {
+        let range = self.by_id.iter_from(&selection.first).take_while(|it| *it.0 <= selection.last);
+        range.map(|(id, lease)| (*id, lease.belongs_to(selection.owner.as_ref())))
+    }
+}
+
+impl Store {
+    pub(crate) fn lease_page(
+        &self,
+        filter: &OwnerFilter,
+        after: Option<LeaseId>,
+        limits: &Limits,
+        budget: &mut Budget,
+    ) -> Result<LeasePage, ReadError> {
+        let count = match filter {
+            OwnerFilter::Any => self.lease_count() as u64,
+            OwnerFilter::Only(owner) => {
+                self.leases.owners.get(&owner.clone().map(Into::into)).copied().unwrap_or(0)
+            }
+        };
+        let (mut leases, mut next) = (Vec::<ListedLease>::new(), None);
+        for (id, lease) in self.leases.by_id.iter_after(after.as_ref()) {
+            budget.spend(1)?;
+            if matches!(filter, OwnerFilter::Only(owner) if !lease.belongs_to(owner.as_ref())) {
+                continue;
+            }
+            if leases.len() >= limits.list_keys_max.max(1) {
+                next = leases.last().map(|last| last.id);
+                break;
+            }
+            let (remaining, owner) =
+                (self.leases.remaining(lease), lease.owner.as_deref().cloned());
+            leases.push(ListedLease { id: *id, ttl: lease.ttl, remaining, owner });
+        }
+        Ok(LeasePage { revision: self.revision(), leases, next, count })
+    }
+
+    pub(crate) fn lease_usage(
+        &self,
+        limits: &Limits,
+        budget: &mut Budget,
+    ) -> Result<LeaseUsage, ReadError> {
+        budget.spend(self.leases.owners.len())?;
+        let mut all: Vec<_> = self.leases.owners.iter().collect();
+        all.sort_unstable_by_key(|&(owner, leases)| (Reverse(leases), owner));
+        let owners = all.iter().take(limits.list_keys_max).map(|&(owner, &leases)| OwnerUsage {
+            owner: owner.as_deref().cloned(),
+            leases,
+            quota_bytes: leases * self.lease_bytes() + owner_bytes(owner.as_deref()),
+        });
+        Ok(LeaseUsage { owners: owners.collect(), count: all.len() as u64 })
+    }
+
+    /// Charges `budget` for the leases and keys that [`Store::revoke_owned`] visits.
+    pub(in crate::store) fn charge_owned(
+        &self,
+        selection: &OwnedLeases,
+        budget: &mut Budget,
+    ) -> Result<(), ReadError> {
+        self.leases.scan(selection).try_for_each(|(id, is_selected)| {
+            budget.spend(1)?;
+            if is_selected { self.charge_lease(id, budget) } else { Ok(()) }
+        })
+    }
+
+    /// Ends the selected leases in the order of their IDs, and deletes their keys in one revision.
+    pub(in crate::store) fn revoke_owned(&mut self, selection: &OwnedLeases) {
+        let selected = self.leases.scan(selection).filter(|(_, is_selected)| *is_selected);
+        for id in selected.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.end_lease(id);
+        }
+        self.mvcc.commit();
+    }
+}
