@@ -26,6 +26,12 @@ pub(crate) fn peak_of<T>(call: impl FnOnce() -> T) -> (T, usize) {
     (result, usize::try_from(peak - before).unwrap_or_default())
 }
 
+/// This thread's heap usage in bytes. Only the difference between two readings has a meaning.
+#[allow(dead_code, reason = "not every test that includes this file uses it")]
+pub(crate) fn in_use() -> isize {
+    IN_USE.get().0
+}
+
 fn count(bytes: isize) {
     // The counter is unavailable while the thread exits, when it is no longer needed.
     let _ = IN_USE.try_with(|cell| {
