@@ -289,7 +289,8 @@ pub async fn close_for_shutdown(socket: &mut Socket) {
 async fn send_close(socket: &mut Socket, close: CloseFrame) {
     // The remaining input is discarded, so it needs no limit.
     set_read_limit(socket, None);
-    socket.get_mut().gate = None;
+    // The gate may hold the charge for the socket's buffer, which lives on meanwhile.
+    let _gate = socket.get_mut().gate.take();
     let closing = async {
         socket.send(Message::Close(Some(close))).await?;
         let stream = socket.get_mut();
