@@ -19,6 +19,9 @@ const STALL_TIME: Duration = Duration::from_millis(250);
 /// Watches delay puts for at most this long in a row, and for at most half of the time.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
+/// The most memory that applying a command to a clone of the store takes for each key, in bytes.
+const JOB_BYTES_PER_KEY: u64 = 256;
+
 /// The state of a node's garbage collection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Garbage {
@@ -129,8 +132,11 @@ impl Replica {
     pub fn memory_bytes(&self) -> Option<u64> {
         let freed = self.store.freed_bytes() - self.garbage.freed_before_clones;
         let in_clones = u64::try_from(freed).unwrap_or(0).min(self.store.quota().unwrap_or(0));
+        // A job that deletes all keys copies the indexes, and adds a tombstone for each key.
+        let in_job =
+            if self.applying.is_some() { self.store.len() as u64 * JOB_BYTES_PER_KEY } else { 0 };
         let log = self.raft.log().size().memory() as u64;
-        (!self.raft.is_loading()).then(|| self.store.total_bytes() + in_clones + log)
+        (!self.raft.is_loading()).then(|| self.store.data_heap_bytes() + in_clones + in_job + log)
     }
 
     fn update_pins(&mut self) {

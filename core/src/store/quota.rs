@@ -91,13 +91,17 @@ impl Store {
     /// An upper bound on the heap of the whole store, without its clones and the allocator's holes.
     /// It takes time in proportion to the number of users, roles and permissions.
     pub fn heap_bytes(&self) -> u64 {
+        self.data_heap_bytes() + self.auth.size() as u64 * AUTH_FACTOR
+    }
+
+    /// The same without the users and roles, in constant time.
+    pub(crate) fn data_heap_bytes(&self) -> u64 {
         // A value may keep its log entry alive, if that is only a sixteenth longer.
         self.total_bytes()
             + self.bytes() as u64 / 16
             + self.mvcc.history().len() as u64 * CHANGE_EXCESS_BYTES
             + self.sessions.len() as u64 * SESSION_BYTES
             + self.stamps.known_bytes as u64
-            + self.auth.size() as u64 * AUTH_FACTOR
     }
 
     /// Whether the quota counts as in raft-kv 0.3, whose logs must keep their results.
