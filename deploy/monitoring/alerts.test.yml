@@ -379,3 +379,17 @@ tests:
             exp_annotations:
               summary: raft-kv runs several versions of raft-kv
               description: Finish the upgrade, one node at a time.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_memory_backstop_steps_total{instance="db1", step="refuse_work"}
+        values: 0 0 0 1x20
+    alert_rule_test:
+      - {alertname: RaftKvMemoryShort, eval_time: 2m, exp_alerts: []}
+      - alertname: RaftKvMemoryShort
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: db1, step: refuse_work}
+            exp_annotations:
+              summary: db1 has refused work for lack of memory
+              description: Find the cause with raft-cli top, or add memory.

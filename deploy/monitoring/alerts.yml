@@ -154,6 +154,16 @@ groups:
           summary: "{{ $labels.instance }} fails more than 5 % of its requests"
           description: Look for overload, lost leaders and alarms on the dashboard.
 
+      - alert: RaftKvMemoryShort
+        expr: >-
+          raft_kv_memory_backstop_active{step="refuse_work"} == 1
+          or increase(raft_kv_memory_backstop_steps_total{step="refuse_work"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has refused work for lack of memory"
+          description: Find the cause with raft-cli top, or add memory.
+
       - alert: RaftKvConnectionsNearLimit
         expr: raft_kv_client_connections / raft_kv_client_connections_max > 0.8
         for: 5m
