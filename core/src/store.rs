@@ -347,7 +347,8 @@ impl Store {
     pub(crate) fn defragment(&mut self, limits: &Limits) -> bool {
         let is_due = self.mvcc.hole_bytes() > self.quota.unwrap_or(u64::MAX) / HOLES_DIVISOR;
         if is_due {
-            self.mvcc.defragment(limits.inline_work_max.saturating_mul(2));
+            let work_max = limits.inline_work_max.saturating_mul(2);
+            self.mvcc.defragment(work_max, &mut self.leases, &mut self.claims);
         }
         is_due
     }

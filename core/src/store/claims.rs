@@ -25,6 +25,11 @@ impl Claims {
         self.by_key.get(key)
     }
 
+    /// The table's own reference to `key`, which may be replaced by an equal one.
+    pub(super) fn key_mut(&mut self, key: &Key) -> Option<&mut Key> {
+        self.by_key.entry_mut(key).map(|(key, _)| key)
+    }
+
     pub(super) fn insert(&mut self, key: Key, id: ClaimId) {
         let bytes = key.as_bytes().len();
         if self.by_key.insert(key, id).is_none() {

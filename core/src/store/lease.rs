@@ -187,6 +187,11 @@ impl Leases {
         }
     }
 
+    /// The table's own reference to an attached `key`, which may be replaced by an equal one.
+    pub(crate) fn key_mut(&mut self, id: LeaseId, key: &Key) -> Option<&mut Key> {
+        self.keys.entry_mut(&(id, key.clone())).map(|((_, key), ())| key)
+    }
+
     /// The keys attached to a lease, in key order.
     pub(crate) fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Key> {
         let attached = self.keys.iter_from(&(id, Key::new(&[])));

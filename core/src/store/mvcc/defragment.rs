@@ -8,7 +8,9 @@
 use super::{Change, Mvcc, Version};
 use crate::bytes::Bytes;
 use crate::store::budget::BYTES_PER_UNIT;
+use crate::store::claims::Claims;
 use crate::store::key::Key;
+use crate::store::lease::Leases;
 use std::sync::Arc;
 
 /// The progress of the defragmentation.
@@ -40,7 +42,12 @@ impl Mvcc {
 
     /// Starts or continues a pass over the keys, for about `work_max` units. A clone of the store
     /// would keep the originals of the copies alive.
-    pub(crate) fn defragment(&mut self, work_max: usize) {
+    pub(in crate::store) fn defragment(
+        &mut self,
+        work_max: usize,
+        leases: &mut Leases,
+        claims: &mut Claims,
+    ) {
         let Defragmenter { hole_bytes, cursor, older_hole_bytes } = &mut self.defragmenter;
         if cursor.is_none() {
             *older_hole_bytes = std::mem::take(hole_bytes);
@@ -62,9 +69,13 @@ impl Mvcc {
             if version.position.revision >= self.floor || !version.is_live() {
                 continue;
             }
-            // Other indexes may share the key as well.
-            if matches!(key, Key::Long(bytes) if Arc::strong_count(bytes) == 2) {
-                *key = copy;
+            if let Key::Long(bytes) = key {
+                let others = [leases.key_mut(version.lease, &copy), claims.key_mut(&copy)];
+                // The history and the inner nodes of the indexes may share the key as well.
+                if Arc::strong_count(bytes) <= 2 + others.iter().flatten().count() {
+                    others.into_iter().flatten().for_each(|other| *other = copy.clone());
+                    *key = copy;
+                }
             }
             let mut value = version.value.clone();
             if let Some(value) = &mut value {

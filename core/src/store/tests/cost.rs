@@ -148,7 +148,7 @@ fn shortcuts_agree_with_the_history_across_compactions_and_restarts() {
             it.store = reload(&it.store).0;
         }
         it.store.collect_garbage(Revision(u64::MAX), 5);
-        it.store.mvcc.defragment(5);
+        it.store.mvcc.defragment(5, &mut it.store.leases, &mut it.store.claims);
         let keys = between(first, first + [2, 150][step % 2]);
         let recent = [9, states.len() as u32][below(2) as usize];
         let (revision, items) = &states[states.len().saturating_sub(1 + below(recent) as usize)];
@@ -233,7 +233,7 @@ fn defragmentation_of_small_keys_takes_several_steps() {
     it.collect_all();
     it.txn(put("large", &"v".repeat(3 * BYTES_PER_UNIT))).unwrap();
     let steps = (1..).find(|_| {
-        it.store.mvcc.defragment(5);
+        it.store.mvcc.defragment(5, &mut it.store.leases, &mut it.store.claims);
         it.store.mvcc.hole_bytes() == 0
     });
     assert_eq!(steps, Some(4));
