@@ -60,9 +60,9 @@ pub trait Accounts {
     /// `false` if there is no room.
     fn reserve(&mut self, demand: Demand) -> bool;
 
-    /// The length of `change` in a message that has a whole revision. With the exact length, a
-    /// driver can begin to send that message before it has all the pieces.
-    fn encoded_bytes(&self, change: &KeyChange) -> usize {
+    /// The length of `change` in a message of `stream` that has a whole revision. With the exact
+    /// length, a driver can begin to send that message before it has all the pieces.
+    fn encoded_bytes(&self, _stream: Ticket, change: &KeyChange) -> usize {
         change.size()
     }
 

@@ -62,12 +62,12 @@ impl Stream {
         mut bytes: usize,
         store: &Store,
         limits: &Limits,
-        accounts: &dyn Accounts,
+        encoded_bytes: impl Fn(&KeyChange) -> usize,
     ) {
         let end = Position::after(from.revision);
         let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
         let (next, work) = watcher.find_changes(store, from..end, limits, |_, change| {
-            bytes = bytes.saturating_add(accounts.encoded_bytes(&change));
+            bytes = bytes.saturating_add(encoded_bytes(&change));
             end
         });
         self.turn_work = FIXED_WORK + work;
@@ -122,7 +122,7 @@ impl Stream {
         out: &mut Responses,
     ) -> Option<Position> {
         if let Some(LargeRevision::Measuring { next, bytes }) = self.large {
-            self.measure(next, bytes, store, limits, accounts);
+            self.measure(next, bytes, store, limits, |it| accounts.encoded_bytes(ticket, it));
             return None;
         }
         let (changes, next) = self.collect(end, store, limits)?;

@@ -2,7 +2,7 @@
 
 use crate::api::etcd::event_bytes;
 use crate::budget::{Account, Budget, Charge};
-use crate::inbox::{Inbound, Inbox, Responder, WatchSink};
+use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink};
 use crate::node::monitor::RequestKind;
 use hashbrown::HashMap;
 use raft_core::error::Error;
@@ -16,6 +16,9 @@ use tokio::task::JoinSet;
 
 /// A reply up to this size may count as part of its request, so that it does not wait behind lists.
 const SHORT_REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// What the names of its fields add to each of the gateway's copies of an event, in bytes.
+const FIELD_NAME_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Clients {
@@ -182,8 +185,9 @@ impl Accounts for Clients {
         }
     }
 
-    fn encoded_bytes(&self, change: &KeyChange) -> usize {
-        event_bytes(change)
+    fn encoded_bytes(&self, stream: Ticket, change: &KeyChange) -> usize {
+        let is_json = self.streams.get(&stream).is_some_and(|it| it.sink.format == Format::Gateway);
+        event_bytes(change) + if is_json { FIELD_NAME_BYTES } else { 0 }
     }
 
     fn add_work(&mut self, flow: Flow, units: usize) {
