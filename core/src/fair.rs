@@ -10,7 +10,7 @@
 mod ledger;
 mod queue;
 
-pub use ledger::{Ledger, Purpose, Share, share_max};
+pub use ledger::{Ledger, Purpose, Room, Share, share_max};
 pub use queue::FairQueue;
 
 use crate::id::Ticket;

@@ -75,6 +75,10 @@ fn backstop_sheds_in_steps_keeps_control_requests_and_ends_by_itself() {
         assert!(post(address, "lease/keepalive", r#"{"ID": 7}"#).1.contains(r#""TTL":"600""#));
         assert_eq!(next(&mut light).await.unwrap().events.len(), 1);
 
+        let delete = r#"{"success": [{"request_delete_range": {"key": "eg=="}}]}"#;
+        assert_eq!(post(address, "kv/txn", delete).0, 200);
+        assert_eq!(post(address, "lease/leases", "{}").0, 200);
+
         gauge.0.store(50, Relaxed);
         reaches("release", 0.0);
         assert_eq!(status("GET /v1/kv/a"), 200);

@@ -31,8 +31,23 @@ pub enum Purpose {
 
 const PURPOSES: usize = Purpose::Events as usize + 1;
 
-/// A message up to this size is granted without [room](Ledger::set_room).
-const SMALL_BYTES_MAX: usize = 64 << 10;
+/// Without [`Room`], a tenant may still hold this fraction of the budget for each purpose, so that
+/// its deletes, its running calls and its watches go on.
+const ALLOWANCE_DIVISOR: usize = 64;
+
+/// How many more bytes the process can really allocate, as the driver has measured it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Room {
+    /// For any purpose.
+    pub work_bytes: usize,
+    /// For [`Purpose::Control`], which may come closer to the limit.
+    pub control_bytes: usize,
+}
+
+impl Room {
+    /// The room if nothing is measured.
+    pub const UNLIMITED: Self = Self { work_bytes: usize::MAX, control_bytes: usize::MAX };
+}
 
 /// Bytes by purpose.
 type Balance = [usize; PURPOSES];
@@ -52,8 +67,8 @@ pub struct Share {
 #[derive(Clone, Debug)]
 pub struct Ledger<K> {
     capacity: usize,
-    /// See [`Ledger::set_room`].
-    room: usize,
+    /// The latest measurement, and the bytes that were reserved at that time.
+    room: (Room, usize),
     total: Balance,
     tenants: BTreeMap<u64, Balance>,
     flows: BTreeMap<Flow, Balance>,
@@ -74,13 +89,12 @@ impl<K: Copy + Ord> Ledger<K> {
     pub fn new(capacity: usize) -> Self {
         let (tenants, flows) = (BTreeMap::new(), BTreeMap::new());
         let (total, waiting) = Default::default();
-        Self { capacity, room: usize::MAX, total, tenants, flows, waiting }
+        Self { capacity, room: (Room::UNLIMITED, 0), total, tenants, flows, waiting }
     }
 
-    /// Limits further reservations to `bytes` in total, because the driver has measured that no
-    /// more memory is left. [`Purpose::Control`] and the small messages of running calls go on.
-    pub fn set_room(&mut self, bytes: usize) {
-        self.room = bytes;
+    /// Limits the sum of further reservations, whatever the capacity.
+    pub fn set_room(&mut self, room: Room) {
+        self.room = (room, self.used());
     }
 
     /// The reserved bytes.
@@ -113,7 +127,6 @@ impl<K: Copy + Ord> Ledger<K> {
     /// Reserves `share` even without room. The caller must bound such memory by other means.
     pub fn force(&mut self, Share { flow, purpose, bytes }: Share) {
         if bytes > 0 {
-            self.room = self.room.saturating_sub(bytes);
             self.total[purpose as usize] += bytes;
             self.tenants.entry(flow.tenant).or_default()[purpose as usize] += bytes;
             self.flows.entry(flow).or_default()[purpose as usize] += bytes;
@@ -122,7 +135,6 @@ impl<K: Copy + Ord> Ledger<K> {
 
     /// Returns all or part of a reservation.
     pub fn release(&mut self, share: Share) {
-        self.room = self.room.saturating_add(share.bytes);
         self.total[share.purpose as usize] -= share.bytes;
         subtract(&mut self.tenants, share.flow.tenant, share);
         subtract(&mut self.flows, share.flow, share);
@@ -175,12 +187,7 @@ impl<K: Copy + Ord> Ledger<K> {
 
     fn fits(&self, Share { purpose, bytes, .. }: Share, [total, tenant, flow]: Balances) -> bool {
         let capacity = self.capacity;
-        let needs_room = match purpose {
-            Purpose::Read | Purpose::Write | Purpose::Watch => true,
-            Purpose::Transfer | Purpose::Reply | Purpose::Events => bytes > SMALL_BYTES_MAX,
-            Purpose::Control => false,
-        };
-        if bytes > capacity || (needs_room && bytes > self.room) {
+        if bytes > capacity || !self.has_room(purpose, bytes, tenant) {
             return false;
         }
         let sum = |balance: Balance| balance.iter().sum::<usize>() + bytes;
@@ -198,6 +205,15 @@ impl<K: Copy + Ord> Ledger<K> {
             ((sum(tenant) - replies.min(share_max(capacity))) / 2).min(capacity / 8);
         sum(tenant) + headroom <= tenant_max
             && sum(total) + for_other_tenants + headroom / 2 <= capacity
+    }
+
+    fn has_room(&self, purpose: Purpose, bytes: usize, tenant: Balance) -> bool {
+        let (Room { work_bytes, control_bytes }, used_before) = self.room;
+        let room = if purpose == Purpose::Control { control_bytes } else { work_bytes };
+        let allowance =
+            if purpose == Purpose::Watch { 0 } else { self.capacity / ALLOWANCE_DIVISOR };
+        self.used().saturating_sub(used_before) + bytes <= room
+            || tenant[purpose as usize] + bytes <= allowance
     }
 
     /// Only a much lighter connection may overtake its tenant's `first` waiter, if that is large
@@ -260,13 +276,13 @@ mod tests {
     }
 
     #[test]
-    fn measured_room_bounds_new_work_and_large_messages_but_not_control() {
-        let mut ledger = Ledger::new(100 << 20);
-        ledger.set_room(10);
-        assert_eq!([Read, Write, Watch].map(|it| fill(&mut ledger, 1, 1, it)), [10, 0, 0]);
-        assert!(ledger.try_reserve(share(1, 1, Control, 1 << 20)));
-        assert!(ledger.try_reserve(share(1, 1, Events, SMALL_BYTES_MAX)));
-        ledger.wait(7, share(1, 1, Reply, SMALL_BYTES_MAX + 1), Instant(5));
+    fn measured_room_bounds_every_purpose_but_leaves_each_tenant_an_allowance() {
+        let mut ledger = Ledger::new(6_400);
+        ledger.set_room(Room { work_bytes: 300, control_bytes: 1_000 });
+        let purposes = [Read, Write, Watch, Control];
+        assert_eq!(purposes.map(|it| fill(&mut ledger, 1, 1, it)), [300, 100, 0, 600]);
+        assert_eq!(fill(&mut ledger, 2, 1, Control), 100);
+        ledger.wait(7, share(1, 1, Reply, 101), Instant(5));
         assert_eq!((ledger.poll(Instant(4)), ledger.poll(Instant(5))), (vec![], vec![(7, None)]));
     }
 

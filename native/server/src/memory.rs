@@ -8,15 +8,16 @@
 
 pub(crate) mod steps;
 
+use raft_core::fair::Room;
 use raft_net::password::HASH_BYTES;
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use steps::Step;
 
-/// A password is hashed only if that leaves this fraction of the limit free. It is less than other
-/// work must leave, because an operator needs to log in during a shortage.
-const HASH_MARGIN_DIVISOR: u64 = 32;
+/// Renewals, deletes, log-ins and new connections may take the memory up to this percentage of the
+/// limit. That is beyond the last [`Step`], because they are needed to end a shortage.
+const CONTROL_PERCENT: u64 = 96;
 
 /// Tells a node how much memory its process holds. Only the program knows its allocator, so it
 /// supplies this in [`Hooks`](crate::Hooks). [`ProcessMemory`](crate::ProcessMemory) is enough for
@@ -95,15 +96,25 @@ impl Memory {
         Some(MemoryReading { held_bytes: self.held_bytes.load(Relaxed) + growth, limit_bytes })
     }
 
-    /// How many more bytes the clients can really be given. It is 0 while new work is refused.
-    pub(crate) fn room(&self) -> usize {
-        if self.is_active(Step::RefuseWork) {
-            return 0;
-        }
-        let room = |it: MemoryReading| {
-            Step::CloseLargest.threshold(it.limit_bytes).saturating_sub(it.held_bytes)
+    /// How many more bytes the clients can really be given.
+    pub(crate) fn room(&self) -> Room {
+        let Some(MemoryReading { held_bytes, limit_bytes }) = self.projected() else {
+            return Room::UNLIMITED;
         };
-        self.projected().and_then(|it| room(it).try_into().ok()).unwrap_or(usize::MAX)
+        let up_to = |bytes: u64| bytes.saturating_sub(held_bytes).try_into().unwrap_or(usize::MAX);
+        let is_refusing = self.is_active(Step::RefuseWork);
+        Room {
+            work_bytes: if is_refusing {
+                0
+            } else {
+                up_to(Step::CloseLargest.threshold(limit_bytes))
+            },
+            control_bytes: up_to(limit_bytes / 100 * CONTROL_PERCENT),
+        }
+    }
+
+    pub(crate) fn refuses_work(&self) -> bool {
+        self.room().work_bytes == 0
     }
 
     pub(crate) fn is_active(&self, step: Step) -> bool {
@@ -140,9 +151,7 @@ impl Memory {
 
     /// Runs `hash`, which hashes a password, unless there is no memory for that.
     pub(crate) fn hashing<T>(&self, hash: impl FnOnce() -> T) -> Option<T> {
-        if let Some(MemoryReading { held_bytes, limit_bytes }) = self.projected()
-            && held_bytes + HASH_BYTES > limit_bytes - limit_bytes / HASH_MARGIN_DIVISOR
-        {
+        if (self.room().control_bytes as u64) < HASH_BYTES {
             return None;
         }
         self.hash_bytes.fetch_add(HASH_BYTES, Relaxed);
@@ -176,10 +185,10 @@ mod tests {
         let (memory, heap) = (Memory::default(), Arc::new(Heap(20_000_000.into())));
         memory.gauge.set(heap.clone()).unwrap();
         memory.read();
-        assert_eq!(memory.room(), 800_000_000);
+        assert_eq!(memory.room().work_bytes, 800_000_000);
         heap.0.store(830_000_000, Relaxed);
-        assert_eq!((memory.room(), memory.hashing(|| ())), (0, Some(())));
-        heap.0.store(860_000_000, Relaxed);
+        assert_eq!((memory.refuses_work(), memory.hashing(|| ())), (true, Some(())));
+        heap.0.store(850_000_000, Relaxed);
         assert_eq!(memory.hashing(|| ()), None);
     }
 }

@@ -287,6 +287,9 @@ async fn serve_connection(
     permit: Arc<ConnectionPermit>,
     account: CurrentAccount,
 ) {
+    if shared.api.memory.room().control_bytes == 0 {
+        return;
+    }
     let limits = &shared.api.limits;
     let Ok(address) = stream.peer_addr() else { return };
     let log = RefusalLog { throttles: shared.throttles.clone(), client: address };

@@ -501,7 +501,9 @@ impl Usage {
         table.pending.set_grown_bytes(self.id(), bytes);
         table.clients.set_grown_bytes(self.id(), bytes);
         let grown = |it: &Activity| it.grown_bytes.load(Relaxed) as u64;
-        let anonymous = |it: &Activity| if it.tenant() == NO_LOGIN { grown(it) } else { 0 };
+        let anonymous = |it: &Activity| {
+            if it.tenant() == NO_LOGIN { CONNECTION_BYTES as u64 + grown(it) } else { 0 }
+        };
         // A few clients that are logging in are not the cause.
         let anonymous_min = self.limits.bytes_max as u64 / 32;
         while table.bytes() > self.limits.bytes_max
@@ -589,6 +591,15 @@ pub(crate) mod tests {
         assert_eq!(grow([10, 50, 10, 30, 15]), [1, 0, 0, 1, 0]);
         drop(all);
         assert_eq!(limits.memory_bytes(), 0);
+    }
+
+    #[test]
+    fn idle_connections_without_a_login_make_way_for_a_users_growth() {
+        let limits = Arc::new(ConnectionLimits::new(8, 0));
+        let [user, idle @ ..] = [(); 30].map(|()| connect(&limits, 1));
+        user.set_owner(NO_LOGIN + 1, String::new());
+        user.usage().set_grown_bytes(limits.bytes_max - limits.memory_bytes() + 1);
+        assert!(idle[0].usage().is_evicted() && !user.usage().is_evicted());
     }
 
     #[test]

@@ -2,10 +2,15 @@
 //! [memory](crate::memory) that it really holds nears the limit.
 
 use crate::api::Api;
+use crate::inbox::Responder;
 use crate::memory::steps::{Step, Steps};
 use crate::memory::{MemoryGauge, MemoryReading};
 use crate::throttle::Throttle;
+use raft_core::fair::Purpose;
+use raft_core::request::Request;
+use raft_core::store::command::{Read, Write};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -27,11 +32,27 @@ const CLOSE_INTERVAL: Duration = Duration::from_millis(20);
 /// not help, and would interrupt its renewals.
 const LARGE_DIVISOR: u64 = 64;
 
-/// The traffic of one connection counts for at most this fraction of the limit.
-const TRAFFIC_DIVISOR: u64 = 8;
+/// The charges are trusted while the heap exceeds them by less than this fraction of the limit.
+const TRUST_DIVISOR: u64 = 16;
 
 /// The time between two collections while memory is not short.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Whether [`Step::RefuseWork`] applies to a request: a client's put, grant, or read of keys. The
+/// requests that a running lock or a health check makes on the way are exempt.
+pub(super) fn is_new_work(request: &Request, responder: &Responder) -> bool {
+    let Some((charge, _)) = responder.payer() else { return false };
+    match request {
+        Request::Write { write: Write::Grant { .. }, .. } => true,
+        Request::Read {
+            read: Read::Range(_) | Read::Txn(_) | Read::History { .. } | Read::Changes(_),
+            ..
+        } => {
+            matches!(charge.purpose(), Purpose::Read | Purpose::Write)
+        }
+        _ => request.purpose() == Purpose::Write && charge.purpose() == Purpose::Write,
+    }
+}
 
 /// The thread that takes the readings. It is not a task, because the runtimes are busiest just when
 /// a reading matters.
@@ -102,12 +123,19 @@ impl Backstop {
         if needed.is_some() { SHORT_READING_INTERVAL } else { READING_INTERVAL }
     }
 
-    /// The charges cannot be trusted at this point. But memory that they miss comes from what a
-    /// client has sent or asked for, so that counts too.
+    /// Memory that the charges miss comes from what a client has sent or asked for. So the traffic
+    /// of each connection counts too, up to the amount that is missing.
     fn close_largest(&self, limit_bytes: u64) {
-        let charged = self.api.budget.charged_by_connection();
+        let Api { memory, budget, .. } = &*self.api;
+        let unaccounted = u64::try_from(memory.unaccounted_bytes.load(Relaxed)).unwrap_or(0);
+        let missing = match memory.heap_bytes() {
+            Some(_) if unaccounted < limit_bytes / TRUST_DIVISOR => 0,
+            Some(_) => unaccounted,
+            None => limit_bytes,
+        };
+        let charged = budget.charged_by_connection();
         self.api.limits.close_largest(limit_bytes / LARGE_DIVISOR, |id, traffic_bytes| {
-            charged.get(&id).unwrap_or(&0) + traffic_bytes.min(limit_bytes / TRAFFIC_DIVISOR)
+            charged.get(&id).unwrap_or(&0) + traffic_bytes.min(missing)
         });
     }
 

@@ -9,8 +9,10 @@ mod clients;
 
 use crate::api::Api;
 use crate::api::observers::PendingReport;
+use crate::budget::OVERLOADED;
 use crate::error::StartupError;
 use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs};
+use crate::node::backstop::is_new_work;
 use crate::node::control::Console;
 use crate::node::loader::Loader;
 use crate::node::monitor::{Monitor, RequestKind};
@@ -286,8 +288,13 @@ impl Driver {
             }
         }
         for (requests, caller) in self.batcher.take(now) {
+            let refuses_work = self.api.memory.refuses_work();
             for (mut request, responder) in requests {
                 if responder.is_abandoned() {
+                    continue;
+                }
+                if refuses_work && is_new_work(&request, &responder) {
+                    responder.send(Err(OVERLOADED), None);
                     continue;
                 }
                 if let Err(error) = self.prepare_auth(&mut request) {
