@@ -237,8 +237,8 @@ impl Search<'_> {
         let (seconds, attack) = (began.elapsed().as_secs_f64(), attacker.stop().await);
         let verdict = async {
             cluster.check_alive()?;
-            let (heap, service) = tokio::join!(heap.check(), bystander.check());
-            heap.and(service)
+            let service = bystander.check().await;
+            heap.check().await.and(service)
         };
         let (verdict, service) = (verdict.await, bystander.take_service());
         let memory = heap.report();

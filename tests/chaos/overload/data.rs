@@ -19,6 +19,10 @@ pub(super) const LEASE: i64 = 1 << 40;
 /// What the quota counts for a key apart from its bytes.
 const KEY_OVERHEAD_BYTES: usize = 416;
 
+/// A nearly full store gets longer values instead of more keys than this. All writes wait while one
+/// delete is applied, and with a million keys the bystander would count that as starvation.
+const KEYS_MAX: usize = 360_000;
+
 #[derive(Clone, Copy)]
 pub(super) struct Data {
     keys: usize,
@@ -65,8 +69,14 @@ impl Data {
     /// Adapts the number of keys to the cluster's quota.
     pub(super) fn fitted_to(self, quota_bytes: u64) -> Self {
         let key_bytes = KEY_OVERHEAD_BYTES + self.key(0).len() + self.value_bytes;
-        let filling = quota_bytes as usize / 10 * 9 / key_bytes;
-        Self { keys: if self.is_nearly_full { filling } else { self.keys }, ..self }
+        let bytes = quota_bytes as usize / 10 * 9;
+        let keys = KEYS_MAX.min(bytes / key_bytes);
+        let padding = if keys == KEYS_MAX { bytes / keys - key_bytes } else { 0 };
+        if self.is_nearly_full {
+            Self { keys, value_bytes: self.value_bytes + padding, ..self }
+        } else {
+            self
+        }
     }
 
     pub(super) fn keys(&self) -> usize {
