@@ -197,6 +197,25 @@ fn survivors_of_a_large_delete_are_moved() {
 }
 
 #[test]
+fn long_key_is_moved_together_with_its_entry_in_a_lease() {
+    let (mut it, id, name) = (Fixture::default(), LeaseId(7), [b'k'; 100]);
+    it.write(Write::Grant { id: Some(id), ttl: 60 }).unwrap();
+    it.store.write_key(Key::new(&name), Some(Bytes::from("1").into()), id);
+    it.store.mvcc.commit();
+    let revision = it.put_all([0]).unwrap();
+    it.write(Write::Compact { revision }).unwrap();
+    it.collect_all();
+    let addresses = |store: &Store| {
+        [&store.mvcc.get(&name).unwrap().key, store.leases.keys(id).next().unwrap()]
+            .map(|key| key.as_bytes().as_ptr())
+    };
+    let before = addresses(&it.store);
+    it.store.mvcc.defragment(100, &mut it.store.leases, &mut it.store.claims);
+    let after = addresses(&it.store);
+    assert!(after[0] != before[0] && after[0] == after[1]);
+}
+
+#[test]
 fn long_keys_and_bounds_cost_in_proportion_to_their_length() {
     let long = "k".repeat(10 * BYTES_PER_UNIT);
     let spent = |key_in_store: &str, keys: KeyRange, count_only| {
