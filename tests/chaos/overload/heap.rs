@@ -17,6 +17,9 @@ const ALLOWANCE_MIB: i64 = 40;
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(250);
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// For how many scrapes an attack waits until the nodes are quiet.
+const QUIET_SCRAPES_MAX: usize = 8;
+
 /// Scrapes the metrics of all nodes during one attack.
 pub(super) struct HeapCheck {
     /// The scrapes of each node.
@@ -28,6 +31,8 @@ pub(super) struct HeapCheck {
 struct Sample {
     held_mib: i64,
     store_mib: i64,
+    /// Whether the node has no other clients than the bystander and the operator.
+    is_quiet: bool,
     unaccounted_mib: i64,
     unaccounted_peak_mib: i64,
     /// How often the backstop has begun to refuse work.
@@ -43,7 +48,8 @@ pub(super) struct HeapReport {
 }
 
 impl HeapCheck {
-    /// Returns once every node has been scraped.
+    /// Returns once every node has been scraped, if possible after the last attack's clients have
+    /// left.
     pub(super) async fn start(target: &Target) -> Result<Self, String> {
         let login = Some(Login::with_token(Secret::new(&target.tokens["root"])));
         let options = ConnectOptions { tls: target.tls.clone(), login };
@@ -54,7 +60,13 @@ impl HeapCheck {
             tasks.spawn_local(scrape(address.clone(), options.clone(), samples));
         }
         let check = Self { nodes, _tasks: tasks };
-        check.wait_for_scrapes().await?;
+        for _ in 0..QUIET_SCRAPES_MAX {
+            check.nodes.iter().for_each(|samples| samples.borrow_mut().clear());
+            check.wait_for_scrapes().await?;
+            if check.nodes.iter().all(|samples| samples.borrow()[0].is_quiet) {
+                break;
+            }
+        }
         Ok(check)
     }
 
@@ -87,9 +99,10 @@ impl HeapCheck {
             let (first, mut is_store_changed) = (samples[0], false);
             for sample in samples.iter() {
                 // The estimate for the store is too high, which could hide a missing charge. That
-                // excess is known for as long as the store does not change.
+                // excess shows on a quiet node, and holds until the store changes.
                 is_store_changed |= (sample.store_mib - first.store_mib).abs() > 1;
-                let base = if is_store_changed { 0 } else { first.unaccounted_mib.min(0) };
+                let is_known = first.is_quiet && !is_store_changed;
+                let base = if is_known { first.unaccounted_mib.min(0) } else { 0 };
                 let unaccounted = sample.unaccounted_peak_mib.max(sample.unaccounted_mib - base);
                 report.unaccounted_mib = report.unaccounted_mib.max(unaccounted);
                 report.held_mib = report.held_mib.max(sample.held_mib);
@@ -122,6 +135,8 @@ impl Sample {
         };
         Some(Self {
             held_mib: value("memory_held_bytes")? >> 20,
+            is_quiet: value("client_connections")? + value("pending_connections")? < 16
+                && value("buffer_bytes")? < 1 << 20,
             store_mib: value("store_bytes")? >> 20,
             unaccounted_mib: value("memory_unaccounted_bytes")? >> 20,
             unaccounted_peak_mib: value("memory_unaccounted_peak_bytes")? >> 20,
