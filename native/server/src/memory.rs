@@ -113,6 +113,11 @@ impl Memory {
         }
     }
 
+    /// Whether there is no room even for renewals and deletes.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.room().control_bytes == 0
+    }
+
     pub(crate) fn refuses_work(&self) -> bool {
         self.room().work_bytes == 0
     }

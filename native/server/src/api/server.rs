@@ -287,7 +287,7 @@ async fn serve_connection(
     permit: Arc<ConnectionPermit>,
     account: CurrentAccount,
 ) {
-    if shared.api.memory.room().control_bytes == 0 {
+    if shared.api.memory.is_exhausted() {
         return;
     }
     let limits = &shared.api.limits;

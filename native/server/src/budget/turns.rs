@@ -14,9 +14,14 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::task::yield_now;
+use tokio::time::sleep;
 
 /// How long a group may run before it yields. It is a fraction of a heartbeat interval.
 const SLICE: Duration = Duration::from_millis(4);
+
+/// While the memory is exhausted, a client's task waits this long before each poll. Whatever it
+/// allocates, charged or not, the backstop then has the time to close connections.
+const EXHAUSTED_PAUSE: Duration = Duration::from_millis(200);
 
 thread_local! {
     /// When the current poll of a client began.
@@ -72,6 +77,9 @@ pub(crate) async fn run<F: Future + Unpin>(
                 None
             };
             turns.wait().await;
+        }
+        if account.budget().memory.is_exhausted() {
+            sleep(EXHAUSTED_PAUSE).await;
         }
         STARTED_AT.set(Instant::now());
         let output = poll_immediate(&mut task).await;

@@ -98,6 +98,11 @@ impl Upload {
     async fn fill(&mut self, length: usize) -> Result<bool, Error> {
         while self.buffer.len() < length && self.has_more(PAUSE_MAX).await? {
             let count = self.rest.len().min(length - self.buffer.len());
+            // A declared length costs the client nothing, so the buffer grows only as data arrives.
+            let (filled, capacity) = (self.buffer.len(), self.buffer.capacity());
+            if filled + count > capacity {
+                self.buffer.reserve_exact((2 * capacity).clamp(filled + count, length) - filled);
+            }
             self.buffer.extend_from_slice(&self.rest.split_to(count));
         }
         Ok(self.buffer.len() >= length)
@@ -139,7 +144,6 @@ impl Upload {
             }
             charge.grow(REQUEST_COPIES * length.saturating_sub(covered))?;
             covered = covered.max(length);
-            self.buffer.reserve_exact(length - self.buffer.len());
             if !self.fill(length).await? || !self.has_more(PAUSE_MAX).await? {
                 return Ok(std::mem::take(&mut self.buffer).into());
             }
@@ -220,7 +224,6 @@ impl Upload {
                     bytes,
                 )?
             };
-            self.buffer.reserve_exact(length - self.buffer.len());
             // tonic reports a message that is cut off.
             self.fill(length).await?;
             if length > STREAM_ELEMENTS_MAX
@@ -280,6 +283,13 @@ mod tests {
             assert_eq!(upload.read_ahead(&mut charge).await, result);
             assert!(upload.buffer.len() >= 50_000 && upload.buffer.capacity() == charge.bytes());
         }
+    }
+
+    #[tokio::test]
+    async fn declared_length_alone_allocates_nothing() {
+        let mut upload = upload(&[1; 100], 7);
+        assert_eq!(upload.fill(1 << 20).await, Ok(false));
+        assert!(upload.buffer.capacity() < 200);
     }
 
     #[tokio::test]
