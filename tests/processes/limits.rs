@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 
 /// The limit on the data segment in KiB, and the default quota that follows from it in bytes.
 const MEMORY_KIB: u64 = 432 << 10;
-const QUOTA_BYTES: u64 = 148 << 20;
+const QUOTA_BYTES: u64 = 121 << 20;
 
 /// Sends a request to node 1, and returns the status code and the body of the response.
 fn ask(cluster: &Cluster, request: &str, body: &[u8]) -> (u16, String) {
