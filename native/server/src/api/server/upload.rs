@@ -162,8 +162,9 @@ impl Upload {
     ) -> Body {
         let (sender, receiver) = mpsc::unbounded_channel();
         tokio::spawn(async move {
+            let path = uri.path();
             let result = tokio::select! {
-                result = self.queue_messages(uri.path(), &context, login, bytes_max, &sender) => result,
+                result = self.queue_messages(path, &context, login, bytes_max, &sender) => result,
                 () = sender.closed() => Ok(()),
             };
             if let Err(error) = result {
