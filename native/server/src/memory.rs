@@ -24,7 +24,7 @@ const CONTROL_PERCENT: u64 = 96;
 /// a program that does not count its allocations.
 pub trait MemoryGauge: Debug + Send + Sync {
     /// Returns what the process holds now, or `None` if that is unknown. The node calls this every
-    /// few milliseconds, on a thread that does nothing else.
+    /// few milliseconds, and from several threads more often while memory is short.
     fn read(&self) -> Option<MemoryReading>;
 
     /// The bytes that are allocated and not yet freed, if the allocator counts them. The node calls
@@ -115,6 +115,11 @@ impl Memory {
 
     /// Whether there is no room even for renewals and deletes.
     pub(crate) fn is_exhausted(&self) -> bool {
+        // Near the limit of a control group, the kernel evicts the program's code, and the
+        // backstop's thread can wait for the disk for seconds.
+        if self.is_active(Step::Release) {
+            self.read();
+        }
         self.room().control_bytes == 0
     }
 

@@ -19,9 +19,9 @@ use tokio::time::sleep;
 /// How long a group may run before it yields. It is a fraction of a heartbeat interval.
 const SLICE: Duration = Duration::from_millis(4);
 
-/// While the memory is exhausted, a client's task waits this long before each poll. Whatever it
-/// allocates, charged or not, the backstop then has the time to close connections.
-const EXHAUSTED_PAUSE: Duration = Duration::from_millis(200);
+/// While the memory is exhausted, no client's task runs, and each checks again at this interval.
+/// Whatever they allocate, charged or not, the backstop then has the time to close connections.
+const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 
 thread_local! {
     /// When the current poll of a client began.
@@ -78,7 +78,7 @@ pub(crate) async fn run<F: Future + Unpin>(
             };
             turns.wait().await;
         }
-        if account.budget().memory.is_exhausted() {
+        while account.budget().memory.is_exhausted() {
             sleep(EXHAUSTED_PAUSE).await;
         }
         STARTED_AT.set(Instant::now());
