@@ -151,9 +151,13 @@ mod tests {
 
     #[test]
     fn limits_are_lowered_only_on_a_small_machine() {
-        let large @ Limits { reply_bytes_max, requests_max, .. } =
-            MemoryPlan::new(32 << 30).limits();
-        assert_eq!(large, Limits { reply_bytes_max, requests_max, ..Limits::default() });
+        let large @ Limits { reply_bytes_max, requests_max, log_bytes_max, .. } =
+            MemoryPlan::new(16 << 30).limits();
+        assert_eq!(
+            large,
+            Limits { reply_bytes_max, requests_max, log_bytes_max, ..Limits::default() }
+        );
+        assert_eq!(log_bytes_max, (7_257 << 20) / 8);
         let Limits { snapshot_log_bytes, log_keep_bytes, write_window_bytes, .. } =
             MemoryPlan::new(512 << 20).limits();
         assert!(snapshot_log_bytes + log_keep_bytes + write_window_bytes < 25 << 20);
