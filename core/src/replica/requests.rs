@@ -310,7 +310,7 @@ impl Replica {
         let Origin::Client(ticket, flow) = origin else { return };
         match read {
             ClientRead::Read(caller, read) => {
-                self.run_query(ticket, flow, Query::Read(caller, read))
+                self.run_query(ticket, flow, Query::Read(caller, read));
             }
             ClientRead::Permission { command, count_replicas } => {
                 self.recheck_write(origin, *command, count_replicas);

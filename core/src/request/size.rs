@@ -85,10 +85,10 @@ impl Reply {
             Self::Lease(lease) => lease.keys.iter().for_each(|key| size.add(key.len() + 4)),
             Self::Leases(leases) => size.add(leases.ids.len() * LeaseList::ID_BYTES),
             Self::LeasePage(page) => {
-                page.leases.iter().for_each(|it| size.add_owned(it.owner.as_ref()))
+                page.leases.iter().for_each(|it| size.add_owned(it.owner.as_ref()));
             }
             Self::LeaseUsage(usage) => {
-                usage.owners.iter().for_each(|it| size.add_owned(it.owner.as_ref()))
+                usage.owners.iter().for_each(|it| size.add_owned(it.owner.as_ref()));
             }
             Self::Auth(info) => size.add(2 * binary::length(info)),
             _ => {}

@@ -103,7 +103,7 @@ pub(super) async fn run(
             }
         }
         Command::Revoke { id: None, owner } => {
-            revoke_owned(owner.owner.map(Name::from), client, output).await?
+            revoke_owned(owner.owner.map(Name::from), client, output).await?;
         }
         Command::Revoke { id: Some(id), .. } => {
             let revision = client.revoke(id).await?;

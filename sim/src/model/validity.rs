@@ -168,7 +168,7 @@ impl<'a> Review<'a> {
             Read::Txn(txn) => self.outer_txn(txn),
             Read::Auth(AuthQuery::User(name) | AuthQuery::Role(name))
             | Read::LeasePage { owner: OwnerFilter::Only(Some(name)), .. } => {
-                self.bytes += name.len()
+                self.bytes += name.len();
             }
             Read::LeasePage { .. } | Read::LeaseUsage => {}
             Read::Lease { .. } | Read::Leases | Read::Hash { .. } | Read::Auth(_) => {}
