@@ -8,7 +8,7 @@ const CALM_TIME: Duration = Duration::from_millis(200);
 
 /// If refusing work has not helped for this long, connections are closed. Otherwise a client that
 /// merely keeps what it has could have all others refused indefinitely.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the backstop does about a shortage. Each step includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +59,7 @@ impl Steps {
         let mut needed = Step::ALL.into_iter().rfind(|step| reading.calls_for(*step));
         self.short_since =
             self.short_since.or(Some(now)).filter(|_| needed >= Some(Step::RefuseWork));
-        if self.short_since.is_some_and(|since| now - since >= PATIENCE) {
+        if self.short_since.is_some_and(|since| now - since >= REFUSAL_TIMEOUT) {
             needed = Some(Step::CloseLargest);
         }
         needed.inspect(|step| self.needed_at[..=*step as usize].fill(Some(now)))

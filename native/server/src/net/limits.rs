@@ -603,7 +603,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn shortage_spares_peers_users_and_whoever_may_still_log_in() {
+    fn shortage_spares_peers_users_and_new_connections() {
         let limits = Arc::new(ConnectionLimits::new(8, 0));
         let (start, all) = (Instant::now(), [(); 3].map(|()| connect(&limits, 1)));
         all[0].admit_as_peer();
