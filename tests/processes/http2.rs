@@ -146,3 +146,19 @@ fn early_error_follows_the_request_without_a_reset() {
         assert_eq!(client.response().await, [HEADERS], "the request never ends");
     });
 }
+
+#[test]
+fn connection_without_a_login_is_bounded_in_frames_and_lifetime() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    crate::auth::enable(&mut cluster);
+    block_on(async {
+        let connect =
+            async || Client::new(TcpStream::connect(cluster.address(1)).await.unwrap()).await;
+        let (mut quiet, mut flooding) = (connect().await, connect().await);
+        // Frames of an unknown type, which HTTP/2 ignores.
+        let _ = flooding.0.write_all(&[0, 0, 0, 0xee, 0, 0, 0, 0, 0].repeat(20_000)).await;
+        let _ = timeout(WAIT_TIMEOUT, flooding.0.read_to_end(&mut Vec::new())).await.unwrap();
+        assert_eq!(quiet.range(1, ["te", "trailers"]).await, [HEADERS], "the older one is open");
+        let _ = timeout(WAIT_TIMEOUT, quiet.0.read_to_end(&mut Vec::new())).await.unwrap();
+    });
+}

@@ -99,7 +99,21 @@ mod tests {
     use super::*;
     use crate::budget::Tenant;
     use crate::budget::tests::accounts;
+    use crate::memory::tests::Heap;
     use std::sync::Arc;
+
+    #[tokio::test]
+    async fn task_waits_while_the_memory_is_exhausted() {
+        let ([account], heap) = (accounts(Tenant::Address), Arc::new(Heap(900_000_000.into())));
+        let memory = &account.budget().memory;
+        memory.gauge.set(heap.clone()).unwrap();
+        memory.read();
+        let mut task = Box::pin(run(|| account.clone(), None, std::future::ready(())));
+        assert_eq!(poll_immediate(&mut task).await, None);
+        heap.0.store(0, Relaxed);
+        memory.read();
+        task.await;
+    }
 
     #[tokio::test]
     async fn other_tasks_run_after_one_slice_however_many_of_a_client_are_ready() {
