@@ -61,7 +61,9 @@ fn runs() -> impl Iterator<Item = Run> {
     let count = std::env::var("IMAGES_RUNS").ok().and_then(|count| count.parse().ok());
     let segment_bytes = |seed: u64| SEGMENT_BYTES[seed as usize % SEGMENT_BYTES.len()];
     let seeds = FIRST_RUN..FIRST_RUN + count.unwrap_or(RUNS);
-    seeds.flat_map(move |seed| run(seed, RUN_BYTES, segment_bytes(seed))).chain([conflicts()])
+    seeds
+        .flat_map(move |seed| run(seed, RUN_BYTES, segment_bytes(seed)))
+        .chain([conflicts(), installation()])
 }
 
 /// Runs a cluster with the given seed, and returns one `Run` per node.
@@ -77,6 +79,13 @@ fn run(seed: u64, length: usize, segment_bytes: u64) -> Vec<Run> {
     };
     // Skip a node that has just lost its disk and has written nothing since.
     cluster.nodes.into_iter().filter(|node| !node.written.is_empty()).map(record).collect()
+}
+
+/// Returns the first run in which a node installs its leader's snapshot. Few do.
+fn installation() -> Run {
+    let mut runs = (0..1_000).flat_map(|seed| run(seed, RUN_BYTES, SEGMENT_BYTES[0]));
+    runs.find(|run| run.writes.iter().any(|write| write.installed.is_some()))
+        .expect("some run does")
 }
 
 /// Returns a run with many log conflicts, which are rare in random runs.

@@ -45,6 +45,8 @@
 //!   stabilize                    delivers messages until none is in flight
 //!   partition 1 2 | 3            cuts the links across the bar, for in-flight messages too
 //!   gone 2 1                     tells node 2 that the process of node 1 has ended
+//!   linked 2 1                   tells node 2 that it has a new link to node 1
+//!   busy 2 1                     tells node 2 that a large message holds up its link to node 1
 //!   heal                         restores all links
 //!
 //! Disks and processes

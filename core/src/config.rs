@@ -137,6 +137,12 @@ impl Timing {
         self.request_timeout + 3 * self.election_timeout_max
     }
 
+    /// How long a follower may take to apply a committed entry, or to get an answer from its
+    /// leader, before it sends its clients away. An election takes less.
+    pub fn lag_limit(&self) -> Duration {
+        (3 * self.election_timeout_max).max(self.request_timeout / 2)
+    }
+
     /// For how many milliseconds after hearing from a leader this node neither votes nor campaigns.
     /// Zero without read leases, because the node then makes no such promise.
     pub fn lease_promise_ms(&self) -> u32 {
@@ -205,8 +211,7 @@ pub struct Limits {
     /// The window for writes that a node has proposed or forwarded, and not yet applied. It counts
     /// their bytes and their work. One tenant gets half of it, and a new write queues behind it.
     pub write_window_bytes: usize,
-    /// Maximum bytes of entries in one AppendEntries. A larger entry is sent on its own. A slow
-    /// link must carry this much well within an election timeout.
+    /// Maximum bytes of entries in one AppendEntries. A larger entry is sent on its own.
     pub append_bytes_max: usize,
     /// Maximum number of entries in one AppendEntries.
     pub append_entries_max: usize,

@@ -40,6 +40,9 @@
 //! 9. Report the wall clock with [`set_wall_clock`](replica::Replica::set_wall_clock). Without it,
 //!    revisions have no times.
 //!
+//! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
+//! `send` into frames, and frames into inputs.
+//!
 //! The core, not the driver, ensures that no message promises more than is on disk. A message is
 //! released only after its term and the vote cast in that term are durable, and an acknowledgement
 //! covers only durable entries. `docs/protocol.md` gives the argument.
@@ -58,6 +61,7 @@ pub mod fair;
 pub mod health;
 pub mod id;
 pub mod injected;
+pub mod link;
 pub mod raft;
 pub mod replica;
 pub mod request;

@@ -27,6 +27,7 @@
 
 pub mod bootstrap;
 pub mod change;
+mod contact;
 pub mod disk;
 pub mod election;
 pub mod event;
@@ -314,7 +315,9 @@ impl Raft {
             // Votes and acknowledgements from an unadmitted incarnation do not count.
             Body::RequestVoteReply { election_term, rejection, .. } if sender.is_unadmitted => {
                 // A reply to an older campaign may come from an incarnation that no longer exists.
-                if election_term > self.term() {
+                // Without pre-vote, a campaign is for the node's own term.
+                let is_own_term = election_term == self.term() && !self.config.extensions.pre_vote;
+                if election_term > self.term() || is_own_term {
                     self.on_unadmitted_vote_reply(sender.id, rejection);
                 }
             }

@@ -9,6 +9,7 @@ mod access;
 mod apply;
 mod availability;
 mod calls;
+mod forwards;
 mod garbage;
 mod jobs;
 mod log_reads;
@@ -37,6 +38,7 @@ use crate::config::{Config, Limits};
 use crate::error::Error;
 use crate::fair::{Accounts, Flow, Holder, Unlimited};
 use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
+use crate::link::Lane;
 use crate::raft::disk::{Durable, WriteBatch};
 use crate::raft::event::Event;
 use crate::raft::membership::Profile;
@@ -75,9 +77,15 @@ use std::time::Duration;
 pub enum Input {
     /// A message from another node.
     Peer(Envelope),
-    /// The connections of this peer have closed, and its host refuses new ones. A false report can
+    /// The link to this peer has ended, and its host refuses connections. A false report can
     /// cause an election, but nothing worse.
     PeerGone(NodeId),
+    /// There is a new link to this peer, so earlier messages to and from it may have been lost. The
+    /// node repeats at once what it would otherwise repeat after a few heartbeats.
+    PeerLinked(NodeId),
+    /// A large message to or from this incarnation of a peer is moving slowly. The peer counts as
+    /// alive, although its heartbeats or replies may be late.
+    PeerBusy(NodeId, Incarnation),
     /// One attempt of a client that retries by itself. The response appears in [`Effects::reply`]
     /// with the same ticket.
     Client {
@@ -187,6 +195,14 @@ pub enum PeerBody {
     Quota(QuotaMessage),
     /// A member asks its leader to publish its profile.
     Profile(Profile),
+    /// A follower asks after forwarded writes that have had no response. The leader answers
+    /// [`Error::OutcomeUnknown`] for each that it is not working on.
+    Inquire {
+        /// The lane of those writes. The inquiry takes it too, so it cannot overtake them.
+        lane: Lane,
+        /// The tickets of their [`PeerBody::Forward`] messages.
+        tickets: Vec<Ticket>,
+    },
 }
 
 /// Work for the driver. The fields can be handled independently of each other; see the [driver
@@ -315,6 +331,11 @@ impl Replica {
         match input {
             Input::Peer(envelope) => self.on_envelope(envelope),
             Input::PeerGone(node) => self.raft.peer_gone(now, node),
+            Input::PeerLinked(node) => {
+                self.raft.peer_linked(now, node);
+                self.inquire_after_reset(node);
+            }
+            Input::PeerBusy(node, incarnation) => self.raft.peer_busy(now, node, incarnation),
             Input::Client { ticket, flow, caller, request } => {
                 self.on_client(ticket, flow, caller, request);
             }
@@ -419,7 +440,8 @@ impl Replica {
         if has_work && !self.raft.is_loading() && !self.is_diverged() {
             return self.now;
         }
-        let requests = self.pending.deadline().min(self.calls.deadline());
+        let requests =
+            self.pending.deadline().min(self.calls.deadline()).min(self.inquiry_deadline());
         self.raft.deadline().min(requests).min(self.writes.deadline())
     }
 
@@ -449,6 +471,7 @@ impl Replica {
                     self.reply(ticket, response);
                 }
             }
+            PeerBody::Inquire { tickets, .. } => self.on_inquiry(from, tickets),
             PeerBody::Subscribe => self.raft.announce_commits_to(from, self.now + SUBSCRIPTION),
             PeerBody::Profile(profile) => {
                 self.raft.publish_profile(self.now, (from, incarnation), profile);

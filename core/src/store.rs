@@ -204,6 +204,7 @@ impl Store {
                 let expired = self.leases.expired(self.leases.clock.advanced_to(time));
                 expired.take(EXPIRIES_MAX).try_for_each(charge_lease)
             }
+            Write::KeepAliveBatch(batch) => budget.spend(batch.ids().len()),
             Write::RenewAll => budget.spend(self.lease_count()),
             _ => Ok(()),
         }
@@ -241,6 +242,10 @@ impl Store {
             Write::KeepAlive { id } => {
                 let ttl = self.leases.renew(*id).ok_or(Failure::LeaseNotFound)?;
                 return Ok(Outcome::Lease { revision: self.revision(), id: *id, ttl });
+            }
+            Write::KeepAliveBatch(batch) => {
+                let ttl = self.leases.renew_batch(batch).ok_or(Failure::LeaseNotFound)?;
+                return Ok(Outcome::Lease { revision: self.revision(), id: batch.ids()[0], ttl });
             }
             Write::Revoke { id } => {
                 self.leases.get(*id).ok_or(Failure::LeaseNotFound)?;

@@ -145,6 +145,7 @@ impl SentMessage {
             PeerBody::Raft(message) => MessageKind::of(&message.body),
             PeerBody::Forward { .. }
             | PeerBody::Forwarded { .. }
+            | PeerBody::Inquire { .. }
             | PeerBody::Subscribe
             | PeerBody::Profile(_)
             | PeerBody::Quota(_) => MessageKind::Forwarded,

@@ -3,17 +3,17 @@
 //! A [`Frame`] has two encodings. A binary WebSocket message is a version byte followed by
 //! postcard; a text message is JSON. `docs/formats.md` specifies both.
 //!
-//! The dialling side sends [`Frame::Hello`], and the other side responds with [`Frame::Welcome`] or
-//! [`Frame::Goodbye`]. A peer connection then carries [`Frame::Peer`] in one direction. A client
-//! sends [`Frame::Request`]s, which may be pipelined, and receives [`Frame::Response`]s in any
-//! order. After [`Frame::Observe`], it also receives periodic [`Frame::StatusReport`]s.
+//! A client sends [`Frame::Hello`], and the node responds with [`Frame::Welcome`] or
+//! [`Frame::Goodbye`]. The client then sends [`Frame::Request`]s, which may be pipelined, and
+//! receives [`Frame::Response`]s in any order. After [`Frame::Observe`], it also receives periodic
+//! [`Frame::StatusReport`]s. [`link`](crate::link) describes the connections between peers.
 
 use crate::archive::{Lineage, Point};
 use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
-use crate::id::{ClusterId, Incarnation, Index, NodeId, StartId, Term};
-use crate::replica::{Envelope, PeerBody};
+use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
+use crate::link::Packet;
 use crate::request::{Request, Response};
 use crate::store::auth::{Name, Secret};
 use crate::store::watch::{WatchRequest, WatchResponse};
@@ -29,10 +29,10 @@ use std::fmt;
 /// All later versions must keep the encoding of [`Hello`], [`Welcome`] and
 /// [`Error::VersionMismatch`], and send those frames as [`HANDSHAKE_VERSION`], so that any two
 /// builds can [`negotiate`].
-pub const VERSION: u8 = 6;
+pub const VERSION: u8 = 7;
 
 /// The lowest protocol version that this build speaks.
-pub const VERSION_MIN: u8 = 6;
+pub const VERSION_MIN: u8 = 7;
 
 /// The first byte of a hello, a welcome and a goodbye, and the oldest version with this handshake.
 pub const HANDSHAKE_VERSION: u8 = 4;
@@ -64,10 +64,6 @@ pub fn client_frame_bytes_max(request_bytes_max: usize) -> usize {
 /// of changes that ends with the largest item and its previous version.
 pub const CLIENT_FRAME_BYTES_CEILING: usize = 2 * REQUEST_BYTES_CEILING + (1 << 20);
 
-/// The maximum size of a peer frame in bytes: the largest request, and the other fields of all its
-/// operations.
-pub const PEER_FRAME_BYTES_MAX: usize = REQUEST_BYTES_CEILING + (8 << 20);
-
 /// One message on a connection. Variant order is part of the wire format: only append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -78,8 +74,8 @@ pub enum Frame {
     Welcome(Welcome),
     /// Gives the reason for closing the connection.
     Goodbye(Error),
-    /// A batch of messages between replicas, in send order.
-    Peer(Vec<Envelope>),
+    /// Messages between replicas, or pieces of them.
+    Peer(Packet),
     /// A client request.
     Request {
         /// Chosen by the client. Must be unique among the connection's requests in flight.
@@ -175,7 +171,7 @@ pub enum Credentials {
     Token(Secret),
 }
 
-/// The dialling side's half of the handshake.
+/// The dialling side's half of the handshake. Between peers, both sides send one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Hello {
@@ -183,31 +179,42 @@ pub struct Hello {
     pub version: u8,
     /// The expected cluster. A client may omit it.
     pub cluster: Option<ClusterId>,
-    /// The dialling node's identity, or `None` for a client.
+    /// The sending node's identity, or `None` for a client.
     pub peer: Option<PeerId>,
 }
 
-/// Identifies a node that dials a peer.
+/// Introduces the process of a node to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerId {
-    /// The dialling node.
+    /// The sending node.
     pub node: NodeId,
     /// The node that it expects to reach.
     pub to: NodeId,
-    /// The dialling node's incarnation.
+    /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// The dialling process.
+    /// Which start of that incarnation the sender is.
     pub start: StartId,
-    /// The dialling node's `host:port`, so that a peer that does not know it yet can respond.
+    /// The `host:port` that the sender advertises.
     pub address: String,
-    /// Whether this connection is for bulk data, mainly snapshots. A separate connection avoids
-    /// head-of-line blocking.
-    pub bulk: bool,
-    /// The highest cluster version whose commands the dialling node can apply.
+    /// Whether the sender accepts peers only with TLS. It is shown in lists of the members.
+    pub requires_tls: bool,
+    /// The highest cluster version whose commands the sender can apply.
     pub cluster_version_max: u32,
-    /// The dialling node's quota in bytes, or `None` in a probe.
+    /// The sender's quota in bytes, or `None` in a probe.
     #[serde(default)]
     pub quota_bytes: Option<u64>,
+}
+
+impl PeerId {
+    /// The sending process.
+    pub fn process(&self) -> Process {
+        Process { incarnation: self.incarnation, start: self.start }
+    }
+
+    /// Whether the sender is about to start, and only asks whether it would be accepted.
+    pub fn is_probe(&self) -> bool {
+        self.quota_bytes.is_none()
+    }
 }
 
 /// The accepting node's half of the handshake.
@@ -257,30 +264,11 @@ impl fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-impl PeerBody {
-    /// The protocol version that introduced this message. It must not be sent on a connection of a
-    /// lower version.
-    pub fn version(&self) -> u8 {
-        match self {
-            Self::Raft(_)
-            | Self::Forward { .. }
-            | Self::Forwarded { .. }
-            | Self::Subscribe
-            | Self::Quota(_)
-            | Self::Profile(_)
-            | Self::StateCheck(_) => 6,
-        }
-    }
-}
-
 impl Frame {
     /// The lowest protocol version that has this frame, and the first byte of its binary encoding.
     pub fn version(&self) -> u8 {
         match self {
             Self::Hello(_) | Self::Welcome(_) | Self::Goodbye(_) => HANDSHAKE_VERSION,
-            Self::Peer(batch) => {
-                batch.iter().map(|it| it.body.version()).fold(VERSION_MIN, u8::max)
-            }
             _ => VERSION_MIN,
         }
     }

@@ -302,6 +302,7 @@ impl Checker {
             match body {
                 PeerBody::Raft(message) => self.check_message(view, *to, message)?,
                 PeerBody::Forward { .. }
+                | PeerBody::Inquire { .. }
                 | PeerBody::Subscribe
                 | PeerBody::Profile(_)
                 | PeerBody::Quota(_)

@@ -7,6 +7,8 @@ mod data_loss;
 mod driver;
 mod fault_atlas;
 mod fuzz_client;
+mod link_phase;
+mod links;
 mod liveness;
 mod operator;
 mod scripted_clients;
@@ -23,12 +25,14 @@ pub use counters::Counters;
 use crate::checker::{Check, CheckFailure, Checker, Property, Stamp, Violation, frames};
 use crate::clock::Clocks;
 use crate::cluster::clients::Clients;
+use crate::cluster::link_phase::LinkPhase;
 use crate::cluster::operator::Operator;
 use crate::cluster::sick_node::SickPhase;
 use crate::cluster::stability::StabilityPhase;
 use crate::cluster::targeted::Targeted;
 use crate::cluster::telemetry::ReportRecorder;
 use crate::cluster::what_if::WhatIf;
+use crate::connections::Connections;
 use crate::coverage::Coverage;
 use crate::disk::Disk;
 use crate::faults::{self, Command};
@@ -69,6 +73,8 @@ pub struct Sim {
     nodes: Vec<Node>,
     disk_random: Random,
     network: Network,
+    /// Unused unless the network has connections.
+    connections: Connections,
     workload: Workload,
     clients: Clients,
     watcher: ScriptedWatcher,
@@ -98,6 +104,7 @@ pub struct Sim {
     /// How often the stability phase has been restarted.
     stability_restarts: u32,
     sick_phase: Option<SickPhase>,
+    link_phase: Option<LinkPhase>,
     is_over: bool,
     violation: Option<Violation>,
     /// Set by [`Sim::continue_until_harm`].
@@ -152,6 +159,7 @@ impl Sim {
             nodes,
             clocks,
             network: Network::new(options.network.clone(), seed),
+            connections: Connections::new(&options),
             clients: Clients::new(&options),
             watcher: ScriptedWatcher::default(),
             lock_clients: LockClientId::ALL.map(LockClient::new),
@@ -176,6 +184,7 @@ impl Sim {
             stability: None,
             stability_restarts: 0,
             sick_phase: None,
+            link_phase: None,
             is_over: false,
             violation: None,
             what_if: None,
@@ -382,6 +391,8 @@ impl Sim {
                 self.nodes[index].wake = None;
                 self.run(index, true)
             }
+            Event::WakeLinks(node) => self.wake_links(self.index_of(node)),
+            Event::Readable(socket) => self.read_socket(socket),
             Event::Synced(node) => self.finish_sync(self.index_of(node)),
             Event::Loaded(node) => {
                 let index = self.index_of(node);
@@ -404,7 +415,7 @@ impl Sim {
             }
             Event::Client(client) => self.poll_client(client),
             // A late repair from the fault plan must not cure the sick node.
-            Event::Command(_) if self.sick_phase.is_some() => Ok(()),
+            Event::Command(_) if self.sick_phase.is_some() || self.link_phase.is_some() => Ok(()),
             Event::Command(command) => self.execute(*command),
             Event::FuzzClient => self.wake_fuzz_client(),
             Event::LivenessCheck => self.check_liveness(),
@@ -440,10 +451,14 @@ impl Sim {
         {
             return self.restart_stale_node(from);
         }
+        self.deliver_flight(flight)
+    }
+
+    fn deliver_flight(&mut self, flight: Flight) -> Check {
         self.record_message_age(self.now - flight.sent_at);
         self.coverage.on_deliver(&self.nodes, &flight);
         self.trace.delivered(self.now, &flight);
-        let Flight { packet, stamp, .. } = flight;
+        let Flight { to, packet, stamp, .. } = flight;
         match (to, packet) {
             (Endpoint::Node(node), Packet::Peer(envelope)) => {
                 self.record_stale_vote_response(&envelope);

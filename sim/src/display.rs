@@ -66,6 +66,7 @@ impl fmt::Display for DisplayRequest<'_> {
                     Write::Raise(alarm) => write!(f, "raise {alarm}"),
                     Write::Disarm(alarm) => write!(f, "disarm {alarm}"),
                     Write::RecordBackup(_) => write!(f, "record a backup"),
+                    Write::KeepAliveBatch(it) => write!(f, "renew {} leases", it.ids().len()),
                     Write::RevokeOwned(_) => write!(f, "revoke the leases of an owner"),
                     Write::RenewAll => write!(f, "renew all leases"),
                     Write::Configure(_) => write!(f, "configure"),

@@ -12,6 +12,7 @@ pub mod checker;
 mod client;
 mod clock;
 pub mod cluster;
+mod connections;
 mod coverage;
 pub mod disk;
 pub mod display;

@@ -8,6 +8,9 @@ use raft_core::replica::Input;
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
 
+/// One in this many waits is refused, unless the next release makes room for it.
+const WAITS_PER_TIMEOUT: u64 = 5;
+
 /// Spreads clients over three tenants.
 pub(crate) fn flow_of(client: u64) -> Flow {
     Flow { tenant: client % 3, connection: client }
@@ -22,12 +25,13 @@ pub(crate) struct Memory {
     granted: BTreeMap<Holder, usize>,
     /// The shares whose release is not scheduled yet.
     pub(crate) taken: Vec<Share>,
+    waits: u64,
 }
 
 impl Memory {
     pub(crate) fn new(capacity: Option<usize>) -> Self {
         let ledger = Ledger::new(capacity.unwrap_or(0));
-        Self { capacity, ledger, granted: BTreeMap::new(), taken: Vec::new() }
+        Self { capacity, ledger, granted: BTreeMap::new(), taken: Vec::new(), waits: 0 }
     }
 
     /// Releases `shares`, and returns the inputs for the waiters that have room now.
@@ -58,7 +62,9 @@ impl Accounts for Memory {
         if is_granted {
             self.taken.push(share);
         } else if may_wait {
-            self.ledger.wait(holder, share, Instant::MAX);
+            self.waits += 1;
+            let times_out = self.waits.is_multiple_of(WAITS_PER_TIMEOUT);
+            self.ledger.wait(holder, share, if times_out { Instant(0) } else { Instant::MAX });
         }
         is_granted
     }

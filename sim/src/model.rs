@@ -239,6 +239,17 @@ impl Model {
                 let Lease { ttl, owner, .. } = state.lease(*id)?;
                 return Ok(state.start_lease(*id, ttl, owner));
             }
+            Write::KeepAliveBatch(batch) => {
+                let leases: Result<Vec<_>, _> =
+                    batch.ids().iter().map(|id| state.lease(*id)).collect();
+                let leases = leases?;
+                if leases.iter().any(|lease| lease.ttl != leases[0].ttl) {
+                    return Err(Error::LeaseNotFound);
+                }
+                let renew = |(id, it): (&LeaseId, Lease)| state.start_lease(*id, it.ttl, it.owner);
+                let mut replies: Vec<_> = batch.ids().iter().zip(leases).map(renew).collect();
+                return Ok(replies.remove(0));
+            }
             Write::RevokeOwned(OwnedLeases { owner, first, last }) => {
                 let mut ids: Vec<LeaseId> = state.leases.keys().copied().collect();
                 ids.retain(|id| (first..=last).contains(&id) && state.leases[id].owner == *owner);

@@ -156,12 +156,7 @@ impl Network {
         to: Endpoint,
         packet: Packet,
     ) -> (Box<Flight>, Option<Box<Flight>>) {
-        let loss_ppm = self.loss_ppm.unwrap_or(self.options.loss_ppm);
-        let (_, link_loss_ppm) = self.link_degradation(from, to);
-        // A healthy link draws no extra random number, so it does not perturb seeded runs.
-        let lost = self.is_cut(from, to)
-            || self.random.chance(loss_ppm)
-            || (link_loss_ppm > 0 && self.random.chance(link_loss_ppm));
+        let lost = self.is_cut(from, to) || self.draw_loss(from, to);
         // A client's connection never duplicates messages.
         let is_duplicated =
             matches!(packet, Packet::Peer(_)) && self.random.chance(self.options.duplicate_ppm);
@@ -172,6 +167,22 @@ impl Network {
             self.samples.insert(mix(flight.id) % SAMPLE_MAX, Arc::new(Flight::clone(&flight)));
         }
         (flight, copy.map(|packet| self.flight(now, (from, start, stamp), to, packet, lost)))
+    }
+
+    /// Decides whether a message is lost.
+    pub(crate) fn draw_loss(&mut self, from: Endpoint, to: Endpoint) -> bool {
+        let loss_ppm = self.loss_ppm.unwrap_or(self.options.loss_ppm);
+        let (_, link_loss_ppm) = self.link_degradation(from, to);
+        self.random.chance(loss_ppm) || self.random.chance(link_loss_ppm)
+    }
+
+    /// Decides how long a message travels.
+    pub(crate) fn draw_delay(&mut self, from: Endpoint, to: Endpoint) -> Duration {
+        let NetworkOptions { delay_min, delay_max, straggler_delay_max, .. } = self.options;
+        let straggles = self.random.chance(self.options.straggler_ppm);
+        let longest = if straggles { straggler_delay_max } else { delay_max };
+        let (by, _) = self.link_degradation(from, to);
+        self.random.duration(delay_min, longest.max(delay_min)) + self.extra_delay + by
     }
 
     /// Returns new flights for all sampled messages, however old they are.
@@ -193,12 +204,7 @@ impl Network {
         packet: Packet,
         lost: bool,
     ) -> Box<Flight> {
-        let NetworkOptions { delay_min, delay_max, straggler_delay_max, .. } = self.options;
-        let straggles = self.random.chance(self.options.straggler_ppm);
-        let longest = if straggles { straggler_delay_max } else { delay_max };
-        let (by, _) = self.link_degradation(from, to);
-        let mut arrives_at =
-            now + self.random.duration(delay_min, longest.max(delay_min)) + self.extra_delay + by;
+        let mut arrives_at = now + self.draw_delay(from, to);
         if self.options.in_order {
             if self.sent.is_multiple_of(PRUNE_EVERY) {
                 self.last_arrival.retain(|_, last| *last > now);
@@ -363,6 +369,10 @@ impl fmt::Display for Packet {
         match self {
             Self::Peer(Envelope { body: PeerBody::Raft(message), .. }) => write!(f, "{message}"),
             Self::Peer(Envelope { body: PeerBody::Subscribe, .. }) => write!(f, "subscribe"),
+            Self::Peer(Envelope { body: PeerBody::Inquire { tickets, .. }, .. }) => {
+                write!(f, "Inquire")?;
+                tickets.iter().try_for_each(|ticket| write!(f, " #{ticket}"))
+            }
             Self::Peer(Envelope { body: PeerBody::Profile(it), .. }) => {
                 write!(f, "profile {}", it.name)
             }

@@ -6,6 +6,7 @@ use crate::disk::Disk;
 use crate::memory::Memory;
 use crate::queue::Key;
 use raft_core::id::{EntryId, Incarnation, NodeId, Process, StartId, Term};
+use raft_core::link::Links;
 use raft_core::raft::disk::Durable;
 use raft_core::replica::{Input, Replica};
 use raft_core::time::Instant;
@@ -22,6 +23,8 @@ const INBOX_MAX: usize = 10_000;
 pub struct Node {
     pub(crate) id: NodeId,
     pub(crate) replica: Option<Replica>,
+    /// Set while the node is up, if the network has connections.
+    pub(crate) links: Option<Links>,
     pub(crate) disk: Disk,
     pub(crate) clock: Clock,
     /// The node is configured with the cluster's initial members, as opposed to joining later.
@@ -55,6 +58,7 @@ pub struct Node {
     /// The keys of the node's scheduled events, for cancelling them.
     pub(crate) run: Option<Key>,
     pub(crate) wake: Option<(Instant, Key)>,
+    pub(crate) links_wake: Option<Key>,
     pub(crate) synced: Option<Key>,
     pub(crate) loaded: Option<Key>,
 }
@@ -64,6 +68,7 @@ impl Node {
         Self {
             id,
             replica: None,
+            links: None,
             clock,
             has_initial_members: disk.is_initial_member(),
             load_hangs: false,
@@ -82,6 +87,7 @@ impl Node {
             loading: None,
             run: None,
             wake: None,
+            links_wake: None,
             synced: None,
             loaded: None,
         }

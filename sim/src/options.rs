@@ -91,6 +91,9 @@ pub struct NetworkOptions {
     pub kib_time: Duration,
     /// Encodes and decodes every peer message, to exercise the wire format.
     pub frames: bool,
+    /// Nodes run the core's links over connections with limited bandwidth, resets, half-open ends
+    /// and one-way reachability. Their messages are then not among the run's flights.
+    pub has_connections: bool,
 }
 
 /// The behaviour of the simulated disks.
@@ -354,6 +357,7 @@ impl Options {
                 in_order: true,
                 kib_time: Duration::ZERO,
                 frames: false,
+                has_connections: false,
             },
             disk: DiskOptions { sync_min: ms(40), sync_max: ms(80), segment_bytes: 16 << 10 },
             faults: None,
@@ -405,7 +409,21 @@ impl Options {
             .with_auth_and_state_checks()
             .with_fuzz_client()
             .with_client_kinds()
+            .with_connections()
             .with_timely_messages()
+    }
+
+    /// Gives a fifth of the seeds connections. The others keep a network that can do more harm to
+    /// Raft, because it reorders and duplicates.
+    fn with_connections(mut self) -> Self {
+        if Random::new(self.seed, Purpose::ConnectionOptions).chance(200_000) {
+            let network = &mut self.network;
+            (network.has_connections, network.no_duplicates) = (true, true);
+            (network.duplicate_ppm, network.kib_time) = (0, Duration::ZERO);
+            // On a connection, a straggler delays all that follows it.
+            network.straggler_ppm /= 10;
+        }
+        self
     }
 
     /// Adds the fuzz client to half of the seeds with store clients, and makes some of those large.
@@ -461,7 +479,7 @@ impl Options {
     /// Limits one AppendEntries to what a slow link carries in half an election timeout.
     ///
     /// No leader lasts if a single message blocks its heartbeats for longer than that timeout
-    /// (§5.6). Real nodes avoid this with a second connection, which the simulator does not model.
+    /// (§5.6). With connections, the links avoid this by sending it in pieces.
     fn with_timely_messages(mut self) -> Self {
         let NetworkOptions { in_order, kib_time, .. } = self.network;
         if in_order && !kib_time.is_zero() {
@@ -614,6 +632,7 @@ fn network(random: &mut Random, timing: &Timing) -> NetworkOptions {
         in_order: random.chance(500_000),
         kib_time: timing.election_timeout_min * random.pick(&[0, 0, 1, 4]) / 20,
         frames: random.chance(250_000),
+        has_connections: false,
     }
 }
 

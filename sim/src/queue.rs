@@ -1,5 +1,6 @@
 //! The event queue, ordered by time. Events in the same microsecond keep their scheduling order.
 
+use crate::connections::SocketId;
 use crate::faults::Command;
 use crate::network::Flight;
 use raft_core::fair::Share;
@@ -16,6 +17,10 @@ pub(crate) enum Event {
     Run(NodeId),
     /// A node's timer fires.
     Wake(NodeId),
+    /// The timer of a node's links fires.
+    WakeLinks(NodeId),
+    /// The next frame of a connection reaches this end.
+    Readable(SocketId),
     /// A node's fsync completes.
     Synced(NodeId),
     /// A node finishes loading its snapshot.

@@ -19,6 +19,8 @@ pub(crate) enum Purpose {
     StoreClients = 8,
     NodeLimits = 9,
     ClientOptions = 10,
+    Connections = 11,
+    ConnectionOptions = 12,
     FuzzOptions = 30,
     FuzzClient = 31,
     // With this value, the seeds that the page's lessons show get no targeted faults.

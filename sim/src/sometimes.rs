@@ -225,6 +225,7 @@ points! {
     TxnResultFromHistory: "a transaction's result was derived after later revisions",
     LeaseExpired: "a lease expired",
     LeaseExpiredAfterFailover: "a lease expired under a later leader than that of its renewal",
+    LeasesRenewedTogether: "one entry renewed several leases",
     LeaseRenewedAfterFailover: "a lease was renewed under a later leader",
     LeaseOutlivedOutage: "a lease was renewed after an outage had outlasted its time to live",
     LeaseRevokedByOwner: "an administrator revoked the leases of a user",
@@ -264,6 +265,7 @@ points! {
     ManyLeases: "the store had 64 leases",
     TickFull: "a tick ended as many leases as it may",
     ManyWatches: "a stream had 64 watches",
+    MemoryRefused: "a reply or a watch waited for memory in vain",
     ReplyAwaitedMemory: "a reply waited for memory",
     ChangesAwaitedMemory: "a watch waited for memory",
     HistoryPaged: "the versions of a key did not fit into one page",
@@ -322,6 +324,19 @@ points! {
     OneWay: "a link was cut in one direction only",
     ResumedWithBacklog: "a node resumed with 100 or more queued inputs",
     PartialBatch: "a node processed only part of its queued inputs",
+
+    // Links.
+    ConnectionReset: "a connection lost frames and was reset at both ends",
+    ConnectionHalfOpen: "a connection was reset at one end only",
+    ConnectionVanished: "a connection stopped delivering, and neither end was told",
+    LinkedOneWay: "a node got a link to a peer that it could not dial",
+    OfferDeclined: "two nodes dialed each other at once, and one declined the other's offer",
+    LinkReplaced: "a peer replaced a link that still looked alive",
+    ProcessReplaced: "a new process of a peer replaced the link of its predecessor",
+    MessageBesidePiece: "a message arrived together with a piece of an incomplete one",
+    TransferCanceled: "a change of leader canceled an incomplete message",
+    ForwardLostSilently: "a forwarded write or its response was lost on a healthy link",
+    CommittedOverSlowLinks: "an entry was committed that took longer to send than any timeout",
 }
 
 /// How often each point was reached.

@@ -7,6 +7,7 @@ use raft_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
 };
+use raft_core::link::{Lane, Packet, Part};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName, StepDownReason};
 use raft_core::raft::membership::{Change, ConfChangeError, Configuration, Goal, Member, Profile};
@@ -14,7 +15,7 @@ use raft_core::raft::message::{
     AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
 };
 use raft_core::raft::readiness::NotReady;
-use raft_core::replica::{Envelope, PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
+use raft_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
 use raft_core::request::TxnLimits;
 use raft_core::request::{
     Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,
@@ -28,7 +29,7 @@ use raft_core::store::command::{
     Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
 };
 use raft_core::store::lease::{
-    LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter, OwnerUsage,
+    LeaseBatch, LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter, OwnerUsage,
 };
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
 use raft_core::store::stamp::{Author, Stamp};
@@ -56,12 +57,15 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     for error in errors() {
         frames.push((format!("goodbye {error:?}"), Frame::Goodbye(error)));
     }
+    let packet = |parts| {
+        Frame::Peer(Packet { position: 300, acknowledged: 20, wants_acknowledgement: true, parts })
+    };
     for (name, body) in peer_bodies() {
-        let incarnation = Incarnation(0xa1b2_c3d4);
-        let envelope = Envelope { from: NodeId(1), incarnation, to: NodeId(300), body };
-        frames.push((format!("peer {name}"), Frame::Peer(vec![envelope])));
+        frames.push((format!("peer {name}"), packet(vec![Part::Message(body)])));
     }
-    frames.push(("peer nothing".to_owned(), Frame::Peer(Vec::new())));
+    let piece = Part::Piece { lane: Lane::Bulk, remaining_bytes: 5, data: "abc".into() };
+    frames.push(("peer piece".to_owned(), packet(vec![Part::Cancel(Lane::Writes), piece])));
+    frames.push(("peer nothing".to_owned(), packet(Vec::new())));
     for (name, request) in requests() {
         frames.push((format!("request {name}"), Frame::Request { id: 7, request }));
     }
@@ -176,7 +180,7 @@ fn peer_hello() -> (String, Frame) {
         incarnation: Incarnation(0xa1b2_c3d4),
         start: StartId::new(7, 0x1234),
         address: "h1:8000".to_owned(),
-        bulk: true,
+        requires_tls: true,
         cluster_version_max: 1,
         quota_bytes: Some(8192),
     };
@@ -293,6 +297,8 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
             PeerBody::Forwarded { ticket: Ticket(12), response },
         ));
     }
+    let tickets = vec![Ticket(7), Ticket(9)];
+    bodies.push(("inquire".to_owned(), PeerBody::Inquire { lane: Lane::Urgent, tickets }));
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
     bodies.push(("disk quota".to_owned(), PeerBody::Quota(QuotaMessage::Disk(8192))));
@@ -499,6 +505,10 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
                 }),
                 None,
             ),
+        ),
+        (
+            "renew a batch",
+            write(Write::KeepAliveBatch(LeaseBatch::new(vec![LeaseId(1), LEASE]).unwrap()), None),
         ),
         ("renew all", write(Write::RenewAll, None)),
         ("raise", write(Write::Raise(ALARM), None)),

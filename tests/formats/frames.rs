@@ -154,13 +154,13 @@ fn random_mutations_are_decoded_in_bounded_memory() {
 fn many_tiny_elements_are_decoded_in_bounded_memory() {
     const MANY: usize = 100_000;
     let count = |n: usize| postcard::to_allocvec(&(n as u64)).expect("numbers encode");
-    let peer = |body: &[u8]| [&[VERSION_MIN, 3, 1, 1, 1, 2][..], body].concat();
+    let peer = |body: &[u8]| [&[VERSION_MIN, 3, 0, 0, 0, 1, 0][..], body].concat();
     // An AppendEntries with term 1, cluster incarnation 1 and all other numbers 0, up to its
     // entries.
     let append = peer(&[0, 1, 1, 0, 2, 0, 0, 0, 0, 0]);
     let page: &[u8] = &[VERSION_MIN, 5, 7, 0, 4, 1];
     for (name, head, small) in [
-        ("envelopes", vec![VERSION_MIN, 3], &[1, 1, 2, 2, 1, 1, 2][..]),
+        ("parts", vec![VERSION_MIN, 3, 0, 0, 0], &[0, 3][..]),
         ("entries", append, &[1, 0, 0][..]),
         ("items", page.to_vec(), &[0; 6][..]),
         // A write without a session, of a transaction without comparisons.
@@ -172,7 +172,11 @@ fn many_tiny_elements_are_decoded_in_bounded_memory() {
             bytes.extend([0, 0]);
         }
         let frame = decode_within_bounds(name, &bytes);
-        assert!(frame.is_ok(), "{name}: the test frame must be valid: {frame:?}");
+        if name == "parts" {
+            assert!(frame.is_err(), "a packet has a limited number of parts");
+        } else {
+            assert!(frame.is_ok(), "{name}: the test frame must be valid: {frame:?}");
+        }
     }
 }
 

@@ -1,24 +1,33 @@
 //! Nodes that run with etcd's flags.
 
+use crate::files::contents;
 use crate::harness::{self, Cluster, CommandOutput, Port, WAIT_TIMEOUT, binary, wait_until};
+use raft_net::certificates;
+use raft_net::tls::issue::Authority;
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use serde_json::{Value, json};
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::process::Command;
 
 /// Members named `m1` and so on. The addresses of the cluster are those for clients.
 struct Members {
     cluster: Cluster,
     peer_ports: Vec<Port>,
+    /// The members up to this number have `https` in their peer URL.
+    tls_up_to: u64,
 }
 
 impl Members {
     fn prepare(count: usize) -> Self {
         let peer_ports = (0..count).map(|_| Port::claim()).collect();
-        Self { cluster: Cluster::with_size(count, 0), peer_ports }
+        Self { cluster: Cluster::with_size(count, 0), peer_ports, tls_up_to: 0 }
     }
 
     fn peer_url(&self, number: u64) -> String {
-        format!("http://{}", self.peer_ports[number as usize - 1].address())
+        let scheme = if number <= self.tls_up_to { "https" } else { "http" };
+        format!("{scheme}://{}", self.peer_ports[number as usize - 1].address())
     }
 
     /// The flags that a start and a restore share.
@@ -149,4 +158,129 @@ fn administrative_call_waits_for_the_first_leader() {
     let response =
         crate::http::call(members.cluster.address(1), "POST /v3/auth/user/add", "", &body);
     assert_eq!(response.0, 200, "{response:?}");
+}
+
+#[test]
+fn directory_refuses_another_name_or_token_until_its_labels_are_changed() {
+    let mut members = Members::prepare(1);
+    members.start(1, &[1], "new");
+    members.wait_until_ready();
+    let (dir, labels) = (members.cluster.data_dir(1), members.cluster.data_dir(1).join("labels"));
+    for (flag, line) in [("--name=copy", "name=copy"), ("--initial-cluster-token=new", "token=new")]
+    {
+        members.cluster.kill(1);
+        fs::write(&labels, fs::read_to_string(&labels).unwrap().replace("copy", "m1")).unwrap();
+        let (before, mut command) = (contents(&dir), members.command(1, &[1], "new"));
+        let refused = CommandOutput::run(command.arg(flag));
+        assert_eq!(refused.code, 9);
+        assert!(refused.stderr.contains("raft-kv export") && refused.stderr.contains(line));
+        assert!(contents(&dir) == before, "the data directory has changed");
+        fs::write(&labels, fs::read_to_string(&labels).unwrap() + line).unwrap();
+        members.cluster.start_as(1, command);
+        members.wait_until_ready();
+    }
+}
+
+#[test]
+fn peers_move_to_tls_one_at_a_time_and_never_fall_back() {
+    let (mut members, all) = (Members::prepare(3), [1, 2, 3]);
+    let certs = members.cluster.data_dir(1).with_file_name("certs").display().to_string();
+    assert_eq!(members.cluster.cli(["certs", "init", &certs, "localhost", "127.0.0.1"]).code, 0);
+    let restart = |members: &mut Members, number| {
+        members.cluster.kill(number);
+        let mut command = members.command(number, &all, "new");
+        for (flag, file) in [("cert", "node.crt"), ("key", "node.key"), ("trusted-ca", "ca.crt")] {
+            command.arg(format!("--peer-{flag}-file={certs}/{file}"));
+        }
+        members.cluster.start_as(number, command);
+        members.wait_until_ready();
+    };
+    all.into_iter().for_each(|number| members.start(number, &all, "new"));
+    members.wait_until_ready();
+    all.into_iter().for_each(|number| restart(&mut members, number));
+    for number in all {
+        members.tls_up_to = number;
+        let update = json!({ "ID": number, "peerURLs": [members.peer_url(number)] });
+        members.call(1, "update", &update).unwrap();
+        restart(&mut members, number);
+        wait_until("the list has the new scheme", || {
+            let list = members.call(3, "list", &json!({})).unwrap();
+            all.iter()
+                .all(|it| list["members"][*it as usize - 1]["peerURLs"][0] == members.peer_url(*it))
+        });
+    }
+
+    members.cluster.kill(3);
+    members.tls_up_to = 2;
+    members.start(3, &all, "new");
+    // Nothing marks the absence of a link, so the member is watched for many dials.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    let probe = harness::http::json(members.cluster.address(3), "GET /readyz", "", WAIT_TIMEOUT);
+    assert!(probe.is_err(), "a member without certificates has a leader");
+}
+
+#[test]
+fn dialed_member_needs_an_allowed_name_in_one_of_its_certificates() {
+    let (mut members, all) = (Members { tls_up_to: 3, ..Members::prepare(3) }, [1, 2, 3]);
+    let certs = members.cluster.data_dir(1).with_file_name("certs").display().to_string();
+    assert_eq!(members.cluster.cli(["certs", "init", &certs, "localhost", "127.0.0.1"]).code, 0);
+    for number in all {
+        let mut command = members.command(number, &all, "new");
+        let mut files = vec![("cert", "node.crt"), ("key", "node.key"), ("trusted-ca", "ca.crt")];
+        if number < 3 {
+            command.arg("--peer-cert-allowed-cn=root");
+            files.extend([("client-cert", "client.root.crt"), ("client-key", "client.root.key")]);
+        } else {
+            // This one accepts the others, and dials with a name that they do not allow.
+            assert_eq!(members.cluster.cli(["certs", "client", &certs, "eve"]).code, 0);
+            files.extend([("client-cert", "client.eve.crt"), ("client-key", "client.eve.key")]);
+            members.wait_until_ready();
+        }
+        command.args(files.iter().map(|(flag, file)| format!("--peer-{flag}-file={certs}/{file}")));
+        members.cluster.start_as(number, command);
+    }
+    let is_refusal =
+        |line: &str| line.contains("node=3") && line.contains("lacks the allowed names");
+    members.cluster.diagnostics(1).wait_for("the refusal of member 3", is_refusal);
+}
+
+#[test]
+fn dialed_member_with_the_certificate_of_a_web_server_is_refused() {
+    let (mut members, all) = (Members { tls_up_to: 3, ..Members::prepare(3) }, [1, 2, 3]);
+    let certs = members.cluster.data_dir(1).with_file_name("certs");
+    let dir = certs.display().to_string();
+    assert_eq!(members.cluster.cli(["certs", "init", &dir, "localhost", "127.0.0.1"]).code, 0);
+    let ca = Authority::load(&certificates::read_pair(&certs, certificates::CA).unwrap()).unwrap();
+    let mut web = CertificateParams::new(["localhost", "127.0.0.1"].map(String::from)).unwrap();
+    web.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    certificates::write_pair(&certs, "web", &ca.sign(web).unwrap()).unwrap();
+    for number in all {
+        let mut command = members.command(number, &all, "new");
+        let mut files = vec![("trusted-ca", "ca.crt")];
+        if number < 3 {
+            files.extend([("cert", "node.crt"), ("key", "node.key")]);
+        } else {
+            files.extend([("cert", "web.crt"), ("key", "web.key")]);
+            files.extend([("client-cert", "client.root.crt"), ("client-key", "client.root.key")]);
+            members.wait_until_ready();
+        }
+        command.args(files.iter().map(|(flag, file)| format!("--peer-{flag}-file={dir}/{file}")));
+        members.cluster.start_as(number, command);
+    }
+    let is_refusal = |line: &str| line.contains("node=3") && line.contains("key usages of a peer");
+    members.cluster.diagnostics(1).wait_for("the refusal of member 3", is_refusal);
+}
+
+#[test]
+fn client_that_ignores_keepalive_pings_is_disconnected() {
+    let mut members = Members::prepare(1);
+    let mut command = members.command(1, &[1], "new");
+    command.args(["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=1s"]);
+    members.cluster.start_as(1, command);
+    members.wait_until_ready();
+    let mut client = TcpStream::connect(members.cluster.address(1)).unwrap();
+    // The preface of HTTP/2, and an empty SETTINGS frame.
+    client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+    client.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    client.read_to_end(&mut Vec::new()).expect("the node closes the connection");
 }

@@ -7,9 +7,8 @@ use futures_util::{SinkExt, StreamExt};
 use raft_client::CLIENT_PATH;
 use raft_core::bytes::Bytes;
 use raft_core::config::REQUEST_BYTES_DEFAULT;
-use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
-use raft_core::replica::{Envelope, PeerBody};
+use raft_core::link::{Lane, Packet, Part};
 use raft_core::request::Request;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::{Frame, Hello, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max};
@@ -58,20 +57,11 @@ fn malformed_or_unexpected_frames_close_the_connection_with_a_reason() {
             socket.send(Message::Binary(bytes.into())).await.unwrap();
             assert_goodbye(&mut socket, what, code).await;
         }
-        let envelope = Envelope {
-            from: NodeId(2),
-            incarnation: Incarnation(1),
-            to: NodeId(1),
-            body: PeerBody::Forwarded {
-                ticket: Default::default(),
-                response: Err(Error::NotFound),
-            },
-        };
         let second: [(&str, Vec<u8>, &str); 5] = [
             ("garbage", vec![VERSION, 0xff, 0xff, 0xff], "invalid"),
             ("an older version's frame", vec![VERSION_MIN - 1, 6], "invalid"),
             ("a second hello", hello(VERSION, None, None), "invalid"),
-            ("a peer's message", Frame::Peer(vec![envelope]).encode(), "invalid"),
+            ("a peer's message", Frame::Peer(Packet::default()).encode(), "invalid"),
             (
                 "an oversized frame",
                 vec![0; client_frame_bytes_max(REQUEST_BYTES_DEFAULT) + 1],
@@ -150,36 +140,29 @@ fn invalid_peer_handshakes_are_rejected_with_a_reason() {
 }
 
 #[test]
-fn message_that_contradicts_the_handshake_closes_the_connection() {
+fn invalid_packet_closes_the_link() {
     let cluster = Cluster::start();
-    let hello = Hello {
-        version: VERSION,
-        cluster: Some(ClusterId::of(cluster.addresses())),
-        // Unknown peers are accepted: this could be a leader that is about to add the receiver.
-        peer: Some(peer_id(4, 1)),
+    let piece = |remaining_bytes| {
+        let parts = vec![Part::Piece { lane: Lane::Bulk, remaining_bytes, data: "junk".into() }];
+        Frame::Peer(Packet { parts, ..Packet::default() })
     };
-    let envelope = |from, incarnation, to| Envelope {
-        from: NodeId(from),
-        incarnation: Incarnation(incarnation),
-        to: NodeId(to),
-        body: PeerBody::Forwarded { ticket: Default::default(), response: Err(Error::NotFound) },
-    };
-    let valid = envelope(4, 1, 1);
+    let acknowledgement = Frame::Peer(Packet { acknowledged: u64::MAX, ..Packet::default() });
     block_on(async {
-        for (what, invalid) in [
-            ("another node's message", envelope(2, 1, 1)),
-            ("another incarnation's message", envelope(4, 2, 1)),
-            ("a message for another node", envelope(4, 1, 2)),
+        for (what, frame, code) in [
+            ("a malformed message", piece(0), "invalid"),
+            ("an oversized message", piece(u32::MAX), "too_large"),
+            ("a false acknowledgement", acknowledgement, "invalid"),
+            ("a client's frame", Frame::Observe, "invalid"),
         ] {
-            let mut socket = dial(cluster.address(1), PEER_PATH).await;
-            let hello = Frame::Hello(hello.clone()).encode();
-            socket.send(Message::Binary(hello.into())).await.unwrap();
-            assert!(matches!(next_frame(&mut socket).await, Some(Frame::Welcome(_))), "{what}");
-            for batch in [vec![valid.clone()], vec![valid.clone(), invalid]] {
-                let batch = Frame::Peer(batch).encode();
-                socket.send(Message::Binary(batch.into())).await.unwrap();
-            }
-            assert_goodbye(&mut socket, what, "denied").await;
+            // Unknown peers are accepted: this could be a leader that is about to add the receiver.
+            let mut socket = greet_as_peer(
+                ClusterId::of(cluster.addresses()),
+                cluster.address(1),
+                peer_id(4, 1),
+            )
+            .await;
+            socket.send(Message::Binary(frame.encode().into())).await.unwrap();
+            assert_goodbye(&mut socket, what, code).await;
         }
     });
     assert_still_serving(&cluster);
@@ -397,10 +380,20 @@ pub(crate) fn peer_id(node: u64, to: u64) -> PeerId {
         incarnation: Incarnation(1),
         start: StartId::new(1, 0),
         address: "localhost:1".to_owned(),
-        bulk: false,
+        requires_tls: false,
         cluster_version_max: CLUSTER_VERSION_MAX,
         quota_bytes: None,
     }
+}
+
+/// Exchanges hellos with a node. The next packet makes the connection its link to `peer`.
+pub(crate) async fn greet_as_peer(cluster: ClusterId, address: &str, peer: PeerId) -> Socket {
+    let mut socket = dial(address, PEER_PATH).await;
+    let peer = Some(PeerId { quota_bytes: Some(1 << 30), ..peer });
+    let hello = Frame::Hello(Hello { version: VERSION, cluster: Some(cluster), peer });
+    socket.send(Message::Binary(hello.encode().into())).await.unwrap();
+    assert!(matches!(next_frame(&mut socket).await, Some(Frame::Hello(_))));
+    socket
 }
 
 fn request(id: u64) -> Vec<u8> {
@@ -434,11 +427,11 @@ pub(crate) async fn connect_client(address: &str) -> Socket {
     socket
 }
 
-/// The next message that is not a ping; `None` if the connection ended.
+/// The next message that is not a ping or a pong; `None` if the connection ended.
 async fn next_message(socket: &mut Socket) -> Option<Message> {
     loop {
         match socket.next().await {
-            Some(Ok(Message::Ping(_))) => {}
+            Some(Ok(Message::Ping(_) | Message::Pong(_))) => {}
             Some(Ok(message)) => return Some(message),
             Some(Err(_)) | None => return None,
         }

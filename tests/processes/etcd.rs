@@ -194,12 +194,21 @@ fn renewals_on_one_stream_are_answered_in_order() {
     block_on(async {
         let channel = connect(&cluster, 1).await;
         grant(&channel, 7).await;
-        let requests = stream::iter((1..=2_000).map(|id| pb::LeaseKeepAliveRequest { id }));
-        let responses = LeaseClient::new(channel).lease_keep_alive(requests).await;
-        let mut responses = responses.unwrap().into_inner();
-        for id in 1..=2_000 {
+        grant(&channel, 8).await;
+        let mut client = LeaseClient::new(channel);
+        client.lease_grant(pb::LeaseGrantRequest { id: 9, ttl: 900 }).await.unwrap();
+        // Batches with missing leases, with one TTL, and with two.
+        let ids = (1..=2_000).chain([7, 8].repeat(200)).chain([7, 9].repeat(200));
+        let requests = stream::iter(ids.clone().map(|id| pb::LeaseKeepAliveRequest { id }));
+        let mut responses = client.lease_keep_alive(requests).await.unwrap().into_inner();
+        for id in ids {
             let response = next(&mut responses).await.unwrap();
-            assert_eq!((response.id, response.ttl), (id, if id == 7 { 600 } else { 0 }));
+            let ttl = match id {
+                7 | 8 => 600,
+                9 => 900,
+                _ => 0,
+            };
+            assert_eq!((response.id, response.ttl), (id, ttl));
         }
         assert_eq!(responses.message().await.unwrap(), None);
     });

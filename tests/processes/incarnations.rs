@@ -1,25 +1,24 @@
 //! Wiped, corrupt, rolled-back and duplicated data directories. A node that lost state never acts
 //! as its old incarnation. It rejoins as a new one and catches up from the leader automatically.
 
-use crate::connections::peer_id;
+use crate::connections::{greet_as_peer, next_frame, peer_id};
 use crate::files::{copy, files, flip_a_bit, segments, write_a_few};
 use crate::harness::{Cluster, CommandOutput, is_committed, join_command, wait_until};
 use crate::http::call;
 use crate::load::{Load, block_on, write_enough_for_snapshot};
 use crate::membership::start_joining;
 use crate::startup::assert_startup_error;
-use futures_util::{SinkExt, StreamExt};
+use futures_util::SinkExt;
 use raft_core::id::{ClusterId, Incarnation};
-use raft_core::wire::{Frame, Hello, VERSION};
-use raft_server::testing::{Identity, PEER_PATH};
+use raft_core::link::Packet;
+use raft_core::wire::Frame;
+use raft_server::testing::Identity;
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::{WebSocketStream, client_async};
 
 const WAITING_LINE: &str = "[LEARNER] Waiting to be added...";
 const VOTER_LINE: &str = "[FOLLOWER] Promoted to voter";
@@ -370,16 +369,20 @@ impl DuplicateNode {
         let (connected, is_connected) = channel();
         std::thread::spawn(move || {
             block_on(async {
+                let packet = || Message::Binary(Frame::Peer(Packet::default()).encode().into());
                 let mut sockets = Vec::new();
                 for (id, address) in addresses {
-                    sockets.push(connect_as_node_2(cluster_id, id, &address).await);
+                    let mut socket = greet_as_peer(cluster_id, &address, peer_id(2, id)).await;
+                    socket.send(packet()).await.unwrap();
+                    assert!(matches!(next_frame(&mut socket).await, Some(Frame::Peer(_))));
+                    sockets.push(socket);
                 }
                 connected.send(()).unwrap();
                 // Ping more often than a real node does, for longer than the test runs.
                 for _ in 0..600 {
                     for socket in &mut sockets {
                         if !silent.load(Ordering::Relaxed) {
-                            socket.send(Message::Ping(Vec::new().into())).await.unwrap();
+                            socket.send(packet()).await.unwrap();
                         }
                     }
                     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -393,20 +396,6 @@ impl DuplicateNode {
     fn hang(&self) {
         self.is_silent.store(true, Ordering::Relaxed);
     }
-}
-
-async fn connect_as_node_2(
-    cluster: ClusterId,
-    to: u64,
-    address: &str,
-) -> WebSocketStream<TcpStream> {
-    let stream = TcpStream::connect(address).await.unwrap();
-    let (mut socket, _) = client_async(format!("ws://{address}{PEER_PATH}"), stream).await.unwrap();
-    let hello = Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer_id(2, to)) };
-    socket.send(Message::Binary(Frame::Hello(hello).encode().into())).await.unwrap();
-    let welcome = socket.next().await.unwrap().unwrap();
-    assert!(matches!(Frame::decode(&welcome.into_data()), Ok(Frame::Welcome(_))));
-    socket
 }
 
 /// Starts three nodes, with addresses for `joiners` more, and waits until the configuration records

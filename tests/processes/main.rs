@@ -5,7 +5,6 @@ mod as_etcd;
 mod auth;
 mod backup;
 mod bench;
-mod bulk;
 mod cli;
 mod connections;
 mod coordination;
@@ -36,6 +35,7 @@ mod readme;
 mod releases;
 mod retries;
 mod runbook;
+mod slow_links;
 mod startup;
 #[cfg(target_os = "linux")]
 mod terminal;

@@ -218,7 +218,7 @@ fn pose_as_peer_of(
         incarnation: Incarnation(1),
         start: StartId::new(1, 0),
         address: format!("{host}:1"),
-        bulk: false,
+        requires_tls: true,
         cluster_version_max: CLUSTER_VERSION_MAX,
         quota_bytes: None,
     };

@@ -32,7 +32,7 @@ fn kind(write: &Write) -> usize {
         Write::Txn(_) => 0,
         Write::Compact { .. } => 1,
         Write::Grant { .. } => 2,
-        Write::KeepAlive { .. } => 3,
+        Write::KeepAlive { .. } | Write::KeepAliveBatch(_) => 3,
         Write::Revoke { .. } => 4,
         Write::Tick => 5,
         Write::Configure(_) => 6,

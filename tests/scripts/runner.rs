@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::show;
 use raft_core::config::{Extensions, Limits, Timing};
 use raft_core::fair::Flow;
-use raft_core::id::{Index, NodeId, Term, Ticket, WriteSeq};
+use raft_core::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
 use raft_core::raft::HardState;
 use raft_core::raft::membership::Profile;
 use raft_core::raft::message::{Entry, Payload};
@@ -81,6 +81,14 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "gone" => {
                 let (id, peer) = (args.node()?, args.node()?);
                 cluster.step(id, Input::PeerGone(peer))?;
+            }
+            "linked" => {
+                let (id, peer) = (args.node()?, args.node()?);
+                cluster.step(id, Input::PeerLinked(peer))?;
+            }
+            "busy" => {
+                let (id, peer) = (args.node()?, args.node()?);
+                cluster.step(id, Input::PeerBusy(peer, Incarnation(peer.0)))?;
             }
             "done" => {
                 let (id, ticket) = (args.node()?, Ticket(parse(args.word("a request's number")?)?));

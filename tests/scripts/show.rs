@@ -125,6 +125,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
             let failed = if has_failed { ", comparison failed" } else { "" };
             format!("Forwarded applied at index {index}{failed}{}", replica_count(*replicas))
         }
+        PeerBody::Inquire { tickets, .. } => format!("Inquire writes={}", tickets.len()),
         PeerBody::Subscribe => "Subscribe".to_owned(),
         PeerBody::Profile(profile) => format!("Profile {}", profile.name),
         PeerBody::Quota(message) => format!("Quota {message:?}"),
@@ -203,6 +204,7 @@ fn change(write: &Write) -> String {
         Write::Raise(alarm) => format!("raise {}", alarm.kind),
         Write::Disarm(alarm) => format!("disarm {}", alarm.kind),
         Write::RecordBackup(_) => "record a backup".to_owned(),
+        Write::KeepAliveBatch(batch) => format!("renew {} leases", batch.ids().len()),
         Write::RevokeOwned(_) => "revoke the leases of an owner".to_owned(),
         Write::RenewAll => "renew all leases".to_owned(),
         Write::Configure(settings) => format!("configure sessions_max={}", settings.sessions_max),

@@ -5,10 +5,11 @@ use raft_core::bytes::Bytes;
 use raft_core::config::{Config, Extensions, Limits, Timing};
 use raft_core::fair::Flow;
 use raft_core::id::{ClientId, ClusterId, Incarnation, Index, NodeId, Revision, Sequence, Ticket};
+use raft_core::link::{Packet, Part};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::Member;
-use raft_core::replica::{Effects, Input, Replica};
+use raft_core::replica::{Effects, Envelope, Input, Replica};
 use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Condition, Read, Session, Write};
@@ -36,7 +37,7 @@ struct Node {
     replica: Replica,
     wal: Wal,
     /// Encoded frames from the other nodes.
-    inbox: VecDeque<Vec<u8>>,
+    inbox: VecDeque<(NodeId, Incarnation, Vec<u8>)>,
     /// Whether the replica was stepped since its effects were last taken.
     has_effects: bool,
 }
@@ -89,9 +90,12 @@ impl Cluster {
         let mut succeeded = 0;
         for index in 0..self.nodes.len() {
             let node = &mut self.nodes[index];
-            for frame in std::mem::take(&mut node.inbox) {
-                let Ok(Frame::Peer(envelopes)) = Frame::decode(&frame) else { continue };
-                for envelope in envelopes {
+            for (from, incarnation, frame) in std::mem::take(&mut node.inbox) {
+                let Ok(Frame::Peer(packet)) = Frame::decode(&frame) else { continue };
+                for part in packet.parts {
+                    let Part::Message(body) = part else { continue };
+                    let envelope =
+                        Envelope { from, incarnation, to: node.replica.raft().id(), body };
                     node.replica.step(self.now, Input::Peer(envelope));
                 }
             }
@@ -111,10 +115,11 @@ impl Cluster {
             // One frame per peer, as on a real connection.
             for to in (0..self.nodes.len()).filter(|to| *to != index) {
                 let id = NodeId(to as u64 + 1);
-                let batch: Vec<_> =
-                    send.iter().filter(|envelope| envelope.to == id).cloned().collect();
-                if !batch.is_empty() {
-                    self.nodes[to].inbox.push_back(Frame::Peer(batch).encode());
+                let batch = send.iter().filter(|envelope| envelope.to == id);
+                let parts: Vec<_> = batch.map(|it| Part::Message(it.body.clone())).collect();
+                if !parts.is_empty() {
+                    let frame = Frame::Peer(Packet { parts, ..Packet::default() }).encode();
+                    self.nodes[to].inbox.push_back((send[0].from, send[0].incarnation, frame));
                 }
             }
         }

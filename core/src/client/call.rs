@@ -170,6 +170,17 @@ impl Call {
         self.retry(now, Duration::from_millis(pause))
     }
 
+    /// Asks whether to wait until `until` for an attempt whose connection is still transferring a
+    /// large message. If so, the deadline is extended: another attempt would start the transfer
+    /// over. A renewal does not wait, because it is small and its lease runs out meanwhile.
+    pub fn wait_for_transfer(&mut self, until: Instant) -> bool {
+        let waits = !matches!(&self.request, Request::Write { write, .. } if write.is_renewal());
+        if waits {
+            self.deadline = self.deadline.max(until);
+        }
+        waits
+    }
+
     /// Handles an attempt that has timed out or lost its connection, or a failure to connect.
     pub fn on_no_response(&mut self, now: Instant) -> Next {
         self.retry(now, Duration::ZERO)

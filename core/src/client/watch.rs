@@ -136,8 +136,9 @@ impl Probe {
         self.deadline = if is_ok { now + Self::INTERVAL } else { now };
     }
 
-    /// Extends the timeout when changes arrive, because the response may be queued behind them.
-    pub fn on_changes(&mut self, now: Instant) {
+    /// Extends the timeout when changes or a part of a large message have been transferred,
+    /// because the read or its response may be queued behind them.
+    pub fn on_transfer(&mut self, now: Instant) {
         if self.is_unanswered {
             self.deadline = now + self.timeout;
         }

@@ -33,6 +33,11 @@ impl<K, V> Queue<K, V> {
         self.0.pop_front_if(|(_, value)| predicate(value)).map(|(_, value)| value)
     }
 
+    /// Iterates over the keys and values, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
+        self.0.iter()
+    }
+
     /// Iterates over the values, oldest first.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.0.iter().map(|(_, value)| value)

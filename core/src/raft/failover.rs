@@ -1,6 +1,6 @@
 //! Elects a leader at once when the old one's process is known to be gone.
 //!
-//! The driver reports a peer whose connections have closed, and whose host refuses new ones. Its
+//! The driver reports a peer whose link has ended, and whose host refuses connections. Its
 //! followers then skip their election timeout. The report may be false, so it only starts a
 //! pre-vote: a voter that has had no such report still rejects that, and a read lease is waited out
 //! as usual. A node that does not use pre-vote ignores the report.

@@ -12,7 +12,7 @@ use crate::time::Instant;
 use std::time::Duration;
 
 /// A follower is backlogged when more than `append_bytes_max / BACKLOG_DIVISOR` bytes are in
-/// flight. By default that is 64 KiB, which takes about one election timeout at 2 Mbit/s.
+/// flight. By default that is 16 KiB, which an idle link sends without waiting.
 const BACKLOG_DIVISOR: usize = 16;
 
 /// The replication state of one follower. Invariant: `match_index < next_index`.
@@ -61,9 +61,6 @@ pub struct Progress {
     /// The last index and size in bytes of each unacknowledged AppendEntries, oldest first.
     inflights: Queue<Index, usize>,
     inflight_bytes: usize,
-    /// When an in-flight message was last acknowledged, or else when the follower last responded
-    /// before these messages were sent.
-    advanced_at: Option<Instant>,
 }
 
 /// How the leader replicates to a follower. The modes are those of etcd's raft.
@@ -108,7 +105,6 @@ impl Progress {
             announced: Index(0),
             inflights: Queue::default(),
             inflight_bytes: 0,
-            advanced_at: None,
         }
     }
 
@@ -130,12 +126,9 @@ impl Progress {
             && self.inflight_bytes < limits.inflight_bytes_max
     }
 
-    /// Whether a heartbeat could be delayed for long behind the entries in flight. Returns `false`
-    /// once nothing has been acknowledged for a request timeout: the link is then broken rather
-    /// than slow, and another leader might have a better one.
-    pub fn is_backlogged(&self, now: Instant, config: &Config) -> bool {
-        self.inflight_bytes > config.limits.append_bytes_max / BACKLOG_DIVISOR
-            && self.advanced_at.is_some_and(|at| now - at < config.timing.request_timeout)
+    /// Whether a heartbeat could be delayed for long behind the entries in flight.
+    pub fn is_backlogged(&self, limits: &Limits) -> bool {
+        self.inflight_bytes > limits.append_bytes_max / BACKLOG_DIVISOR
     }
 
     /// When the batch for a straggler must be sent, or `None` if no entries are being delayed.
@@ -153,9 +146,6 @@ impl Progress {
     /// Records a sent AppendEntries with `bytes` bytes of entries that end at index `last`.
     pub fn on_sent(&mut self, last: Index, bytes: usize) {
         self.next_index = last.next();
-        if self.inflight_bytes == 0 {
-            self.advanced_at = self.heard_at;
-        }
         self.inflights.push(last, bytes);
         self.inflight_bytes += bytes;
     }
@@ -170,7 +160,6 @@ impl Progress {
     pub fn on_matched(&mut self, match_index: Index, round: Round) -> bool {
         while let Some(bytes) = self.inflights.pop_up_to(match_index) {
             self.inflight_bytes -= bytes;
-            self.advanced_at = self.heard_at;
         }
         self.next_index = self.next_index.max(match_index.next());
         let advanced = match_index > self.match_index;
@@ -212,6 +201,14 @@ impl Progress {
         self.mode = Mode::Probe { sent: false };
         self.inflights.clear();
         self.inflight_bytes = 0;
+    }
+
+    /// Presumes that the messages in flight are lost, because their connection has ended.
+    pub(super) fn on_new_link(&mut self) {
+        match &mut self.mode {
+            Mode::Probe { .. } | Mode::Replicate => self.back_off(self.next_index.prev()),
+            Mode::Snapshot { chunks, .. } => chunks.resume(),
+        }
     }
 
     /// Records that the follower's disk is full. Until it has free space, it is only probed at each

@@ -34,6 +34,10 @@ pub enum NotReady {
     DiskHung,
     /// The node has stopped, because its state differs from the majority's.
     Diverged,
+    /// The node leads, and one of its entries has been uncommitted for a request timeout.
+    CannotCommit,
+    /// The node hears its leader, which has long left a request of it unanswered.
+    Unanswered,
 }
 
 impl fmt::Display for NotReady {
@@ -51,6 +55,8 @@ impl fmt::Display for NotReady {
             Self::CatchingUp => "the node is catching up with the leader; wait",
             Self::DiskFull => "the disk is full; free some space",
             Self::DiskHung => "the disk is hung; check the device",
+            Self::CannotCommit => "this leader cannot commit; check the followers' links and disks",
+            Self::Unanswered => "the leader does not answer this node; check the link to it",
             Self::Diverged => {
                 "the node has stopped, because its state differs from the majority's; stop it, \
                  move its data directory away, and start it with --no-bootstrap"
@@ -82,6 +88,11 @@ impl Raft {
             (has_leader && !self.is_caught_up(applied), NotReady::CatchingUp),
             (disk == DiskHealth::Full, NotReady::DiskFull),
             (disk == DiskHealth::Hung, NotReady::DiskHung),
+            (
+                self.commit_wait(self.now) > self.config.timing.request_timeout,
+                NotReady::CannotCommit,
+            ),
+            (self.is_unanswered(), NotReady::Unanswered),
         ];
         reasons.into_iter().filter_map(|(holds, reason)| holds.then_some(reason)).collect()
     }

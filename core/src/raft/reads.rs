@@ -79,11 +79,14 @@ pub(super) struct FollowerReads {
     /// Reads waiting for the next request.
     new: Vec<ReadToken>,
     in_flight: Option<ReadIndexRequest>,
+    /// Whether to send a request even if no read needs one.
+    must_probe: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ReadIndexRequest {
     number: u64,
+    first_sent_at: Instant,
     sent_at: Instant,
     tokens: Vec<ReadToken>,
 }
@@ -115,12 +118,34 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if !leader.reads.waiting.is_empty())
     }
 
+    /// On a follower, asks for a read index only to find out whether the leader answers.
+    pub fn probe_leader(&mut self) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.reads.must_probe = follower.reads.in_flight.is_none();
+        }
+    }
+
+    /// Whether this is a follower that has long asked for a read index in vain, although its leader
+    /// has committed in this term and could answer. It keeps asking, so this ends by itself.
+    pub fn is_unanswered(&self) -> bool {
+        let Role::Follower(follower) = &self.role else { return false };
+        let is_late = |request: &ReadIndexRequest| {
+            self.now - request.first_sent_at > self.config.timing.lag_limit()
+        };
+        follower.reads.in_flight.as_ref().is_some_and(is_late)
+            && self.log.term_at(self.commit) == Some(self.term())
+    }
+
     fn enqueue_read(&mut self, reader: Reader) {
         if let Role::Leader(leader) = &mut self.role {
             // §8: a new leader's commit index may be outdated until its no-op is committed.
             let index =
                 if waits_for_noop() { self.commit.max(leader.term_start) } else { self.commit };
-            leader.reads.add(PendingRead { reader, index }, self.config.limits.requests_max);
+            // The followers' requests must not displace reads that a local caller still waits for.
+            let limits = &self.config.limits;
+            leader
+                .reads
+                .add(PendingRead { reader, index }, limits.requests_max + limits.members_max);
         }
     }
 
@@ -137,11 +162,16 @@ impl Raft {
                 request.sent_at = self.now;
                 request.number
             }
-            None if !reads.new.is_empty() => {
+            None if std::mem::take(&mut reads.must_probe) || !reads.new.is_empty() => {
                 let number = self.next_read_index;
                 self.next_read_index = number.wrapping_add(1);
                 let tokens = std::mem::take(&mut reads.new);
-                reads.in_flight = Some(ReadIndexRequest { number, sent_at: self.now, tokens });
+                reads.in_flight = Some(ReadIndexRequest {
+                    number,
+                    first_sent_at: self.now,
+                    sent_at: self.now,
+                    tokens,
+                });
                 number
             }
             _ => return,

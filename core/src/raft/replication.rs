@@ -116,15 +116,18 @@ impl Raft {
     ///
     /// A quorum can commit without the leader's disk, so a backlog there is congestion too.
     pub fn is_congested(&self, now: Instant) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        if self.log.unstable_bytes() > self.config.limits.write_window_bytes {
-            return true;
-        }
-        let delay_max_us = micros(self.config.timing.request_timeout / 2 + self.disk.latency);
+        let delay_max = self.config.timing.request_timeout / 2 + self.disk.latency;
+        matches!(self.role, Role::Leader(_))
+            && (self.log.unstable_bytes() > self.config.limits.write_window_bytes
+                || self.commit_wait(now) > delay_max)
+    }
+
+    /// The age of this leader's oldest uncommitted entry. Zero without one, or in another role.
+    pub(super) fn commit_wait(&self, now: Instant) -> Duration {
+        let Role::Leader(leader) = &self.role else { return Duration::ZERO };
         let oldest = self.log.entry(self.commit.next().max(leader.term_start));
-        oldest.is_some_and(|entry| {
-            leader.cluster_time(now).0.saturating_sub(entry.time.0) > delay_max_us
-        })
+        let age_us = |entry: &Entry| leader.cluster_time(now).0.saturating_sub(entry.time.0);
+        Duration::from_micros(oldest.map_or(0, age_us))
     }
 
     /// How many times longer than it should the latest commit took, rounded down. Beyond the disk's
@@ -225,9 +228,7 @@ impl Raft {
                 let index = next.prev();
                 EntryId { term: log.term_at(index).expect("the entry is not compacted"), index }
             };
-            if is_new_round
-                && (progress.is_in_snapshot() || progress.is_backlogged(self.now, &self.config))
-            {
+            if is_new_round && (progress.is_in_snapshot() || progress.is_backlogged(limits)) {
                 // This extra heartbeat may overtake the chunks or entries in flight. Its `prev` is
                 // index 0, which matches every log, so it cannot cause a mismatch.
                 send(EntryId::default(), Vec::new());

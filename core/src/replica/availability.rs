@@ -26,8 +26,9 @@ pub enum Availability {
     /// The node has had no leader for longer than an election takes, and knows of none elsewhere.
     /// Its watches report no progress. The driver ends the streams that asked for a leader.
     Isolated,
-    /// The node cannot apply the cluster's writes. It has ended its watches, and retries no calls.
-    /// The driver disconnects the clients that would not move to another node by themselves.
+    /// The node cannot apply the cluster's writes, or gets no answers from its leader. It has ended
+    /// its watches, and retries no calls. The driver disconnects the clients that would not move to
+    /// another node by themselves.
     Unavailable,
 }
 
@@ -110,7 +111,7 @@ impl Replica {
     pub(super) fn update_availability(&mut self) {
         let (now, timeout) = (self.now, self.config.timing.election_timeout_max);
         let grace = timeout * GRACE_TIMEOUTS;
-        self.update_lag(grace.max(self.config.timing.request_timeout / 2));
+        self.update_lag(self.config.timing.lag_limit());
         if self.has_complete_state() {
             self.monitor.complete_at = now;
             self.monitor.has_caught_up |= self.raft.leader().is_some()
@@ -131,6 +132,7 @@ impl Replica {
         let is_cut_off = peer_has_leader_at.is_some_and(|at| now - at <= grace);
         // A follower with a hung disk applies from memory for a while, so its calls can finish.
         let is_behind = is_behind
+            || self.raft.is_unanswered()
             || (self.raft.disk_health() == DiskHealth::Hung
                 && self.raft.leader() != Some(self.config.id)
                 && self.raft.known_commit() > self.raft.log().durable());

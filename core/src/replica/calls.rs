@@ -7,6 +7,7 @@
 use crate::client::{Call, Next, SessionPool};
 use crate::fair::Flow;
 use crate::id::{NodeId, Term, Ticket};
+use crate::link::Lane;
 use crate::replica::pending::Origin;
 use crate::replica::{Availability, Replica};
 use crate::request::{Request, Response};
@@ -63,6 +64,16 @@ impl Calls {
             None => {}
         }
         if let Some(NodeCall { call, .. }) = entry {
+            self.release_session(call);
+        }
+    }
+
+    /// The session's next write would fence a large one that is still on its way. That one would
+    /// then occupy the links and the log only to be ignored, so its session is not used again.
+    fn release_session(&mut self, call: Call) {
+        let is_large = matches!(call.request(), Request::Write { write, .. }
+            if Lane::of_write(write) == Lane::Bulk);
+        if !(is_large && call.may_be_executed()) {
             self.sessions.release(call);
         }
     }
@@ -173,7 +184,7 @@ impl Replica {
                 Err(if is_sent_away { self.unavailable_error() } else { entry.call.give_up() })
             }
         };
-        self.calls.sessions.release(entry.call);
+        self.calls.release_session(entry.call);
         self.effects.reply.push((ticket, response));
     }
 

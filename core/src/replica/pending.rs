@@ -4,6 +4,7 @@ use crate::collections::queue::Queue;
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{EntryId, Index, NodeId, Revision, Term, Ticket};
+use crate::link::Lane;
 use crate::raft::change::ChangePreview;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
 use crate::request::{Applied, Response};
@@ -67,6 +68,9 @@ pub(super) struct PendingForward {
     pub(super) leader: (NodeId, Term),
     pub(super) flow: Flow,
     pub(super) slot: Slot,
+    /// The lane of the link that carries it.
+    pub(super) lane: Lane,
+    pub(super) sent_at: Instant,
     pub(super) deadline: Instant,
     /// The write, if it is a transaction. This node derives the result from its own store.
     pub(super) txn: Option<Txn>,
@@ -153,6 +157,8 @@ pub(super) struct Pending {
     confirmed_forwards: VecDeque<ConfirmedForward>,
     window: Window,
     last_forward_ticket: Ticket,
+    /// When the leader was last asked after forwarded writes.
+    pub(super) inquired_at: Instant,
 }
 
 impl Pending {
@@ -208,6 +214,12 @@ impl Pending {
         let (origin, count_replicas, slot) = self.writes.take(id)?;
         self.window.remove(slot);
         Some((origin, count_replicas))
+    }
+
+    /// The origins of the proposed writes that have had no response.
+    pub(super) fn write_origins(&self) -> impl Iterator<Item = Origin> {
+        let counted = self.counts.iter().map(|count| count.origin);
+        self.writes.values().map(|(origin, ..)| *origin).chain(counted)
     }
 
     pub(super) fn add_change(
@@ -324,6 +336,11 @@ impl Pending {
         self.window.add(forwarded.slot);
         self.forwarded.push(self.last_forward_ticket, forwarded);
         self.last_forward_ticket
+    }
+
+    /// The forwarded writes that have had no response, oldest first.
+    pub(super) fn forwards(&self) -> impl Iterator<Item = &(Ticket, PendingForward)> {
+        self.forwarded.iter()
     }
 
     /// Matches the leader's response to a forwarded write, and returns the client's ticket and

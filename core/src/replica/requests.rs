@@ -188,26 +188,6 @@ impl Replica {
         self.pending.release(ticket);
     }
 
-    /// Responds to the forwarded writes that this node has now applied itself.
-    ///
-    /// If it cannot apply them, it does not keep the clients waiting: a write whose response needs
-    /// none of the missing history is reported as successful, and any other as unknown.
-    pub(super) fn complete_forwards(&mut self) {
-        let has_state = !self.raft.is_loading();
-        let (is_blocked, now) = (has_state && self.is_apply_blocked(), self.now);
-        while !self.is_out_of_work() {
-            let is_applied = has_state && self.pending.has_confirmed_forward(self.applied.index);
-            let is_due = |it: &PendingForward| is_applied || is_blocked || it.deadline <= now;
-            let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
-            let PendingForward { ticket, flow, txn, .. } = confirmed.forward;
-            if is_applied || is_blocked {
-                self.complete_write(Origin::Client(ticket, flow), confirmed.applied, txn);
-            } else {
-                self.reply(ticket, Err(Error::OutcomeUnknown));
-            }
-        }
-    }
-
     /// Handles a message on a watch stream.
     pub(super) fn on_watch_request(
         &mut self,
@@ -268,6 +248,7 @@ impl Replica {
         {
             self.reply(ticket, Err(Error::OutcomeUnknown));
         }
+        self.inquire_if_due();
         self.finish_transfers(hint);
     }
 

@@ -14,6 +14,7 @@
 use crate::error::Error;
 use crate::fair::{FairQueue, Flow};
 use crate::id::{EntryId, NodeId, Ticket};
+use crate::link::Lane;
 use crate::raft::message::Payload;
 use crate::replica::pending::{Origin, PendingForward, Slot};
 use crate::replica::{PeerBody, Replica};
@@ -79,6 +80,10 @@ impl Writes {
         self.queue.contains((None, ticket))
     }
 
+    pub(super) fn contains_forward(&self, from: NodeId, ticket: Ticket) -> bool {
+        self.queue.contains((Some(from), ticket))
+    }
+
     fn push(&mut self, write: Waiting) {
         let key = match write.origin {
             Origin::Client(ticket, _) => (None, ticket),
@@ -119,7 +124,7 @@ impl Replica {
 
     fn prepare_write(&self, origin: Origin, command: Command, count_replicas: bool) -> Waiting {
         let (flow, can_put) = (origin.flow(), command.write.can_put());
-        let is_renewal = matches!(command.write, Write::KeepAlive { .. });
+        let is_renewal = command.write.is_renewal();
         let lane = flow.tenant << 2 | u64::from(can_put) << 1 | u64::from(is_renewal);
         let cost = self.cost_of(&command.write);
         let slot = Slot { lane, cost: cost.min(self.config.limits.write_window_bytes) };
@@ -154,7 +159,7 @@ impl Replica {
         let is_guaranteed = is_small && total < 3 * window;
         if self.raft.is_congested(self.now) {
             // Deletes go one at a time, or their retries alone could sustain the backlog.
-            let is_renewal = matches!(write.command.write, Write::KeepAlive { .. });
+            let is_renewal = write.command.write.is_renewal();
             return is_guaranteed && !write.can_put && (is_renewal || own == 0);
         }
         // A lane's own writes count twice, which leaves room for the other lanes.
@@ -240,6 +245,8 @@ impl Replica {
                     flow,
                     leader: (leader, self.raft.term()),
                     slot,
+                    lane: Lane::of_write(&write),
+                    sent_at: self.now,
                     deadline: self.now + self.config.timing.request_timeout,
                     txn: if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None },
                     compact_revision: self.store.compact_revision(),

@@ -12,7 +12,7 @@ use crate::store::alarm::Alarm;
 use crate::store::auth::{AuthChange, AuthQuery, Caller};
 use crate::store::backups::BackupRecord;
 use crate::store::changes::ChangeQuery;
-use crate::store::lease::{OwnedLeases, OwnerFilter, TTL_MAX};
+use crate::store::lease::{LeaseBatch, OwnedLeases, OwnerFilter, TTL_MAX};
 use crate::store::range::{Item, KeyRange, Range};
 use crate::store::stamp::Stamp;
 use crate::store::txn::{Shape, Txn, TxnOutcome, check_key, check_keys};
@@ -92,6 +92,10 @@ pub enum Write {
     /// Ends these leases and deletes their keys in one revision. A client bounds the work by taking
     /// the range from a [page](Read::LeasePage).
     RevokeOwned(OwnedLeases),
+    /// Renews several leases, with the result of the first. A result has room for one time to live,
+    /// so unless all exist and have the same, it renews none and fails with
+    /// [`Error::LeaseNotFound`]. The caller then renews them one by one.
+    KeepAliveBatch(LeaseBatch),
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -283,6 +287,7 @@ impl Write {
             | Self::RecordBackup(_)
             | Self::Auth(_) => 1,
             Self::RevokeOwned(_) => OWNERS_VERSION,
+            Self::KeepAliveBatch(_) => LeaseBatch::VERSION,
         }
     }
 
@@ -292,6 +297,7 @@ impl Write {
             Self::Txn(txn) => txn.size(),
             Self::Auth(change) => change.size(),
             Self::RevokeOwned(OwnedLeases { owner: Some(name), .. }) => name.len(),
+            Self::KeepAliveBatch(batch) => size_of_val(batch.ids()),
             _ => 0,
         }
     }
@@ -311,6 +317,11 @@ impl Write {
         matches!(self, Self::Txn(txn) if txn.can_put())
     }
 
+    /// Whether this renews leases, and so must not wait behind other writes.
+    pub(crate) fn is_renewal(&self) -> bool {
+        matches!(self, Self::KeepAlive { .. } | Self::KeepAliveBatch(_))
+    }
+
     /// Checks the form of a client's write, independently of any state.
     ///
     /// # Errors
@@ -326,7 +337,7 @@ impl Write {
             }
             Self::Compact { .. } | Self::Grant { .. } | Self::Raise(_) | Self::Disarm(_) => Ok(()),
             Self::KeepAlive { .. } | Self::Revoke { .. } | Self::RecordBackup(_) => Ok(()),
-            Self::RevokeOwned(_) => Ok(()),
+            Self::RevokeOwned(_) | Self::KeepAliveBatch(_) => Ok(()),
             Self::Tick | Self::RenewAll | Self::Configure(_) | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")
             }

@@ -9,8 +9,10 @@
 //! [`TICK_INTERVAL`]. A longer gap means that it could not accept renewals either (it was paused,
 //! or disks were full), so a gap counts as at most [`GAP_MAX`].
 
+mod batch;
 mod owners;
 
+pub use batch::LeaseBatch;
 pub use owners::{LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter, OwnerUsage};
 
 use crate::bytes::Bytes;

@@ -4,10 +4,12 @@ use crate::envelope::OBJECT_BYTES_MAX;
 use crate::error::{ArchiveError, ErrorKind};
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use object_store::aws::AmazonS3Builder;
+use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
-    Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, RetryConfig,
+    ClientOptions, Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload,
+    RetryConfig,
 };
 use raft_core::time::UnixTime;
 use std::fs::{DirBuilder, File};
@@ -15,11 +17,38 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout;
 use url::Url;
 
 /// How often and for how long one request is retried. The archiver repeats failed ones for ever.
 const RETRIES_MAX: usize = 4;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// A request fails if no byte of its response arrives for this long.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The HTTP client does not report the progress of an upload. TCP ends one whose bytes stop moving.
+/// Against a server that takes them and never responds, an upload gets the time that it would need
+/// at this rate, which is 64 kbit/s.
+const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 8_000;
+
+/// Replaces the library's timeout for a whole request, which no large object meets on a slow link.
+#[derive(Debug)]
+enum Connector {
+    Uploads,
+    Others,
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> Result<HttpClient, Error> {
+        let options = options.clone().with_timeout_disabled();
+        // The read timeout would run from the first byte of an upload.
+        ReqwestConnector::default().connect(&match self {
+            Self::Uploads => options,
+            Self::Others => options.with_read_timeout(SILENCE_TIMEOUT),
+        })
+    }
+}
 
 /// A prefix in S3, or a directory. Clones share the connections.
 #[derive(Clone, Debug)]
@@ -27,6 +56,7 @@ pub(crate) struct Bucket {
     /// Without a slash at its end.
     pub(crate) url: String,
     store: Arc<dyn ObjectStore>,
+    uploads: Arc<dyn ObjectStore>,
     prefix: Path,
     directory: Option<PathBuf>,
 }
@@ -54,11 +84,12 @@ impl Bucket {
             return Err(invalid(&"settings and credentials belong in AWS_* variables"));
         }
         let prefix = Path::from_url_path(url.path()).map_err(|error| invalid(&error))?;
-        let (store, directory): (Arc<dyn ObjectStore>, _) = match url.scheme() {
+        let ([store, uploads], directory): ([Arc<dyn ObjectStore>; 2], _) = match url.scheme() {
             "file" => {
                 let directory = url.to_file_path().ok().filter(|it| it.parent().is_some());
                 let directory = directory.ok_or_else(|| invalid(&"it is not an absolute path"))?;
-                (Arc::new(LocalFileSystem::new().with_fsync(true)), Some(directory))
+                let store = Arc::new(LocalFileSystem::new().with_fsync(true));
+                ([store.clone(), store], Some(directory))
             }
             "s3" => {
                 raft_net::tls::install_provider();
@@ -67,19 +98,24 @@ impl Bucket {
                     retry_timeout: RETRY_TIME_MAX,
                     ..RetryConfig::default()
                 };
-                let s3 = AmazonS3Builder::from_env().with_url(text).with_retry(retry).build();
-                let s3 = s3.map_err(|error| {
+                let s3 = AmazonS3Builder::from_env().with_url(text).with_retry(retry);
+                let both =
+                    s3.clone().with_http_connector(Connector::Others).build().and_then(|it| {
+                        let s3 = s3.with_credentials(it.credentials().clone());
+                        Ok((it, s3.with_http_connector(Connector::Uploads).build()?))
+                    });
+                let (store, uploads) = both.map_err(|error| {
                     ErrorKind::Storage.because(format!(
                         "cannot set up the client for {text} ({}); check the bucket's name, the \
                          AWS_* variables, and that the system's CA certificates are installed",
                         cause(&error)
                     ))
                 })?;
-                (Arc::new(s3), None)
+                ([Arc::new(store), Arc::new(uploads)], None)
             }
             _ => return Err(invalid(&"its scheme is unknown")),
         };
-        Ok(Self { url: text.trim_end_matches('/').to_owned(), store, prefix, directory })
+        Ok(Self { url: text.trim_end_matches('/').to_owned(), store, uploads, prefix, directory })
     }
 
     /// Creates the directory, if this is one and it is missing.
@@ -107,7 +143,11 @@ impl Bucket {
     /// Stores an object, unless one with this name exists.
     pub(crate) async fn put(&self, name: &str, bytes: PutPayload) -> Result<(), ArchiveError> {
         name.split_once('/').map_or(Ok(()), |(folder, _)| self.create_folder(folder))?;
-        match self.store.put_opts(&self.path(name), bytes, PutMode::Create.into()).await {
+        let (path, seconds) =
+            (self.path(name), bytes.content_length() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
+        let upload = self.uploads.put_opts(&path, bytes, PutMode::Create.into());
+        let uploaded = timeout(SILENCE_TIMEOUT + Duration::from_secs(seconds), upload).await;
+        match uploaded.map_err(|error| self.error("write to", &error))? {
             Ok(_) => Ok(()),
             // S3 also answers so while another write of the name is in flight, which may yet fail.
             Err(Error::AlreadyExists { .. }) => {

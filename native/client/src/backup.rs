@@ -10,11 +10,11 @@ use raft_core::id::Index;
 use raft_core::store::backups::BackupRecord;
 use raft_core::store::command::{Read, Write};
 use raft_core::wire::Frame;
-use raft_net::websocket::{self, Encoding, next_frame};
+use raft_net::websocket::{self, Encoding, next_frame_unless_silent};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-/// The least time to wait for a chunk. A node reads its whole store before it sends the first.
+/// The least time to wait for more bytes. A node reads its whole store before it sends the first.
 const CHUNK_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 /// A backup that a node is sending. Dropping it cancels the backup.
@@ -80,14 +80,14 @@ impl Download {
     /// # Errors
     /// The node refuses the backup, or the connection fails. A download cannot be resumed.
     pub async fn next(&mut self) -> Result<BackupChunk, ClientError> {
-        let reason = match timeout(self.timeout, next_frame(&mut self.connection.socket)).await {
-            Ok(Ok((Frame::BackupChunk { point, lineage, remaining_bytes, data }, _))) => {
+        let reason = match next_frame_unless_silent(&mut self.connection.socket, self.timeout).await
+        {
+            Ok(Frame::BackupChunk { point, lineage, remaining_bytes, data }) => {
                 return Ok(BackupChunk { point, lineage, data, remaining_bytes });
             }
-            Ok(Ok((Frame::Goodbye(error), _))) => return Err(error.into()),
-            Ok(Ok(_)) => "unexpected response type".to_owned(),
-            Ok(Err(error)) => describe(error),
-            Err(_) => "timed out".to_owned(),
+            Ok(Frame::Goodbye(error)) => return Err(error.into()),
+            Ok(_) => "unexpected response type".to_owned(),
+            Err(error) => describe(error),
         };
         Err(unreachable(&self.address, reason))
     }

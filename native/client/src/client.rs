@@ -44,8 +44,9 @@ impl Drop for Loan<'_> {
 
 impl Client {
     /// Creates a client for the nodes at `addresses` (`host:port`, all or some of the cluster),
-    /// which are tried in order. `timeout` applies to each call, including its retries. The first
-    /// call connects.
+    /// which are tried in order. `timeout` applies to each call, including its retries. It is
+    /// extended while a large request or response is moving over a slow link. The first call
+    /// connects.
     pub fn new(addresses: Vec<String>, timeout: Duration) -> Self {
         Self {
             endpoints: Arc::new(Endpoints::new(addresses, ConnectOptions::default(), timeout)),
@@ -112,7 +113,7 @@ impl Client {
     }
 
     async fn make_attempts(&self, call: &mut Call) -> Result<Reply, ClientError> {
-        let (clock, deadline) = (self.clock, call.deadline());
+        let clock = self.clock;
         let mut wait =
             if call.is_at_most_once() { self.timeout } else { attempt_timeout(self.timeout) };
         // The attempts without a response. A node that is merely slow answers the oldest first.
@@ -124,12 +125,12 @@ impl Client {
         let needs_leader = call.request().is_for_leader();
         let (mut last_hint, mut relay_to) = (None, None);
         for number in 0_u64.. {
-            let connect_by = clock.timer(deadline.min(clock.now() + self.timeout));
+            let connect_by = clock.timer(call.deadline().min(clock.now() + self.timeout));
             let (visit, link) = match relay_to.take() {
                 Some(leader) => self.endpoints.relayed_link(leader, connect_by, self.timeout).await,
                 None => self.endpoints.link(connect_by, self.timeout).await,
             };
-            let answer_by = clock.timer(deadline.min(clock.now() + wait));
+            let mut answer_by = clock.timer(call.deadline().min(clock.now() + wait));
             let (mut leader, mut should_move) = (None, true);
             let attempt = match link {
                 Ok(link) => {
@@ -148,7 +149,11 @@ impl Client {
                             Ok(Some((of, response))) if of == number => break response,
                             Ok(Some(_)) => {}
                             Ok(None) | Err(_) => {
-                                // A large request can be slow to transfer.
+                                if let Some(until) = self.wait_for_transfer(call, &link) {
+                                    answer_by = clock.timer(until);
+                                    continue;
+                                }
+                                // A large request can be slow to replicate.
                                 wait = wait.max(self.timeout.min(wait * 2));
                                 break Err("timed out".to_owned());
                             }
@@ -205,10 +210,16 @@ impl Client {
                 (Next::Done(response), _) => return Ok(response?),
             };
             not_before.insert(visit.index, same_node_at);
-            let Some(ready_at) = self.skip_busy_nodes(&not_before, deadline) else { break };
+            let Some(ready_at) = self.skip_busy_nodes(&not_before, call.deadline()) else { break };
             sleep_until(clock.timer(at.max(ready_at))).await;
         }
         Err(call.give_up().into())
+    }
+
+    /// Until when to keep waiting for an attempt that has timed out, if `link` is merely slow.
+    fn wait_for_transfer(&self, call: &mut Call, link: &Link) -> Option<Instant> {
+        let until = self.clock.now() + self.timeout.checked_sub(link.time_since_progress()?)?;
+        call.wait_for_transfer(until).then_some(until)
     }
 
     /// Moves to a node that accepts a retry before `deadline`, and returns when it does.

@@ -9,8 +9,8 @@ use raft_core::id::{ClusterId, NodeId};
 use raft_core::request::{Request, Status};
 use raft_core::store::auth::Secret;
 use raft_core::wire::{CLIENT_FRAME_BYTES_CEILING, Credentials, Frame, Hello, VERSION, Welcome};
-use raft_net::tls::{self, Stream};
-use raft_net::websocket::{self, Encoding, Socket, next_frame};
+use raft_net::tls::{self, Connector, Stream};
+use raft_net::websocket::{self, Encoding, Socket, next_frame, next_frame_unless_silent};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -89,7 +89,7 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Unreachable`] if the node cannot reach the member, or the refusal of either.
     pub async fn relay(mut self, address: &str, to: NodeId) -> Result<Self, ClientError> {
-        match self.exchange(address, &Frame::Relay { to }).await? {
+        match self.exchange(address, &Frame::Relay { to }, Duration::MAX).await? {
             Frame::Relayed(Ok(welcome)) => Ok(Self { welcome, ..self }),
             Frame::Relayed(Err(reason)) => Err(unreachable(address, reason)),
             _ => Err(unreachable(address, "unexpected response type")),
@@ -101,23 +101,27 @@ impl Connection {
     /// # Errors
     /// The node refuses, or the connection ends.
     pub async fn status(&mut self, address: &str) -> Result<Status, ClientError> {
-        match self.exchange(address, &Frame::Request { id: 0, request: Request::Status }).await? {
+        match self
+            .exchange(address, &Frame::Request { id: 0, request: Request::Status }, Duration::MAX)
+            .await?
+        {
             Frame::Response { response, .. } => Ok(response?.try_into()?),
             _ => Err(unreachable(address, "unexpected response type")),
         }
     }
 
-    /// Sends a frame, and returns the next one.
+    /// Sends a frame, and returns the next one, unless none of it arrives for `silence_max`.
     pub(crate) async fn exchange(
         &mut self,
         address: &str,
         frame: &Frame,
+        silence_max: Duration,
     ) -> Result<Frame, ClientError> {
         let sent = self.socket.send(websocket::encode(frame, Encoding::Binary)).await;
         sent.map_err(|error| unreachable(address, error.to_string()))?;
-        match next_frame(&mut self.socket).await {
-            Ok((Frame::Goodbye(error), _)) => Err(error.into()),
-            Ok((response, _)) => Ok(response),
+        match next_frame_unless_silent(&mut self.socket, silence_max).await {
+            Ok(Frame::Goodbye(error)) => Err(error.into()),
+            Ok(response) => Ok(response),
             Err(error) => Err(unreachable(address, describe(error))),
         }
     }
@@ -183,10 +187,30 @@ pub async fn open_websocket(
     options: &ConnectOptions,
     config: WebSocketConfig,
 ) -> Result<Socket, ClientError> {
+    let tls = options.tls.as_ref();
+    if !tls.is_some_and(Connector::is_on_demand) {
+        return upgrade(tcp, address, path, tls, config).await;
+    }
+    let failed = |error| io_failure(address, &error);
+    let target = tcp.peer_addr().map_err(failed)?;
+    match upgrade(tcp, address, path, None, config).await {
+        Err(ClientError::Api(Error::Denied { .. })) => {}
+        plain => return plain,
+    }
+    upgrade(TcpStream::connect(target).await.map_err(failed)?, address, path, tls, config).await
+}
+
+async fn upgrade(
+    tcp: TcpStream,
+    address: &str,
+    path: &str,
+    tls: Option<&Connector>,
+    config: WebSocketConfig,
+) -> Result<Socket, ClientError> {
     let failed = |error| io_failure(address, &error);
     // Disable Nagle's algorithm: a small message must not wait for the previous one's ACK.
     tcp.set_nodelay(true).map_err(failed)?;
-    let stream = match &options.tls {
+    let stream = match tls {
         Some(connector) => connector.connect(tcp, address).await.map_err(failed)?,
         None => Stream::plain(tcp),
     };

@@ -13,11 +13,11 @@ use raft_core::request::{Request, Response};
 use raft_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_core::wire::{CLIENT_FRAME_BYTES_CEILING, Frame, Welcome};
 use raft_net::clock::Clock;
-use raft_net::websocket::{self, Encoding, PingLimiter, Socket};
+use raft_net::websocket::{self, Arrival, Arrivals, Encoding, PingLimiter, Socket};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::sleep_until;
@@ -53,6 +53,8 @@ struct Routes {
     last_id: u64,
     calls: BTreeMap<u64, PendingCall>,
     watches: BTreeMap<WatchId, mpsc::UnboundedSender<WatchResponse>>,
+    /// When a slow request or response was last seen to move.
+    moved_at: Option<Instant>,
     /// Why the connection has ended.
     failure: Option<String>,
 }
@@ -89,6 +91,11 @@ impl Link {
 
     pub(crate) fn is_open(&self) -> bool {
         !self.shared.outgoing.is_closed()
+    }
+
+    /// How long ago a slow request or response was last seen to move, if ever.
+    pub(crate) fn time_since_progress(&self) -> Option<Duration> {
+        lock(&self.shared.routes).moved_at.map(|at| at.elapsed())
     }
 
     /// Sends one attempt. An error says why the connection has ended without a response.
@@ -158,10 +165,11 @@ impl Shared {
         queued: mpsc::UnboundedReceiver<Message>,
         probe_timeout: Duration,
     ) {
+        let arrivals = Arrivals::of(&socket);
         let (sink, stream) = socket.split();
         let Err(failure) = tokio::select! {
             ended = write(sink, queued) => ended,
-            ended = self.read(stream, probe_timeout) => ended,
+            ended = self.read(stream, arrivals, probe_timeout) => ended,
         };
         *lock(&self.routes) = Routes { failure: Some(failure), ..Routes::default() };
     }
@@ -170,6 +178,7 @@ impl Shared {
     async fn read(
         &self,
         mut stream: SplitStream<Socket>,
+        mut arrivals: Arrivals,
         timeout: Duration,
     ) -> Result<Infallible, String> {
         let (clock, mut pings) = (Clock::start(), PingLimiter::default());
@@ -181,14 +190,29 @@ impl Shared {
                     None => self.has_new_watch.notified().await,
                 }
             };
-            let frame = tokio::select! {
-                received = stream.next() => match websocket::decode(received).map_err(describe)? {
-                    Some((frame, _)) => Some(frame),
-                    None => pings.count().map(|()| None).map_err(describe)?,
-                },
+            let arrival = tokio::select! {
+                arrival = arrivals.next(&mut stream) => Some(arrival),
                 () = due => None,
             };
+            // A node sends pongs while a slow request arrives.
+            let has_moved = matches!(
+                arrival,
+                Some(Arrival::Progress | Arrival::Whole(Some(Ok(Message::Pong(_)))))
+            );
+            let frame = match arrival {
+                Some(Arrival::Whole(received)) => {
+                    match websocket::decode(received).map_err(describe)? {
+                        Some((frame, _)) => Some(frame),
+                        None => pings.count().map(|()| None).map_err(describe)?,
+                    }
+                }
+                Some(Arrival::Progress) | None => None,
+            };
             let (now, mut routes) = (clock.now(), lock(&self.routes));
+            if has_moved {
+                routes.moved_at = Some(Instant::now());
+                probe.iter_mut().for_each(|probe| probe.on_transfer(now));
+            }
             match frame {
                 Some(Frame::Response { id, response }) if id == probe_id => {
                     probe.iter_mut().for_each(|probe| probe.on_response(now, response.is_ok()));
@@ -199,7 +223,7 @@ impl Shared {
                 Some(Frame::Watched(response)) => {
                     if let (WatchEvent::Changes { .. }, Some(probe)) = (&response.event, &mut probe)
                     {
-                        probe.on_changes(now);
+                        probe.on_transfer(now);
                     }
                     let route = response.event.id().and_then(|id| routes.watches.get(&id));
                     let _ = route.map(|sender| sender.send(response));

@@ -12,7 +12,7 @@ use raft_core::wire::{Frame, Welcome};
 use raft_net::clock::wall_time;
 use raft_net::websocket::{Encoding, next_frame};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// A connection to one particular node, for questions about that node.
 ///
@@ -118,8 +118,7 @@ impl Monitor {
     async fn ask(&mut self, frame: &Frame) -> Result<Frame, ClientError> {
         let failure = |reason| unreachable(&self.address, reason);
         let mut connection = self.connection.take().ok_or_else(|| failure("connection closed"))?;
-        let response = timeout(self.timeout, connection.exchange(&self.address, frame)).await;
-        let response = response.map_err(|_| failure("timed out"))??;
+        let response = connection.exchange(&self.address, frame, self.timeout).await?;
         self.connection = Some(connection);
         Ok(response)
     }

@@ -1,8 +1,10 @@
 //! WebSocket framing shared by peer and client connections: encoding, read limits, timeouts and
 //! the closing handshake.
 
+mod arrival;
 mod reader;
 
+pub use arrival::{Arrival, Arrivals, next_frame_unless_silent};
 pub use reader::Gate;
 
 use crate::json;
@@ -10,18 +12,16 @@ use crate::tls;
 use futures_util::future::poll_immediate;
 use futures_util::{SinkExt, StreamExt};
 use raft_core::error::Error;
-use raft_core::wire::{DecodeError, Frame, VERSION, is_handshake};
+use raft_core::wire::{DecodeError, Frame, VERSION, Welcome, is_handshake, negotiate};
 use reader::Reader;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite;
 use tokio_tungstenite::tungstenite::error::{CapacityError, ProtocolError};
-use tokio_tungstenite::tungstenite::protocol::frame::Frame as Fragment;
-use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, WebSocketConfig};
 
 /// An established WebSocket connection.
@@ -46,13 +46,6 @@ pub const HEADER_BYTES_MAX: usize = 14;
 
 /// The smallest fragment size for which header bytes are [refunded](refund).
 const FRAGMENT_BYTES_MIN: usize = 125;
-
-/// A longer message takes too long to handle in one step. Between peers, only a raised limit on
-/// requests leads to one.
-pub const WHOLE_MESSAGE_BYTES_MAX: usize = 2 << 20;
-
-/// The size of the fragments that [`feed_in_fragments`] makes of such a message.
-const FRAGMENT_BYTES: usize = 256 << 10;
 
 /// A close frame holds 125 bytes, of which 2 are the status code.
 const CLOSE_REASON_BYTES_MAX: usize = 123;
@@ -154,34 +147,6 @@ pub async fn with_send_timeout(
     }
 }
 
-/// Queues a message, in fragments if it is binary and large (RFC 6455 §5.4).
-///
-/// Sent whole, such a message would hold up the thread, enlarge the buffers of both sides for good,
-/// and time out on a slow link however often it is repeated. A pong after each fragment shows the
-/// receiver that the connection is alive (§5.5.3).
-///
-/// # Errors
-/// As for [`with_send_timeout`], whose `limit` applies to each fragment.
-pub async fn feed_in_fragments(
-    socket: &mut Socket,
-    message: Message,
-    limit: Duration,
-) -> Result<(), ConnectionError> {
-    if !message.is_binary() || message.len() <= WHOLE_MESSAGE_BYTES_MAX {
-        return with_send_timeout(limit, socket.feed(message)).await;
-    }
-    let (mut rest, mut kind) = (message.into_data(), Data::Binary);
-    while !rest.is_empty() {
-        let payload = rest.split_to(rest.len().min(FRAGMENT_BYTES));
-        let fragment = Fragment::message(payload, OpCode::Data(kind), rest.is_empty());
-        with_send_timeout(limit, socket.feed(Message::Frame(fragment))).await?;
-        with_send_timeout(limit, socket.send(Message::Pong(Vec::new().into()))).await?;
-        kind = Data::Continue;
-        yield_now().await;
-    }
-    Ok(())
-}
-
 /// Encodes a frame as a WebSocket message.
 pub fn encode(frame: &Frame, encoding: Encoding) -> Message {
     match encoding {
@@ -255,7 +220,8 @@ pub async fn next_frame(socket: &mut Socket) -> Result<(Frame, Encoding), Connec
 /// Reads a node's response to our hello.
 ///
 /// A node of another version responds in its own format, of which only the version byte is
-/// readable. That case is returned as the goodbye that the node must have sent.
+/// readable. That case is returned as the goodbye that the node must have sent, and so is a
+/// welcome at a version that this build does not speak.
 ///
 /// # Errors
 /// As for [`next_frame`].
@@ -263,6 +229,9 @@ pub async fn receive_hello_response(socket: &mut Socket) -> Result<Frame, Connec
     match next_frame(socket).await {
         Err(ConnectionError::Protocol(Error::VersionMismatch { have: ours, want: theirs })) => {
             Ok(Frame::Goodbye(Error::VersionMismatch { have: theirs, want: ours }))
+        }
+        Ok((Frame::Welcome(Welcome { version, .. }), _)) if negotiate(version) != Some(version) => {
+            Ok(Frame::Goodbye(Error::VersionMismatch { have: version, want: VERSION }))
         }
         response => response.map(|(frame, _)| frame),
     }

@@ -15,13 +15,11 @@ use crate::options::{
     BootstrapMode, ETCD_VERSION, NodeOptions, SLOW_REQUEST_MS, STATE_CHECK_SECONDS,
 };
 use crate::storage::bootstrap_marker;
-use crate::transport::SupportedVersions;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_core::config::{TXN_OPS_DEFAULT, Timing};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::wire::VERSION;
 use raft_net::address::{Address, Addresses};
 use retention::Bound;
 use sources::Settings;
@@ -406,7 +404,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
             .unwrap_or(default.watch_progress_interval),
         etcd_version: args.etcd_version,
         allowed_hosts: args.allow_host,
-        versions: SupportedVersions { protocol: VERSION, cluster: args.test_cluster_version },
+        cluster_version_max: args.test_cluster_version,
         ..default
     };
     args.tls.apply(&mut options)?;

@@ -1,4 +1,4 @@
-//! The driver's input queue: the only way for connections and threads to reach the replica.
+//! The driver's input queue: the only way for clients and threads to reach the replica.
 
 mod context;
 mod responder;
@@ -16,18 +16,19 @@ use crate::storage::spool::StateClone;
 use raft_core::config::{Limits, Timing};
 use raft_core::error::Error;
 use raft_core::fair::Holder;
-use raft_core::id::{EntryId, Incarnation, NodeId, Ticket};
-use raft_core::replica::{Envelope, JobResult};
+use raft_core::id::{EntryId, Ticket};
+use raft_core::replica::{Input, JobResult};
 use raft_core::request::{Request, Response};
 use raft_core::store::auth::Caller;
 use raft_core::store::watch::WatchRequest;
 use raft_core::wal::Snapshot;
+use raft_core::wire::PeerId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-/// The capacity of the queue for peers. That for clients needs none, because what is in it is
-/// charged.
+/// The capacity of the queue for the node's own threads. That for clients needs none, because what
+/// is in it is charged.
 pub(crate) const INBOX_CAPACITY: usize = 256;
 
 /// The most inputs of clients that the driver takes at once. Requests only move to a fair queue.
@@ -36,25 +37,12 @@ const CLIENT_INPUTS_MAX: usize = 4_096;
 /// An input for the driver.
 #[derive(Debug)]
 pub enum Inbound {
-    /// A peer has connected to this node.
-    PeerConnected {
-        /// The peer's id.
-        node: NodeId,
-        /// The peer's incarnation.
-        incarnation: Incarnation,
-        /// The address that the peer advertises, as `host:port`.
-        address: String,
-        /// The highest cluster version that the peer supports.
-        cluster_version_max: u32,
-        /// The peer's quota in bytes, if it has reported one.
-        quota_bytes: Option<u64>,
-    },
-    /// A peer's connections have closed, and its host refuses new ones.
-    PeerGone(NodeId),
+    /// This process of a peer has a new link, or is about to start.
+    PeerProcess(PeerId),
     /// The disk has space for a quota of this many bytes.
     DiskQuota(u64),
-    /// Messages from a peer. Their sender and recipient have been validated.
-    Peer(Vec<Envelope>),
+    /// A peer's message, or news of its link.
+    Peer(Input),
     /// Requests from one caller.
     Client(Caller, Vec<(Request, Responder)>),
     /// The result of a wait for memory.
@@ -81,11 +69,11 @@ pub struct Inbox {
     settings: Arc<(Timing, Limits)>,
 }
 
-/// The receiving half of the driver's input queues. They are separate, so that a heartbeat never
+/// The receiving half of the driver's input queues. They are separate, so that a finished job never
 /// waits behind thousands of clients.
 #[derive(Debug)]
 pub struct Inputs {
-    /// The inputs from peers and from the node's own threads.
+    /// The inputs from the node's own threads.
     pub internal: mpsc::Receiver<Inbound>,
     /// The inputs from clients.
     pub clients: mpsc::UnboundedReceiver<Inbound>,
@@ -129,7 +117,7 @@ impl Inbox {
         &self.settings.1
     }
 
-    /// Enqueues an input of a peer or of the node, waiting while its queue is full.
+    /// Enqueues an input of the node itself, waiting while its queue is full.
     pub async fn send(&self, inbound: Inbound) {
         // Sending fails only while this incarnation of the node shuts down.
         let _ = self.internal.send(inbound).await;
@@ -197,14 +185,14 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn peer_input_overtakes_a_long_queue_of_clients() {
+    fn internal_input_overtakes_a_long_queue_of_clients() {
         let (inbox, mut inputs) = Inbox::new(Timing::default(), Limits::default());
         let client = || Inbound::Watch(Ticket(0), Caller::Anonymous, WatchRequest::Close, None);
         (0..2 * CLIENT_INPUTS_MAX).for_each(|_| inbox.send_for_client(client()));
-        assert!(inbox.send(Inbound::Peer(Vec::new())).now_or_never().is_some());
+        assert!(inbox.send(Inbound::DiskQuota(0)).now_or_never().is_some());
         let mut batch = Vec::new();
         inputs.take_ready(&mut batch);
-        assert!(matches!(batch[0], Inbound::Peer(_)));
+        assert!(matches!(batch[0], Inbound::DiskQuota(_)));
         assert_eq!(batch.len(), 1 + CLIENT_INPUTS_MAX);
     }
 }

@@ -40,7 +40,9 @@ pub use embed::Node;
 pub use error::{EXIT_IDENTITY, EXIT_OTHER, EXIT_USAGE, StartupError};
 pub use memory::{MemoryGauge, MemoryReading};
 pub use node::control::{Console, Hooks};
-pub use options::{Admission, BootstrapMode, InitialCluster, NodeOptions, Port, Profile, Traffic};
+pub use options::{
+    Admission, BootstrapMode, InitialCluster, Keepalive, NodeOptions, Port, Profile, Traffic,
+};
 pub use raft_core::config::{Retention, Timing};
 pub use raft_net::certificates::{CertificatePaths, TlsOptions};
 pub use storage::process::ProcessMemory;

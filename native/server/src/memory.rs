@@ -172,12 +172,12 @@ impl Memory {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// A process that holds its heap and 100 MB more, of 1,000 MB.
     #[derive(Debug)]
-    struct Heap(AtomicU64);
+    pub(crate) struct Heap(pub(crate) AtomicU64);
 
     impl MemoryGauge for Heap {
         fn read(&self) -> Option<MemoryReading> {

@@ -34,7 +34,8 @@ use crate::storage::identity::Identity;
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::storage::{diverged, etcd_directory, superseded};
-use crate::transport::dial::REDIAL_DELAY_MAX;
+use crate::transport::handshake::introduction;
+use crate::transport::links::Transport;
 use crate::transport::{LocalNode, Tls};
 use backstop::Sampler;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap, random};
@@ -44,6 +45,7 @@ use driver::Driver;
 use futures_util::future::OptionFuture;
 use raft_core::config::{Config, Extensions, Limits};
 use raft_core::id::Incarnation;
+use raft_core::link::{Links, Settings};
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::Replica;
 use raft_core::request::Request;
@@ -51,6 +53,7 @@ use raft_core::store::auth::Caller;
 use raft_core::store::write_bytes_max;
 use raft_core::telemetry::bundle::NodeSettings;
 use raft_core::wal::{SEGMENT_BYTES, Wal};
+use raft_core::wire::PeerId;
 use raft_net::address::{host_and_port, is_loopback};
 use raft_net::clock::Clock;
 use resources::MemoryPlan;
@@ -179,11 +182,18 @@ async fn run_incarnation(
     let identity = opened.identity.clone();
     let awaits_init =
         options.no_bootstrap && options.is_initial_member() && identity.segment == 0 && !is_marked;
+    let process = PeerId {
+        requires_tls: tls.is_required_of_peers(),
+        quota_bytes: Some(quota_bytes),
+        ..introduction(&identity, start, &options.address, options.cluster_version_max)
+    };
+    let links = Links::new(Settings::new(&options.timing), identity.cluster, process);
     let node = Arc::new(LocalNode {
+        transport: Transport::new(links, clock),
         metrics: Arc::new(Metrics::new(settings(options, listener, quota_bytes))),
         bcrypt_cost: options.bcrypt_cost,
         quota_bytes: Some(quota_bytes),
-        versions: options.versions,
+        cluster_version_max: options.cluster_version_max,
         has_peer_port: options.has_peer_port(),
         tls: tls.clone(),
         admission: options.admission.clone(),
@@ -290,7 +300,7 @@ fn settings(options: &NodeOptions, listener: &Listener, quota_bytes: u64) -> Nod
     let port = data_ports(options).min_by_key(protection).expect("there is a port for peers");
     NodeSettings {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        cluster_version_max: options.versions.cluster,
+        cluster_version_max: options.cluster_version_max,
         peer_address: options.has_peer_port().then(|| options.address.clone()),
         bind: port.address.clone(),
         is_loopback_only: listener.is_loopback_only(port),
@@ -433,7 +443,7 @@ fn restore(
     };
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
     let mut replica = Replica::restore(config, durable, timer_start);
-    replica.set_supported_version(node, options.versions.cluster);
-    replica.delay_bootstrap(REDIAL_DELAY_MAX);
+    replica.set_supported_version(node, options.cluster_version_max);
+    replica.delay_bootstrap(Settings::new(&options.timing).redial_delay_max());
     Ok((replica, writer, disk_state, thread))
 }

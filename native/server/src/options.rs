@@ -2,19 +2,17 @@
 
 mod ports;
 
-pub use ports::{Admission, Port, Traffic};
+pub use ports::{Admission, Keepalive, Port, Traffic};
 pub use raft_core::raft::membership::Profile;
 
 use crate::api::hosts::HostPattern;
 use crate::error::StartupError;
-use crate::transport::SupportedVersions;
 use raft_core::config::{
     REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT, Retention, TXN_OPS_CEILING, TXN_OPS_DEFAULT,
     Timing,
 };
 use raft_core::id::{ClusterId, NodeId};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::wire::VERSION;
 use raft_net::address::{Address, Addresses, parse_bind_address};
 use raft_net::certificates::TlsOptions;
 use raft_net::password::BCRYPT_COSTS;
@@ -55,7 +53,8 @@ pub struct NodeOptions {
     pub ports: Vec<Port>,
     /// TLS for clients, and for peers that share their port.
     pub tls: Option<TlsOptions>,
-    /// TLS for peers that have [their own port](Traffic::Peers).
+    /// TLS for peers that have [their own port](Traffic::Peers). If that port
+    /// [is plain](Port::is_plain), it is used only with the peers that require it.
     pub peer_tls: Option<TlsOptions>,
     /// Whether the node may serve data without TLS on an address other than loopback.
     pub insecure: bool,
@@ -96,8 +95,8 @@ pub struct NodeOptions {
     pub etcd_version: String,
     /// Further names of this node.
     pub allowed_hosts: Vec<HostPattern>,
-    /// The highest versions that the node supports.
-    pub(crate) versions: SupportedVersions,
+    /// The highest cluster version that the node supports. Tests lower it to act as an older build.
+    pub(crate) cluster_version_max: u32,
 }
 
 /// How a node finds its cluster.
@@ -177,7 +176,7 @@ impl NodeOptions {
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
             etcd_version: ETCD_VERSION.to_owned(),
             allowed_hosts: Vec::new(),
-            versions: SupportedVersions { protocol: VERSION, cluster: CLUSTER_VERSION_MAX },
+            cluster_version_max: CLUSTER_VERSION_MAX,
         }
     }
 
@@ -248,7 +247,8 @@ impl NodeOptions {
         }
         let mut for_peers = self.ports.iter().filter(|port| port.traffic.has_peers());
         let is_uniform = for_peers.clone().next().is_some_and(|first| {
-            for_peers.all(|port| port.traffic == first.traffic && !port.is_plain)
+            for_peers.all(|port| (port.traffic, port.is_plain) == (first.traffic, first.is_plain))
+                && (first.traffic == Traffic::Peers || !first.is_plain)
         });
         if !is_uniform || self.peer_tls.is_some() && !self.has_peer_port() {
             return Err("the ports for peers are missing or mixed; give one kind".to_owned());

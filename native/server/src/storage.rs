@@ -18,6 +18,7 @@ pub(crate) mod etcd_directory;
 pub(crate) mod export;
 pub(crate) mod history_file;
 pub(crate) mod identity;
+pub(crate) mod labels;
 mod live_files;
 mod name;
 pub(crate) mod pacing;

@@ -1,16 +1,12 @@
 //! Connections between nodes.
 //!
-//! Each node dials its peers and sends over the connections that it dialed. It receives over the
-//! connections that they dialed. A connection therefore carries messages in one direction, and
-//! only the dialing side has to reconnect.
+//! [`raft_core::link`] makes all decisions about them, and the simulator runs that code. This
+//! module supplies the I/O:
 //!
-//! Snapshots and large forwarded writes use a second, *bulk* connection to avoid head-of-line
-//! blocking. A leader also sends heartbeats over it to overtake large entries.
-//!
-//! - Outbound: [`links`] keeps a queue per peer, and [`dial`] connects and sends.
-//! - Inbound: [`accept`] receives, and [`registry`] tracks which peer processes are connected.
-//! - With TLS, [`authenticate`] checks the certificate of an inbound peer.
-//! - [`handshake`] opens every connection, and [`probe`] contacts the peers before startup.
+//! - [`links`] carries out those decisions, and moves the frames.
+//! - [`dial`] opens a connection, at an address from the [`resolver`].
+//! - [`accept`] takes one over, once [`authenticate`] has checked its certificate.
+//! - [`handshake`] starts every connection, and [`probe`] contacts the peers before startup.
 
 pub(crate) mod accept;
 pub(crate) mod authenticate;
@@ -18,36 +14,31 @@ pub(crate) mod dial;
 pub(crate) mod handshake;
 pub(crate) mod links;
 pub(crate) mod probe;
-pub(crate) mod registry;
+pub(crate) mod resolver;
 
 use crate::fatal::Fatal;
 use crate::inbox::Inbox;
 use crate::metrics::Metrics;
 use crate::options::Admission;
 use crate::storage::identity::Identity;
+use handshake::introduction;
+use links::Transport;
 use raft_client::ConnectOptions;
 use raft_core::id::{ClusterId, NodeId, StartId, Term};
+use raft_core::link::{Links, Settings};
 use raft_core::replica::Availability;
 use raft_core::store::auth::Auth;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::telemetry::bundle::NodeSettings;
-use raft_core::wire::VERSION;
+use raft_net::clock::Clock;
 use raft_net::tls::NodeTls;
-use registry::PeerRegistry;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::time::Duration;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use tokio::sync::{SetOnce, watch};
 
 /// The HTTP path at which a node accepts peer connections.
 pub const PEER_PATH: &str = "/v1/peer";
-
-/// How often the dialing side pings, so that both sides detect a dead connection.
-pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A peer connection is closed after this long without traffic: 3 missed pings.
-pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A node's current term, and the leader of that term if it is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,15 +49,6 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
 }
 
-/// The highest versions that a node supports. Tests lower them to act as an older build.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SupportedVersions {
-    /// The version of the [wire protocol](raft_core::wire).
-    pub protocol: u8,
-    /// The cluster version.
-    pub cluster: u32,
-}
-
 /// A node's certificates, for each side that uses TLS. With one port, both sides have the same.
 #[derive(Clone, Debug, Default)]
 pub struct Tls {
@@ -74,12 +56,20 @@ pub struct Tls {
     pub clients: Option<Arc<NodeTls>>,
     /// For peers.
     pub peers: Option<Arc<NodeTls>>,
+    /// Whether peers may do without TLS nevertheless, because the cluster is moving to it.
+    pub allows_plain_peers: bool,
 }
 
 impl Tls {
     /// The options for connecting to other nodes, with this node's current certificate.
     pub fn connect_options(&self) -> ConnectOptions {
-        self.peers.as_deref().and_then(NodeTls::connector).into()
+        let connector = self.peers.as_deref().and_then(NodeTls::connector);
+        connector.map(|it| it.only_on_demand(self.allows_plain_peers)).into()
+    }
+
+    /// Whether every connection with a peer must use TLS, in both directions.
+    pub fn is_required_of_peers(&self) -> bool {
+        self.peers.is_some() && !self.allows_plain_peers
     }
 }
 
@@ -88,8 +78,6 @@ impl Tls {
 pub struct LocalNode {
     /// The cluster, node id and incarnation.
     pub identity: Identity,
-    /// Distinguishes this process from other starts of the same data directory.
-    pub start: StartId,
     /// The address that this node advertises, as `host:port`.
     pub address: String,
     /// Whether peers have a port of their own, so that `address` serves no clients.
@@ -107,8 +95,8 @@ pub struct LocalNode {
     pub awaits_init: Option<PathBuf>,
     /// The driver's input queue.
     pub inbox: Inbox,
-    /// The peers that are connected to this node.
-    pub peers: PeerRegistry,
+    /// The links to the peers.
+    pub transport: Transport,
     /// What the node measures about itself.
     pub metrics: Arc<Metrics>,
     /// Stops the node.
@@ -120,8 +108,8 @@ pub struct LocalNode {
     pub revision: AtomicU64,
     /// The store's lowest readable revision, or 0 if it has never been compacted.
     pub compact_revision: AtomicU64,
-    /// The highest versions that this node supports.
-    pub versions: SupportedVersions,
+    /// The highest cluster version that this node supports.
+    pub cluster_version_max: u32,
     /// This node's quota in bytes. The smallest among the members applies.
     pub quota_bytes: Option<u64>,
     /// The free space for the data directory in bytes, as last measured.
@@ -137,7 +125,7 @@ pub struct LocalNode {
     /// What the node can do for its clients.
     pub availability: watch::Sender<Availability>,
     /// See [`Replica::is_starting`](raft_core::replica::Replica::is_starting).
-    pub is_starting: AtomicBool,
+    pub is_starting: watch::Sender<bool>,
     /// Set, with the reason, if the data directory turns out to be stale or corrupt. The node then
     /// restarts as a new incarnation.
     pub data_loss: SetOnce<String>,
@@ -155,9 +143,10 @@ pub struct LocalNode {
 impl LocalNode {
     /// Creates the state of a node with no connections.
     pub fn new(identity: Identity, start: StartId, address: String, inbox: Inbox) -> Self {
+        let process = introduction(&identity, start, &address, CLUSTER_VERSION_MAX);
+        let links = Links::new(Settings::new(inbox.timing()), identity.cluster, process);
         Self {
             identity,
-            start,
             address,
             has_peer_port: false,
             tls: Tls::default(),
@@ -166,13 +155,13 @@ impl LocalNode {
             startup_addresses: Vec::new(),
             awaits_init: None,
             inbox,
-            peers: PeerRegistry::default(),
+            transport: Transport::new(links, Clock::start()),
             metrics: Arc::new(Metrics::new(NodeSettings::default())),
             fatal: Fatal::default(),
             known_commit: AtomicU64::new(0),
             revision: AtomicU64::new(1),
             compact_revision: AtomicU64::new(0),
-            versions: SupportedVersions { protocol: VERSION, cluster: CLUSTER_VERSION_MAX },
+            cluster_version_max: CLUSTER_VERSION_MAX,
             quota_bytes: None,
             disk_free_bytes: watch::Sender::default(),
             cluster_version: AtomicU32::new(0),
@@ -180,7 +169,7 @@ impl LocalNode {
             bcrypt_cost: None,
             leadership: watch::Sender::default(),
             availability: watch::Sender::default(),
-            is_starting: AtomicBool::new(true),
+            is_starting: watch::Sender::new(true),
             data_loss: SetOnce::new(),
             superseded_by: SetOnce::new(),
             rejected_cluster: watch::Sender::default(),
@@ -192,6 +181,17 @@ impl LocalNode {
     /// Whether the node must send its clients to other nodes.
     pub fn is_unavailable(&self) -> bool {
         *self.availability.borrow() == Availability::Unavailable
+    }
+
+    /// Waits while the node is starting, and cannot tell yet whether it will serve or fall behind.
+    pub(crate) async fn has_started(&self) {
+        let mut is_starting = self.is_starting.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_starting.wait_for(|is_starting| !is_starting) => {}
+            () = self.becomes(Availability::Unavailable) => {}
+            () = tokio::time::sleep(self.inbox.timing().call_timeout()) => {}
+        }
     }
 
     /// Resolves once the node has this availability.

@@ -123,6 +123,10 @@ impl Leases {
                     sometimes.hit_if(old.term < term, Point::LeaseRenewedAfterFailover);
                     sometimes.hit_if(old.term < term && is_overdue, Point::LeaseOutlivedOutage);
                 }
+                if let Write::KeepAliveBatch(batch) = &command.write {
+                    sometimes.hit(Point::LeasesRenewedTogether);
+                    self.renewals.extend(batch.ids().iter().map(|id| (*id, renewal)));
+                }
             }
             (Write::Revoke { id }, Ok(_)) if is_executed => {
                 self.renewals.remove(id);

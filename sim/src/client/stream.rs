@@ -204,7 +204,7 @@ impl Stream {
         let new = || Box::new((Probe::new(cx.now, timeout), Requester::new(Api::Plain, timeout)));
         let (probe, requester) = &mut **self.probe.get_or_insert_with(new);
         if has_changes {
-            probe.on_changes(cx.now);
+            probe.on_transfer(cx.now);
         }
         if let Some(response) = requester.poll(cx) {
             probe.on_response(cx.now, response.is_ok());

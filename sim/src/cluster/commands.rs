@@ -234,7 +234,9 @@ impl Sim {
         for client in self.clients.connections.clients_of(id) {
             self.wake_client(client);
         }
-        if self.options.reports_crashes {
+        if self.options.network.has_connections {
+            self.stop_links(index);
+        } else if self.options.reports_crashes {
             self.report_crash(id);
         }
         Ok(())
@@ -466,6 +468,8 @@ impl Sim {
     /// final write and read of every key.
     fn end_faults(&mut self) -> Check {
         self.network.end_faults();
+        self.connections.blocked.clear();
+        self.connections.bytes_per_heartbeat = None;
         self.abandon()?;
         self.for_each_node(|_, _| true, |sim, index| sim.set_sync_latency(index, None))?;
         self.for_each_node(|_, _| true, |sim, index| sim.fill_disk(index, false))?;

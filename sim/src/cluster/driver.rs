@@ -127,6 +127,7 @@ impl Sim {
         if node.disk_is_full {
             node.receive(Input::DiskFull(true));
         }
+        self.start_links(index);
         if let Some(snapshot) = recovered.snapshot {
             self.begin_load(index, snapshot);
         }
@@ -299,9 +300,13 @@ impl Sim {
                 self.wake_client(client);
             }
         }
-        for envelope in effects.send {
-            let to = Endpoint::Node(envelope.to);
-            self.send(Endpoint::Node(id), to, Packet::Peer(envelope))?;
+        if self.options.network.has_connections {
+            self.send_on_links(index, effects.send, &effects.events);
+        } else {
+            for envelope in effects.send {
+                let to = Endpoint::Node(envelope.to);
+                self.send(Endpoint::Node(id), to, Packet::Peer(envelope))?;
+            }
         }
         for (ticket, response) in effects.reply {
             if FuzzClient::owns(ticket) {
@@ -338,6 +343,7 @@ impl Sim {
         self.schedule_reading(index);
         for input in inputs {
             self.coverage.sometimes.hit(match input {
+                Input::Room { result: Err(_), .. } => Point::MemoryRefused,
                 Input::Room { holder: Holder::Reply(_), .. } => Point::ReplyAwaitedMemory,
                 _ => Point::ChangesAwaitedMemory,
             });
@@ -356,7 +362,9 @@ impl Sim {
             RaftEvent::QuorumLost { lost } => {
                 let is_current =
                     self.checker.configurations().any(|c| c == replica.raft().configuration());
-                let is_misled = self.nodes[index].stale_response_term > replica.raft().term();
+                let term = replica.raft().term();
+                let campaign = if self.options.extensions.pre_vote { term.next() } else { term };
+                let is_misled = self.nodes[index].stale_response_term >= campaign;
                 ensure(
                     Exemption::MisledQuorumLossReport.applies_if(!is_current || is_misled)
                         || !self.atlas().has_intact_quorum(&|_| false),

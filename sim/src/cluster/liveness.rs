@@ -73,10 +73,13 @@ impl Sim {
         }
     }
 
-    /// Runs at the end of a recovery period or of the stability phase, and in the sick-node phase.
+    /// Runs at the end of a recovery period or of the stability phase, and in the later phases.
     pub(super) fn check_liveness(&mut self) -> Check {
         if let Some(phase) = self.sick_phase {
             return self.check_sick_phase(phase);
+        }
+        if let Some(phase) = self.link_phase.clone() {
+            return self.check_link_phase(phase);
         }
         let has_halted = self.atlas().allows_quorum_loss() && self.has_halted();
         if Exemption::HaltAfterQuorumLoss.applies_if(has_halted) {

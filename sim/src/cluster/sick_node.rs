@@ -34,7 +34,7 @@ pub(super) struct SickPhase {
 }
 
 impl Sim {
-    /// Starts the phase in a converged cluster, or ends the run if it cannot have one.
+    /// Starts the phase in a converged cluster, or skips it if the run cannot have one.
     pub(super) fn begin_sick_phase(&mut self) -> Check {
         let sickness = self.options.faults.as_ref().and_then(|faults| faults.sickness);
         let sickness = sickness.filter(|_| self.tolerates_partial_failure());
@@ -42,8 +42,7 @@ impl Sim {
         let node = sickness.and_then(|_| self.pick_dispensable_member());
         let (Some(sickness), Some((leader, revision)), Some(node)) = (sickness, leader, node)
         else {
-            self.pass();
-            return Ok(());
+            return self.begin_link_phase();
         };
         self.sick_phase = Some(SickPhase { node, sickness, check_at: self.now, served: None });
         self.coverage.sometimes.hit_if(node == leader, Point::SickLeader);

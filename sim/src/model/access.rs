@@ -59,6 +59,9 @@ impl Rules {
             Write::KeepAlive { id } | Write::Revoke { id } => {
                 attached(keys, *id).map(Need::Write).collect()
             }
+            Write::KeepAliveBatch(batch) => {
+                batch.ids().iter().flat_map(|id| attached(keys, *id)).map(Need::Write).collect()
+            }
             _ => vec![Need::Role(ROOT.into())],
         };
         self.judge(caller, &needs)

@@ -148,6 +148,7 @@ impl<'a> Review<'a> {
         match write {
             Write::Txn(txn) => self.outer_txn(txn),
             Write::Grant { ttl, .. } => self.flag(*ttl > TTL_MAX, Flaw::LongTtl),
+            Write::KeepAliveBatch(batch) => self.bytes += 8 * batch.ids().len(),
             Write::RevokeOwned(it) => self.bytes += it.owner.as_deref().map_or(0, str::len),
             Write::Auth(change) => self.auth_change(change),
             Write::Tick | Write::RenewAll | Write::Configure(_) | Write::SetQuota { .. } => {

@@ -15,7 +15,7 @@ use raft_core::store::Store;
 use raft_core::store::alarm::{Alarm, AlarmKind};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{OWNERS_VERSION, Read, Session, Write};
-use raft_core::store::lease::{OwnedLeases, OwnerFilter};
+use raft_core::store::lease::{LeaseBatch, OwnedLeases, OwnerFilter};
 use raft_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -114,6 +114,8 @@ impl FuzzClient {
         burst.push((other.clone(), Read::LeaseUsage.into()));
         if replica.cluster_version() >= OWNERS_VERSION {
             let caller = random.pick(&[other, access::root()]);
+            let batch = LeaseBatch::new((0..3).map(|_| LeaseId(random.between(1, 4))).collect());
+            burst.extend(batch.map(|it| (caller.clone(), Write::KeepAliveBatch(it).into())));
             burst.push((caller, Write::RevokeOwned(OwnedLeases { owner, first, last }).into()));
         }
         burst

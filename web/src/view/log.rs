@@ -114,7 +114,7 @@ fn write_label(write: &Write) -> String {
         }
         Write::Compact { .. } => "compact".to_owned(),
         Write::Grant { .. } => "grant".to_owned(),
-        Write::KeepAlive { .. } => "renew".to_owned(),
+        Write::KeepAlive { .. } | Write::KeepAliveBatch(_) => "renew".to_owned(),
         Write::Revoke { .. } | Write::RevokeOwned(_) => "revoke".to_owned(),
         Write::SetQuota { .. } => "quota".to_owned(),
         Write::Tick => "tick".to_owned(),

@@ -152,6 +152,9 @@ impl Store {
             Write::Txn(txn) => user.txn(txn, &self.leases),
             Write::Grant { .. } => Ok(()),
             Write::KeepAlive { id } | Write::Revoke { id } => user.lease(WRITE, &self.leases, *id),
+            Write::KeepAliveBatch(batch) => {
+                batch.ids().iter().try_for_each(|id| user.lease(WRITE, &self.leases, *id))
+            }
             Write::Compact { .. }
             | Write::Tick
             | Write::RenewAll

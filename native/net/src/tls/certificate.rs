@@ -19,6 +19,8 @@ pub struct RemoteCertificate {
     name: Option<Arc<str>>,
     /// `None` if the certificate lists no extended key usages.
     has_server_usage: Option<bool>,
+    /// Whether TLS accepts it from the side that dials.
+    pub(super) may_dial: bool,
     has_node_unit: bool,
     /// Whether it has subject alternative names.
     pub(super) has_hosts: bool,
@@ -37,6 +39,7 @@ impl RemoteCertificate {
             .any(|unit| unit.as_str().is_ok_and(|unit| unit == NODE_UNIT));
         Some(Self {
             name: name.map(Arc::from),
+            may_dial: usage.as_ref().is_none_or(|usage| usage.value.client_auth),
             has_server_usage: usage.map(|usage| usage.value.server_auth),
             has_node_unit,
             has_hosts: !matches!(parsed.subject_alternative_name(), Ok(None)),

@@ -22,6 +22,7 @@ use tokio_rustls::TlsConnector;
 #[derive(Clone)]
 pub struct Connector {
     config: Arc<ClientConfig>,
+    is_on_demand: bool,
     /// Set for a node's connections.
     pub(super) removals: Option<Removals>,
     /// Runs the handshakes, if not the caller's runtime.
@@ -46,7 +47,19 @@ impl Connector {
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.certified_key()?))),
             None => builder.with_no_client_auth(),
         };
-        Ok(Self { config: Arc::new(config), removals: None, runtime: None })
+        Ok(Self { config: Arc::new(config), is_on_demand: false, removals: None, runtime: None })
+    }
+
+    /// Sets whether a WebSocket uses TLS only after the node has refused it without. This protects
+    /// nothing. It is for a member that still accepts plain peers, while its cluster moves to TLS.
+    #[must_use]
+    pub fn only_on_demand(self, is_on_demand: bool) -> Self {
+        Self { is_on_demand, ..self }
+    }
+
+    /// See [`Connector::only_on_demand`]. By default, every connection uses TLS.
+    pub fn is_on_demand(&self) -> bool {
+        self.is_on_demand
     }
 
     /// Performs the handshake for HTTP/1.1 on `tcp`, a connection to `address` (`host:port`). The

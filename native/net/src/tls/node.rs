@@ -55,6 +55,7 @@ struct Loaded {
     acceptor: TlsAcceptor,
     /// How the node dials its peers, and the certificate that it presents to them.
     dialer: Option<(Connector, RemoteCertificate)>,
+    has_dialing_pair: bool,
     trust: Arc<Trust>,
     authorities: Vec<Dated>,
     expiry: Expiry,
@@ -116,6 +117,14 @@ impl NodeTls {
     /// Whether `certificate` has the extended key usages of a peer.
     pub fn may_be_peer(&self, certificate: &RemoteCertificate) -> bool {
         self.current().dialer.as_ref().is_some_and(|(_, own)| certificate.has_usages_of_peer(own))
+    }
+
+    /// Whether the certificate of a node that this one has dialed would also let that node dial in.
+    /// Where nodes have a second certificate for dialing, the first needs no usage for that.
+    pub fn may_be_dialed_peer(&self, certificate: &RemoteCertificate) -> bool {
+        let Loaded { trust, has_dialing_pair, .. } = &*self.current();
+        (!trust.policy.restricts_names() || trust.policy.allows_names(certificate))
+            && (*has_dialing_pair || (certificate.may_dial && self.may_be_peer(certificate)))
     }
 
     /// Whether `certificate` names no host, like the one with which this node dials. The hosts of
@@ -202,7 +211,14 @@ impl Loaded {
             ca: first_to_expire(&authorities),
         };
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        Ok(Self { acceptor, dialer, trust, authorities, expiry })
+        Ok(Self {
+            acceptor,
+            dialer,
+            has_dialing_pair: files.dialing.is_some(),
+            trust,
+            authorities,
+            expiry,
+        })
     }
 }
 

@@ -73,7 +73,7 @@ impl Policy {
             || self.cipher_suites.iter().any(is_named)
     }
 
-    fn allows_names(&self, certificate: &RemoteCertificate) -> bool {
+    pub(super) fn allows_names(&self, certificate: &RemoteCertificate) -> bool {
         let Self { common_names: names, hosts, .. } = self;
         (names.is_empty() || names.iter().any(|name| certificate.name() == Some(name)))
             && (hosts.is_empty() || hosts.iter().any(|host| certificate.is_valid_for(host)))

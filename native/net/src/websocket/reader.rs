@@ -6,6 +6,8 @@
 use crate::tls::Stream;
 use std::any::Any;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::{fmt, io};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, Take};
@@ -35,6 +37,8 @@ pub struct Reader {
     limit: Option<u64>,
     /// Bytes of the limit used since the last yield.
     turn_bytes: usize,
+    /// Set whenever the connection yields bytes.
+    pub(super) has_read: Arc<AtomicBool>,
     /// If set, all input passes through it.
     pub gate: Option<Box<dyn Gate>>,
 }
@@ -42,7 +46,13 @@ pub struct Reader {
 impl Reader {
     /// Creates a reader without a limit.
     pub fn new(bytes: Stream) -> Self {
-        Self { bytes: bytes.take(u64::MAX), limit: None, turn_bytes: 0, gate: None }
+        Self {
+            bytes: bytes.take(u64::MAX),
+            limit: None,
+            turn_bytes: 0,
+            has_read: Arc::default(),
+            gate: None,
+        }
     }
 
     /// The connection.
@@ -76,12 +86,17 @@ impl AsyncRead for Reader {
             ready!(pin!(yield_now()).poll(context));
         }
         let before = buffer.filled().len();
-        let Self { bytes, gate, .. } = &mut *self;
-        let bytes = Pin::new(bytes);
-        ready!(match gate {
-            Some(gate) => gate.poll_read(context, buffer, bytes),
-            None => bytes.poll_read(context, buffer),
-        })?;
+        let Self { bytes, gate, has_read, .. } = &mut *self;
+        let remaining = bytes.limit();
+        let source = Pin::new(&mut *bytes);
+        let polled = match gate {
+            Some(gate) => gate.poll_read(context, buffer, source),
+            None => source.poll_read(context, buffer),
+        };
+        if bytes.limit() < remaining {
+            has_read.store(true, Ordering::Relaxed);
+        }
+        ready!(polled)?;
         if self.limit.is_some() {
             self.turn_bytes += buffer.filled().len() - before;
         }

@@ -10,20 +10,24 @@ use raft_core::error::Error;
 use raft_net::tls::{NodeTls, RemoteCertificate, Stream};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// The port at which a connection has arrived.
 #[derive(Clone, Debug)]
 pub(crate) struct Entrance {
     pub(crate) traffic: Traffic,
-    /// Set if the port requires TLS.
+    /// Set if the port offers TLS.
     pub(crate) tls: Option<Arc<NodeTls>>,
+    requires_tls: bool,
 }
 
 impl Entrance {
     pub(crate) fn new(port: &Port, tls: &Tls) -> Self {
-        let tls = if port.traffic == Traffic::Peers { &tls.peers } else { &tls.clients };
-        Self { traffic: port.traffic, tls: tls.clone().filter(|_| !port.is_plain) }
+        let tls = match port.traffic {
+            // While a cluster moves to TLS, the members that have moved dial plain ports with it.
+            Traffic::Peers => tls.peers.clone(),
+            _ => tls.clients.clone().filter(|_| !port.is_plain),
+        };
+        Self { traffic: port.traffic, requires_tls: tls.is_some() && !port.is_plain, tls }
     }
 }
 
@@ -40,13 +44,13 @@ pub(crate) struct Channel {
 
 impl Channel {
     /// Describes an accepted connection.
-    pub(crate) fn of(stream: &Stream, Entrance { traffic, tls }: &Entrance) -> Self {
+    pub(crate) fn of(stream: &Stream, Entrance { traffic, tls, requires_tls }: &Entrance) -> Self {
         let certificate = stream.remote_certificate();
         let both = tls.as_ref().zip(certificate.as_ref());
         Self {
             traffic: *traffic,
             is_encrypted: stream.is_encrypted(),
-            requires_tls: tls.is_some(),
+            requires_tls: *requires_tls,
             has_peer_certificate: both.is_some_and(|(tls, it)| tls.may_be_peer(it)),
             certificate,
         }
@@ -75,7 +79,7 @@ impl Channel {
     /// the certificate that it requires. [`Error::Incomplete`] if a starting node cannot tell yet.
     pub(crate) fn check(&self, api: &Api, path: &str, is_grpc: bool) -> Result<(), Error> {
         // This is read before the users, which the driver publishes first.
-        let is_starting = api.node.is_starting.load(Ordering::Acquire);
+        let is_starting = *api.node.is_starting.borrow();
         let is_for_peers = path == PEER_PATH || self.traffic == Traffic::Peers;
         let reason = match &self.certificate {
             _ if !serves(self.traffic, path, is_grpc) => return Err(wrong_port(self.traffic)),

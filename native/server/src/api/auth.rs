@@ -26,7 +26,6 @@ use raft_core::wire::Credentials;
 use rounds::Rounds;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use token::{Claims, Tokens};
 
 /// The header in which etcd's gRPC clients send their token. Others use `Authorization`.
@@ -328,7 +327,7 @@ impl Authenticator {
 
 /// A starting node may not have the latest users, so its refusals are not final.
 fn unless_starting(node: &LocalNode, reason: AuthError) -> Error {
-    if node.is_starting.load(Ordering::Acquire) { Error::Incomplete } else { reason.into() }
+    if *node.is_starting.borrow() { Error::Incomplete } else { reason.into() }
 }
 
 /// The credentials in a request's headers. Malformed ones count as a token, which is invalid.

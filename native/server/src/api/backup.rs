@@ -7,6 +7,7 @@ use crate::api::Api;
 use crate::background;
 use crate::backup::{Chunk, Format};
 use crate::inbox::{Inbound, Responder};
+use axum::body::Bytes;
 use futures_util::SinkExt;
 use raft_core::archive::{Lineage, Point};
 use raft_core::error::Error;
@@ -34,7 +35,10 @@ const CHUNKS_AHEAD: usize = 2;
 /// How long the encoder waits for the client before it checks what its clone costs.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// A backup is abandoned if its client accepts no chunk for this long.
+/// A client gets the file in pieces of this size, as from etcd. A chunk can be as large as a value.
+const PIECE_BYTES: usize = 32 << 10;
+
+/// A backup is abandoned if its client accepts no piece for this long.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The response to a backup beyond [`BACKUPS_MAX`].
@@ -57,6 +61,8 @@ pub(crate) struct BackupStream {
     pub point: Point,
     lineage: Lineage,
     chunks: mpsc::Receiver<Result<Chunk, Error>>,
+    /// The rest of the current chunk, and how many bytes follow it.
+    rest: (Bytes, u64),
     encoder: Thread,
 }
 
@@ -103,14 +109,20 @@ impl BackupStream {
             drop(permit);
         };
         let encoder = background::spawn("backup", encode).map_err(|_| BUSY)?.thread().clone();
-        Ok(Self { point, lineage, chunks, encoder })
+        Ok(Self { point, lineage, chunks, rest: Default::default(), encoder })
     }
 
-    /// The next chunk of the file, or `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Chunk>, Error> {
-        let chunk = self.chunks.recv().await;
-        self.encoder.unpark();
-        chunk.transpose()
+    /// The next piece of the file and how many bytes follow it, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<(Bytes, u64)>, Error> {
+        if self.rest.0.is_empty() {
+            let chunk = self.chunks.recv().await;
+            self.encoder.unpark();
+            let Some((data, remaining_bytes)) = chunk.transpose()? else { return Ok(None) };
+            self.rest = (data.into(), remaining_bytes);
+        }
+        let (rest, remaining_bytes) = &mut self.rest;
+        let piece = rest.split_to(rest.len().min(PIECE_BYTES));
+        Ok(Some((piece, *remaining_bytes + rest.len() as u64)))
     }
 }
 
@@ -131,7 +143,8 @@ pub(super) async fn send(
         while let Some((data, remaining_bytes)) =
             backup.next().await.map_err(ConnectionError::Protocol)?
         {
-            let (point, lineage, data) = (backup.point, backup.lineage, data.into());
+            let (point, lineage, data) =
+                (backup.point, backup.lineage, Arc::<[u8]>::from(&*data).into());
             let frame = Frame::BackupChunk { point, lineage, remaining_bytes, data };
             let message = websocket::encode(&frame, encoding);
             with_send_timeout(STALL_TIMEOUT, socket.send(message)).await?;

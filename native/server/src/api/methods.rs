@@ -83,7 +83,7 @@ impl Methods {
                 },
                 Write::Compact { .. } => &methods.compact,
                 Write::Grant { .. } => &methods.lease_grant,
-                Write::KeepAlive { .. } => &methods.lease_keep_alive,
+                Write::KeepAlive { .. } | Write::KeepAliveBatch(_) => &methods.lease_keep_alive,
                 Write::Revoke { .. } | Write::RevokeOwned(_) => &methods.lease_revoke,
                 Write::Auth(_) => &methods.auth,
                 _ => &methods.other,

@@ -139,7 +139,7 @@ fn certificates(api: &Api) -> Vec<CertificateStatus> {
         expires_at: UnixTime(u64::try_from(validity.not_after).unwrap_or(0) * 1_000_000),
         is_due_for_renewal: validity.is_due_for_renewal(),
     };
-    let Tls { clients, peers } = &api.node.tls;
+    let Tls { clients, peers, .. } = &api.node.tls;
     let peers = peers.as_deref().filter(|_| api.node.has_peer_port);
     let mut all = Vec::new();
     for (tls, names) in [(clients.as_deref(), ["node", "ca"]), (peers, ["peer", "peer-ca"])] {

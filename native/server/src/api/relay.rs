@@ -13,6 +13,7 @@ use raft_net::websocket::{self, Encoding, Socket};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// A relay is charged this fraction of the budget. That also bounds the descriptors of all relays.
@@ -20,7 +21,7 @@ pub(super) const BUDGET_DIVISOR: usize = 128;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A relay ends if no byte passes in one direction for this long. The member pings every 15 s.
+/// A relay ends if no byte passes in either direction for this long. The member pings every 15 s.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const BUFFER_BYTES: usize = 8 << 10;
@@ -63,7 +64,7 @@ pub(super) async fn as_caller(api: &Api, caller: &Caller) -> Result<ConnectOptio
     Ok(ConnectOptions { login, ..api.node.tls.connect_options() })
 }
 
-/// Copies bytes in both directions, until either side closes or falls silent.
+/// Copies bytes in both directions, until either side closes or both fall silent.
 pub(super) async fn join(client: &mut Socket, member: &mut Socket) {
     for socket in [&mut *client, &mut *member] {
         socket.get_mut().gate = None;
@@ -72,22 +73,27 @@ pub(super) async fn join(client: &mut Socket, member: &mut Socket) {
     }
     let (from_client, to_client) = split(client.get_mut());
     let (from_member, to_member) = split(member.get_mut());
+    let moved = Notify::new();
     tokio::select! {
-        _ = copy(from_client, to_member) => {}
-        _ = copy(from_member, to_client) => {}
+        _ = copy(from_client, to_member, &moved) => {}
+        _ = copy(from_member, to_client, &moved) => {}
+        () = async { while timeout(SILENCE_TIMEOUT, moved.notified()).await.is_ok() {} } => {}
     }
 }
 
-async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+async fn copy(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    moved: &Notify,
+) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
-        let step = async {
-            let count = from.read(&mut buffer).await?;
-            to.write_all(&buffer[..count]).await?;
-            to.flush().await.map(|()| count)
-        };
-        if timeout(SILENCE_TIMEOUT, step).await?? == 0 {
+        let count = from.read(&mut buffer).await?;
+        if count == 0 {
             return Ok(());
         }
+        to.write_all(&buffer[..count]).await?;
+        to.flush().await?;
+        moved.notify_one();
     }
 }

@@ -29,12 +29,12 @@ use crate::error::StartupError;
 use crate::inbox::{CallContext, Format};
 use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit};
 use crate::net::listener::Listener;
-use crate::transport::{PEER_PATH, accept};
+use crate::transport::{PEER_PATH, accept, links};
 use axum::Router;
 use axum::body::Body;
 use body::ChargedBody;
 use futures_util::FutureExt as _;
-use futures_util::future::Either;
+use futures_util::future::{Either, OptionFuture};
 use http2::Http2Filter;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
@@ -45,7 +45,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use raft_client::CLIENT_PATH;
 use raft_core::error::Error;
 use raft_core::replica::Availability;
-use raft_core::wire::PEER_FRAME_BYTES_MAX;
 use raft_net::tls::Stream;
 use raft_net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
 use refusals::{Refusal, RefusalLog, Throttles};
@@ -217,6 +216,13 @@ fn http2_builder(Api { budget, node, .. }: &Api) -> conn::http2::Builder<TokioEx
         .max_local_error_reset_streams(streams_max)
         .initial_stream_window_size(window)
         .initial_connection_window_size(window * WINDOWS_PER_CONNECTION);
+    if let Some(keepalive) = node.admission.keepalive {
+        // A ping can wait behind a large response, so the connection has a timeout of its own.
+        builder
+            .timer(TokioTimer::new())
+            .keep_alive_interval(keepalive.interval)
+            .keep_alive_timeout(Duration::from_hours(24));
+    }
     builder
 }
 
@@ -270,8 +276,8 @@ async fn negotiate(
     };
     // Nagle's algorithm would delay the handshake.
     tcp.set_nodelay(true)?;
-    // An unavailable node refuses HTTP/2, but must stay reachable for probes and browsers.
-    let prefers_http1 = api.node.is_unavailable();
+    // A node that does not serve HTTP/2 must stay reachable for probes and browsers.
+    let prefers_http1 = api.node.is_unavailable() || *api.node.is_starting.borrow();
     let stream = tls.accept(tcp, prefers_http1).await.inspect_err(|error| {
         log.warn(Refusal::Handshake, format_args!("{error}; check both sides' certificates"));
     })?;
@@ -296,13 +302,23 @@ async fn serve_connection(
     let negotiated =
         timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, &entrance, stream, &log)).await;
     let Ok(Ok((stream, is_http2))) = negotiated else { return };
-    // A gRPC client keeps using a node for as long as it can connect, whatever errors it gets.
-    if is_http2 && shared.api.node.is_unavailable() {
-        return;
+    // A gRPC client keeps using a node for as long as it can connect, whatever errors it gets. It
+    // uses other nodes while this one has not answered the preface, and starts without a backoff.
+    if is_http2 {
+        tokio::select! {
+            biased;
+            () = shared.api.node.has_started() => {}
+            () = limits.shutting_down() => return,
+        }
+        if shared.api.node.is_unavailable() {
+            return;
+        }
     }
     let channel = Channel::of(&stream, &entrance);
     let filter = is_http2.then(|| Http2Filter::new(log.clone()));
-    let Ok(stream) = SharedStream::new(stream, filter, permit.usage().clone()) else { return };
+    let Ok(stream) = SharedStream::new(stream, filter, permit.usage().clone()) else {
+        return;
+    };
     let remote = channel.remote(&shared.api, address.ip(), stream.presence());
     account.switch(shared.api.tenant(&remote.caller()).0, &permit);
     // gRPC clients send the HTTP/2 preface at once, but may make their first call much later.
@@ -311,6 +327,8 @@ async fn serve_connection(
     if is_grpc_client {
         permit.admit_as_client();
     }
+    let keepalive = shared.api.node.admission.keepalive.filter(|_| is_http2);
+    let vanished = keepalive.map(|it| stream.silent_for(it.interval.saturating_add(it.timeout)));
     let (client_closed, turns) = (stream.closed(), stream.turn_keeper());
     let connection = Arc::new(Connection {
         shared: shared.clone(),
@@ -358,6 +376,7 @@ async fn serve_connection(
         result = turns.run(serving.as_mut()) => return connection.log.closed(result),
         () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
+        Some(()) = OptionFuture::from(vanished) => return,
         () = never_logged_in => {}
         () = too_old => {}
         () = shared.api.node.becomes(Availability::Unavailable), if is_http2 => {}
@@ -467,7 +486,7 @@ impl Connection {
     ) -> Result<Option<HttpResponse>, Error> {
         let response = match request.uri().path() {
             PEER_PATH => {
-                let config = websocket::config(PEER_FRAME_BYTES_MAX, accept::READ_BUFFER_BYTES);
+                let config = links::socket_config();
                 let connection = self.clone();
                 self.switch_protocols(request, config, move |socket| {
                     let node = connection.shared.api.node.clone();

@@ -21,6 +21,7 @@ use crate::metrics::requests::{Outcome, Series};
 use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit, InUse};
 use crate::options::Traffic;
 use crate::transport::PEER_PATH;
+use crate::transport::handshake::receive_hello;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
@@ -33,8 +34,8 @@ use raft_core::store::auth::Caller;
 use raft_core::store::watch::{WatchEvent, WatchRequest, WatchResponse};
 use raft_core::wire::{Credentials, Frame, Welcome};
 use raft_net::websocket::{
-    self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, PingLimiter, Socket, invalid,
-    with_send_timeout,
+    self, Arrival, Arrivals, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, PingLimiter, Socket,
+    invalid, with_send_timeout,
 };
 use std::future::pending;
 use std::sync::Arc;
@@ -77,12 +78,12 @@ const OBSERVER_READ_LIMIT: u64 = 16 << 10;
 /// Complete requests are refunded and do not count.
 const READ_MARGIN_BYTES: u64 = 1 << 20;
 
-/// The timeout for sending one response to a client that has stopped reading.
+/// The timeout for sending one piece of a response to a client that has stopped reading.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The same timeout for a client with watches. A slow watcher costs only its window, and a shorter
 /// timeout would make it resume again and again.
-const WATCHER_SEND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
+const WATCHER_SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The buffer sizes of a client connection. They are small because there can be many connections,
 /// and because one is zeroed before every read.
@@ -120,13 +121,13 @@ pub(crate) async fn serve_client(
 }
 
 async fn handshake(api: &Api, socket: &mut Socket) -> Result<(Welcome, Encoding), ConnectionError> {
-    let (hello, encoding) = api.node.receive_hello(socket).await?;
-    api.node.check_cluster(&hello).map_err(ConnectionError::Protocol)?;
+    let (hello, encoding) = receive_hello(socket).await?;
+    let version = api.node.check_client(&hello, encoding).map_err(ConnectionError::Protocol)?;
     if hello.peer.is_some() {
         let reason = format!("this endpoint is for clients; peers connect to {PEER_PATH}");
         return Err(ConnectionError::Protocol(Error::Denied { reason }));
     }
-    api.node.send_welcome(socket, hello.version, encoding).await.map(|welcome| (welcome, encoding))
+    api.node.send_welcome(socket, version, encoding).await.map(|welcome| (welcome, encoding))
 }
 
 /// A client connection after the handshake.
@@ -229,6 +230,7 @@ impl<'a> Connection<'a> {
 
     /// Serves the client until the connection ends, or until the socket should be shrunk.
     async fn run(&mut self, socket: &mut Socket) -> Result<(), ConnectionError> {
+        let mut arrivals = Arrivals::of(socket);
         loop {
             let is_quiet = self.in_flight.is_empty();
             if is_quiet && self.watch.is_none() && self.subscription.is_none() {
@@ -259,8 +261,15 @@ impl<'a> Connection<'a> {
                     websocket::close_for_shutdown(socket).await;
                     Err(ConnectionError::Closed("node is shutting down".to_owned()))
                 }
-                received = socket.next(), if may_read => {
+                arrival = arrivals.next(socket), if may_read => {
                     self.unanswered_pings = 0;
+                    let Arrival::Whole(received) = arrival else {
+                        // Buffers on the way hide from the client that its request is still moving.
+                        // This pong tells it, and needs no answer (RFC 6455 §5.5.3).
+                        let receipt = socket.send(Message::Pong(Vec::new().into()));
+                        with_send_timeout(self.send_timeout(), receipt).await?;
+                        continue;
+                    };
                     let has_grown = self.read_frames(socket, received).await?;
                     self.send_ready(socket, None, None).await?;
                     if has_grown {

@@ -153,11 +153,9 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
         _ => Err("unknown state; give new or existing"),
     })?;
     let PeerUrl(own) = own;
-    if ports.iter().any(|port| port.traffic == Traffic::Peers && port.is_plain == own.has_tls)
-        || members.0.iter().any(|(_, PeerUrl(url))| url.has_tls != own.has_tls)
-    {
-        return Err("the peer URLs mix http and https; use one scheme in --listen-peer-urls, \
-                    --initial-advertise-peer-urls and --initial-cluster"
+    if ports.iter().any(|port| port.traffic == Traffic::Peers && port.is_plain == own.has_tls) {
+        return Err("the peer URLs mix http and https; use one scheme in --listen-peer-urls and \
+                    --initial-advertise-peer-urls"
             .to_owned());
     }
     let client_urls = urls(settings, "advertise-client-urls", DEFAULT_CLIENT_URL)?;

@@ -378,7 +378,8 @@ impl Restore {
                  highest revision that clients have seen by then (now {revision})."
             )
         };
-        let next = "Stop the old cluster, then start this node with its usual options and:";
+        let next =
+            "Stop any cluster that this replaces. Start the node with its usual options and:";
         lines.extend([next.to_owned(), start, advice]);
         Ok(Report { json, lines, error: None })
     }

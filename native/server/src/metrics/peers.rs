@@ -1,13 +1,15 @@
 //! Whether the other members respond, and how quickly.
 
 use crate::metrics::histogram::Histogram;
+use raft_core::error::Error;
 use raft_core::id::NodeId;
+use raft_core::link::Failure;
 use raft_core::request::Status;
 use raft_core::telemetry::bundle::PeerStatus;
 use raft_core::telemetry::history::HistoryEvent;
 use raft_core::time::micros;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,7 +19,7 @@ const PINGS_MAX: usize = 9;
 /// How long a new member may take to be reached before it counts as lost.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The contact with each peer. The outbound connections report to it, and the driver polls it.
+/// The contact with each peer. The links report to it, and the driver polls it.
 #[derive(Debug, Default)]
 pub struct Peers(Mutex<Table>);
 
@@ -26,6 +28,8 @@ struct Table {
     connections: BTreeMap<NodeId, Connection>,
     members: BTreeMap<NodeId, Contact>,
     traffic: BTreeMap<NodeId, Arc<Traffic>>,
+    /// The peers without a link, each with the rejection that has caused that, if any.
+    outages: BTreeMap<NodeId, Option<Error>>,
 }
 
 /// Totals over all connections with one peer. Each connection keeps a reference, and needs no lock.
@@ -35,13 +39,13 @@ pub struct Traffic {
     pub sent_bytes: AtomicU64,
     /// The size of the messages from the peer.
     pub received_bytes: AtomicU64,
-    /// How often the main connection has ended, or could not be opened.
+    /// How often the link has ended, or could not be opened.
     pub failures: AtomicU64,
     /// The round trips of all pings.
     pub round_trips: Histogram,
 }
 
-/// An open outbound connection.
+/// A link.
 #[derive(Debug)]
 struct Connection {
     /// The time of the handshake or of the last pong.
@@ -58,19 +62,33 @@ enum Contact {
     Lost(Instant),
 }
 
-/// Marks a peer as connected until it is dropped.
-#[derive(Debug)]
-pub struct Connected<'a> {
-    peers: &'a Peers,
-    node: NodeId,
-}
-
 impl Peers {
-    /// Records that the main connection to `node` is open.
-    pub fn connected(&self, node: NodeId) -> Connected<'_> {
+    /// Records a new link to `node`.
+    pub fn on_linked(&self, node: NodeId) {
         let connection = Connection { heard_at: Instant::now(), round_trips: VecDeque::new() };
-        self.lock().connections.insert(node, connection);
-        Connected { peers: self, node }
+        let mut table = self.lock();
+        table.connections.insert(node, connection);
+        table.outages.remove(&node);
+    }
+
+    /// Records that the link to `node` has ended, or a dial has failed. Returns whether that is
+    /// news: all faults of the network count as one outage, but each distinct rejection as another.
+    pub fn on_unlinked(&self, node: NodeId, failure: &Failure) -> bool {
+        self.traffic(node).failures.fetch_add(1, Ordering::Relaxed);
+        let rejection = if let Failure::Rejected(it) = failure { Some(it.clone()) } else { None };
+        let mut table = self.lock();
+        table.connections.remove(&node);
+        table.outages.insert(node, rejection.clone()) != Some(rejection)
+    }
+
+    /// Records that `node` has answered a ping after `round_trip`.
+    pub fn on_round_trip(&self, node: NodeId, round_trip: Duration) {
+        self.traffic(node).round_trips.record(round_trip, 1);
+        if let Some(connection) = self.lock().connections.get_mut(&node) {
+            connection.heard_at = Instant::now();
+            connection.round_trips.push_front(round_trip);
+            connection.round_trips.truncate(PINGS_MAX);
+        }
     }
 
     /// The totals for `node`. They are kept while it is a member or has a connection.
@@ -87,7 +105,8 @@ impl Peers {
     /// Decides which members are up, and returns the changes. A leader also counts a follower as
     /// lost after `silence` without a response, which is sooner than its connection times out.
     pub fn poll(&self, status: &Status, silence: Duration, now: Instant) -> Vec<HistoryEvent> {
-        let Table { connections, members, traffic } = &mut *self.lock();
+        let Table { connections, members, traffic, outages } = &mut *self.lock();
+        outages.retain(|node, _| status.configuration.members.contains_key(node));
         members.retain(|node, _| status.configuration.members.contains_key(node));
         traffic.retain(|node, it| members.contains_key(node) || Arc::strong_count(it) > 1);
         let mut changes = Vec::new();
@@ -131,23 +150,5 @@ impl Peers {
 
     fn lock(&self) -> MutexGuard<'_, Table> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Connected<'_> {
-    /// Records the pong for a ping that was sent at `sent_at`.
-    pub fn record_pong(&self, sent_at: Instant, now: Instant) {
-        self.peers.traffic(self.node).round_trips.record(now - sent_at, 1);
-        if let Some(connection) = self.peers.lock().connections.get_mut(&self.node) {
-            connection.heard_at = now;
-            connection.round_trips.push_front(now - sent_at);
-            connection.round_trips.truncate(PINGS_MAX);
-        }
-    }
-}
-
-impl Drop for Connected<'_> {
-    fn drop(&mut self) {
-        self.peers.lock().connections.remove(&self.node);
     }
 }

@@ -7,6 +7,7 @@
 //! | without a log, after `raft-kv init` | an initial member, even with `--no-bootstrap` |
 //! | without a log, among restored members | a new incarnation that waits to be admitted |
 //! | marked as [superseded] or [diverged] | the start is refused |
+//! | recorded with another name or cluster token | the start is refused |
 //! | intact | the stored incarnation continues |
 //! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
 //!
@@ -17,17 +18,18 @@ use crate::error::StartupError;
 use crate::node::{by_address, restored};
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::storage::identity::{Identity, Origin};
+use crate::storage::labels::Labels;
 use crate::storage::recovery::{self, Content, Inspected, Opened};
 use crate::storage::{diverged, superseded};
-use crate::transport::SILENCE_TIMEOUT;
-use crate::transport::handshake::hello;
+use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
 use raft_client::ConnectOptions;
 use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
+use raft_core::link::Settings;
 use raft_core::raft::membership::{Configuration, Member};
-use raft_core::wire::Welcome;
+use raft_core::wire::{Hello, VERSION, Welcome};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -36,7 +38,7 @@ pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delay before probing again if a peer reports that this node's id is in use. The previous
 /// process may have been killed a moment ago.
-const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
+const PROBE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The result of a successful bootstrap.
 #[derive(Debug)]
@@ -89,8 +91,10 @@ pub(crate) async fn bootstrap(
     superseded::check(&options.data_dir)?;
     diverged::check(&options.data_dir)?;
     let inspected = recovery::inspect(&options.data_dir)?;
-    inspected.check_cluster_version(options.versions.cluster)?;
+    inspected.check_cluster_version(options.cluster_version_max)?;
     inspected.check_commands()?;
+    let labels = Labels::new(&options.profile.name, options.cluster_token.as_deref());
+    let labels = labels.check(&options.data_dir, &inspected)?;
     let options = &by_address::resolve(options, connect, &inspected).await?;
     let expected_cluster = match &options.mode {
         BootstrapMode::Cluster(addresses) => Some(cluster_at(options, addresses, &inspected)),
@@ -125,13 +129,14 @@ pub(crate) async fn bootstrap(
         return Err(inspected.sole_member_error(reason));
     }
     let random_start = random()? as u32;
-    let deadline = Instant::now() + SILENCE_TIMEOUT;
+    let deadline = Instant::now() + 2 * Settings::new(&options.timing).silence_timeout;
     let (identity, start) = loop {
         let cluster = restored.unwrap_or(known.cluster);
         let identity = identity(options, cluster, &inspected, data_loss.as_deref(), is_marked)?;
         let start = StartId::new(identity.starts, random_start);
-        // The recipient is a placeholder, which the probe replaces for each peer.
-        let hello = hello(&identity, start, &options.address, options.id, false, options.versions);
+        let peer =
+            Some(introduction(&identity, start, &options.address, options.cluster_version_max));
+        let hello = Hello { version: VERSION, cluster: Some(identity.cluster), peer };
         let responses = probe_peers(&hello, &peers, connect).await;
         if restored.is_none() && inspected.has_no_log() {
             restored = restored::among_peers(cluster, options, &responses);
@@ -189,6 +194,7 @@ pub(crate) async fn bootstrap(
             (inspected.quarantine_and_open(identity)?, Some(warning))
         }
     };
+    labels.record(&opened.dir);
     let warning = warning.or_else(|| opened.repair.clone());
     Ok(Bootstrapped {
         options: options.clone(),

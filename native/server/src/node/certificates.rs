@@ -57,10 +57,16 @@ impl Certificates {
         let peers = Audience::Peers((!is_guessed).then(|| options.address.clone()));
         let tls = if options.has_peer_port() {
             let clients = load(&options.tls, Audience::Clients).map_err(unusable)?;
-            Tls { clients, peers: load(&options.peer_tls, peers).map_err(unusable)? }
+            let allows_plain_peers =
+                options.ports.iter().any(|it| it.traffic.has_peers() && it.is_plain);
+            Tls {
+                clients,
+                peers: load(&options.peer_tls, peers).map_err(unusable)?,
+                allows_plain_peers,
+            }
         } else {
             let shared = load(&options.tls, peers).map_err(unusable)?;
-            Tls { clients: shared.clone(), peers: shared }
+            Tls { clients: shared.clone(), peers: shared, allows_plain_peers: false }
         };
         let task = runtime.spawn(async move {
             loop {

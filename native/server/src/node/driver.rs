@@ -22,13 +22,13 @@ use crate::storage::identity::Identity;
 use crate::storage::recovery::{RecoveryError, StoredState, unsupported_error};
 use crate::storage::spool::StateClone;
 use crate::storage::writer::{DiskState, WriterHandle, disk_error};
-use crate::transport::links::Links;
 use crate::transport::{Leadership, LocalNode};
 use audit::Audit;
 use batching::Batcher;
 use clients::Clients;
 use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::Ticket;
+use raft_core::link::Links;
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::{Availability, Effects, Input, Job, Replica};
@@ -58,7 +58,6 @@ pub(crate) struct Driver {
     replica: Replica,
     clock: Clock,
     writer: WriterHandle,
-    links: Links,
     console: Console,
     transcript: Transcript,
     monitor: Monitor,
@@ -92,7 +91,6 @@ impl Driver {
         let mut driver = Self {
             monitor: Monitor::new(node.metrics.clone(), replica.raft(), timeout, clock.now()),
             clients: Clients::new(api.budget.clone(), node.inbox.clone()),
-            links: Links::new(&node),
             transcript: Transcript::new(&node.identity, &configuration),
             node,
             api,
@@ -166,6 +164,7 @@ impl Driver {
             let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
             self.publish_memory();
             let deadline = if is_busy { self.clock.now() } else { self.replica.deadline() };
+            let deadline = deadline.min(self.node.transport.inspect(Links::deadline));
             // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
             // on this thread must still get their turn.
             if !inbound.clients.is_empty() || self.batcher.deadline() <= self.clock.now() {
@@ -179,6 +178,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 change = disk.changed() => if change.is_err() { return },
+                () = self.node.transport.changed() => {}
                 is_open = inbound.wait(&mut batch) => if !is_open { return },
                 // Even an expired timer can take 1 ms to fire.
                 () = ready(()), if deadline.min(self.batcher.deadline()) <= self.clock.now() => {}
@@ -194,6 +194,7 @@ impl Driver {
                 if now >= self.replica.deadline() {
                     self.replica.step(now, Input::Wake);
                 }
+                self.node.update_links(Links::wake);
             }
         }
     }
@@ -216,29 +217,18 @@ impl Driver {
             self.replica.step(now, Input::DiskFull(is_full));
         }
         self.reported = DiskState { durable, is_full };
+        self.node.transport.take_inputs(batch);
         inbound.take_ready(batch);
         for input in batch.drain(..) {
             match input {
-                Inbound::PeerConnected {
-                    node,
-                    incarnation,
-                    address,
-                    cluster_version_max,
-                    quota_bytes,
-                } => {
-                    if let Some(bytes) = quota_bytes {
-                        self.replica.set_quota(node, incarnation, bytes);
+                Inbound::PeerProcess(peer) => {
+                    if let Some(bytes) = peer.quota_bytes {
+                        self.replica.set_quota(peer.node, peer.incarnation, bytes);
                     }
-                    self.replica.set_supported_version(node, cluster_version_max);
-                    self.links.peer_connected(node, &address);
+                    self.replica.set_supported_version(peer.node, peer.cluster_version_max);
                 }
-                Inbound::PeerGone(node) => self.replica.step(now, Input::PeerGone(node)),
                 Inbound::DiskQuota(bytes) => self.replica.set_disk_quota(bytes),
-                Inbound::Peer(envelopes) => {
-                    for envelope in envelopes {
-                        self.replica.step(now, Input::Peer(envelope));
-                    }
-                }
+                Inbound::Peer(input) => self.replica.step(now, input),
                 Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
                 Inbound::Room(holder, charge) => {
                     let result = charge.as_ref().map(drop).map_err(Error::clone);
@@ -355,7 +345,10 @@ impl Driver {
         if let Some(write) = write {
             self.writer.write(write);
         }
-        self.links.send(send);
+        self.node.update_links(|links, now| {
+            links.set_cluster_version(self.replica.cluster_version());
+            links.send(now, self.replica.raft(), send);
+        });
         if !reply.is_empty() {
             self.batcher.on_responses(now, reply.len());
         }
@@ -405,7 +398,7 @@ impl Driver {
         if self.replica.is_outdated() {
             let reason = ConfChangeError::TooOld {
                 node: self.node.identity.node,
-                supported: self.node.versions.cluster,
+                supported: self.node.cluster_version_max,
                 required: self.replica.cluster_version(),
             };
             let message = format!("{reason}, and keep its data directory");
@@ -428,7 +421,9 @@ impl Driver {
         if *self.node.leadership.borrow() != leadership {
             self.node.leadership.send_replace(leadership);
         }
-        self.node.is_starting.store(self.replica.is_starting(), Ordering::Release);
+        if *self.node.is_starting.borrow() != self.replica.is_starting() {
+            self.node.is_starting.send_replace(self.replica.is_starting());
+        }
         let availability = self.replica.availability();
         if *self.node.availability.borrow() != availability {
             let previous = self.node.availability.send_replace(availability);
@@ -459,7 +454,8 @@ impl Driver {
     /// quarantined files once this incarnation is a voter.
     fn adopt_configuration(&mut self, configuration: &Configuration) {
         let Identity { node, incarnation, .. } = self.node.identity;
-        self.links.set_members(configuration);
+        self.node.transport.resolver.set_members(configuration);
+        self.node.update_links(|links, _| links.set_members(configuration));
         let addresses = configuration.client_addresses().map(|(_, address)| address);
         if !configuration.members.is_empty() {
             self.api.hosts.set_members(addresses);

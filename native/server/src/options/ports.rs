@@ -69,11 +69,22 @@ pub struct Admission {
     pub requires_allowed_host: bool,
     /// The most concurrent streams of one HTTP/2 connection. The memory may allow fewer.
     pub streams_max: u32,
+    /// How gRPC clients are pinged. Without it, only TCP detects a client that has vanished.
+    pub keepalive: Option<Keepalive>,
     /// How long a token is valid at every node.
     pub token_lifetime: Duration,
     /// How long a node accepts an older token after its last use there. etcd's tokens last while
     /// they are in use, and some of its clients never log in again.
     pub token_idle_time: Duration,
+}
+
+/// The pings of an HTTP/2 connection, as in etcd's `--grpc-keepalive-*` flags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keepalive {
+    /// A client that has sent nothing for this long is pinged.
+    pub interval: Duration,
+    /// Its connection is closed if it neither answers nor takes waiting output within this time.
+    pub timeout: Duration,
 }
 
 impl Default for Admission {
@@ -86,6 +97,7 @@ impl Default for Admission {
             has_gateway: true,
             requires_allowed_host: false,
             streams_max: u32::MAX,
+            keepalive: None,
             token_lifetime: Duration::from_secs(60 * 60),
             token_idle_time: Duration::from_secs(5 * 60),
         }

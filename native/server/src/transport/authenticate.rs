@@ -9,19 +9,25 @@
 //! is also accepted if the CA has marked its certificate with the organizational unit of nodes.
 
 use crate::transport::LocalNode;
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{SinkExt as _, StreamExt as _};
 use raft_core::error::Error;
-use raft_core::id::NodeId;
+use raft_core::id::{NodeId, Process};
+use raft_core::link::{ConnectionId, Failure};
 use raft_core::request::{Reply, Request};
 use raft_core::store::auth::Caller;
-use raft_core::wire::PeerId;
+use raft_core::wire::{Frame, Hello, PeerId};
 use raft_net::tls::RemoteCertificate;
+use raft_net::websocket::{self, Encoding, Socket};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long other members have to report their configuration. The peer is waiting meanwhile.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum number of [`Proofs`]. It exceeds the size of any cluster.
+const PROOFS_MAX: usize = 64;
 
 /// Checks the certificate of an inbound peer connection. The gate has checked its key usages.
 ///
@@ -33,7 +39,8 @@ pub(crate) async fn check_peer(
     certificate: Option<RemoteCertificate>,
 ) -> Result<(), Error> {
     let Some(tls) = &node.tls.peers else { return Ok(()) };
-    if !node.admission.checks_peer_hosts
+    if !node.tls.is_required_of_peers()
+        || !node.admission.checks_peer_hosts
         || certificate.as_ref().is_some_and(|it| tls.is_peer_without_host(it))
     {
         return Ok(());
@@ -57,6 +64,65 @@ pub(crate) async fn check_peer(
         "no known configuration lists node {id} at a host of its certificate; add the node with \
          raft-cli member add, or check its --id and its certificate"
     ))
+}
+
+/// The process of each peer that has last dialed this node with a peer's certificate.
+#[derive(Debug, Default)]
+pub(super) struct Proofs(Mutex<BTreeMap<NodeId, Process>>);
+
+impl Proofs {
+    pub(super) fn add(&self, peer: &PeerId) {
+        let mut proofs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if proofs.len() >= PROOFS_MAX {
+            proofs.pop_first();
+        }
+        proofs.insert(peer.node, peer.process());
+    }
+
+    fn contains(&self, peer: &PeerId) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&peer.node)
+            == Some(&peer.process())
+    }
+}
+
+/// Checks a node that this one has dialed. TLS has verified its host, but a link carries messages
+/// in both directions, so the allowed names and key usages of peers apply too.
+///
+/// A node may have those only in a second certificate, with which it dials. It is then accepted
+/// once the same process has said hello to this node. This exchanges the hellos to find that out.
+///
+/// # Errors
+/// The remote side has not proved that it is a peer. Nothing that it has sent reaches the links.
+pub(super) async fn check_dialed(
+    node: &Arc<LocalNode>,
+    id: ConnectionId,
+    socket: &mut Socket,
+) -> Result<(), Failure> {
+    let Some(tls) = node.tls.peers.as_ref().filter(|_| node.tls.is_required_of_peers()) else {
+        return Ok(());
+    };
+    let certificate = socket.get_ref().connection().remote_certificate();
+    if certificate.is_some_and(|certificate| tls.may_be_dialed_peer(&certificate)) {
+        return Ok(());
+    }
+    let closed = || Failure::Network("connection closed".to_owned());
+    let hello = node.update_links(|links, now| links.next_frame(now, id)).ok_or_else(closed)?;
+    socket.send(websocket::encode(&hello, Encoding::Binary)).await.map_err(|_| closed())?;
+    let response = websocket::receive_hello_response(socket).await.map_err(|_| closed())?;
+    match response {
+        Frame::Hello(Hello { peer: Some(ref peer), .. })
+            if node.transport.proofs.contains(peer) =>
+        {
+            node.update_links(|links, now| links.receive(now, id, response));
+            Ok(())
+        }
+        Frame::Goodbye(error) => Err(Failure::Rejected(error)),
+        _ => Err(Failure::Rejected(Error::Denied {
+            reason: "its certificate lacks the allowed names or the key usages of a peer, and it \
+                     has not dialed with one that has them; check that node's certificates"
+                .to_owned(),
+        })),
+    }
 }
 
 /// The members of this node's configuration or, while it has none, those known at startup.

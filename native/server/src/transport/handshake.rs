@@ -1,14 +1,16 @@
-//! The handshake of peer and client connections: the dialing side sends a [`Hello`], and the node
-//! responds with a [`Welcome`].
+//! The start of every WebSocket connection: the dialing side sends a [`Hello`]. A client or a probe
+//! gets a [`Welcome`], and the [links](raft_core::link) take over the connection of a peer.
 
 use crate::storage::identity::Identity;
-use crate::transport::{LocalNode, SupportedVersions};
+use crate::transport::LocalNode;
 use futures_util::SinkExt;
 use raft_core::error::Error;
-use raft_core::id::{Index, NodeId, StartId};
+use raft_core::id::{Index, StartId};
 use raft_core::request::{Reply, Request};
 use raft_core::store::auth::Caller;
-use raft_core::wire::{Frame, HANDSHAKE_VERSION, Hello, PeerId, VERSION_MIN, Welcome, negotiate};
+use raft_core::wire::{
+    Frame, HANDSHAKE_VERSION, Hello, PeerId, VERSION, VERSION_MIN, Welcome, negotiate,
+};
 use raft_net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
 use std::sync::atomic::Ordering;
 use tokio::time::timeout;
@@ -16,83 +18,58 @@ use tokio::time::timeout;
 /// The read limit until the hello is complete. A hello takes a few hundred bytes.
 const HELLO_BYTES_MAX: u64 = 16 << 10;
 
-/// Builds the hello that a node with this identity sends to peer `to`.
-pub(crate) fn hello(
+/// How a process with this identity introduces itself in a probe. The recipient is a placeholder.
+pub(crate) fn introduction(
     identity: &Identity,
     start: StartId,
     address: &str,
-    to: NodeId,
-    bulk: bool,
-    versions: SupportedVersions,
-) -> Hello {
-    let Identity { cluster, node, incarnation, .. } = *identity;
-    let peer = PeerId {
-        node,
-        to,
-        incarnation,
+    cluster_version_max: u32,
+) -> PeerId {
+    PeerId {
+        node: identity.node,
+        to: identity.node,
+        incarnation: identity.incarnation,
         start,
         address: address.to_owned(),
-        bulk,
-        cluster_version_max: versions.cluster,
+        requires_tls: false,
+        cluster_version_max,
         quota_bytes: None,
+    }
+}
+
+/// Reads the hello on an accepted connection.
+///
+/// # Errors
+/// No hello arrives in time.
+pub(crate) async fn receive_hello(
+    socket: &mut Socket,
+) -> Result<(Hello, Encoding), ConnectionError> {
+    websocket::set_read_limit(socket, Some(HELLO_BYTES_MAX));
+    let first = timeout(HANDSHAKE_TIMEOUT, websocket::next_frame(socket)).await;
+    websocket::set_read_limit(socket, None);
+    let reason = match first {
+        Ok(Ok((Frame::Hello(hello), encoding))) => return Ok((hello, encoding)),
+        Ok(Err(error)) => return Err(error),
+        Ok(Ok(_)) => "unexpected first frame; send a hello first",
+        Err(_) => "handshake timed out; send a hello within 5 seconds",
     };
-    Hello { version: versions.protocol, cluster: Some(cluster), peer: Some(peer) }
+    Err(ConnectionError::Protocol(invalid(reason)))
 }
 
 impl LocalNode {
-    /// Builds this node's hello for its main or bulk connection to peer `to`.
-    pub fn hello(&self, to: NodeId, bulk: bool) -> Hello {
-        let hello = hello(&self.identity, self.start, &self.address, to, bulk, self.versions);
-        let peer = hello.peer.map(|peer| PeerId { quota_bytes: self.quota_bytes, ..peer });
-        Hello { peer, ..hello }
-    }
-
-    /// Reads and validates the hello on an accepted connection, and lowers its version to the
-    /// negotiated one.
+    /// Checks a client's hello, and returns the protocol version of its connection.
     ///
     /// # Errors
-    /// No hello arrives in time, or its protocol version is too old.
-    pub async fn receive_hello(
-        &self,
-        socket: &mut Socket,
-    ) -> Result<(Hello, Encoding), ConnectionError> {
-        websocket::set_read_limit(socket, Some(HELLO_BYTES_MAX));
-        let first = timeout(HANDSHAKE_TIMEOUT, websocket::next_frame(socket)).await;
-        websocket::set_read_limit(socket, None);
-        let (mut hello, encoding) = match first {
-            Ok(Ok((Frame::Hello(hello), encoding))) => (hello, encoding),
-            Ok(Ok(_)) => {
-                return Err(ConnectionError::Protocol(invalid(
-                    "unexpected first frame; send a hello first",
-                )));
-            }
-            Ok(Err(error)) => return Err(error),
-            Err(_) => {
-                let reason = "handshake timed out; send a hello within 5 seconds";
-                return Err(ConnectionError::Protocol(invalid(reason)));
-            }
-        };
-        // Older JSON requests are still understood, and a probe ends with the handshake. The
-        // welcome tells both which version this node speaks.
-        let is_probe = hello.peer.as_ref().is_some_and(|peer| peer.quota_bytes.is_none());
-        if hello.version >= HANDSHAKE_VERSION && (is_probe || matches!(encoding, Encoding::Text)) {
-            hello.version = hello.version.max(VERSION_MIN);
-        }
-        let have = self.versions.protocol;
-        let mismatch = Error::VersionMismatch { have, want: hello.version };
-        hello.version =
-            negotiate(hello.version.min(have)).ok_or(ConnectionError::Protocol(mismatch))?;
-        Ok((hello, encoding))
-    }
-
-    /// Checks that a hello names no other cluster.
-    ///
-    /// # Errors
-    /// [`Error::ClusterMismatch`].
-    pub fn check_cluster(&self, hello: &Hello) -> Result<(), Error> {
+    /// [`Error::VersionMismatch`] or [`Error::ClusterMismatch`].
+    pub(crate) fn check_client(&self, hello: &Hello, encoding: Encoding) -> Result<u8, Error> {
+        // Older JSON requests are still understood.
+        let is_understood = encoding == Encoding::Text && hello.version >= HANDSHAKE_VERSION;
+        let version = negotiate(hello.version).or(is_understood.then_some(VERSION_MIN));
+        let version =
+            version.ok_or(Error::VersionMismatch { have: VERSION, want: hello.version })?;
         let have = self.identity.cluster;
         let other = hello.cluster.filter(|want| *want != have);
-        other.map_or(Ok(()), |want| Err(Error::ClusterMismatch { have, want }))
+        other.map_or(Ok(version), |want| Err(Error::ClusterMismatch { have, want }))
     }
 
     /// Sends the negotiated `version` and this node's identity, term, leader and commit index.

@@ -1,180 +1,293 @@
-//! Outbound queues: one link to each member of the configuration, and to each non-member that has
-//! connected to this node and expects responses.
+//! Runs the core's [`Links`] on real sockets.
+//!
+//! Each connection has a task, which moves frames between its socket and the links. The driver
+//! queues messages, runs the timers and takes the inputs. All of them are on one thread, so the
+//! lock is uncontended.
 
-use crate::transport::LocalNode;
-use crate::transport::dial::{self, Batch, PeerAddress, is_bulk};
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::Body;
-use raft_core::replica::{Envelope, PeerBody};
+use crate::inbox::Inbound;
+use crate::transport::authenticate::Proofs;
+use crate::transport::resolver::Resolver;
+use crate::transport::{LocalNode, dial};
+use futures_util::{SinkExt as _, StreamExt as _};
+use raft_core::error::Error;
+use raft_core::id::{NodeId, Process};
+use raft_core::link::{ConnectionId, Failure, Links, Output, PACKET_BYTES_MAX};
+use raft_core::time::Instant;
+use raft_core::wire::{Frame, PeerId};
+use raft_net::clock::Clock;
+use raft_net::websocket::{self, ConnectionError, Encoding, Socket, invalid};
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use std::future::poll_fn;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+use tokio::sync::{Notify, oneshot};
+use tokio::task::yield_now;
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tokio_tungstenite::tungstenite::{self, Message};
+use tracing::{info, warn};
 
-/// Capacity of a link's main queue. A batch that does not fit is dropped, and Raft retransmits.
-const QUEUE_BATCHES_MAX: usize = 128;
+/// The size of a connection's read buffer. It is zeroed before every read.
+const READ_BUFFER_BYTES: usize = 32 << 10;
 
-/// Capacity of a link's bulk queue. It fits the core's window of forwarded writes.
-const BULK_BATCHES_MAX: usize = 512;
+/// After moving this many bytes, a connection lets the driver and the other connections run.
+const TURN_BYTES: usize = 512 << 10;
 
-/// How long a link to a non-member is kept after that node was last connected: long enough for a
-/// removed node to learn of its removal.
-const NON_MEMBER_TTL: Duration = Duration::from_secs(10);
+/// The settings of a WebSocket between peers.
+pub(crate) fn socket_config() -> WebSocketConfig {
+    websocket::config(PACKET_BYTES_MAX, READ_BUFFER_BYTES)
+}
 
-/// Maximum number of links to non-members.
-const NON_MEMBERS_MAX: usize = 16;
-
-/// The outbound links of a node.
+/// A node's links, and the tasks of their connections.
 #[derive(Debug)]
-pub(crate) struct Links {
-    node: Arc<LocalNode>,
-    links: BTreeMap<NodeId, Link>,
-    /// When to next check for expired and failed links.
-    next_sweep: Instant,
+pub struct Transport {
+    state: Mutex<State>,
+    clock: Clock,
+    /// Notified when there are inputs for the driver, or the deadline may have moved up.
+    changed: Notify,
+    pub(crate) resolver: Resolver,
+    pub(super) proofs: Proofs,
 }
 
 #[derive(Debug)]
-struct Link {
-    address: String,
-    /// The address that the peer advertised in its latest hello.
-    advertised: watch::Sender<String>,
-    queue: mpsc::Sender<Batch>,
-    bulk: mpsc::Sender<Batch>,
-    /// Dropping the link aborts these tasks.
-    _tasks: JoinSet<()>,
-    /// When the link expires. `None` for members.
-    expires_at: Option<Instant>,
+struct State {
+    links: Links,
+    tasks: BTreeMap<ConnectionId, Task>,
+    inputs: Vec<Inbound>,
 }
 
-impl Links {
-    /// Creates an empty set of links.
-    pub(crate) fn new(node: &Arc<LocalNode>) -> Self {
-        Self { node: node.clone(), links: BTreeMap::new(), next_sweep: Instant::now() }
-    }
+#[derive(Debug)]
+struct Task {
+    /// Set while the task waits for a frame to send.
+    waker: Option<Waker>,
+    close: oneshot::Sender<Option<Error>>,
+}
 
-    /// Opens links to the members of `configuration`. Links to former members expire after a while.
-    pub(crate) fn set_members(&mut self, configuration: &Configuration) {
-        for (id, link) in &mut self.links {
-            if !configuration.members.contains_key(id) {
-                link.expires_at.get_or_insert_with(|| Instant::now() + NON_MEMBER_TTL);
-            }
-        }
-        for member in configuration.members.values() {
-            if member.id == self.node.identity.node {
-                continue;
-            }
-            match self.links.get_mut(&member.id) {
-                Some(link) if link.address == member.address => link.expires_at = None,
-                previous => {
-                    let link = Link::start(&self.node, member.id, &member.address, None);
-                    // A member runs at its old address until it restarts, and the change of its
-                    // address may need its acknowledgement to commit.
-                    if let Some(previous) = previous {
-                        link.advertised.send_replace(previous.advertised.borrow().clone());
-                    }
-                    self.links.insert(member.id, link);
-                }
-            }
+/// What the task of a connection holds.
+pub(super) struct Connection {
+    pub(super) node: Arc<LocalNode>,
+    pub(super) id: ConnectionId,
+    /// Resolves when the links have ended the connection, with the error for a goodbye.
+    pub(super) closed: oneshot::Receiver<Option<Error>>,
+}
+
+impl Transport {
+    pub(crate) fn new(links: Links, clock: Clock) -> Self {
+        let state = Mutex::new(State { links, tasks: BTreeMap::new(), inputs: Vec::new() });
+        Self {
+            state,
+            clock,
+            changed: Notify::new(),
+            resolver: Resolver::default(),
+            proofs: Proofs::default(),
         }
     }
 
-    /// Handles a peer's hello: makes sure that there is a link on which to respond.
-    pub(crate) fn peer_connected(&mut self, id: NodeId, address: &str) {
-        let expires_at = Instant::now() + NON_MEMBER_TTL;
-        match self.links.get_mut(&id) {
-            // A member may have moved, in a configuration that this node has not received yet.
-            Some(Link { expires_at: None, advertised, .. }) => {
-                advertised.send_replace(address.to_owned());
-            }
-            Some(link) if link.address == address => link.expires_at = Some(expires_at),
-            known => {
-                let is_new = known.is_none();
-                let non_members = self.links.values().filter(|link| link.expires_at.is_some());
-                if !is_new || non_members.count() < NON_MEMBERS_MAX {
-                    let link = Link::start(&self.node, id, address, Some(expires_at));
-                    self.links.insert(id, link);
-                }
-            }
-        }
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues the envelopes, as one batch per recipient and connection. Never blocks: a batch is
-    /// dropped if its queue is full.
-    pub(crate) fn send(&mut self, mut envelopes: Vec<Envelope>) {
-        let now = Instant::now();
-        self.sweep(now);
-        let stale_at = now + self.node.inbox.timing().request_timeout / 2;
-        for (id, Link { queue, bulk, .. }) in &self.links {
-            let mut batch: Vec<Envelope> =
-                envelopes.extract_if(.., |envelope| envelope.to == *id).collect();
-            let bulk_batch = take_bulk(&mut batch);
-            if !batch.is_empty() {
-                let _ = queue.try_send((batch, stale_at));
-            }
-            if !bulk_batch.is_empty() {
-                let _ = bulk.try_send((bulk_batch, stale_at));
-            }
-        }
+    /// Reads the links, from any thread.
+    pub(crate) fn inspect<T>(&self, read: impl FnOnce(&Links) -> T) -> T {
+        read(&self.lock().links)
     }
 
-    /// Removes expired links and restarts failed ones, at most once per second.
-    fn sweep(&mut self, now: Instant) {
-        if now < self.next_sweep {
-            return;
-        }
-        self.next_sweep = now + NON_MEMBER_TTL / 10;
-        self.links.retain(|id, link| {
-            if link.expires_at.is_some() && self.node.peers.is_connected(*id) {
-                link.expires_at = Some(now + NON_MEMBER_TTL);
-            }
-            link.expires_at.is_none_or(|expiry| expiry > now)
-        });
-        for (id, link) in &mut self.links {
-            // A task ends only if it panics, when no thread can be spawned for a DNS lookup.
-            if link.queue.is_closed() || link.bulk.is_closed() {
-                *link = Link::start(&self.node, *id, &link.address, link.expires_at);
-            }
-        }
+    /// Waits until the driver must take the inputs and look at the deadline. Cancel safe.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Moves the inputs for the replica to `batch`.
+    pub(crate) fn take_inputs(&self, batch: &mut Vec<Inbound>) {
+        batch.append(&mut self.lock().inputs);
     }
 }
 
-impl Link {
-    fn start(
+impl LocalNode {
+    /// Calls `change` with the links and the time, and carries out what they decide. It must run on
+    /// the driver's thread.
+    pub(crate) fn update_links<T>(
+        self: &Arc<Self>,
+        change: impl FnOnce(&mut Links, Instant) -> T,
+    ) -> T {
+        let State { links, tasks, inputs } = &mut *self.transport.lock();
+        let result = change(links, self.transport.clock.now());
+        let mut has_changed = false;
+        for output in links.take_outputs() {
+            has_changed = true;
+            match output {
+                Output::Step(input) => inputs.push(Inbound::Peer(input)),
+                Output::Dial(id, address) => {
+                    tokio::spawn(dial::run(Connection::register(self, id, tasks), address));
+                }
+                Output::Close(id, goodbye) => {
+                    let _ = tasks.remove(&id).map(|task| task.close.send(goodbye));
+                }
+                Output::Linked(peer) => {
+                    info!(node = %peer.node, address = %peer.address, "connected to peer");
+                    self.metrics.peers.on_linked(peer.node);
+                    inputs.push(Inbound::PeerProcess(peer));
+                }
+                Output::Unlinked(node, failure) => self.report_failure(node, failure),
+                Output::RoundTrip(node, time) => self.metrics.peers.on_round_trip(node, time),
+                Output::StaleDirectory => drop(self.data_loss.set(Process::OLDER_COPY.to_owned())),
+            }
+        }
+        for id in links.ready() {
+            if let Some(waker) = tasks.get_mut(&id).and_then(|task| task.waker.take()) {
+                waker.wake();
+            }
+        }
+        if has_changed {
+            self.transport.changed.notify_one();
+        }
+        result
+    }
+
+    /// Logs each outage once, rather than every failed dial.
+    fn report_failure(&self, node: NodeId, failure: Failure) {
+        if self.metrics.peers.on_unlinked(node, &failure) {
+            let address = self.transport.resolver.address_of(node);
+            warn!(%node, address, reason = failure.to_string(), "no connection to peer; retrying");
+        }
+    }
+}
+
+impl Connection {
+    fn register(
         node: &Arc<LocalNode>,
-        id: NodeId,
-        address: &str,
-        expires_at: Option<Instant>,
+        id: ConnectionId,
+        tasks: &mut BTreeMap<ConnectionId, Task>,
     ) -> Self {
-        let (queue, queue_receiver) = mpsc::channel(QUEUE_BATCHES_MAX);
-        let (bulk, bulk_receiver) = mpsc::channel(BULK_BATCHES_MAX);
-        let (advertised, advertised_receiver) = watch::channel(address.to_owned());
-        let peer = PeerAddress {
-            address: address.to_owned(),
-            advertised: advertised_receiver,
-            connected: Arc::default(),
+        let (close, closed) = oneshot::channel();
+        tasks.insert(id, Task { waker: None, close });
+        Self { node: node.clone(), id, closed }
+    }
+
+    /// Hands a connection that `peer` has dialed to the links.
+    ///
+    /// # Errors
+    /// As for [`Links::accept`].
+    pub(super) fn accept(node: &Arc<LocalNode>, peer: PeerId) -> Result<Self, Error> {
+        let id = node.update_links(|links, now| links.accept(now, peer))?;
+        Ok(Self::register(node, id, &mut node.transport.lock().tasks))
+    }
+
+    pub(super) fn fail(&self, failure: Failure) {
+        self.node.update_links(|links, now| links.closed(now, self.id, failure));
+    }
+
+    /// Moves frames until the socket fails or the links end the connection.
+    pub(super) async fn serve(mut self, mut socket: Socket) {
+        let goodbye = tokio::select! {
+            biased;
+            goodbye = &mut self.closed => goodbye.ok().flatten(),
+            error = move_frames(&self.node, self.id, &mut socket) => {
+                let (failure, goodbye) = match error {
+                    ConnectionError::Closed(reason) => (Failure::Network(reason), None),
+                    ConnectionError::Protocol(it) => (Failure::Rejected(it.clone()), Some(it)),
+                };
+                self.fail(failure);
+                // The frame before the error may have ended the connection already.
+                self.closed.try_recv().ok().flatten().or(goodbye)
+            }
         };
-        let mut tasks = JoinSet::new();
-        tasks.spawn(dial::run_main(node.clone(), id, peer.clone(), queue_receiver));
-        tasks.spawn(dial::run_bulk(node.clone(), id, peer, bulk_receiver));
-        Self { address: address.to_owned(), advertised, queue, bulk, _tasks: tasks, expires_at }
+        match goodbye {
+            Some(error) => websocket::close_with_error(socket, Encoding::Binary, error).await,
+            // The kernel would otherwise go on sending, and take bandwidth from the next link.
+            None => drop(socket.get_ref().connection().tcp().set_zero_linger()),
+        }
     }
 }
 
-/// Removes and returns the envelopes for the bulk connection.
-///
-/// Entries never go there, however large, because they must stay in order. Instead, the core adds
-/// an empty heartbeat when the regular one may be stuck behind entries, and that one is diverted.
-fn take_bulk(batch: &mut Vec<Envelope>) -> Vec<Envelope> {
-    let replicates = batch.iter().any(|envelope| is_empty_heartbeat(envelope) == Some(false));
-    let overtakes = |envelope: &Envelope| replicates && is_empty_heartbeat(envelope) == Some(true);
-    batch.extract_if(.., |envelope| is_bulk(envelope) || overtakes(envelope)).collect()
+async fn move_frames(
+    node: &Arc<LocalNode>,
+    id: ConnectionId,
+    socket: &mut Socket,
+) -> ConnectionError {
+    let traffic = node.metrics.peers.traffic(id.peer);
+    loop {
+        let turn = poll_fn(|context| {
+            let mut moved = 0;
+            while moved < TURN_BYTES {
+                // A packet may call for an acknowledgement, so sending and receiving alternate.
+                let sent = poll_send(node, id, socket, context)?;
+                let received = poll_receive(node, id, socket, context)?;
+                if sent.is_pending() && received.is_pending() {
+                    return Poll::Pending;
+                }
+                for (poll, total) in
+                    [(sent, &traffic.sent_bytes), (received, &traffic.received_bytes)]
+                {
+                    if let Poll::Ready(bytes) = poll {
+                        total.fetch_add(bytes as u64, Ordering::Relaxed);
+                        moved += bytes + websocket::HEADER_BYTES_MAX;
+                    }
+                }
+            }
+            Poll::Ready(Ok(()))
+        });
+        if let Err(error) = turn.await {
+            return error;
+        }
+        yield_now().await;
+    }
 }
 
-/// Whether an AppendEntries matches any log and carries no entries. `None` for other messages.
-fn is_empty_heartbeat(envelope: &Envelope) -> Option<bool> {
-    let PeerBody::Raft(message) = &envelope.body else { return None };
-    let Body::AppendEntries { prev, entries, .. } = &message.body else { return None };
-    Some(prev.index == Index(0) && entries.is_empty())
+/// Sends one frame, and returns its size. Each is flushed by itself, because TLS would join small
+/// pieces into a record that the peer can read only once all of it has arrived.
+fn poll_send(
+    node: &LocalNode,
+    id: ConnectionId,
+    socket: &mut Socket,
+    context: &mut Context<'_>,
+) -> Poll<Result<usize, ConnectionError>> {
+    let closed = |error: tungstenite::Error| ConnectionError::Closed(error.to_string());
+    ready!(socket.poll_flush_unpin(context)).map_err(closed)?;
+    let frame = {
+        let State { links, tasks, .. } = &mut *node.transport.lock();
+        let frame = links.next_frame(node.transport.clock.now(), id);
+        if let Some(task) = tasks.get_mut(&id).filter(|_| frame.is_none()) {
+            task.waker = Some(context.waker().clone());
+        }
+        frame
+    };
+    let Some(frame) = frame else { return Poll::Pending };
+    let message = encode(&frame);
+    let bytes = message.len();
+    socket.start_send_unpin(message).map_err(closed)?;
+    let _ = socket.poll_flush_unpin(context).map_err(closed)?;
+    Poll::Ready(Ok(bytes))
+}
+
+/// Receives one frame, and returns its size.
+fn poll_receive(
+    node: &Arc<LocalNode>,
+    id: ConnectionId,
+    socket: &mut Socket,
+    context: &mut Context<'_>,
+) -> Poll<Result<usize, ConnectionError>> {
+    let received = ready!(socket.poll_next_unpin(context));
+    if let Some(Ok(Message::Text(_))) = received {
+        return Poll::Ready(Err(json_error()));
+    }
+    let bytes = received.iter().flatten().map(Message::len).sum();
+    if let Some((frame, _)) = websocket::decode(received)? {
+        node.update_links(|links, now| links.receive(now, id, frame));
+    }
+    Poll::Ready(Ok(bytes))
+}
+
+pub(super) fn json_error() -> ConnectionError {
+    ConnectionError::Protocol(invalid("peers cannot use JSON; send binary frames"))
+}
+
+/// Leaves headroom, so that the frame has about the same page offset as its copy behind the
+/// WebSocket header. On AMD Zen 3, a copy whose destination is a few bytes further into a page than
+/// its source is 20 times slower.
+fn encode(frame: &Frame) -> Message {
+    let headroom = websocket::HEADER_BYTES_MAX;
+    Message::Binary(
+        tungstenite::Bytes::from(frame.encode_with_headroom(headroom)).slice(headroom..),
+    )
 }

@@ -3,16 +3,18 @@
 //! A peer rejects the hello if another process with the same id is running, if the data directory
 //! is a stale copy, or if the peer belongs to another cluster.
 
-use crate::transport::dial::send_hello;
+use crate::transport::dial::open_at;
+use futures_util::SinkExt as _;
 use futures_util::future::join_all;
 use raft_client::ConnectOptions;
 use raft_core::error::Error;
 use raft_core::id::NodeId;
+use raft_core::link::Failure;
 use raft_core::wire::{Frame, Hello, PeerId};
-use raft_net::websocket::ConnectionError;
+use raft_net::websocket::{self, ConnectionError, Encoding};
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 /// How long a peer has to respond. Running peers need milliseconds, and startup must not wait
@@ -22,7 +24,7 @@ pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Sends `hello` concurrently to every resolved address of every peer.
 ///
 /// Returns one item per response: `Ok` for a welcome, or the rejection. Unreachable addresses are
-/// left out. A probe leaves no trace in the peer's registry.
+/// left out. A probe replaces no link.
 pub(crate) async fn probe_peers(
     hello: &Hello,
     peers: &[(NodeId, String)],
@@ -46,9 +48,14 @@ async fn probe(
     options: &ConnectOptions,
     hello: Hello,
 ) -> Option<Result<(), Error>> {
-    let stream = TcpStream::connect(target).await.ok()?;
-    match send_hello(hello, address, options, stream).await {
-        Ok((_, Frame::Goodbye(error))) | Err(ConnectionError::Protocol(error)) => Some(Err(error)),
+    let mut socket = match open_at(target, address, options).await {
+        Ok(socket) => socket,
+        Err(Failure::Rejected(error)) => return Some(Err(error)),
+        Err(Failure::Refused | Failure::Network(_)) => return None,
+    };
+    socket.send(websocket::encode(&Frame::Hello(hello), Encoding::Binary)).await.ok()?;
+    match websocket::receive_hello_response(&mut socket).await {
+        Ok(Frame::Goodbye(error)) | Err(ConnectionError::Protocol(error)) => Some(Err(error)),
         Ok(_) => Some(Ok(())),
         Err(ConnectionError::Closed(_)) => None,
     }

@@ -100,7 +100,9 @@ impl Backend {
             let _ = self.api.call(&self.context, Read::Txn(Txn::default()).into()).await;
         }
         let node = &self.api.node;
-        let is_running = |id: &&NodeId| **id == node.identity.node || node.peers.is_connected(**id);
+        let is_running = |id: &&NodeId| {
+            **id == node.identity.node || node.transport.inspect(|links| links.is_linked(**id))
+        };
         while node.has_peer_port
             && let Ok(request::Status { configuration: it, .. }) = self.node_status().await
             && it.members.keys().filter(is_running).any(|id| !it.profiles.contains_key(id))
@@ -167,17 +169,21 @@ impl Backend {
         configuration.members.values().map(describe).collect()
     }
 
-    /// Either all peers of a cluster use TLS, or none.
+    /// The scheme is the one with which the member has last run, if this node knows it.
     fn peer_url(&self, member: &Member) -> String {
-        let has_tls = self.api.node.tls.peers.is_some();
+        let node = &self.api.node;
+        let reported =
+            node.transport.inspect(|links| Some(links.process_of(member.id)?.requires_tls));
+        let has_tls = reported.unwrap_or(node.tls.is_required_of_peers());
         Url { has_tls, address: member.address.clone() }.to_string()
     }
 
-    /// The `host:port` of a member's peer URLs, which must be one URL with the cluster's scheme.
+    /// The `host:port` of a member's peer URLs, which must be one URL. Only a node with
+    /// certificates can reach one with `https`.
     fn peer_address(&self, urls: &[String]) -> Result<String, Status> {
         if let [url] = urls
             && let Ok(Url { has_tls, address }) = url.parse()
-            && has_tls == self.api.node.tls.peers.is_some()
+            && (!has_tls || self.api.node.tls.peers.is_some())
             && let Ok(Address(address)) = address.parse()
         {
             return Ok(address);

@@ -4,20 +4,20 @@ use super::backend::{Answer, Backend};
 use super::{convert, errors};
 use crate::budget::REQUEST_BYTES;
 use crate::inbox::CallContext;
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use raft_core::error::Error;
 use raft_core::fair::Purpose;
 use raft_core::store::command::{LeaseList, Read, Write};
-use raft_core::store::lease::{LeaseInfo, TTL_MAX};
+use raft_core::store::lease::{LeaseBatch, LeaseInfo, TTL_MAX};
 use raft_etcd_api::etcdserverpb::{self as pb, lease_server::Lease};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::codegen::BoxStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-/// How many renewals of one stream may be in flight. Each is a log entry, so a client with many
-/// leases needs them to be committed in batches.
-const RENEWALS_MAX: usize = 512;
+/// How many batches of renewals of one stream may be in flight.
+const BATCHES_MAX: usize = 64;
 
 #[tonic::async_trait]
 impl Lease for Backend {
@@ -54,9 +54,14 @@ impl Lease for Backend {
             let covered = Arc::new(Semaphore::new(1));
             let admitted =
                 requests.and_then(|request| admit(&backend, covered.clone(), request.id));
-            let mut renewals = admitted.map_ok(renew).try_buffered(RENEWALS_MAX).boxed();
-            while let Some((response, _charged)) = renewals.try_next().await? {
-                outbox.send(response).await?;
+            // A batch has the renewals that have arrived together, and never waits for more.
+            let batches = admitted.try_ready_chunks(LeaseBatch::LEN_MAX).map_err(|error| error.1);
+            // A response names its lease, so one that is late need not hold back the others.
+            let mut renewed = batches.map_ok(renew_all).try_buffer_unordered(BATCHES_MAX).boxed();
+            while let Some((responses, _charged)) = renewed.try_next().await? {
+                for response in responses {
+                    outbox.send(response?).await?;
+                }
             }
             Ok(())
         })
@@ -138,14 +143,35 @@ async fn admit(backend: &Backend, covered: Arc<Semaphore>, id: i64) -> Result<Re
     Ok(Renewal { id, backend: Backend { context, ..backend.clone() }, _covered })
 }
 
-/// Returns the renewal with its response, which stays charged until it is sent.
-async fn renew(admitted: Renewal) -> Result<(pb::LeaseKeepAliveResponse, Renewal), Status> {
-    let Renewal { id, ref backend, .. } = admitted;
+type Renewed = Result<pb::LeaseKeepAliveResponse, Status>;
+
+/// Returns the renewals with their responses, which stay charged until they are sent.
+async fn renew_all(renewals: Vec<Renewal>) -> Result<(Vec<Renewed>, Vec<Renewal>), Status> {
+    if let [Renewal { backend, .. }, _, ..] = &renewals[..]
+        && let Some(batch) =
+            LeaseBatch::new(renewals.iter().map(|it| convert::lease_id(it.id)).collect())
+    {
+        match backend.try_call::<LeaseInfo>(Write::KeepAliveBatch(batch)).await {
+            Ok(LeaseInfo { revision, ttl, .. }) => {
+                let (header, ttl) = (backend.header(revision), ttl.cast_signed());
+                let respond =
+                    |it: &Renewal| Ok(pb::LeaseKeepAliveResponse { header, id: it.id, ttl });
+                return Ok((renewals.iter().map(respond).collect(), renewals));
+            }
+            Err(error) if error.is_transient() => return Err(errors::status(error)),
+            // The leases differ, one is not permitted, or the cluster's version has no batches.
+            Err(_) => {}
+        }
+    }
+    Ok((join_all(renewals.iter().map(renew)).await, renewals))
+}
+
+async fn renew(&Renewal { id, ref backend, .. }: &Renewal) -> Renewed {
     let renewal = Write::KeepAlive { id: convert::lease_id(id) };
     let (header, ttl) = match backend.try_call::<LeaseInfo>(renewal).await {
         Ok(lease) => (backend.header(lease.revision), lease.ttl.cast_signed()),
         Err(Error::LeaseNotFound) => (backend.current_header(), 0),
         Err(error) => return Err(errors::status(error)),
     };
-    Ok((pb::LeaseKeepAliveResponse { header, id, ttl }, admitted))
+    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
 }

@@ -88,7 +88,7 @@ impl Maintenance for Backend {
         self.respond_with_stream(request, |backend, _, outbox| async move {
             let header = backend.header(backup.point.revision);
             while let Some((blob, remaining_bytes)) = backup.next().await.map_err(errors::status)? {
-                let response = pb::SnapshotResponse { header, remaining_bytes, blob: blob.into() };
+                let response = pb::SnapshotResponse { header, remaining_bytes, blob };
                 let sent = timeout(STALL_TIMEOUT, outbox.send(response)).await;
                 sent.map_err(|_| {
                     Status::aborted("the client stopped reading; take a new backup")

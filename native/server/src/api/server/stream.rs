@@ -22,6 +22,11 @@ use tokio::time::sleep;
 /// without putting a time limit on a quiet stream or a paused process.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
+/// A connection ends if its client takes none of the waiting output for this long, or answers no
+/// probe. TCP sends no probes while output waits, and would retransmit for a quarter of an hour.
+#[cfg(target_os = "linux")]
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
 /// How often [`SharedStream::closed`] checks the connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -40,6 +45,9 @@ pub(super) struct SharedStream {
     output: Arc<Mutex<Output>>,
     pacer: Pacer,
     usage: Usage,
+    /// Set when the client sends something, or makes room for output that had to wait.
+    has_moved: Arc<AtomicBool>,
+    is_blocked: bool,
 }
 
 impl SharedStream {
@@ -55,13 +63,18 @@ impl SharedStream {
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         SockRef::from(stream.tcp()).set_tcp_keepalive(&keepalive)?;
         #[cfg(target_os = "linux")]
-        SockRef::from(stream.tcp()).set_tcp_notsent_lowat(super::UNSENT_BYTES_MAX)?;
+        {
+            SockRef::from(stream.tcp()).set_tcp_notsent_lowat(super::UNSENT_BYTES_MAX)?;
+            SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(SILENCE_MAX))?;
+        }
         Ok(Self {
             stream: Arc::new(Mutex::new(stream)),
             http2,
             output: Arc::default(),
             pacer: Pacer::default(),
             usage,
+            has_moved: Arc::default(),
+            is_blocked: false,
         })
     }
 
@@ -88,6 +101,18 @@ impl SharedStream {
                 if presence.has_left() {
                     return;
                 }
+            }
+        }
+    }
+
+    /// Resolves once the client has given no sign of life for a little more than `limit`.
+    pub(super) fn silent_for(&self, limit: Duration) -> impl Future<Output = ()> + use<> {
+        const CHECKS: u32 = 4;
+        let (has_moved, mut misses) = (self.has_moved.clone(), 0);
+        async move {
+            while misses < CHECKS {
+                sleep(limit / CHECKS).await;
+                misses = if has_moved.swap(false, Ordering::Relaxed) { 0 } else { misses + 1 };
             }
         }
     }
@@ -140,7 +165,7 @@ impl AsyncRead for SharedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, http2, pacer, usage, .. } = self.get_mut();
+        let Self { stream, http2, pacer, usage, has_moved, .. } = self.get_mut();
         let (stream, start) = (&mut *lock(stream), buffer.filled().len());
         let polled = match http2 {
             None => Pin::new(stream).poll_read(context, buffer),
@@ -148,6 +173,9 @@ impl AsyncRead for SharedStream {
                 filter.poll_read(Pin::new(stream), context, buffer)
             }),
         };
+        if polled.is_ready() {
+            has_moved.store(true, Ordering::Relaxed);
+        }
         usage.record_traffic(buffer.filled().len() - start);
         if let Some(filter) = http2 {
             usage.set_grown_bytes(pacer.grown_bytes(usage.calls_peak()) + filter.held_bytes());
@@ -173,11 +201,14 @@ impl AsyncWrite for SharedStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Self { stream, http2, output, pacer, usage } = self.get_mut();
+        let Self { stream, http2, output, pacer, usage, has_moved, is_blocked } = self.get_mut();
         let written = match http2 {
             Some(_) => lock(output).poll_write(Pin::new(&mut *lock(stream)), context, slices),
             None => Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices),
         };
+        if std::mem::replace(is_blocked, written.is_pending()) && written.is_ready() {
+            has_moved.store(true, Ordering::Relaxed);
+        }
         pacer.on_write(written.is_ready(), context);
         if let Some(filter) = http2 {
             usage.set_grown_bytes(pacer.grown_bytes(usage.calls_peak()) + filter.held_bytes());

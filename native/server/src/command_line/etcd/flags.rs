@@ -56,7 +56,8 @@ pub(super) static TABLE: &[Row] = &[
     },
     Row {
         flags: "name= data-dir= heartbeat-interval= election-timeout= max-txn-ops= \
-                max-request-bytes= max-concurrent-streams= enable-grpc-gateway",
+                max-request-bytes= max-concurrent-streams= enable-grpc-gateway \
+                grpc-keepalive-interval= grpc-keepalive-timeout=",
         treatment: Applied,
         note: "As in etcd",
     },
@@ -70,7 +71,7 @@ pub(super) static TABLE: &[Row] = &[
         flags: "initial-cluster= initial-advertise-peer-urls= initial-cluster-state= \
                 initial-cluster-token=",
         treatment: Applied,
-        note: "Each member has one peer URL, and all have the same scheme",
+        note: "Each member has one peer URL. A data directory refuses another token or --name",
     },
     Row {
         flags: "quota-backend-bytes=",
@@ -175,8 +176,12 @@ pub(super) static TABLE: &[Row] = &[
         note: "There is no bbolt database to tune",
     },
     Row {
-        flags: "grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout= \
-                raft-read-timeout= raft-write-timeout= socket-reuse-port set-member-localaddr",
+        flags: "grpc-keepalive-min-time=",
+        treatment: Ignored,
+        note: "No client is disconnected for the rate of its keepalive pings",
+    },
+    Row {
+        flags: "raft-read-timeout= raft-write-timeout= socket-reuse-port set-member-localaddr",
         treatment: Ignored,
         note: "Connections have fixed options and keepalives",
     },

@@ -1,7 +1,7 @@
 //! Translates etcd's settings for TLS, hosts and tokens. None may allow more than it does in etcd.
 
 use super::settings::Settings;
-use crate::options::{Admission, NodeOptions, Port, Traffic};
+use crate::options::{Admission, Keepalive, NodeOptions, Port, Traffic};
 use raft_net::certificates::{CertificatePaths, TlsOptions};
 use raft_net::password::BCRYPT_COST_DEFAULT;
 use raft_net::tls::{Policy, Version};
@@ -42,11 +42,9 @@ pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Resul
         },
     };
     let (peer_ports, client_ports): (Vec<_>, Vec<_>) =
-        options.ports.iter_mut().partition(|port| port.traffic == Traffic::Peers);
+        options.ports.iter().partition(|port| port.traffic == Traffic::Peers);
     options.tls = complete(clients, "", &client_ports, &mut settings.notices)?;
     options.peer_tls = complete(peers, "peer-", &peer_ports, &mut settings.notices)?;
-    // All ports for peers follow `peer_tls`.
-    peer_ports.into_iter().for_each(|port| port.is_plain = false);
     options.insecure = true;
 
     let hosts: Vec<String> = settings.list("host-whitelist")?;
@@ -71,6 +69,7 @@ pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Resul
             .take("max-concurrent-streams")?
             .filter(|it| *it > 0)
             .unwrap_or(u32::MAX),
+        keepalive: keepalive(settings)?,
         token_lifetime,
         token_idle_time,
     };
@@ -88,13 +87,25 @@ pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Resul
 fn complete(
     mut tls: TlsOptions,
     prefix: &str,
-    ports: &[&mut Port],
+    ports: &[&Port],
     notices: &mut Vec<String>,
 ) -> Result<Option<TlsOptions>, String> {
     let TlsOptions { paths: CertificatePaths { ca, own, .. }, crl, policy, .. } = &mut tls;
     let is_restricted = policy.requires_certificate || policy.restricts_names() || crl.is_some();
     let is_for_peers = !prefix.is_empty();
     let data_ports = || ports.iter().filter(|port| port.traffic != Traffic::Metrics);
+    // The first step of etcd's procedure for moving a running cluster to TLS.
+    let is_moving = is_for_peers && own.is_some() && ca.is_some();
+    if is_moving && data_ports().all(|port| port.is_plain) {
+        notices.push(
+            "peers are not authenticated and their traffic is not encrypted, because \
+             --listen-peer-urls has only http; once all members have certificates, change their \
+             peer URLs to https, one at a time"
+                .to_owned(),
+        );
+        policy.requires_certificate = true;
+        return Ok(Some(tls));
+    }
     if (is_restricted || ca.is_some()) && data_ports().all(|port| port.is_plain) {
         return Err(format!(
             "the settings ask for certificates from {0}s, but --listen-{0}-urls has only http, so \
@@ -119,6 +130,19 @@ fn complete(
     // etcd requires a certificate whenever it has a CA.
     policy.requires_certificate = ca.is_some();
     Ok(Some(tls))
+}
+
+/// `None` if neither flag is given, or if one is 0, which turns the pings off.
+fn keepalive(settings: &mut Settings) -> Result<Option<Keepalive>, String> {
+    let interval = settings.duration_or_zero("grpc-keepalive-interval")?;
+    let timeout = settings.duration_or_zero("grpc-keepalive-timeout")?;
+    let is_on =
+        interval.or(timeout).is_some() && ![interval, timeout].contains(&Some(Duration::ZERO));
+    let bound = |it: Duration| it.clamp(Duration::from_secs(1), Duration::from_hours(24));
+    Ok(is_on.then(|| Keepalive {
+        interval: interval.map_or(Duration::from_hours(2), bound),
+        timeout: timeout.map_or(Duration::from_secs(20), bound),
+    }))
 }
 
 fn paths(settings: &mut Settings, prefix: &str) -> Result<CertificatePaths, String> {

@@ -166,10 +166,15 @@ impl Settings {
 
     /// A duration, unless it is 0, which means the default. The file has them in nanoseconds.
     pub(super) fn duration(&mut self, name: &str) -> Result<Option<Duration>, String> {
+        Ok(self.duration_or_zero(name)?.filter(|duration| !duration.is_zero()))
+    }
+
+    /// The same for a flag whose value 0 does not mean the default.
+    pub(super) fn duration_or_zero(&mut self, name: &str) -> Result<Option<Duration>, String> {
         let parse = |text: &str| {
             text.parse().map(Duration::from_nanos).or_else(|_| humantime::parse_duration(text))
         };
-        Ok(self.take_with(name, parse)?.filter(|duration| !duration.is_zero()))
+        self.take_with(name, parse)
     }
 
     /// A comma-separated list.
