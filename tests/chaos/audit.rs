@@ -4,6 +4,7 @@
 use crate::archiver::Archiver;
 use crate::cluster::Cluster;
 use crate::episode::Outcome;
+use crate::faults::LARGE_KEY;
 use crate::grpc;
 use crate::history::{Expectations, KeyState, check_history};
 use crate::load::{LONG_TIMEOUT, Load};
@@ -153,6 +154,7 @@ fn check_contents(items: &[Item], expectations: Expectations, outcome: &mut Outc
         }
     }
     outcome.lost = Some(lost);
+    found.remove(&Bytes::from(LARGE_KEY));
     let has_own_audit =
         |key: &Bytes| grpc::PREFIXES.iter().any(|it| key.starts_with(it.as_bytes()));
     for key in found.keys().filter(|key| !has_own_audit(key)) {

@@ -1,7 +1,8 @@
-//! A cluster of real node processes, each with its own volume and its own `/etc/hosts`.
+//! A cluster of real node processes, each with its own volume and its own host.
 
 use crate::certificates;
-use crate::links::{Links, PORT, write_hosts};
+use crate::hosts::{PORT, names};
+use crate::links::Links;
 use crate::machine::{Machine, run, tracer};
 use crate::node::{EXIT_TIMEOUT, Node, wait_for_exit};
 use crate::random::Random;
@@ -76,10 +77,10 @@ impl Cluster {
         let all = initial_size + SPARES;
         let mut ports = Vec::new();
         let (links, addresses) = if machine.has_links {
-            let links = Links::start(all, random).await;
+            let links = Links::start(all, random);
             let links = links.map_err(|error| format!("cannot open the links: {error}"))?;
-            write_hosts(dir, all)?;
-            let hosts = dir.join("hosts-0");
+            let hosts = dir.join("hosts");
+            std::fs::write(&hosts, names(all)).map_err(|error| error.to_string())?;
             run(Command::new("mount").arg("--bind").arg(hosts).arg("/etc/hosts"))?;
             (Some(links), (1..=all).map(|node| format!("node{node}:{PORT}")).collect())
         } else {
@@ -89,6 +90,9 @@ impl Cluster {
         let create =
             |id| Node::create(dir, id, &addresses, initial_size, machine, has_leases, random);
         let mut nodes: Vec<Node> = (1..=all).map(create).collect::<Result<_, _>>()?;
+        if let Some(Links { hosts, .. }) = &links {
+            nodes.iter_mut().for_each(|node| node.move_to(&hosts[node.id], has_tls));
+        }
         let mut options = ConnectOptions::default();
         if has_tls {
             options = certificates::create(dir, &addresses).map_err(|error| error.to_string())?;

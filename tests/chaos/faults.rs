@@ -5,10 +5,12 @@ use crate::links::{LinkState, Links};
 use crate::machine::Machine;
 use crate::random::Random;
 use crate::volume::Kind;
+use raft_client::Client;
 use raft_core::config::Timing;
+use raft_core::store::command::{Condition, Write};
 use std::fmt;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// The nodes that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,8 +49,12 @@ pub(crate) enum Fault {
     Starve(Target),
     /// Added latency on all links between nodes.
     Delay,
+    /// Packet loss and latency on all links between nodes.
+    Loss,
     /// Limited bandwidth on all links between nodes.
     Throttle,
+    /// The same, and a value that takes many election timeouts to cross a link.
+    LargeValue,
     /// Connections between nodes are reset in the middle of frames.
     PeerResets,
     /// Client connections are reset in the middle of frames.
@@ -76,6 +82,24 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
+    /// The faults of the network.
+    pub(crate) const OF_NETWORK: [Self; 14] = [
+        Self::Isolate(Target::One),
+        Self::Isolate(Target::Leader),
+        Self::Partition,
+        Self::Bridge,
+        Self::Deaf(Target::One),
+        Self::Deaf(Target::Leader),
+        Self::Mute(Target::One),
+        Self::Mute(Target::Leader),
+        Self::Delay,
+        Self::Loss,
+        Self::Throttle,
+        Self::LargeValue,
+        Self::PeerResets,
+        Self::ClientResets,
+    ];
+
     /// Returns the faults that this machine supports.
     pub(crate) fn possible(machine: &Machine) -> Vec<Self> {
         use Target::{All, Leader, Majority, One};
@@ -105,20 +129,7 @@ impl Fault {
             Self::Transfer,
         ];
         if machine.has_links {
-            faults.extend([
-                Self::Isolate(One),
-                Self::Isolate(Leader),
-                Self::Partition,
-                Self::Bridge,
-                Self::Deaf(One),
-                Self::Deaf(Leader),
-                Self::Mute(One),
-                Self::Mute(Leader),
-                Self::Delay,
-                Self::Throttle,
-                Self::PeerResets,
-                Self::ClientResets,
-            ]);
+            faults.extend(Self::OF_NETWORK);
         }
         if machine.volumes != Kind::Directory {
             faults.extend([One, Leader, Majority].map(Self::FullDisk));
@@ -152,7 +163,7 @@ impl Fault {
             | Self::SlowDisk(target)
             | Self::FailedSync(target) => matches!(target, Target::One | Target::Leader),
             Self::Partition | Self::Bridge | Self::Delay | Self::Throttle => true,
-            Self::PeerResets | Self::ClientResets => true,
+            Self::Loss | Self::LargeValue | Self::PeerResets | Self::ClientResets => true,
             Self::Resize(_) | Self::Replace(_) | Self::Transfer => true,
         }
     }
@@ -278,7 +289,12 @@ impl Fault {
                 cluster.links.iter().for_each(|links| self.apply_to_links(links, &nodes, random));
                 Ok(nodes)
             }
-            Self::Delay | Self::Throttle | Self::PeerResets | Self::ClientResets => {
+            Self::LargeValue => {
+                cluster.links.iter().for_each(|links| self.apply_to_links(links, &[], random));
+                put_large_value(cluster).await;
+                Ok(Vec::new())
+            }
+            Self::Delay | Self::Loss | Self::Throttle | Self::PeerResets | Self::ClientResets => {
                 cluster.links.iter().for_each(|links| self.apply_to_links(links, &[], random));
                 Ok(Vec::new())
             }
@@ -326,9 +342,15 @@ impl Fault {
                     links.set(from, to, LinkState { delay: (max / 4, max), ..LinkState::OPEN });
                 });
             }
-            Self::Throttle => {
-                // From 64 KiB to 4 MiB a second.
-                let rate = 64 << (10 + random.below(7));
+            Self::Loss => {
+                let delay = random.duration(Duration::from_millis(1), Duration::from_millis(50));
+                let loss_percent = random.below(5) + 1;
+                let state = LinkState { loss_percent, delay: (delay, delay), ..LinkState::OPEN };
+                among_nodes().for_each(|(from, to)| links.set(from, to, state));
+            }
+            Self::Throttle | Self::LargeValue => {
+                // From 256 kbit/s to 32 Mbit/s, and 1 Mbit/s for the large value.
+                let rate = 32_000 << if self == Self::Throttle { random.below(8) } else { 2 };
                 let state = LinkState { bytes_per_second: Some(rate), ..LinkState::OPEN };
                 among_nodes().for_each(|(from, to)| links.set(from, to, state));
             }
@@ -343,6 +365,18 @@ impl Fault {
             _ => {}
         }
     }
+}
+
+/// The key that [`put_large_value`] writes. No client reads it.
+pub(crate) const LARGE_KEY: &str = "large";
+
+/// Sends one attempt of a put of 1 MB to the leader. All later writes have to wait for its entry.
+async fn put_large_value(cluster: &Cluster) {
+    let Some(leader) = cluster.leader().await else { return };
+    let client = Client::new(vec![cluster.address(leader).to_owned()], Duration::from_secs(60));
+    let client = client.with_options(cluster.options.clone());
+    let put = Write::set(LARGE_KEY.into(), vec![0; 1_000_000].into(), Condition::Any);
+    let _ = timeout(Duration::from_secs(3), client.request(put.into())).await;
 }
 
 /// Kills and restarts all nodes for several rounds, and leaves them running.
@@ -403,6 +437,8 @@ impl fmt::Display for Fault {
             Self::Deaf(target) => write!(f, "inbound partition of {target}"),
             Self::Mute(target) => write!(f, "outbound partition of {target}"),
             Self::Delay => write!(f, "link latency"),
+            Self::Loss => write!(f, "packet loss"),
+            Self::LargeValue => write!(f, "large value over slow links"),
             Self::Throttle => write!(f, "limited bandwidth"),
             Self::PeerResets => write!(f, "peer connection resets"),
             Self::ClientResets => write!(f, "client connection resets"),

@@ -1,108 +1,126 @@
-//! A fault-injecting TCP proxy on every link. Endpoint 0 stands for all clients; the others are
-//! nodes. Each endpoint has its own `/etc/hosts`, in which the name of a peer resolves to the proxy
-//! for that pair of endpoints.
+//! The network between the [hosts](crate::hosts), with faults for each direction of each link.
 //!
-//! Faults apply per direction, regardless of which side opened the connection. A direction can be
-//! delayed, throttled, reset or black-holed. It remains TCP: bytes arrive in order or not at all.
+//! The faults apply to IP packets, so the nodes see what real TCP makes of them: retransmissions,
+//! backoff, a shrinking congestion window, and connections that only one end knows to be dead.
 
+use crate::hosts::{Host, host_at};
 use crate::random::Random;
 use std::cell::RefCell;
-use std::future::pending;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::fs::File;
+use std::io::{Read as _, Write as _};
 use std::rc::Rc;
 use std::time::Duration;
-use std::{fs, io};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::sync::mpsc;
 use tokio::task::spawn_local;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
-/// The port of every node. Each node has its own loopback address.
-pub(crate) const PORT: u16 = 8000;
+/// The devices' MTU.
+const PACKET_BYTES_MAX: usize = 1_500;
 
-/// Maximum number of bytes read at once. Delays and resets are drawn per chunk.
-const CHUNK_BYTES: usize = 16 << 10;
+/// A link with limited bandwidth drops a packet that would wait for longer than this.
+const QUEUE_TIME_MAX: Duration = Duration::from_millis(200);
 
-/// Maximum chunks in flight per direction. With the TCP buffers, this approximates a long-distance
-/// link.
-const CHUNKS_MAX: usize = 64;
+/// The size of an IPv4 header, and of a TCP header, without options.
+const HEADER_BYTES: usize = 20;
+
+// IP's number for TCP, and TCP's flags.
+const TCP: u8 = 6;
+const RST: u8 = 0x04;
+const PSH: u8 = 0x08;
+const ACK: u8 = 0x10;
 
 /// The faults on one direction of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LinkState {
-    pub(crate) gate: Gate,
-    /// The range of the delay added to each chunk.
+    /// Whether a firewall answers every packet with a reset.
+    pub(crate) rejects: bool,
+    /// Probability that it does so for a packet that ends a write. Only the sender learns of it.
+    pub(crate) reset_percent: u64,
+    pub(crate) loss_percent: u64,
+    /// The range of the delay. Packets stay in order.
     pub(crate) delay: (Duration, Duration),
     /// The bandwidth limit, if any.
-    pub(crate) bytes_per_second: Option<u64>,
-    /// Probability that the connection is reset partway through a chunk.
-    pub(crate) reset_percent: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gate {
-    Open,
-    /// Connections stay open, but no data passes until the gate reopens.
-    BlackHole,
-    /// Existing and new connections are reset.
-    Reset,
+    pub(crate) bytes_per_second: Option<u32>,
 }
 
 impl LinkState {
     pub(crate) const OPEN: Self = Self {
-        gate: Gate::Open,
+        rejects: false,
+        reset_percent: 0,
+        loss_percent: 0,
         delay: (Duration::ZERO, Duration::ZERO),
         bytes_per_second: None,
-        reset_percent: 0,
     };
-    pub(crate) const BLACK_HOLE: Self = Self { gate: Gate::BlackHole, ..Self::OPEN };
-    pub(crate) const RESET: Self = Self { gate: Gate::Reset, ..Self::OPEN };
+    pub(crate) const BLACK_HOLE: Self = Self { loss_percent: 100, ..Self::OPEN };
+    pub(crate) const RESET: Self = Self { rejects: true, ..Self::OPEN };
 }
 
-/// The state of every link, indexed by sender and then receiver.
+/// One direction of a link.
+#[derive(Clone)]
+struct Link {
+    state: LinkState,
+    /// When the last packet has passed the bandwidth limit.
+    busy_until: Instant,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Fate {
+    Arrives(Instant),
+    Lost,
+    Rejected,
+}
+
+impl Link {
+    fn carry(&mut self, now: Instant, packet: &[u8], random: &mut Random) -> Fate {
+        let LinkState { rejects, reset_percent, loss_percent, delay, bytes_per_second } =
+            self.state;
+        let flags = packet[HEADER_BYTES + 13];
+        if rejects || (flags & PSH != 0 && random.chance(reset_percent)) {
+            return if flags & RST == 0 { Fate::Rejected } else { Fate::Lost };
+        }
+        if random.chance(loss_percent) || self.busy_until > now + QUEUE_TIME_MAX {
+            return Fate::Lost;
+        }
+        let time = bytes_per_second.map(|rate| Duration::from_secs(packet.len() as u64) / rate);
+        self.busy_until = self.busy_until.max(now) + time.unwrap_or_default();
+        Fate::Arrives(self.busy_until + random.duration(delay.0, delay.1))
+    }
+}
+
+type Device = Rc<AsyncFd<File>>;
+
+/// The hosts and their links.
 pub(crate) struct Links {
-    states: Vec<Vec<watch::Sender<LinkState>>>,
-}
-
-/// Returns the address on which a node listens.
-pub(crate) fn node_address(node: usize) -> Ipv4Addr {
-    Ipv4Addr::new(127, 0, 1, node as u8)
-}
-
-/// Returns the address of the proxy through which endpoint `from` reaches node `to`.
-pub(crate) fn proxy_address(from: usize, to: usize) -> Ipv4Addr {
-    Ipv4Addr::new(127, 1, from as u8, to as u8)
+    pub(crate) hosts: Vec<Host>,
+    /// Indexed by sender and then receiver.
+    links: Rc<RefCell<Vec<Vec<Link>>>>,
 }
 
 impl Links {
-    /// Starts the proxies for `nodes` nodes and their clients.
-    pub(crate) async fn start(nodes: usize, random: &mut Random) -> io::Result<Self> {
-        let row = || (0..=nodes).map(|_| watch::Sender::new(LinkState::OPEN)).collect();
-        let links = Self { states: (0..=nodes).map(|_| row()).collect() };
-        for from in 0..=nodes {
-            for to in (1..=nodes).filter(|to| *to != from) {
-                let listener = TcpListener::bind((proxy_address(from, to), PORT)).await?;
-                let link = Link {
-                    to: (node_address(to), PORT).into(),
-                    forward: links.states[from][to].subscribe(),
-                    back: links.states[to][from].subscribe(),
-                    random: Rc::new(RefCell::new(random.fork())),
-                };
-                spawn_local(link.serve(listener));
-            }
+    /// Creates the hosts of `nodes` nodes and of their clients, and starts moving their packets.
+    pub(crate) fn start(nodes: usize, random: &mut Random) -> Result<Self, String> {
+        let (mut hosts, mut devices) = (Vec::new(), Vec::new());
+        for number in 0..=nodes {
+            let (host, device) = Host::create(number)?;
+            hosts.push(host);
+            devices.push(Rc::new(device));
         }
-        Ok(links)
+        let link = Link { state: LinkState::OPEN, busy_until: Instant::now() };
+        let links = Rc::new(RefCell::new(vec![vec![link; nodes + 1]; nodes + 1]));
+        for from in 0..=nodes {
+            spawn_local(route(from, devices.clone(), links.clone(), random.fork()));
+        }
+        Ok(Self { hosts, links })
     }
 
     pub(crate) fn nodes(&self) -> usize {
-        self.states.len() - 1
+        self.hosts.len() - 1
     }
 
     pub(crate) fn set(&self, from: usize, to: usize, state: LinkState) {
-        self.states[from][to].send_replace(state);
+        self.links.borrow_mut()[from][to].state = state;
     }
 
     pub(crate) fn set_both(&self, one: usize, other: usize, state: LinkState) {
@@ -111,260 +129,92 @@ impl Links {
     }
 
     pub(crate) fn heal(&self) {
-        self.states.iter().flatten().for_each(|state| {
-            state.send_replace(LinkState::OPEN);
-        });
+        self.links.borrow_mut().iter_mut().flatten().for_each(|link| link.state = LinkState::OPEN);
     }
 }
 
-#[derive(Clone)]
-struct Link {
-    to: SocketAddr,
-    forward: watch::Receiver<LinkState>,
-    back: watch::Receiver<LinkState>,
-    random: Rc<RefCell<Random>>,
-}
-
-impl Link {
-    async fn serve(self, listener: TcpListener) {
-        loop {
-            match listener.accept().await {
-                Ok((dialled, _)) => drop(spawn_local(self.clone().proxy(dialled))),
-                // Probably out of file descriptors. Back off; the dialler will retry.
-                Err(_) => sleep(Duration::from_millis(100)).await,
-            }
+/// Moves the packets that host `from` sends.
+async fn route(
+    from: usize,
+    devices: Vec<Device>,
+    links: Rc<RefCell<Vec<Vec<Link>>>>,
+    mut random: Random,
+) {
+    let queues: Vec<_> = devices.iter().cloned().map(start_queue).collect();
+    let mut buffer = [0; PACKET_BYTES_MAX];
+    while let Ok(length) =
+        devices[from].async_io(Interest::READABLE, |mut it| it.read(&mut buffer)).await
+    {
+        // Only TCP over IPv4 without options is routed.
+        let (packet, to) = (&buffer[..length], host_at(&buffer[16..20]));
+        if length < 2 * HEADER_BYTES || packet[0] != 0x45 || packet[9] != TCP || to >= queues.len()
+        {
+            continue;
         }
-    }
-
-    /// Proxies one connection until either side closes it or a fault resets it.
-    async fn proxy(self, mut dialled: TcpStream) {
-        let Self { to, forward, back, random } = self;
-        let connected = async {
-            // The TCP handshake needs both directions.
-            wait_unblocked(&mut forward.clone()).await;
-            wait_unblocked(&mut back.clone()).await;
-            TcpStream::connect(to).await
+        let _ = match links.borrow_mut()[from][to].carry(Instant::now(), packet, &mut random) {
+            Fate::Arrives(at) => queues[to].send((at, packet.to_vec())),
+            Fate::Rejected => queues[from].send((Instant::now(), reset_for(packet))),
+            Fate::Lost => continue,
         };
-        let cut = async {
-            tokio::select! {
-                () = wait_for_reset(forward.clone()) => (),
-                () = wait_for_reset(back.clone()) => (),
-            }
-        };
-        tokio::pin!(cut);
-        let upstream = tokio::select! {
-            biased;
-            () = &mut cut => None,
-            upstream = connected => upstream.ok(),
-        };
-        let Some(mut upstream) = upstream else { return reset(&dialled) };
-        if dialled.set_nodelay(true).and(upstream.set_nodelay(true)).is_err() {
-            return reset(&dialled);
-        }
-        let result = {
-            let ((from_dialler, to_dialler), (from_node, to_node)) =
-                (dialled.split(), upstream.split());
-            let both = async {
-                tokio::try_join!(
-                    proxy_one_direction(from_dialler, to_node, forward.clone(), &random),
-                    proxy_one_direction(from_node, to_dialler, back.clone(), &random),
-                )
-            };
-            tokio::select! {
-                biased;
-                () = &mut cut => None,
-                result = both => result.ok(),
-            }
-        };
-        if result.is_none() {
-            reset(&dialled);
-            reset(&upstream);
-        }
     }
 }
 
-/// Makes the stream send RST instead of FIN when it is dropped.
-fn reset(stream: &TcpStream) {
-    // If this fails, the connection is closed normally, which ends it too.
-    let _ = stream.set_zero_linger();
-}
-
-/// Waits until the direction is not a black hole.
-async fn wait_unblocked(state: &mut watch::Receiver<LinkState>) {
-    let _ = state.wait_for(|state| state.gate != Gate::BlackHole).await;
-}
-
-/// Waits until the direction is set to reset connections.
-async fn wait_for_reset(mut state: watch::Receiver<LinkState>) {
-    if state.wait_for(|state| state.gate == Gate::Reset).await.is_err() {
-        // The sender is gone because the run is over.
-        pending::<()>().await;
-    }
-}
-
-async fn proxy_one_direction(
-    mut from: ReadHalf<'_>,
-    mut to: WriteHalf<'_>,
-    mut state: watch::Receiver<LinkState>,
-    random: &RefCell<Random>,
-) -> io::Result<()> {
-    let (queue, mut queued) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
-    let delays = state.clone();
-    let read = async move {
-        let mut due = Instant::now();
-        loop {
-            let mut chunk = vec![0; CHUNK_BYTES];
-            let length = from.read(&mut chunk).await?;
-            if length == 0 {
-                return Ok::<(), io::Error>(());
+/// Returns a queue whose packets reach `device` in order, each no earlier than its time.
+fn start_queue(device: Device) -> mpsc::UnboundedSender<(Instant, Vec<u8>)> {
+    let (queue, mut queued) = mpsc::unbounded_channel::<(Instant, Vec<u8>)>();
+    spawn_local(async move {
+        while let Some((at, packet)) = queued.recv().await {
+            if at > Instant::now() {
+                sleep_until(at).await;
             }
-            chunk.truncate(length);
-            let (min, max) = delays.borrow().delay;
-            due = due.max(Instant::now() + random.borrow_mut().duration(min, max));
-            if queue.send((due, chunk)).await.is_err() {
-                return Ok(());
-            }
+            let _ = device.get_ref().write(&packet);
         }
+    });
+    queue
+}
+
+/// Builds the reset with which a closed port would answer `packet` (RFC 9293 §3.10.7.1).
+fn reset_for(packet: &[u8]) -> Vec<u8> {
+    let (ip, tcp) = packet.split_at(HEADER_BYTES);
+    let addresses = [&ip[16..20], &ip[12..16]].concat();
+    let after_syn = u32::from_be_bytes([tcp[4], tcp[5], tcp[6], tcp[7]]).wrapping_add(1);
+    let flags = if tcp[13] & ACK == 0 { RST | ACK } else { RST };
+    let rest = [0x50, flags, 0, 0, 0, 0, 0, 0];
+    let mut tcp = [&tcp[2..4], &tcp[..2], &tcp[8..12], &after_syn.to_be_bytes(), &rest].concat();
+    let sum = checksum(&[&addresses, &[0, TCP, 0, HEADER_BYTES as u8][..], &tcp].concat());
+    tcp[16..18].copy_from_slice(&sum);
+    let mut ip =
+        [&[0x45, 0, 0, 2 * HEADER_BYTES as u8, 0, 0, 0, 0, 64, TCP, 0, 0], &*addresses].concat();
+    let sum = checksum(&ip);
+    ip[10..12].copy_from_slice(&sum);
+    [ip, tcp].concat()
+}
+
+/// The Internet checksum of an even number of bytes (RFC 1071).
+fn checksum(bytes: &[u8]) -> [u8; 2] {
+    let add = |sum: u16, word: &[u8; 2]| {
+        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*word));
+        sum + u16::from(carry)
     };
-    let write = async {
-        while let Some((due, chunk)) = queued.recv().await {
-            if due > Instant::now() {
-                sleep_until(due).await;
-            }
-            wait_unblocked(&mut state).await;
-            let now = *state.borrow();
-            if random.borrow_mut().chance(now.reset_percent) {
-                let length = random.borrow_mut().below(chunk.len() as u64) as usize;
-                to.write_all(&chunk[..length]).await?;
-                return Err(io::ErrorKind::ConnectionReset.into());
-            }
-            match now.bytes_per_second {
-                None => to.write_all(&chunk).await?,
-                Some(rate) => write_throttled(&mut to, &chunk, rate).await?,
-            }
-        }
-        to.shutdown().await
-    };
-    tokio::try_join!(read, write).map(|_| ())
-}
-
-/// Writes `chunk` in packet-sized steps at `rate` bytes per second.
-async fn write_throttled(to: &mut WriteHalf<'_>, chunk: &[u8], rate: u64) -> io::Result<()> {
-    for step in chunk.chunks(1_400) {
-        to.write_all(step).await?;
-        sleep(Duration::from_secs(step.len() as u64) / rate.max(1) as u32).await;
-    }
-    Ok(())
-}
-
-/// Writes each endpoint's hosts file. A node's own name resolves to its listening address, and
-/// other names resolve to proxies.
-pub(crate) fn write_hosts(dir: &Path, nodes: usize) -> Result<(), String> {
-    for endpoint in 0..=nodes {
-        let line = |node: usize| {
-            if node == endpoint {
-                format!("{} node{node}\n", node_address(node))
-            } else {
-                format!("{} node{node}\n", proxy_address(endpoint, node))
-            }
-        };
-        let hosts = format!("127.0.0.1 localhost\n{}", (1..=nodes).map(line).collect::<String>());
-        fs::write(dir.join(format!("hosts-{endpoint}")), hosts)
-            .map_err(|error| format!("{}: {error}", dir.display()))?;
-    }
-    Ok(())
+    (!bytes.as_chunks().0.iter().fold(0, add)).to_be_bytes()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::time::timeout;
 
-    /// How long to wait for an event that must happen.
-    const TIMEOUT: Duration = Duration::from_secs(10);
-    /// How long to wait for an event that must not happen.
-    const QUIET_PERIOD: Duration = Duration::from_millis(200);
-
-    type Control = watch::Sender<LinkState>;
-
-    /// Runs a test with both ends of a proxied connection and the controls of both directions.
-    fn with_link<F: Future<Output = ()>>(
-        test: impl FnOnce(TcpStream, TcpStream, Control, Control) -> F,
-    ) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        tokio::task::LocalSet::new().block_on(&runtime, async {
-            let (forward, back) =
-                (watch::Sender::new(LinkState::OPEN), watch::Sender::new(LinkState::OPEN));
-            let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let address = proxy.local_addr().unwrap();
-            let link = Link {
-                to: node.local_addr().unwrap(),
-                forward: forward.subscribe(),
-                back: back.subscribe(),
-                random: Rc::new(RefCell::new(Random::new(1))),
-            };
-            spawn_local(link.serve(proxy));
-            let dialled = TcpStream::connect(address).await.unwrap();
-            let (accepted, _) = node.accept().await.unwrap();
-            test(dialled, accepted, forward, back).await;
-        });
-    }
-
-    async fn receives(stream: &mut TcpStream, expected: &[u8]) -> bool {
-        let mut bytes = vec![0; expected.len()];
-        timeout(TIMEOUT, stream.read_exact(&mut bytes)).await.unwrap().unwrap();
-        bytes == expected
+    #[test]
+    fn limited_link_spaces_packets_and_drops_what_does_not_fit_its_queue() {
+        let (now, random) = (Instant::now(), &mut Random::new(1));
+        let state = LinkState { bytes_per_second: Some(10_000), ..LinkState::OPEN };
+        let mut link = Link { state, busy_until: now };
+        let after = |millis| Fate::Arrives(now + Duration::from_millis(millis));
+        let fates = [(); 4].map(|()| link.carry(now, &[0; 1_000], random));
+        assert_eq!(fates, [after(100), after(200), after(300), Fate::Lost]);
     }
 
     #[test]
-    fn black_hole_stalls_one_direction_and_loses_nothing() {
-        with_link(|mut dialled, mut accepted, forward, _back| async move {
-            forward.send_replace(LinkState::BLACK_HOLE);
-            dialled.write_all(b"hello").await.unwrap();
-            accepted.write_all(b"welcome").await.unwrap();
-            assert!(receives(&mut dialled, b"welcome").await);
-            assert!(timeout(QUIET_PERIOD, accepted.peek(&mut [0; 8])).await.is_err());
-            forward.send_replace(LinkState::OPEN);
-            assert!(receives(&mut accepted, b"hello").await);
-        });
-    }
-
-    #[test]
-    fn cut_link_resets_its_connections() {
-        with_link(|mut dialled, mut accepted, _forward, back| async move {
-            dialled.write_all(b"hello").await.unwrap();
-            assert!(receives(&mut accepted, b"hello").await);
-            back.send_replace(LinkState::RESET);
-            for stream in [&mut dialled, &mut accepted] {
-                let read = timeout(TIMEOUT, stream.read(&mut [0; 8])).await.unwrap();
-                assert_eq!(read.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
-            }
-        });
-    }
-
-    #[test]
-    fn random_reset_delivers_part_of_a_chunk() {
-        with_link(|mut dialled, mut accepted, forward, _back| async move {
-            forward.send_replace(LinkState { reset_percent: 100, ..LinkState::OPEN });
-            dialled.write_all(&[7; 1_000]).await.unwrap();
-            let mut received = Vec::new();
-            let read = timeout(TIMEOUT, accepted.read_to_end(&mut received)).await.unwrap();
-            assert_eq!(read.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
-            assert!(received.len() < 1_000 && received.iter().all(|byte| *byte == 7));
-        });
-    }
-
-    #[test]
-    fn delayed_link_preserves_order() {
-        with_link(|mut dialled, mut accepted, forward, _back| async move {
-            let delay = (Duration::from_millis(50), Duration::from_millis(60));
-            forward.send_replace(LinkState { delay, ..LinkState::OPEN });
-            let begin = Instant::now();
-            dialled.write_all(b"one").await.unwrap();
-            dialled.write_all(b"two").await.unwrap();
-            assert!(receives(&mut accepted, b"onetwo").await);
-            assert!(begin.elapsed() >= Duration::from_millis(50));
-        });
+    fn checksum_matches_the_example_of_rfc_1071() {
+        assert_eq!(checksum(&[0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7]), [0x22, 0x0d]);
     }
 }

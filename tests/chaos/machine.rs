@@ -1,6 +1,7 @@
 //! Probes which faults this machine supports. The run first moves into its own Linux namespaces, so
 //! that its addresses, mounts and processes disappear with it, and then tests each capability.
 
+use crate::hosts::Host;
 use crate::volume::{Kind, Volume};
 use std::fmt::Write as _;
 use std::os::unix::process::CommandExt;
@@ -18,7 +19,7 @@ const TRACER_PROBE_TIME: Duration = Duration::from_millis(300);
 /// The fault-injection capabilities of this machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Machine {
-    /// Each node can have its own `/etc/hosts`, which routes its traffic through the proxies.
+    /// Each node can have a host of its own, on a network with faults.
     pub(crate) has_links: bool,
     /// Each node can have its own clock offset.
     pub(crate) has_clocks: bool,
@@ -63,12 +64,14 @@ impl Machine {
             result.is_ok()
         };
         report("kill -9, SIGSTOP and SIGCONT", &Ok(()));
-        let has_links = report("a faulty proxy on every link", &isolate_names(dir));
-        let clocks = if has_links { try_clock() } else { Err("needs namespaces".to_owned()) };
+        let isolated = isolate_names(dir);
+        let network = isolated.clone().and_then(|()| Host::create(1).map(drop));
+        let has_links = report("a host for each node, with loss, delay and resets", &network);
+        let clocks = isolated.clone().and_then(|()| try_clock());
         let has_clocks = report("a different clock offset for every node start", &clocks);
-        let image = if has_links { try_power_cut(dir) } else { Err("needs namespaces".to_owned()) };
+        let image = isolated.clone().and_then(|()| try_power_cut(dir));
         let has_images = report("power cuts (ext4 on a loop image)", &image);
-        let tmpfs = if has_links { try_full_disk(dir) } else { Err("needs namespaces".to_owned()) };
+        let tmpfs = isolated.and_then(|()| try_full_disk(dir));
         let has_tmpfs = report("full disks", &tmpfs);
         let can_trace = report("failing and slow fsyncs (strace)", &try_tracer());
         let volumes = match (has_images, has_tmpfs) {
@@ -82,14 +85,11 @@ impl Machine {
     }
 }
 
-/// Shares mounts with child namespaces, enables loopback, and tests that `/etc/hosts` can be
-/// replaced.
+/// Enables loopback, and tests that `/etc/hosts` can be replaced.
 fn isolate_names(dir: &Path) -> Result<(), String> {
     if env::var_os(ISOLATED).is_none() {
         return Err("needs root, or user namespaces, and unshare(1)".to_owned());
     }
-    // Unmounting a volume here must also unmount it in every node's namespace.
-    run(Command::new("mount").args(["--make-rshared", "/"]))?;
     run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
     let hosts = dir.join("hosts");
     fs::write(&hosts, "127.0.0.1 localhost\n").map_err(|error| error.to_string())?;

@@ -18,6 +18,7 @@ mod episode;
 mod faults;
 mod grpc;
 mod history;
+mod hosts;
 mod links;
 mod load;
 mod machine;
@@ -70,6 +71,9 @@ struct Options {
     /// Restricts the run to faults, or with --overload to methods, whose names contain this text.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
+    /// Restricts the run to faults of the network.
+    #[arg(long, conflicts_with = "overload")]
+    network: bool,
     /// Makes the reads through gRPC local, to show that the checkers reject stale reads.
     #[arg(long, conflicts_with = "overload")]
     stale_reads: bool,
@@ -105,13 +109,14 @@ fn minutes(text: &str) -> Result<Duration, &'static str> {
 
 fn run(options: &Options) -> Result<(), String> {
     let dir = run_dir(options.seed)?;
-    let (machine, capabilities) = Machine::probe(&dir);
-    println!("Seed {}. Faults that this machine supports:\n{capabilities}", options.seed);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
+    let (machine, capabilities) = runtime.block_on(async { Machine::probe(&dir) });
+    println!("Seed {}. Faults that this machine supports:\n{capabilities}", options.seed);
 
     let mut faults = Fault::possible(&machine);
     faults.retain(|fault| fault.to_string().contains(&options.only));
+    faults.retain(|fault| !options.network || Fault::OF_NETWORK.contains(fault));
     if faults.is_empty() {
         return Err(format!("no fault supported on this machine matches `{}`", options.only));
     }

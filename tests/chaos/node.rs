@@ -1,5 +1,6 @@
 //! One real node: its process, volume and console output.
 
+use crate::hosts::Host;
 use crate::machine::{Machine, clock_offset_prefix, run};
 use crate::random::Random;
 use crate::volume::Volume;
@@ -66,15 +67,7 @@ impl Node {
         random: &mut Random,
     ) -> Result<Self, String> {
         let volume = Volume::create(dir, &format!("node-{id}"), machine.volumes)?;
-        let mut command: Vec<OsString> = Vec::new();
-        if machine.has_links {
-            // Give the node its own /etc/hosts, in a private mount namespace.
-            let script = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
-            let unshare = ["unshare", "--mount", "--propagation", "slave", "sh", "-c", script];
-            command.extend(unshare.map(OsString::from));
-            command.push(dir.join(format!("hosts-{id}")).into());
-        }
-        command.push(binary("raft-kv").into());
+        let mut command: Vec<OsString> = vec![binary("raft-kv").into()];
         if has_leases {
             command.extend(["--lease-reads".into(), LEASE_DRIFT_PERCENT.into()]);
         }
@@ -94,6 +87,12 @@ impl Node {
             must_join: id > initial_size,
             output: dir.join(format!("node-{id}.txt")),
         })
+    }
+
+    /// Makes the node run on `host` from its next start.
+    pub(crate) fn move_to(&mut self, host: &Host, has_tls: bool) {
+        self.command.splice(..0, host.prefix().into_iter().map(OsString::from));
+        self.command.extend((!has_tls).then(|| "--insecure".into()));
     }
 
     /// Makes the node use the certificates in `dir` from its next start.

@@ -6,12 +6,12 @@ use std::process::Command;
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask chaos --minutes M [--seed S] [--nodes 3|5] [--tls yes|no] [--only TEXT]
-                         [--stale-reads]
+                         [--network] [--stale-reads]
        cargo xtask chaos --overload --minutes M [--seed S] [--tls yes|no] [--only TEXT]
                          [--attack FLOOD,...] [--memory MIB] [--binary FILE] [--keep-going]
 
 Runs clusters of release-built nodes under client load and injects faults:
-kill -9, SIGSTOP, cut, delayed and broken links, full, slow and failing disks,
+kill -9, SIGSTOP, cut, lossy, slow and reset links, full, slow and failing disks,
 power loss, lost and corrupted data, clock skew, and membership changes. Most
 calls go through gRPC. It checks that
 
@@ -27,12 +27,14 @@ A cluster with TLS also has users. Without --tls, every other one does. The
 summary counts what was checked, and the histories on which todc-utils gave up.
 With --stale-reads, reads through gRPC are local, so the run should fail.
 
-As root it runs in private namespaces and leaves nothing behind. With fewer
+As root it runs in private namespaces and leaves nothing behind. Each node has
+a network namespace of its own, and faults apply to its IP packets. With fewer
 privileges it skips some faults and lists them. On a failure it exits 1 and
 names the directory with the histories and the nodes' output.
 
   cargo xtask chaos --minutes 10
   cargo xtask chaos --minutes 2 --seed 7                repeat a fault sequence
+  cargo xtask chaos --minutes 15 --network              only faults of the network
   cargo xtask chaos --minutes 0.5 --only 'power cut'    only faults with this name
 
 With --overload, hostile clients attack three nodes of 256 MiB or 1 GiB instead.

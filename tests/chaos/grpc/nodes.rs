@@ -137,7 +137,10 @@ impl Nodes {
 /// Returns a connection that is opened on first use, and again after it breaks.
 pub(crate) fn channel(address: &str, tls: Option<&Connector>) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
-    let endpoint = endpoint.expect("a node's address is valid");
+    // If only the node learns of a reset, a TLS handshake would wait forever. This is the timeout
+    // that gRPC's other implementations have by default.
+    let endpoint =
+        endpoint.expect("a node's address is valid").connect_timeout(Duration::from_secs(20));
     match tls {
         Some(tls) => endpoint.connect_with_connector_lazy(tls.clone()),
         None => endpoint.connect_lazy(),
