@@ -75,7 +75,7 @@ impl Field<'_> {
         match (self.parent, self.name) {
             ("request" | "create", "id") => self.values.unique(),
             // These fields are optional, so 0 does not stand for none.
-            (_, "lease") => self.values.number("id"),
+            (_, "lease" | "keep_alive_batch") => self.values.number("id"),
             (_, "revision" | "before" | "max") => self.values.number("from_revision"),
             (_, name) => self.values.number(name),
         }

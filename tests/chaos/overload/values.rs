@@ -10,6 +10,7 @@ use super::data::{self, Data, PREFIX, range_end};
 use super::payload::SERIAL;
 use crate::random::Random;
 use raft_core::config::TXN_OPS_DEFAULT;
+use raft_core::store::lease::LeaseBatch;
 
 /// The most elements in all lists of one request, and their deepest nesting.
 const ELEMENTS_MAX: usize = 6_000;
@@ -177,6 +178,7 @@ impl Values {
             _ if self.depth == DEPTH_MAX => 0,
             _ if random.chance(1) => ELEMENTS_MAX,
             "success" => random.pick(&[1, 4, 16, 64, 64, most, self.data.keys()]).min(most),
+            "keep_alive_batch" => random.pick(&[1, LeaseBatch::LEN_MAX]),
             _ if random.chance(85) => 0,
             _ => random.pick(&[1, 16, most]).min(most),
         };
