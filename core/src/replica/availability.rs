@@ -46,8 +46,8 @@ pub(super) struct Monitor {
     target_at: Instant,
     /// Set when a target is missed, until one is reached in time.
     is_behind: bool,
-    /// When a peer last said that it has a leader, and when this node last asked.
-    peer_has_leader_at: Option<Instant>,
+    /// When peers first and last said that they have a leader, and when this node last asked.
+    peer_has_leader_at: Option<(Instant, Instant)>,
     asked_at: Instant,
 }
 
@@ -61,7 +61,7 @@ impl Monitor {
         if let Body::RequestVoteReply { rejection, .. } = message.body
             && matches!(rejection, Some(VoteRejection::LeaderAlive { .. }))
         {
-            self.peer_has_leader_at = Some(now);
+            self.peer_has_leader_at.get_or_insert((now, now)).1 = now;
         }
     }
 }
@@ -121,6 +121,7 @@ impl Replica {
         if self.raft.leader().is_some() {
             (self.monitor.leader_at, self.monitor.peer_has_leader_at) = (now, None);
         }
+        self.monitor.peer_has_leader_at.take_if(|(_, last)| now - *last > grace);
         let Monitor { complete_at, is_behind, peer_has_leader_at, asked_at, .. } = self.monitor;
         let is_out = self.is_diverged() || self.raft.is_removed() || now - complete_at > grace;
         let is_leaderless = self.leaderless_for() > grace;
@@ -129,7 +130,9 @@ impl Replica {
             self.monitor.asked_at = now;
             self.raft.poll_voters_as_learner();
         }
-        let is_cut_off = peer_has_leader_at.is_some_and(|at| now - at <= grace);
+        // One answer proves nothing: a peer that resumes from a pause reads old heartbeats, and a
+        // new leader may not have its link to this node yet.
+        let is_cut_off = peer_has_leader_at.is_some_and(|(first, last)| last - first >= timeout);
         // A follower with a hung disk applies from memory for a while, so its calls can finish.
         let is_behind = is_behind
             || self.raft.is_unanswered()
