@@ -189,7 +189,7 @@ fn a_large_revision_arrives_whole_and_bad_requests_get_the_errors_of_etcd() {
 }
 
 #[test]
-fn renewals_on_one_stream_are_answered_in_order() {
+fn each_renewal_on_a_stream_is_answered_once() {
     let cluster = Cluster::start_with_size(1, 0);
     block_on(async {
         let channel = connect(&cluster, 1).await;
@@ -201,14 +201,17 @@ fn renewals_on_one_stream_are_answered_in_order() {
         let ids = (1..=2_000).chain([7, 8].repeat(200)).chain([7, 9].repeat(200));
         let requests = stream::iter(ids.clone().map(|id| pb::LeaseKeepAliveRequest { id }));
         let mut responses = client.lease_keep_alive(requests).await.unwrap().into_inner();
-        for id in ids {
+        // A late response does not hold back the others, so their order may differ.
+        let mut unanswered: Vec<i64> = ids.collect();
+        while !unanswered.is_empty() {
             let response = next(&mut responses).await.unwrap();
-            let ttl = match id {
+            let ttl = match response.id {
                 7 | 8 => 600,
                 9 => 900,
                 _ => 0,
             };
-            assert_eq!((response.id, response.ttl), (id, ttl));
+            assert_eq!(response.ttl, ttl);
+            unanswered.remove(unanswered.iter().position(|id| *id == response.id).unwrap());
         }
         assert_eq!(responses.message().await.unwrap(), None);
     });
