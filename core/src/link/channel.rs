@@ -160,8 +160,8 @@ impl Channel {
         let elapsed = since.map(|since| now - since);
         if let Some(elapsed) = elapsed.filter(|it| *it >= self.settings.heartbeat_interval) {
             // A transfer that was only a little slow must not delay a failover by much.
-            let patience = self.settings.silence_timeout.min(STALL_FACTOR * elapsed);
-            self.vouch_until = self.vouch_until.max(now + patience);
+            let timeout = self.settings.silence_timeout.min(STALL_FACTOR * elapsed);
+            self.vouch_until = self.vouch_until.max(now + timeout);
         }
     }
 
@@ -181,8 +181,8 @@ impl Channel {
 
     /// Whether the peer has sent nothing since a ping that it has had ample time to answer.
     pub(super) fn is_overdue(&self, now: Instant) -> bool {
-        let patience = self.window.horizon() + 2 * self.settings.heartbeat_interval;
-        self.unanswered_since.is_some_and(|since| now - since > patience)
+        let timeout = self.window.horizon() + 2 * self.settings.heartbeat_interval;
+        self.unanswered_since.is_some_and(|since| now - since > timeout)
     }
 
     /// Pings the peer if that is due. Returns whether the link is still alive.

@@ -3,7 +3,7 @@
 //! [`raft_core::link`] makes all decisions about them, and the simulator runs that code. This
 //! module supplies the I/O:
 //!
-//! - [`links`] carries out those decisions, and moves the frames.
+//! - [`links`] executes those decisions, and moves the frames.
 //! - [`dial`] opens a connection, at an address from the [`resolver`].
 //! - [`accept`] takes one over, once [`authenticate`] has checked its certificate.
 //! - [`handshake`] starts every connection, and [`probe`] contacts the peers before startup.

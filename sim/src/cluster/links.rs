@@ -118,7 +118,7 @@ impl Sim {
         self.handle_link_outputs(index, 0)
     }
 
-    /// Carries out what a node's links have decided. Their messages are from the process with the
+    /// Executes what a node's links have decided. Their messages are from the process with the
     /// count `sender_start`.
     fn handle_link_outputs(&mut self, index: usize, sender_start: u64) -> Check {
         let node = &mut self.nodes[index];

@@ -104,7 +104,7 @@ impl Transport {
 }
 
 impl LocalNode {
-    /// Calls `change` with the links and the time, and carries out what they decide. It must run on
+    /// Calls `change` with the links and the time, and executes what they decide. It must run on
     /// the driver's thread.
     pub(crate) fn update_links<T>(
         self: &Arc<Self>,

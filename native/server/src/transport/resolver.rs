@@ -15,7 +15,7 @@ use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout_at};
 
 /// How long a lookup may take before the last answer is used. It goes on, for a later dial.
-const PATIENCE: Duration = Duration::from_millis(100);
+const LOOKUP_WAIT_MAX: Duration = Duration::from_millis(100);
 
 type Lookup = Shared<BoxFuture<'static, Result<(), String>>>;
 
@@ -85,7 +85,7 @@ impl Resolver {
         let has_fallback = self.lock().get(&node).is_some_and(|name| !name.targets.is_empty());
         match self.refresh(node) {
             Some((lookup, since)) if has_fallback => {
-                drop(timeout_at(since + PATIENCE, lookup).await);
+                drop(timeout_at(since + LOOKUP_WAIT_MAX, lookup).await);
             }
             Some((lookup, _)) => lookup.await?,
             None => {}

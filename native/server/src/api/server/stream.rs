@@ -105,7 +105,7 @@ impl SharedStream {
         }
     }
 
-    /// Resolves once the client has given no sign of life for a little more than `limit`.
+    /// Resolves once the client has been silent for a little more than `limit`.
     pub(super) fn silent_for(&self, limit: Duration) -> impl Future<Output = ()> + use<> {
         const CHECKS: u32 = 4;
         let (has_moved, mut misses) = (self.has_moved.clone(), 0);
