@@ -1,7 +1,7 @@
 //! Runs three nodes inside this process, and shows that the data outlives one of them. The argument
 //! is a directory for their data: `cargo run --example embedded_cluster -- raft-data/embedded`.
 
-use raft_server::{Node, NodeOptions};
+use raft_kv_server::{Node, NodeOptions};
 use std::{env, error::Error, path::PathBuf, time::Duration};
 
 const ADDRESSES: &str = "localhost:8101,localhost:8102,localhost:8103";

@@ -3,8 +3,8 @@
 //!
 //!     cargo run --example leader_election -- NAME
 
-use raft_client::{Client, ClientError, Lease};
-use raft_core::store::txn::{Op, Put, Txn};
+use raft_kv_client::{Client, ClientError, Lease};
+use raft_kv_core::store::txn::{Op, Put, Txn};
 use std::{env, error::Error, time::Duration};
 
 #[tokio::main(flavor = "current_thread")]

@@ -3,10 +3,10 @@
 //!
 //!     cargo run --example service_discovery -- ADDRESS
 
-use raft_client::{Client, ClientError};
-use raft_core::error::Error::Compacted;
-use raft_core::store::command::Condition;
-use raft_core::store::{range::KeyRange, txn::Put, watch::Watch};
+use raft_kv_client::{Client, ClientError};
+use raft_kv_core::error::Error::Compacted;
+use raft_kv_core::store::command::Condition;
+use raft_kv_core::store::{range::KeyRange, txn::Put, watch::Watch};
 use std::{env, error::Error, time::Duration};
 
 const PREFIX: &str = "services/web/";

@@ -29,11 +29,11 @@ use corruption::Fault;
 use directory::{Directory, Name, Step};
 #[cfg(feature = "nodes")]
 use native::Outcome;
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::HardState;
-use raft_core::raft::message::{Entry, Payload};
-use raft_core::time::ClusterTime;
-use raft_core::wal::Write;
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::time::ClusterTime;
+use raft_kv_core::wal::Write;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use recording::{Record, Recording};

@@ -4,11 +4,11 @@
 //! drives a cluster of real replicas step by step: no timer fires and no message arrives unless a
 //! command causes it. The test fails if the output differs from the file.
 //!
-//! Each script is a test named after its path, so `cargo test -p raft-tests --test scripts
+//! Each script is a test named after its path, so `cargo test -p raft-kv-tests --test scripts
 //! 04-commit` runs one topic. To regenerate the expected output:
 //!
 //! ```text
-//! RAFT_REWRITE=1 cargo test -p raft-tests --test scripts
+//! RAFT_REWRITE=1 cargo test -p raft-kv-tests --test scripts
 //! ```
 //!
 //! Always review the diff: regenerating accepts a regression as readily as a fix.

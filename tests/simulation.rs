@@ -8,19 +8,19 @@ mod checker;
 #[path = "simulation/histories.rs"]
 mod histories;
 
-use raft_core::id::{NodeId, Term};
-use raft_core::raft::membership::Goal;
-use raft_core::time::Instant;
-use raft_sim::checker::Property;
-use raft_sim::options::{NetworkOptions, TargetedFaults};
-use raft_sim::replay::{Failure, Outcome, Replay, play_checked};
-use raft_sim::shrink::{Shrunk, shrink};
-use raft_sim::{Command, Counters, Node, Options, Point, Sim, Sometimes};
+use raft_kv_core::id::{NodeId, Term};
+use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::checker::Property;
+use raft_kv_sim::options::{NetworkOptions, TargetedFaults};
+use raft_kv_sim::replay::{Failure, Outcome, Replay, play_checked};
+use raft_kv_sim::shrink::{Shrunk, shrink};
+use raft_kv_sim::{Command, Counters, Node, Options, Point, Sim, Sometimes};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Few enough for every test run. `cargo run --release -p raft-sim -- --seeds N` runs more.
+/// Few enough for every test run. `cargo run --release -p raft-kv-sim -- --seeds N` runs more.
 const SEEDS: u64 = 600;
 
 /// The number of runs that allow data loss on a majority. Their expected behaviour is simpler.

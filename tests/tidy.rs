@@ -27,7 +27,7 @@ fn the_store_does_not_import_raft_the_replica_or_the_formats() {
 
 #[test]
 fn packages_depend_on_each_other_in_one_direction() {
-    // Each directory, and the packages that it may use, without the prefix `raft-`.
+    // Each directory, and the packages that it may use, without the prefix `raft-kv-`.
     let allowed = [
         ("bench", "core etcd-api net client cli launcher"),
         ("bench/core", "core"),
@@ -52,7 +52,7 @@ fn packages_depend_on_each_other_in_one_direction() {
             let key = line.split(['.', '=', ' ']).next().unwrap_or(line);
             let is_allowed = |name| allowed.split(' ').any(|it| it == name);
             assert!(
-                key != "xtask" && key.strip_prefix("raft-").is_none_or(is_allowed),
+                key != "xtask" && key.strip_prefix("raft-kv-").is_none_or(is_allowed),
                 "{package} must not depend on {key}; allowed: {allowed}"
             );
         }

@@ -3,11 +3,11 @@
 use crate::results::{Outcome, ms};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::request_op::Request;
-use raft_etcd_api::etcdserverpb::watch_client::WatchClient;
-use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
-use raft_etcd_api::etcdserverpb::{
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_etcd_api::etcdserverpb::request_op::Request;
+use raft_kv_etcd_api::etcdserverpb::watch_client::WatchClient;
+use raft_kv_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use raft_kv_etcd_api::etcdserverpb::{
     PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest,
     WatchCreateRequest, WatchRequest, WatchResponse,
 };

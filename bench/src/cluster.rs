@@ -2,12 +2,12 @@
 
 use crate::calls::TIMEOUT;
 use crate::grpc::WINDOW_BYTES;
-use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use raft_etcd_api::etcdserverpb::{StatusRequest, StatusResponse};
-use raft_launcher::{Port, Process, member_flags};
-use raft_net::certificates::{self, CA, CertificatePaths, NODE, certificate_path, key_path};
-use raft_net::tls::issue::Authority;
-use raft_net::tls::{Connector, TlsError};
+use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use raft_kv_etcd_api::etcdserverpb::{StatusRequest, StatusResponse};
+use raft_kv_launcher::{Port, Process, member_flags};
+use raft_kv_net::certificates::{self, CA, CertificatePaths, NODE, certificate_path, key_path};
+use raft_kv_net::tls::issue::Authority;
+use raft_kv_net::tls::{Connector, TlsError};
 use rustix::fs::{statfs, sync};
 use std::fs;
 use std::io;

@@ -7,9 +7,9 @@ use crate::measure::{Protocol, fill_through};
 use crate::results::Samples;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use raft_cli::load::CLIENTS_PER_CONNECTION;
-use raft_etcd_api::etcdserverpb::lease_client::LeaseClient;
-use raft_etcd_api::etcdserverpb::{
+use raft_kv_cli::load::CLIENTS_PER_CONNECTION;
+use raft_kv_etcd_api::etcdserverpb::lease_client::LeaseClient;
+use raft_kv_etcd_api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, RangeRequest, WatchCreateRequest, WatchResponse,
 };
 use std::time::Instant;

@@ -5,8 +5,8 @@ use crate::calls::{self, BATCH, OBJECTS, PAGE_KEYS, below, object_key, time_step
 use crate::cluster::Cluster;
 use crate::results::{Outcome, Samples};
 use bytes::Bytes;
-use raft_etcd_api::etcdserverpb::request_op::Request;
-use raft_etcd_api::etcdserverpb::{
+use raft_kv_etcd_api::etcdserverpb::request_op::Request;
+use raft_kv_etcd_api::etcdserverpb::{
     DeleteRangeRequest, RangeRequest, RequestOp, WatchCreateRequest,
 };
 use std::time::{Duration, Instant};

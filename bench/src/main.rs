@@ -20,7 +20,7 @@ mod targets;
 use clap::Parser;
 use cluster::{Cluster, Programs, System};
 use measure::{Protocol, Workload, fill, measure};
-use raft_cli::load::Operation;
+use raft_kv_cli::load::Operation;
 use report::Machine;
 use results::Row;
 use scenarios::Scenario;

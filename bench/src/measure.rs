@@ -2,9 +2,9 @@
 
 use crate::cluster::{Cluster, System};
 use crate::grpc::GrpcConnection;
-use raft_cli::load::{CLIENTS_PER_CONNECTION, Load, NodeConnection, Operation, Report};
-use raft_client::ConnectOptions;
-use raft_net::websocket::Encoding;
+use raft_kv_cli::load::{CLIENTS_PER_CONNECTION, Load, NodeConnection, Operation, Report};
+use raft_kv_client::ConnectOptions;
+use raft_kv_net::websocket::Encoding;
 use serde::Serialize;
 use std::io::Read as _;
 use std::process::{Child, Command, Stdio};

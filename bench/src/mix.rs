@@ -6,15 +6,15 @@
 use crate::calls::{self, BATCH, OBJECTS, below, in_time, object_key};
 use crate::cluster::{Cluster, MIB, NODES};
 use crate::results::{Outcome, Samples, ms};
-use raft_etcd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::request_op::Request;
-use raft_etcd_api::etcdserverpb::response_op::Response;
-use raft_etcd_api::etcdserverpb::{
+use raft_kv_etcd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_etcd_api::etcdserverpb::request_op::Request;
+use raft_kv_etcd_api::etcdserverpb::response_op::Response;
+use raft_kv_etcd_api::etcdserverpb::{
     Compare, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
 };
-use raft_etcd_api::mvccpb::Event;
-use raft_net::clock::cpu_time;
+use raft_kv_etcd_api::mvccpb::Event;
+use raft_kv_net::clock::cpu_time;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -286,7 +286,7 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_etcd_api::mvccpb::KeyValue;
+    use raft_kv_etcd_api::mvccpb::KeyValue;
 
     #[test]
     fn watcher_notices_gaps_duplicates_and_missing_previous_values() {

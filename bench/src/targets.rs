@@ -5,7 +5,7 @@ use crate::results::{Metric, Outcome, Row, median, number};
 use crate::scenarios::{self, Scenario};
 use crate::{coordination, mix, recovery};
 use Bound::{AtLeast, AtMost};
-use raft_core::config::Timing;
+use raft_kv_core::config::Timing;
 use serde::Serialize;
 use std::fmt::Write as _;
 

@@ -59,22 +59,22 @@ use crate::checker::watches::Watches;
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
 use crate::sometimes::{Point, Sometimes};
-use raft_core::collections::chunked_vec::ChunkedVec;
-use raft_core::config::{Limits, Timing};
-use raft_core::id::{
+use raft_kv_core::collections::chunked_vec::ChunkedVec;
+use raft_kv_core::config::{Limits, Timing};
+use raft_kv_core::id::{
     EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Term, Ticket, WriteSeq,
 };
-use raft_core::raft::disk::Durable;
-use raft_core::raft::event::Event;
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{Body, Message};
-use raft_core::replica::{Effects, Envelope, PeerBody};
-use raft_core::request::{Reply, Request};
-use raft_core::store::Store;
-use raft_core::store::auth::Caller;
-use raft_core::store::command::Write;
-use raft_core::store::watch::WatchRequest;
-use raft_core::time::Instant;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{Body, Message};
+use raft_kv_core::replica::{Effects, Envelope, PeerBody};
+use raft_kv_core::request::{Reply, Request};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::Write;
+use raft_kv_core::store::watch::WatchRequest;
+use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 
 /// Checks the safety properties across all nodes of a simulated cluster.

@@ -1,4 +1,4 @@
-//! The simulator's driver of [`raft_core::client`], which all simulated clients share.
+//! The simulator's driver of [`raft_kv_core::client`], which all simulated clients share.
 //!
 //! It supplies what a real driver does: connections, timers and the choice of a node. A client is
 //! polled with a [`Context`] when its timer fires or something arrives. Early polls are harmless.
@@ -18,19 +18,20 @@ use crate::node::Node;
 use crate::options::Options;
 use crate::random::Random;
 use crate::sometimes::Sometimes;
-use raft_core::id::{NodeId, Ticket};
-use raft_core::replica::{Availability, Replica};
-use raft_core::request::{Request, Response};
-use raft_core::store::auth::Caller;
-use raft_core::store::watch::{WatchRequest, WatchResponse};
-use raft_core::time::Instant;
+use raft_kv_core::id::{NodeId, Ticket};
+use raft_kv_core::replica::{Availability, Replica};
+use raft_kv_core::request::{Request, Response};
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::watch::{WatchRequest, WatchResponse};
+use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How a client talks to the nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Api {
-    /// Like `raft-client`: the client retries with a session, and probes the node of its watches.
+    /// Like `raft-kv-client`: the client retries with a session, and probes the node of its
+    /// watches.
     #[default]
     Native,
     /// A single attempt without a session, which nobody retries.

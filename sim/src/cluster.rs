@@ -50,12 +50,12 @@ use crate::workload::fuzz_client::FuzzClient;
 use crate::workload::lock_client::{LockClient, LockClientId};
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use crate::workload::{PendingOperation, Workload};
-use raft_core::collections::chunked_vec::ChunkedVec;
-use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
-use raft_core::raft::membership::{ConfChangeError, Configuration, Member};
-use raft_core::replica::Input;
-use raft_core::time::Instant;
-use raft_core::wal::Owner;
+use raft_kv_core::collections::chunked_vec::ChunkedVec;
+use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
+use raft_kv_core::raft::membership::{ConfChangeError, Configuration, Member};
+use raft_kv_core::replica::Input;
+use raft_kv_core::time::Instant;
+use raft_kv_core::wal::Owner;
 use std::time::Duration;
 
 /// Maximum number of events at one instant. Exceeding it is reported as a livelock.

@@ -3,11 +3,11 @@
 use crate::checker::Stamp;
 use crate::options::Options;
 use crate::random::{Purpose, Random};
-use raft_core::id::NodeId;
-use raft_core::link::{ConnectionId, Failure, Lane, Settings};
-use raft_core::replica::{Envelope, PeerBody};
-use raft_core::time::Instant;
-use raft_core::wire::Frame;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::link::{ConnectionId, Failure, Lane, Settings};
+use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_core::time::Instant;
+use raft_kv_core::wire::Frame;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// One end of a connection. The two ends differ in their lowest bit.

@@ -12,11 +12,11 @@ mod pages;
 use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
-use raft_core::id::{EntryId, Incarnation, Index, WriteSeq};
-use raft_core::raft::disk::Durable;
-use raft_core::raft::message::SnapshotMeta;
-use raft_core::time::Instant;
-use raft_core::wal::{
+use raft_kv_core::id::{EntryId, Incarnation, Index, WriteSeq};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::time::Instant;
+use raft_kv_core::wal::{
     Op, Owner, Rebuild, ReplayError, Replayed, Snapshot, Tail, Wal, Write, snapshot,
 };
 use std::time::Duration;
@@ -356,8 +356,8 @@ enum CrashMode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::id::{ClusterId, NodeId, Term};
-    use raft_core::raft::HardState;
+    use raft_kv_core::id::{ClusterId, NodeId, Term};
+    use raft_kv_core::raft::HardState;
 
     /// A disk that has lost the first of two writes and kept the second.
     fn disk_with_a_hole() -> Disk {

@@ -1,9 +1,9 @@
 //! Short, human-readable formatting of keys, values, requests and responses.
 
-use raft_core::request::{Reply, Request, Response};
-use raft_core::store::command::{Condition, KeyWrite, Read, Write};
-use raft_core::store::range::Item;
-use raft_core::text;
+use raft_kv_core::request::{Reply, Request, Response};
+use raft_kv_core::store::command::{Condition, KeyWrite, Read, Write};
+use raft_kv_core::store::range::Item;
+use raft_kv_core::text;
 use std::fmt;
 
 /// Longer keys and values are truncated to this many characters.

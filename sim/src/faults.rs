@@ -7,11 +7,11 @@ pub(crate) use plan::plan;
 
 use crate::clock::TRUE_RATE_PPM;
 use crate::workload::lock_client::{LockAction, LockClientId};
-use raft_core::bytes::Bytes;
-use raft_core::id::NodeId;
-use raft_core::raft::membership::Goal;
-use raft_core::store::command::Condition;
-use raft_core::text;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::store::command::Condition;
+use raft_kv_core::text;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;

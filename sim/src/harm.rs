@@ -6,11 +6,11 @@
 use crate::checker::Property;
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::linearizability::{Call, Operation, Outcome};
-use raft_core::id::Index;
-use raft_core::raft::log::Log;
-use raft_core::raft::message::Payload;
-use raft_core::store::command::Command;
-use raft_core::time::Instant;
+use raft_kv_core::id::Index;
+use raft_kv_core::raft::log::Log;
+use raft_kv_core::raft::message::Payload;
+use raft_kv_core::store::command::Command;
+use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// The consequence of a bug that ended a run. See [`crate::Sim::continue_until_harm`].

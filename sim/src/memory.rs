@@ -1,11 +1,11 @@
 //! A node's budget for replies and watch events. It is the real [`Ledger`], with clients that take
 //! a random time to read.
 
-use raft_core::error::Error;
-use raft_core::fair::{Accounts, Demand, Flow, Holder, Ledger, Purpose, Share, share_max};
-use raft_core::id::Ticket;
-use raft_core::replica::Input;
-use raft_core::time::Instant;
+use raft_kv_core::error::Error;
+use raft_kv_core::fair::{Accounts, Demand, Flow, Holder, Ledger, Purpose, Share, share_max};
+use raft_kv_core::id::Ticket;
+use raft_kv_core::replica::Input;
+use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 
 /// One in this many waits is refused, unless the next release makes room for it.

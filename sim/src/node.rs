@@ -5,12 +5,12 @@ use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::memory::Memory;
 use crate::queue::Key;
-use raft_core::id::{EntryId, Incarnation, NodeId, Process, StartId, Term};
-use raft_core::link::Links;
-use raft_core::raft::disk::Durable;
-use raft_core::replica::{Input, Replica};
-use raft_core::time::Instant;
-use raft_core::wal::Snapshot;
+use raft_kv_core::id::{EntryId, Incarnation, NodeId, Process, StartId, Term};
+use raft_kv_core::link::Links;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::time::Instant;
+use raft_kv_core::wal::Snapshot;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

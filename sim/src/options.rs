@@ -4,9 +4,9 @@ mod limits;
 
 use crate::random::{Purpose, Random, mix};
 use crate::workload::requests::TTL_MAX;
-use raft_core::config::{Extensions, Limits, Timing};
-use raft_core::id::NodeId;
-use raft_core::store::auth::Caller;
+use raft_kv_core::config::{Extensions, Limits, Timing};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::store::auth::Caller;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 use crate::connections::SocketId;
 use crate::faults::Command;
 use crate::network::Flight;
-use raft_core::fair::Share;
-use raft_core::id::{NodeId, Ticket};
-use raft_core::replica::Job;
-use raft_core::time::Instant;
+use raft_kv_core::fair::Share;
+use raft_kv_core::id::{NodeId, Ticket};
+use raft_kv_core::replica::Job;
+use raft_kv_core::time::Instant;
 
 /// A scheduled event.
 #[derive(Clone, Debug)]

@@ -10,11 +10,11 @@ use crate::checker::Violation;
 use crate::faults::Command;
 use crate::network::{Endpoint, Flight, Packet};
 use postcard::ser_flavors::Flavor;
-use raft_core::id::{EntryId, NodeId, Term, WriteSeq};
-use raft_core::raft::event::Event;
-use raft_core::replica::{Envelope, PeerBody};
-use raft_core::telemetry::StatusReport;
-use raft_core::time::Instant;
+use raft_kv_core::id::{EntryId, NodeId, Term, WriteSeq};
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_core::telemetry::StatusReport;
+use raft_kv_core::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt;
@@ -325,8 +325,8 @@ pub fn read_run(line: &str) -> Option<&str> {
 mod tests {
     use super::*;
     use crate::checker::Property;
-    use raft_core::error::Error;
-    use raft_core::id::Ticket;
+    use raft_kv_core::error::Error;
+    use raft_kv_core::id::Ticket;
 
     fn fingerprint(event: TraceEvent) -> u64 {
         let mut trace = Trace::new();

@@ -1,7 +1,7 @@
 //! Simulated clients, and the history of their operations.
 //!
 //! Each client has one operation in flight at a time, and leaves its retries to
-//! [`raft_core::client`]. Client 0, the scripted client, executes commands; the others generate
+//! [`raft_kv_core::client`]. Client 0, the scripted client, executes commands; the others generate
 //! random operations.
 //!
 //! These clients set, delete and get single keys. The submodules have the clients that use the rest
@@ -25,15 +25,15 @@ use crate::options::{Options, WorkloadOptions};
 use crate::random::Random;
 use crate::workload::lock_client::PREFIX;
 use attempt::Attempt;
-use raft_core::bytes::Bytes;
-use raft_core::client;
-use raft_core::collections::chunked_vec::ChunkedVec;
-use raft_core::error::Error;
-use raft_core::id::{NodeId, Revision};
-use raft_core::request::{Reply, Request, Response};
-use raft_core::store::command::{Condition, Read, Session, Write};
-use raft_core::store::range::Item;
-use raft_core::time::Instant;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::client;
+use raft_kv_core::collections::chunked_vec::ChunkedVec;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{NodeId, Revision};
+use raft_kv_core::request::{Reply, Request, Response};
+use raft_kv_core::store::command::{Condition, Read, Session, Write};
+use raft_kv_core::store::range::Item;
+use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

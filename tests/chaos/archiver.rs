@@ -3,11 +3,11 @@
 use crate::certificates;
 use crate::cluster::{Cluster, HEAL_TIMEOUT};
 use crate::coverage::Coverage;
-use raft_core::id::Revision;
-use raft_core::store::range::Item;
-use raft_launcher::{Process, binary, cli_command};
-use raft_server::backup_file::Progress;
-use raft_server::testing::decode_backup;
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::range::Item;
+use raft_kv_launcher::{Process, binary, cli_command};
+use raft_kv_server::backup_file::Progress;
+use raft_kv_server::testing::decode_backup;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;

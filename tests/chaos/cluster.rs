@@ -7,11 +7,11 @@ use crate::machine::{Machine, run, tracer};
 use crate::node::{EXIT_TIMEOUT, Node, wait_for_exit};
 use crate::random::Random;
 use futures_util::future::join_all;
-use raft_client::ConnectOptions;
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::event::RoleName;
-use raft_core::request::Status;
-use raft_launcher::{Port, Process};
+use raft_kv_client::ConnectOptions;
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::request::Status;
+use raft_kv_launcher::{Port, Process};
 use rustix::process::{Signal, kill_process};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -338,7 +338,7 @@ impl Cluster {
     pub(crate) async fn statuses(&self) -> Vec<Option<Status>> {
         let requests = self
             .nodes_to_query()
-            .map(|id| raft_client::status(self.address(id), &self.options, STATUS_TIMEOUT));
+            .map(|id| raft_kv_client::status(self.address(id), &self.options, STATUS_TIMEOUT));
         let responses = join_all(requests).await;
         responses.into_iter().map(|response| Some(response.ok()?.1)).collect()
     }

@@ -3,9 +3,9 @@
 //! continues. Our own checker and a [`published`] one each judge every history.
 
 use crate::published::{self, Verdict};
-use raft_core::bytes::Bytes;
-use raft_core::id::Revision;
-use raft_sim::linearizability::{self, Call, Operation, Outcome};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::Revision;
+use raft_kv_sim::linearizability::{self, Call, Operation, Outcome};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
@@ -240,7 +240,7 @@ pub(crate) fn check_history(
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use raft_core::store::command::Condition;
+    use raft_kv_core::store::command::Condition;
 
     fn operation(time: u64, call: Call, result: Option<Outcome>) -> Operation {
         let returned = result.is_some().then_some(time + 1);

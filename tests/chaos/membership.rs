@@ -1,10 +1,10 @@
 //! Membership changes and leadership transfers, requested as an operator would.
 
 use crate::cluster::Cluster;
-use raft_client::Client;
-use raft_core::id::NodeId;
-use raft_core::raft::membership::{Change, Configuration, Goal, Member};
-use raft_core::request::Request;
+use raft_kv_client::Client;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::{Change, Configuration, Goal, Member};
+use raft_kv_core::request::Request;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -87,7 +87,7 @@ impl Cluster {
         let deadline = Instant::now() + START_TIMEOUT;
         while Instant::now() < deadline {
             if let Ok(welcome) =
-                raft_client::welcome(self.address(id), &self.options, CHANGE_TIMEOUT).await
+                raft_kv_client::welcome(self.address(id), &self.options, CHANGE_TIMEOUT).await
             {
                 let address = self.address(id).to_owned();
                 return Some(Member { id: node_id(id), address, incarnation: welcome.incarnation });

@@ -142,7 +142,7 @@ impl Search<'_> {
         memory_mib: u64,
     ) -> Result<Cluster, String> {
         let binary = self.options.search.binary.clone();
-        let binary = binary.unwrap_or_else(|| raft_launcher::binary("raft-kv"));
+        let binary = binary.unwrap_or_else(|| raft_kv_launcher::binary("raft-kv"));
         let memory_mib = self.options.search.memory.unwrap_or(memory_mib);
         Cluster::start(dir, binary, self.options.tls.unwrap_or(has_tls), memory_mib).await
     }

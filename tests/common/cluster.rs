@@ -3,19 +3,19 @@
 //! itself. Its purpose is to give other tests nodes in realistic, reachable states.
 
 use crate::tape::Tape;
-use raft_core::config::{Config, Extensions, Limits, Timing};
-use raft_core::fair::Flow;
-use raft_core::id::{Incarnation, Index, NodeId, Ticket};
-use raft_core::raft::HardState;
-use raft_core::raft::disk::Durable;
-use raft_core::raft::membership::{Change, Goal, Member};
-use raft_core::raft::message::Entry;
-use raft_core::replica::{Effects, Envelope, Input, Replica};
-use raft_core::request::{Consistency, Request};
-use raft_core::store::auth::Caller;
-use raft_core::store::command::{self, Condition, Read};
-use raft_core::time::Instant;
-use raft_core::wal::{Snapshot, Write, snapshot};
+use raft_kv_core::config::{Config, Extensions, Limits, Timing};
+use raft_kv_core::fair::Flow;
+use raft_kv_core::id::{Incarnation, Index, NodeId, Ticket};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::membership::{Change, Goal, Member};
+use raft_kv_core::raft::message::Entry;
+use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
+use raft_kv_core::request::{Consistency, Request};
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::{self, Condition, Read};
+use raft_kv_core::time::Instant;
+use raft_kv_core::wal::{Snapshot, Write, snapshot};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -1,51 +1,55 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
-use raft_core::archive::{Lineage, LogPage, Point, Segment};
-use raft_core::error::{AuthError, Error};
-use raft_core::fair::Flow;
-use raft_core::id::{
+use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
+use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::fair::Flow;
+use raft_kv_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
 };
-use raft_core::link::{Lane, Packet, Part};
-use raft_core::raft::disk::DiskHealth;
-use raft_core::raft::event::{Event, RoleName, StepDownReason};
-use raft_core::raft::membership::{Change, ConfChangeError, Configuration, Goal, Member, Profile};
-use raft_core::raft::message::{
+use raft_kv_core::link::{Lane, Packet, Part};
+use raft_kv_core::raft::disk::DiskHealth;
+use raft_kv_core::raft::event::{Event, RoleName, StepDownReason};
+use raft_kv_core::raft::membership::{
+    Change, ConfChangeError, Configuration, Goal, Member, Profile,
+};
+use raft_kv_core::raft::message::{
     AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
 };
-use raft_core::raft::readiness::NotReady;
-use raft_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
-use raft_core::request::TxnLimits;
-use raft_core::request::{
+use raft_kv_core::raft::readiness::NotReady;
+use raft_kv_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
+use raft_kv_core::request::TxnLimits;
+use raft_kv_core::request::{
     Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,
     StateCheckResult, StateCheckStatus, Status, StoreStatus,
 };
-use raft_core::store::alarm::{self, AlarmKind};
-use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Caller, Permission, Secret};
-use raft_core::store::backups::{BackupRecord, Backups};
-use raft_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_core::store::command::{
+use raft_kv_core::store::alarm::{self, AlarmKind};
+use raft_kv_core::store::auth::{
+    Access, AuthChange, AuthInfo, AuthQuery, Caller, Permission, Secret,
+};
+use raft_kv_core::store::backups::{BackupRecord, Backups};
+use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
+use raft_kv_core::store::command::{
     Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
 };
-use raft_core::store::lease::{
+use raft_kv_core::store::lease::{
     LeaseBatch, LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter, OwnerUsage,
 };
-use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
-use raft_core::store::stamp::{Author, Stamp};
-use raft_core::store::txn::{
+use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
+use raft_kv_core::store::stamp::{Author, Stamp};
+use raft_kv_core::store::txn::{
     Compare, Delete, Op, OpResult, Put, Receipt, Relation, ReplicaCount, Target, Txn, TxnOutcome,
     TxnResult,
 };
-use raft_core::store::usage::{PrefixUsage, Usage};
-use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest, WatchResponse};
-use raft_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
-use raft_core::telemetry::history::{
+use raft_kv_core::store::usage::{PrefixUsage, Usage};
+use raft_kv_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest, WatchResponse};
+use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
+use raft_kv_core::telemetry::history::{
     Alarm, Cursor, HistoryEvent, Latency, NodeHistory, Recent, Record, Sample,
 };
-use raft_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
-use raft_core::time::{ClusterTime, Instant, UnixTime};
-use raft_core::wire::{Credentials, Frame, Hello, PeerId, VERSION, Welcome};
+use raft_kv_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
+use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
+use raft_kv_core::wire::{Credentials, Frame, Hello, PeerId, VERSION, Welcome};
 
 const ALARM: alarm::Alarm = alarm::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
 

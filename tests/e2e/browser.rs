@@ -2,7 +2,7 @@
 //! JSON over HTTP; client libraries add dozens of crates and lack Chromium's own commands.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use raft_launcher::{Port, Process, http, wait_until};
+use raft_kv_launcher::{Port, Process, http, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;

@@ -6,9 +6,9 @@
 use crate::browser::Browser;
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
-use raft_sim::Options;
-use raft_sim::options::{FaultOptions, WorkloadOptions};
-use raft_sim::replay::Replay;
+use raft_kv_sim::Options;
+use raft_kv_sim::options::{FaultOptions, WorkloadOptions};
+use raft_kv_sim::replay::Replay;
 use serde_json::json;
 use std::fs;
 use std::thread::{available_parallelism, sleep};

@@ -4,7 +4,7 @@ use crate::browser::key;
 use crate::imports::drop_file;
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
-use raft_launcher::{Cluster, Node, cli_command, wait_until};
+use raft_kv_launcher::{Cluster, Node, cli_command, wait_until};
 use std::fs;
 
 pub(crate) const MAIN: &[Scenario] = scenarios![

@@ -2,7 +2,7 @@
 
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
-use raft_sim::replay::Replay;
+use raft_kv_sim::replay::Replay;
 use serde_json::Value;
 
 pub(crate) const FULL: &[Scenario] =

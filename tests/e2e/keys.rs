@@ -2,7 +2,7 @@
 
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
-use raft_launcher::{Cluster, Node, cli_command, wait_until};
+use raft_kv_launcher::{Cluster, Node, cli_command, wait_until};
 use std::fs::{self, File};
 
 pub(crate) const MAIN: &[Scenario] = scenarios![

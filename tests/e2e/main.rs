@@ -2,12 +2,12 @@
 //!
 //! The tests come in two tiers:
 //!
-//! - `cargo test -p raft-tests --test e2e` runs the main user journeys, in about a minute.
+//! - `cargo test -p raft-kv-tests --test e2e` runs the main user journeys, in about a minute.
 //! - Adding `-- --ignored full::` runs all other scenarios: accessibility, keyboard use, small
 //!   screens, every lesson, and so on.
 //!
 //! Both need `web/dist` (`cargo xtask web`), node binaries that embed that page
-//! (`cargo build -p raft-native`), Chromium, `chromedriver` and axe-core.
+//! (`cargo build -p raft-kv`), Chromium, `chromedriver` and axe-core.
 //!
 //! Browsers are reused, because starting one takes longer than most scenarios. Each scenario gets a
 //! fresh page, and fails if it leaves any message on the browser's console. A failed scenario saves

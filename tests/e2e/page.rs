@@ -21,11 +21,11 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn start() -> Self {
-        let is_built = Path::new(raft_site::DIST).join("raft_web_bg.wasm").is_file();
+        let is_built = Path::new(raft_kv_site::DIST).join("raft_web_bg.wasm").is_file();
         assert!(is_built, "the page is not built; run `cargo xtask web`");
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let site = listener.local_addr().expect("its address");
-        std::thread::spawn(|| raft_site::serve(listener).expect("serve the page"));
+        std::thread::spawn(|| raft_kv_site::serve(listener).expect("serve the page"));
         Self { site, browser: Browser::start() }
     }
 

@@ -5,9 +5,9 @@
 
 use crate::page::Page;
 use crate::{Scenario, scenarios};
-use raft_core::id::NodeId;
-use raft_core::time::Instant;
-use raft_sim::{Command, Options, Sim};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::{Command, Options, Sim};
 use std::ops::Range;
 
 pub(crate) const MAIN: &[Scenario] =

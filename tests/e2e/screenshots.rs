@@ -3,7 +3,7 @@
 use crate::page::{self, Page};
 use crate::states::{DARK, FORCED, WIDE, visit_every_state};
 use crate::{Scenario, scenarios};
-use raft_launcher::{Cluster, WAIT_TIMEOUT, cli_command};
+use raft_kv_launcher::{Cluster, WAIT_TIMEOUT, cli_command};
 use std::fs::File;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};

@@ -4,7 +4,7 @@
 use crate::browser::key::ESCAPE;
 use crate::keys;
 use crate::page::{Page, TIMEOUT};
-use raft_launcher::{Cluster, WAIT_TIMEOUT};
+use raft_kv_launcher::{Cluster, WAIT_TIMEOUT};
 
 /// A run with a leader, a committed write, a crashed node, and a write in flight at step 159.
 pub(crate) const BUSY: &str = "/#sandbox/v1.seed=2.nodes=5\

@@ -4,7 +4,7 @@ use crate::bounds::{BUDGET_KINDS, Bounds};
 use crate::fingerprint::{combine, mix};
 use crate::node::{Node, PacketId};
 use crate::space::{CommitId, NodeState, Space};
-use raft_core::id::NodeId;
+use raft_kv_core::id::NodeId;
 
 /// Capacities of the fixed-size arrays in a state.
 pub(crate) const NODES_MAX: usize = 4;

@@ -3,10 +3,10 @@
 
 use crate::chain::ChainId;
 use crate::node_checks::{Check, violation};
-use raft_core::id::{Index, WriteSeq};
-use raft_core::raft::HardState;
-use raft_core::raft::disk::WriteBatch;
-use raft_core::raft::message::{Entry, SnapshotMeta};
+use raft_kv_core::id::{Index, WriteSeq};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::disk::WriteBatch;
+use raft_kv_core::raft::message::{Entry, SnapshotMeta};
 use std::collections::VecDeque;
 
 /// A snapshot's metadata and state. The state machine's state is modelled as the log prefix itself.

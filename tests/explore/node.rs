@@ -5,17 +5,17 @@ use crate::chain::{ChainId, Chains};
 use crate::disk::{Disk, StoredSnapshot, Write};
 use crate::fingerprint::Origin;
 use crate::node_checks::{self, Check, PriorState, violation};
-use raft_core::bytes::Bytes;
-use raft_core::config::{Config, Extensions, Limits, Timing};
-use raft_core::id::{Incarnation, Index, NodeId, WriteSeq};
-use raft_core::raft::disk::Durable;
-use raft_core::raft::event::Event;
-use raft_core::raft::membership::{Change, Goal, Member};
-use raft_core::raft::message::{Message, Payload};
-use raft_core::raft::reads::ConfirmedRead;
-use raft_core::raft::snapshot::Chunk;
-use raft_core::raft::{Raft, Role};
-use raft_core::time::Instant;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::{Config, Extensions, Limits, Timing};
+use raft_kv_core::id::{Incarnation, Index, NodeId, WriteSeq};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::membership::{Change, Goal, Member};
+use raft_kv_core::raft::message::{Message, Payload};
+use raft_kv_core::raft::reads::ConfirmedRead;
+use raft_kv_core::raft::snapshot::Chunk;
+use raft_kv_core::raft::{Raft, Role};
+use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// Both the heartbeat interval and the election timeout. A leader steps down after two heartbeats

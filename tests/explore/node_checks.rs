@@ -4,10 +4,10 @@
 use crate::chain::ChainId;
 use crate::cluster::NODES_MAX;
 use crate::node::Node;
-use raft_core::id::{EntryId, Index, NodeId, Term};
-use raft_core::raft::log::Log;
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{AppendResult, Body, Message};
+use raft_kv_core::id::{EntryId, Index, NodeId, Term};
+use raft_kv_core::raft::log::Log;
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{AppendResult, Body, Message};
 
 /// A violated property and its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use crate::node::Input;
 use crate::node_checks::{Check, Violation};
 use crate::space::Space;
 use crate::steps::Step;
-use raft_core::id::NodeId;
+use raft_kv_core::id::NodeId;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::fmt;

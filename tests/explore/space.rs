@@ -8,7 +8,7 @@ use crate::chain::{ChainId, Chains};
 use crate::fingerprint::{Origin, Permutation, combine, fingerprint, mix};
 use crate::node::{Effects, Handling, Input, Node, Packet, PacketId};
 use crate::node_checks::{Check, violation};
-use raft_core::id::NodeId;
+use raft_kv_core::id::NodeId;
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -162,7 +162,7 @@ impl Space {
             return known.clone();
         }
         let outcome = self.execute(state, input, handling).map(|(node, effects)| {
-            let read = |read: &raft_core::raft::reads::ConfirmedRead| {
+            let read = |read: &raft_kv_core::raft::reads::ConfirmedRead| {
                 (read.token as u8, read.index.0 as u8)
             };
             Rc::new(Move {

@@ -3,10 +3,12 @@
 use crate::heap::peak_of;
 use crate::samples::{configuration, frames, requests, responses};
 use crate::{flip_every_bit, golden, hex};
-use raft_core::raft::membership::Configuration;
-use raft_core::request::Request;
-use raft_core::store::txn::{DEPTH_MAX, ELEMENTS_MAX};
-use raft_core::wire::{DecodeError, Frame, HANDSHAKE_VERSION, VERSION, VERSION_MIN, is_handshake};
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::request::Request;
+use raft_kv_core::store::txn::{DEPTH_MAX, ELEMENTS_MAX};
+use raft_kv_core::wire::{
+    DecodeError, Frame, HANDSHAKE_VERSION, VERSION, VERSION_MIN, is_handshake,
+};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 

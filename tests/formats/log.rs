@@ -3,8 +3,8 @@
 use crate::disk::{CLUSTER, Disk, SALT};
 use crate::run::{INCARNATION, NODE, Run, entry, run, runs, snapshot};
 use crate::{flip_every_bit, golden, hex};
-use raft_core::id::Index;
-use raft_core::wal::{
+use raft_kv_core::id::Index;
+use raft_kv_core::wal::{
     Op, Owner, ReplayError, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, Write, replay,
 };
 

@@ -1,10 +1,10 @@
 //! A naive reference model of the store, with an independent snapshot encoder.
 
 use crate::samples::meta;
-use raft_core::error::Error;
-use raft_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use raft_core::store::command::{Command, Condition, KeyWrite, Outcome, Session, Write};
-use raft_core::store::txn::{Op, Put, TxnOutcome};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use raft_kv_core::store::command::{Command, Condition, KeyWrite, Outcome, Session, Write};
+use raft_kv_core::store::txn::{Op, Put, TxnOutcome};
 use rand_core::Rng as _;
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;

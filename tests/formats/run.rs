@@ -2,13 +2,13 @@
 
 use crate::disk::Disk;
 use crate::samples::configuration;
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
-use raft_core::raft::HardState;
-use raft_core::raft::disk::Durable;
-use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
-use raft_core::store::Store;
-use raft_core::time::ClusterTime;
-use raft_core::wal::{Op, Snapshot, Wal, Write};
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_kv_core::store::Store;
+use raft_kv_core::time::ClusterTime;
+use raft_kv_core::wal::{Op, Snapshot, Wal, Write};
 
 /// The owner of the WAL.
 pub(crate) const NODE: NodeId = NodeId(1);
@@ -60,7 +60,7 @@ fn apply((durable, newest): &mut (Durable, Option<Snapshot>), write: &Write) {
     durable.hard_state = write.hard_state.unwrap_or(durable.hard_state);
     let base = |durable: &Durable| durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
     let received =
-        write.received.first().map(|(_, file)| raft_core::wal::snapshot::decode(file).unwrap());
+        write.received.first().map(|(_, file)| raft_kv_core::wal::snapshot::decode(file).unwrap());
     if let Some(snapshot) = write.snapshot.as_deref().or(received.as_ref()) {
         let covered = (snapshot.meta.last.index.0 - base(durable)) as usize;
         if write.installed.is_some() {

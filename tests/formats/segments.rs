@@ -4,9 +4,9 @@ use crate::disk::Disk;
 use crate::flip_every_bit;
 use crate::log::{HEADER, record};
 use crate::run::{INCARNATION, NODE, entry, run, runs};
-use raft_core::id::{Index, Term};
-use raft_core::raft::HardState;
-use raft_core::wal::{Op, ReplayError, SegmentHeader, Write};
+use raft_kv_core::id::{Index, Term};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::wal::{Op, ReplayError, SegmentHeader, Write};
 use std::collections::BTreeMap;
 
 #[test]

@@ -9,15 +9,15 @@ use model::{
     Model, SESSIONS_MAX, Version, change_part, crc32, first_part, key_part, lease_part,
     random_command, session_part, snapshot_of,
 };
-use raft_core::bytes::Bytes;
-use raft_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use raft_core::store::Store;
-use raft_core::store::auth::Caller;
-use raft_core::store::command::{Command, Condition, Outcome, Session, Settings, Write};
-use raft_core::store::txn::{Op, Put};
-use raft_core::time::ClusterTime;
-use raft_core::wal::Snapshot;
-use raft_core::wal::snapshot::{Decoder, Encoder, SnapshotError, decode, encode};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::{Command, Condition, Outcome, Session, Settings, Write};
+use raft_kv_core::store::txn::{Op, Put};
+use raft_kv_core::time::ClusterTime;
+use raft_kv_core::wal::Snapshot;
+use raft_kv_core::wal::snapshot::{Decoder, Encoder, SnapshotError, decode, encode};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 

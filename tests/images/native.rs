@@ -3,9 +3,9 @@
 use crate::cluster;
 use crate::directory::{Directory, Name};
 use crate::recording::{OWNER, SALT};
-use raft_core::raft::disk::Durable;
-use raft_core::wal::SEGMENT_BYTES;
-use raft_server::testing::{self, Content, Identity, Origin, RecoveryError, StoredSnapshot};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::wal::SEGMENT_BYTES;
+use raft_kv_server::testing::{self, Content, Identity, Origin, RecoveryError, StoredSnapshot};
 use std::fs::{self, File};
 use std::path::Path;
 use tempfile::TempDir;

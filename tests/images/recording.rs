@@ -8,8 +8,8 @@
 use crate::cluster::{DurableState, apply};
 use crate::directory::{Directory, FileId, Name, Step};
 use crate::tape::Tape;
-use raft_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
-use raft_core::wal::{Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal, Write, snapshot};
+use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
+use raft_kv_core::wal::{Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal, Write, snapshot};
 use std::collections::BTreeMap;
 
 /// The owner of the WAL.

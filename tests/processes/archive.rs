@@ -4,9 +4,9 @@ use crate::auth::{self, PASSWORD, enable, ok};
 use crate::backup::{assert_fails, cli, items, offline, parse, restore_from, text};
 use crate::harness::{Cluster, CommandOutput, Node, WAIT_TIMEOUT, cli_command, wait_until};
 use crate::load::block_on;
-use raft_client::Client;
-use raft_server::backup_file::Progress;
-use raft_server::testing::{REVISION_BUMP, decode_backup};
+use raft_kv_client::Client;
+use raft_kv_server::backup_file::Progress;
+use raft_kv_server::testing::{REVISION_BUMP, decode_backup};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs::{self, File};
@@ -132,7 +132,7 @@ fn an_archiver_that_has_fallen_behind_records_the_gap_and_takes_a_full_backup() 
     let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
     block_on(async {
         while client
-            .log(Some(raft_core::id::Index(9)))
+            .log(Some(raft_kv_core::id::Index(9)))
             .await
             .is_ok_and(|it| it.segment.is_some() || it.head.index.0 < 9)
         {

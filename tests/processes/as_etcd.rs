@@ -2,8 +2,8 @@
 
 use crate::files::contents;
 use crate::harness::{self, Cluster, CommandOutput, Port, WAIT_TIMEOUT, binary, wait_until};
-use raft_net::certificates;
-use raft_net::tls::issue::Authority;
+use raft_kv_net::certificates;
+use raft_kv_net::tls::issue::Authority;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use serde_json::{Value, json};
 use std::fs;

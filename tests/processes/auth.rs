@@ -5,18 +5,18 @@ use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, 
 use crate::http::call;
 use crate::load::{block_on, get_request, set_request};
 use futures_util::{SinkExt as _, stream};
-use raft_client::{Client, ClientError, ConnectOptions, Login};
-use raft_core::error::{AuthError, Error};
-use raft_core::id::{LeaseId, NodeId};
-use raft_core::raft::membership::Change;
-use raft_core::request::{Consistency, Request};
-use raft_core::store::auth::{AuthChange, Secret};
-use raft_core::store::command::{Condition, Read, Write};
-use raft_core::store::range::KeyRange;
-use raft_core::store::watch::{Watch, WatchEvent, WatchRequest};
-use raft_core::wire::{Credentials, Frame};
-use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
-use raft_etcd_api::{etcdserverpb as pb, v3electionpb, v3lockpb};
+use raft_kv_client::{Client, ClientError, ConnectOptions, Login};
+use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::id::{LeaseId, NodeId};
+use raft_kv_core::raft::membership::Change;
+use raft_kv_core::request::{Consistency, Request};
+use raft_kv_core::store::auth::{AuthChange, Secret};
+use raft_kv_core::store::command::{Condition, Read, Write};
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::store::watch::{Watch, WatchEvent, WatchRequest};
+use raft_kv_core::wire::{Credentials, Frame};
+use raft_kv_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use raft_kv_etcd_api::{etcdserverpb as pb, v3electionpb, v3lockpb};
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use tokio::time::timeout;
@@ -206,7 +206,7 @@ fn try_http(address: &str, intruder: &Intruder) {
 fn try_gateway(address: &str, intruder: &Intruder) {
     // `dG9w` is `top` in base64.
     let leader = r#"{"leader":{"name":"dG9w","key":"dG9w","rev":2,"lease":7}}"#;
-    let calls = raft_server::testing::calls();
+    let calls = raft_kv_server::testing::calls();
     let paths: Vec<&str> = calls.iter().filter_map(|it| it.0.strip_prefix("/v3/")).collect();
     assert!(paths.contains(&"kv/put"));
     for path in paths {

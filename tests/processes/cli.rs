@@ -2,8 +2,8 @@
 
 use crate::fake::{Action, FakeNode, reject};
 use crate::harness::{Cluster, CommandOutput, cli_command, is_committed};
-use raft_core::error::Error;
-use raft_core::id::ClusterId;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::ClusterId;
 use serde_json::{Value, json};
 use std::ffi::OsStr;
 use std::fs::File;
@@ -107,7 +107,7 @@ fn list_paginates_in_key_order() {
     const KEYS: u64 = 2_345;
     let cluster = Cluster::start();
     crate::load::block_on(async {
-        use raft_client::Client;
+        use raft_kv_client::Client;
         let clients = (0..16).map(async |first| {
             let client =
                 Client::new(cluster.addresses().to_vec(), std::time::Duration::from_secs(20));

@@ -2,8 +2,8 @@
 
 use crate::harness::{Cluster, Node, cli_command, skipped, wait_until};
 use crate::load::{Load, block_on, set};
-use raft_client::{Client, ClientError};
-use raft_core::error::Error;
+use raft_kv_client::{Client, ClientError};
+use raft_kv_core::error::Error;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -2,12 +2,12 @@
 
 use crate::harness::wait_until;
 use futures_util::future::join_all;
-use raft_client::{Client, ClientError};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::request::{Consistency, Reply, Request};
-use raft_core::store::command::{Condition, Read, Write};
-use raft_sim::linearizability::{Call, Operation, Outcome, check};
+use raft_kv_client::{Client, ClientError};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::request::{Consistency, Reply, Request};
+use raft_kv_core::store::command::{Condition, Read, Write};
+use raft_kv_sim::linearizability::{Call, Operation, Outcome, check};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

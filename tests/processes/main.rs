@@ -44,4 +44,4 @@ mod undo;
 mod versions;
 mod watches;
 
-use raft_launcher as harness;
+use raft_kv_launcher as harness;

@@ -2,8 +2,8 @@
 
 use crate::harness::{Cluster, CommandOutput, cli_command, join_command, wait_until};
 use crate::load::{Load, block_on, write_enough_for_snapshot};
-use raft_core::config::Timing;
-use raft_core::id::NodeId;
+use raft_kv_core::config::Timing;
+use raft_kv_core::id::NodeId;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -64,9 +64,9 @@ fn learner_replicates_writes_and_votes_once_promoted() {
     });
     wait_until("the leader sees that the learner has caught up", || {
         let leader = cluster.address(cluster.leader());
-        let (_, status) = block_on(raft_client::status(
+        let (_, status) = block_on(raft_kv_client::status(
             leader,
-            &raft_client::ConnectOptions::default(),
+            &raft_kv_client::ConnectOptions::default(),
             Duration::from_secs(5),
         ))
         .unwrap();

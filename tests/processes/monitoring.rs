@@ -3,11 +3,11 @@
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, wait_until};
 use crate::http::call;
 use crate::load::block_on;
-use raft_client::{ConnectOptions, Monitor};
-use raft_core::id::NodeId;
-use raft_core::raft::event::Event;
-use raft_core::telemetry::bundle::Bundle;
-use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
+use raft_kv_client::{ConnectOptions, Monitor};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::telemetry::bundle::Bundle;
+use raft_kv_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
 use serde_json::Value;
 use std::fs;
 

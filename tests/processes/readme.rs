@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, wait_until};
 use crate::load::{block_on, set};
-use raft_client::Client;
+use raft_kv_client::Client;
 use std::collections::HashSet;
 use std::time::Duration;
 

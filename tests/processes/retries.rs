@@ -3,12 +3,12 @@
 use crate::fake::{Action, CLUSTER, COMMIT_INDEX, FakeNode, put_reply, reject, written};
 use crate::harness::Cluster;
 use crate::load::{block_on, get_request, set, set_request};
-use raft_client::{Client, ClientError};
-use raft_core::error::Error;
-use raft_core::id::{ClientId, ClusterId, Index, NodeId, Revision, Sequence};
-use raft_core::request::{Reply, Request};
-use raft_core::store::command::{Condition, Session};
-use raft_core::store::range::Item;
+use raft_kv_client::{Client, ClientError};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{ClientId, ClusterId, Index, NodeId, Revision, Sequence};
+use raft_kv_core::request::{Reply, Request};
+use raft_kv_core::store::command::{Condition, Session};
+use raft_kv_core::store::range::Item;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
@@ -76,9 +76,13 @@ fn at_most_once_request_is_not_sent_on_a_closed_connection() {
     block_on(async {
         set(&client, "name", "Alice").await.unwrap();
         // The fake node serves one connection at a time, so this proves that the first is closed.
-        raft_client::welcome(&node.address, &raft_client::ConnectOptions::default(), LONG_TIMEOUT)
-            .await
-            .unwrap();
+        raft_kv_client::welcome(
+            &node.address,
+            &raft_kv_client::ConnectOptions::default(),
+            LONG_TIMEOUT,
+        )
+        .await
+        .unwrap();
         assert_eq!(client.request(Request::Transfer { to: None }).await, Ok(transferred));
     });
 }

@@ -2,9 +2,9 @@
 
 use crate::harness::Cluster;
 use crate::load::block_on;
-use raft_client::Client;
-use raft_core::store::command::{Condition, Read, Write};
-use raft_core::store::range::RangeResult;
+use raft_kv_client::Client;
+use raft_kv_core::store::command::{Condition, Read, Write};
+use raft_kv_core::store::range::RangeResult;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -6,17 +6,17 @@ use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, cli_command, wait_until};
 use crate::load::block_on;
 use futures_util::{SinkExt as _, StreamExt as _};
-use raft_client::CertificatePaths;
-use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
-use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::wire::{Frame, Hello, PeerId, VERSION};
-use raft_etcd_api::etcdserverpb as pb;
-use raft_etcd_api::etcdserverpb::cluster_client::ClusterClient;
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_net::certificates::{self, CA, NODE};
-use raft_net::tls::issue::{Authority, Issued};
-use raft_net::tls::{Connector, KeyPairPem, Pem, PemFiles, Stream};
-use raft_server::testing::PEER_PATH;
+use raft_kv_client::CertificatePaths;
+use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId};
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_core::wire::{Frame, Hello, PeerId, VERSION};
+use raft_kv_etcd_api::etcdserverpb as pb;
+use raft_kv_etcd_api::etcdserverpb::cluster_client::ClusterClient;
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_net::certificates::{self, CA, NODE};
+use raft_kv_net::tls::issue::{Authority, Issued};
+use raft_kv_net::tls::{Connector, KeyPairPem, Pem, PemFiles, Stream};
+use raft_kv_server::testing::PEER_PATH;
 use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, date_time_ymd};
 use rustix::process::Signal;
@@ -282,7 +282,7 @@ fn only_a_peer_can_make_an_empty_node_join_a_restored_cluster() {
         assert!(pose_as_peer_of(named, &cluster, tls, 2, host).is_err());
     }
     let options = Some(as_root(&cluster)).into();
-    let current = || block_on(raft_client::welcome(cluster.address(1), &options, WAIT_TIMEOUT));
+    let current = || block_on(raft_kv_client::welcome(cluster.address(1), &options, WAIT_TIMEOUT));
     wait_until("the node has joined", || current().is_ok_and(|it| it.cluster != own));
     assert_eq!(current().unwrap().cluster, restored);
 }

@@ -3,8 +3,8 @@
 
 use crate::edit::edit;
 use crate::tape::Tape;
-use raft_server::command_line as args;
-use raft_server::{BootstrapMode, EXIT_USAGE, StartupError};
+use raft_kv_server::command_line as args;
+use raft_kv_server::{BootstrapMode, EXIT_USAGE, StartupError};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -107,9 +107,9 @@ fn node(line: &[OsString]) {
 }
 
 fn client(line: &[OsString]) {
-    match raft_cli::testing::parse(line.to_vec()) {
-        Ok(raft_cli::testing::Parsed::Command(_)) => {}
-        Ok(raft_cli::testing::Parsed::Print(text)) => {
+    match raft_kv_cli::testing::parse(line.to_vec()) {
+        Ok(raft_kv_cli::testing::Parsed::Command(_)) => {}
+        Ok(raft_kv_cli::testing::Parsed::Print(text)) => {
             assert!(!text.to_string().is_empty(), "{line:?}");
         }
         Err(error) => assert_usage_error(&error, line),

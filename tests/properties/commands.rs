@@ -4,16 +4,16 @@
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
-use raft_core::bytes::Bytes;
-use raft_core::config::Limits;
-use raft_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use raft_core::store::changes::{ChangeQuery, Moment};
-use raft_core::store::command::{Command, Condition, Outcome, Read, Session, Settings, Write};
-use raft_core::store::range::{KeyRange, Range, SortBy};
-use raft_core::store::txn::{Compare, DEPTH_MAX, Delete, Op, Put, Relation, Target, Txn};
-use raft_core::store::{Budget, Store};
-use raft_core::time::{ClusterTime, UnixTime};
-use raft_core::wal::snapshot::{decode, encode};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::Limits;
+use raft_kv_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use raft_kv_core::store::changes::{ChangeQuery, Moment};
+use raft_kv_core::store::command::{Command, Condition, Outcome, Read, Session, Settings, Write};
+use raft_kv_core::store::range::{KeyRange, Range, SortBy};
+use raft_kv_core::store::txn::{Compare, DEPTH_MAX, Delete, Op, Put, Relation, Target, Txn};
+use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::time::{ClusterTime, UnixTime};
+use raft_kv_core::wal::snapshot::{decode, encode};
 
 /// The most commands in one check, because each is followed by work on the whole store.
 const COMMANDS_MAX: u64 = 64;

@@ -4,12 +4,12 @@
 use crate::heap::peak_of;
 use crate::tape::Tape;
 use crate::{samples, snapshots};
-use raft_core::id::{ClusterId, Revision};
-use raft_core::store::Store;
-use raft_core::store::auth::{AuthTables, Secret};
-use raft_core::wal::Snapshot;
-use raft_server::backup_file::{Backup, Progress, Source};
-use raft_server::testing::{Format, decode_backup};
+use raft_kv_core::id::{ClusterId, Revision};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::auth::{AuthTables, Secret};
+use raft_kv_core::wal::Snapshot;
+use raft_kv_server::backup_file::{Backup, Progress, Source};
+use raft_kv_server::testing::{Format, decode_backup};
 use std::io::Cursor;
 
 /// It has a branch, inline buckets, and nodes of several pages.

@@ -4,18 +4,18 @@
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
-use raft_core::config::{Config, Extensions, Limits, Timing};
-use raft_core::fair::Flow;
-use raft_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
-use raft_core::raft::disk::Durable;
-use raft_core::raft::membership::Member;
-use raft_core::replica::{Input, Replica};
-use raft_core::time::Instant;
-use raft_core::wire::{Frame, Hello, VERSION};
-use raft_server::testing::{
+use raft_kv_core::config::{Config, Extensions, Limits, Timing};
+use raft_kv_core::fair::Flow;
+use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::membership::Member;
+use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::time::Instant;
+use raft_kv_core::wire::{Frame, Hello, VERSION};
+use raft_kv_server::testing::{
     Api, Identity, Inbound, Inbox, Listener, LocalNode, Origin, Responder, Server, THREAD_NAME,
 };
-use raft_server::{Port, Traffic};
+use raft_kv_server::{Port, Traffic};
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -6,12 +6,12 @@ use crate::disk::{CLUSTER, Disk, SALT};
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
-use raft_core::id::{EntryId, Incarnation, Index, NodeId};
-use raft_core::raft::HardState;
-use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
-use raft_core::store::Store;
-use raft_core::time::ClusterTime;
-use raft_core::wal::{
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_kv_core::store::Store;
+use raft_kv_core::time::ClusterTime;
+use raft_kv_core::wal::{
     Op, Owner, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot, Wal, Write, replay,
 };
 

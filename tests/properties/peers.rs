@@ -4,11 +4,11 @@
 use crate::cluster::Cluster;
 use crate::edit::edit;
 use crate::tape::Tape;
-use raft_core::id::{Incarnation, NodeId, Round, StreamId, Term};
-use raft_core::raft::message::{Body, Message, SnapshotMeta};
-use raft_core::replica::{Envelope, PeerBody};
-use raft_core::time::ClusterTime;
-use raft_core::wal::{Snapshot, snapshot};
+use raft_kv_core::id::{Incarnation, NodeId, Round, StreamId, Term};
+use raft_kv_core::raft::message::{Body, Message, SnapshotMeta};
+use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_core::time::ClusterTime;
+use raft_kv_core::wal::{Snapshot, snapshot};
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;

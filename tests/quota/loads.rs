@@ -1,16 +1,16 @@
 //! Series of writes that take as much memory as they can for what they count.
 
 use crate::subject::{QUOTA, SESSIONS_MAX, Subject};
-use raft_core::bytes::Bytes;
-use raft_core::id::{ClaimId, ClientId, Index, LeaseId, NodeId, Sequence};
-use raft_core::store::alarm::{Alarm, AlarmKind};
-use raft_core::store::auth::{Access, AuthChange, Name, Permission};
-use raft_core::store::backups::BackupRecord;
-use raft_core::store::command::{Condition, Session, Write};
-use raft_core::store::lease::{OwnedLeases, TTL_MAX};
-use raft_core::store::range::KeyRange;
-use raft_core::store::txn::{Delete, Op, Put};
-use raft_core::time::UnixTime;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{ClaimId, ClientId, Index, LeaseId, NodeId, Sequence};
+use raft_kv_core::store::alarm::{Alarm, AlarmKind};
+use raft_kv_core::store::auth::{Access, AuthChange, Name, Permission};
+use raft_kv_core::store::backups::BackupRecord;
+use raft_kv_core::store::command::{Condition, Session, Write};
+use raft_kv_core::store::lease::{OwnedLeases, TTL_MAX};
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::store::txn::{Delete, Op, Put};
+use raft_kv_core::time::UnixTime;
 
 /// The lease of all leased keys. It ends with the next tick.
 const HOLDER: LeaseId = LeaseId(1);

@@ -2,14 +2,14 @@
 
 use crate::heap::{in_use, peak_of};
 use crate::loads::Load;
-use raft_core::config::Limits;
-use raft_core::id::{Index, Revision};
-use raft_core::raft::message::SnapshotMeta;
-use raft_core::store::auth::{Caller, NAME_BYTES_MAX, Name};
-use raft_core::store::command::{CLUSTER_VERSION_MAX, Command, Session, Settings, Write};
-use raft_core::store::{Budget, Store};
-use raft_core::time::{ClusterTime, UnixTime};
-use raft_core::wal::snapshot;
+use raft_kv_core::config::Limits;
+use raft_kv_core::id::{Index, Revision};
+use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::store::auth::{Caller, NAME_BYTES_MAX, Name};
+use raft_kv_core::store::command::{CLUSTER_VERSION_MAX, Command, Session, Settings, Write};
+use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::time::{ClusterTime, UnixTime};
+use raft_kv_core::wal::snapshot;
 use std::collections::BTreeSet;
 
 pub(crate) const QUOTA: u64 = 4 << 20;

@@ -1,15 +1,15 @@
 //! Parses the arguments of a script command.
 
 use crate::cluster::member;
-use raft_core::config::Limits;
-use raft_core::id::{ClientId, Incarnation, Index, LeaseId, NodeId, Revision, Sequence};
-use raft_core::raft::membership::{Change, Goal};
-use raft_core::replica::Envelope;
-use raft_core::request::{Consistency, Request};
-use raft_core::store::command::{Condition, Read, Session, Write};
-use raft_core::store::range::{KeyRange, Range};
-use raft_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
-use raft_core::store::watch::{Watch, WatchRequest};
+use raft_kv_core::config::Limits;
+use raft_kv_core::id::{ClientId, Incarnation, Index, LeaseId, NodeId, Revision, Sequence};
+use raft_kv_core::raft::membership::{Change, Goal};
+use raft_kv_core::replica::Envelope;
+use raft_kv_core::request::{Consistency, Request};
+use raft_kv_core::store::command::{Condition, Read, Session, Write};
+use raft_kv_core::store::range::{KeyRange, Range};
+use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
+use raft_kv_core::store::watch::{Watch, WatchRequest};
 use std::collections::{BTreeMap, VecDeque};
 use std::str::FromStr;
 use std::time::Duration;

@@ -3,17 +3,17 @@
 
 use crate::disk::Disk;
 use crate::show;
-use raft_core::config::{Config, Extensions, Limits, Timing};
-use raft_core::fair::{Accounts, Demand, Flow, Holder};
-use raft_core::id::{Incarnation, NodeId, Ticket};
-use raft_core::raft::membership::Member;
-use raft_core::raft::message::{Body, Message};
-use raft_core::replica::{Dropped, Effects, Envelope, Input, Job, PeerBody, Replica};
-use raft_core::request::Request;
-use raft_core::store::auth::Caller;
-use raft_core::store::watch::WatchRequest;
-use raft_core::time::Instant;
-use raft_core::wal::{Wal, Write};
+use raft_kv_core::config::{Config, Extensions, Limits, Timing};
+use raft_kv_core::fair::{Accounts, Demand, Flow, Holder};
+use raft_kv_core::id::{Incarnation, NodeId, Ticket};
+use raft_kv_core::raft::membership::Member;
+use raft_kv_core::raft::message::{Body, Message};
+use raft_kv_core::replica::{Dropped, Effects, Envelope, Input, Job, PeerBody, Replica};
+use raft_kv_core::request::Request;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::watch::WatchRequest;
+use raft_kv_core::time::Instant;
+use raft_kv_core::wal::{Wal, Write};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The WAL segment size. It is small so that scripts cross segment boundaries.
@@ -455,7 +455,7 @@ impl Node {
         self.replica.as_ref()
     }
 
-    fn sync(&mut self, writes: usize) -> Option<raft_core::id::WriteSeq> {
+    fn sync(&mut self, writes: usize) -> Option<raft_kv_core::id::WriteSeq> {
         let count = writes.min(self.unsynced.len());
         let mut newest = None;
         for write in self.unsynced.drain(..count) {

@@ -3,16 +3,16 @@
 use crate::args::{Args, duration, parse};
 use crate::cluster::Cluster;
 use crate::show;
-use raft_core::config::{Extensions, Limits, Timing};
-use raft_core::fair::Flow;
-use raft_core::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
-use raft_core::raft::HardState;
-use raft_core::raft::membership::Profile;
-use raft_core::raft::message::{Entry, Payload};
-use raft_core::replica::{Envelope, Input, Replica};
-use raft_core::store::auth::Caller;
-use raft_core::time::ClusterTime;
-use raft_core::wal::Write;
+use raft_kv_core::config::{Extensions, Limits, Timing};
+use raft_kv_core::fair::Flow;
+use raft_kv_core::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::membership::Profile;
+use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::replica::{Envelope, Input, Replica};
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::time::ClusterTime;
+use raft_kv_core::wal::Write;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let id = args.node()?;
                 cluster.memory.bytes_max = args.named("bytes")?;
                 for holder in std::mem::take(&mut cluster.memory.waiting) {
-                    let refusal = raft_core::error::Error::Overloaded { retry_after_ms: 1_000 };
+                    let refusal = raft_kv_core::error::Error::Overloaded { retry_after_ms: 1_000 };
                     let result = if name == "memory" { Ok(()) } else { Err(refusal) };
                     cluster.step(id, Input::Room { holder, result })?;
                 }

@@ -1,21 +1,21 @@
 //! Formats values for script output, using the core's `Display` implementations where they exist.
 
-use raft_core::error::Error;
-use raft_core::id::{EntryId, Incarnation, Index, Term};
-use raft_core::raft::disk::DiskHealth;
-use raft_core::raft::disk::Durable;
-use raft_core::raft::log::Log;
-use raft_core::raft::membership::{Change, Member};
-use raft_core::raft::message::{Entry, Payload};
-use raft_core::replica::{PeerBody, Replica};
-use raft_core::request::{Applied, Consistency, Reply, Request, Response};
-use raft_core::store::command::{Command, Condition, KeyWrite, Outcome, Read, Write, Written};
-use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::txn::{Op, OpResult, Receipt, ReplicaCount, Target, Txn, TxnResult};
-use raft_core::store::watch::{WatchEvent, WatchResponse};
-use raft_core::text::display;
-use raft_core::time::Instant;
-use raft_core::wal;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{EntryId, Incarnation, Index, Term};
+use raft_kv_core::raft::disk::DiskHealth;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::log::Log;
+use raft_kv_core::raft::membership::{Change, Member};
+use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::replica::{PeerBody, Replica};
+use raft_kv_core::request::{Applied, Consistency, Reply, Request, Response};
+use raft_kv_core::store::command::{Command, Condition, KeyWrite, Outcome, Read, Write, Written};
+use raft_kv_core::store::range::{Item, KeyRange};
+use raft_kv_core::store::txn::{Op, OpResult, Receipt, ReplicaCount, Target, Txn, TxnResult};
+use raft_kv_core::store::watch::{WatchEvent, WatchResponse};
+use raft_kv_core::text::display;
+use raft_kv_core::time::Instant;
+use raft_kv_core::wal;
 
 /// Formats a node's role, term, leader and indexes on one line.
 pub(crate) fn status(replica: &Replica) -> String {

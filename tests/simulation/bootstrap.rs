@@ -4,18 +4,18 @@
 //! The main simulator checks one cluster's log, so it cannot run two clusters side by side. This
 //! one has instant disks and no crashes, and checks only which cluster stops.
 
-use raft_core::config::{Config, Extensions, Limits, Member, Timing};
-use raft_core::fair::Flow;
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term, Ticket};
-use raft_core::raft::Raft;
-use raft_core::raft::disk::Durable;
-use raft_core::raft::event::RoleName;
-use raft_core::raft::membership::{Change, Goal};
-use raft_core::raft::message::{Body, Entry, Message, Payload};
-use raft_core::replica::{Envelope, Input, Replica};
-use raft_core::request::Request;
-use raft_core::store::auth::Caller;
-use raft_core::time::{ClusterTime, Instant};
+use raft_kv_core::config::{Config, Extensions, Limits, Member, Timing};
+use raft_kv_core::fair::Flow;
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term, Ticket};
+use raft_kv_core::raft::Raft;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::raft::membership::{Change, Goal};
+use raft_kv_core::raft::message::{Body, Entry, Message, Payload};
+use raft_kv_core::replica::{Envelope, Input, Replica};
+use raft_kv_core::request::Request;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::time::{ClusterTime, Instant};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use std::collections::{BTreeMap, BTreeSet};

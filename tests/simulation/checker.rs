@@ -15,15 +15,15 @@ mod membership;
 mod store;
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated};
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
-use raft_core::raft::HardState;
-use raft_core::raft::disk::Durable;
-use raft_core::raft::message::{AppendResult, Body};
-use raft_core::raft::progress::Progress;
-use raft_core::store::Store;
-use raft_core::store::command::{Command, Condition, Write as StoreWrite};
-use raft_core::time::ClusterTime;
-use raft_sim::checker::Property;
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::message::{AppendResult, Body};
+use raft_kv_core::raft::progress::Progress;
+use raft_kv_core::store::Store;
+use raft_kv_core::store::command::{Command, Condition, Write as StoreWrite};
+use raft_kv_core::time::ClusterTime;
+use raft_kv_sim::checker::Property;
 
 #[test]
 fn two_leaders_in_one_term_are_detected() {

@@ -1,10 +1,10 @@
 //! Tests of both linearizability checkers, the search and the certificate. They must accept real
 //! histories and reject mutated ones.
 
-use raft_core::id::Revision;
-use raft_sim::linearizability::certificate::{Effect, certify};
-use raft_sim::linearizability::{Call, Operation, Outcome, check};
-use raft_sim::{Options, Sim};
+use raft_kv_core::id::Revision;
+use raft_kv_sim::linearizability::certificate::{Effect, certify};
+use raft_kv_sim::linearizability::{Call, Operation, Outcome, check};
+use raft_kv_sim::{Options, Sim};
 use std::collections::BTreeSet;
 
 /// Enough histories for each mutation to apply in many places.

@@ -1,8 +1,8 @@
 //! Plays every challenge's solution, and runs that must not count as one.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_core::config::Extensions;
-use raft_core::time::Instant;
+use raft_kv_core::config::Extensions;
+use raft_kv_core::time::Instant;
 use raft_web::sandbox::challenge::{ALL, Attempt, Challenge, Verdict};
 use raft_web::simulation::link::Link;
 use raft_web::simulation::run::Run;

@@ -1,11 +1,11 @@
 //! The timeline, for real runs of the simulator.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_core::id::NodeId;
-use raft_core::time::Instant;
-use raft_sim::options::{FaultOptions, WorkloadOptions};
-use raft_sim::replay::Replay;
-use raft_sim::{Command, Options};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::options::{FaultOptions, WorkloadOptions};
+use raft_kv_sim::replay::Replay;
+use raft_kv_sim::{Command, Options};
 use raft_web::render::{self, timeline::Plot, vnode::VNode};
 use raft_web::simulation::branches::Branches;
 use raft_web::simulation::event::EventKind;

@@ -1,7 +1,7 @@
 //! The what-if bugs. Most of these tests need `--cfg injected_bugs`; run them with
 //! `cargo xtask verify injected-bugs`.
 
-use raft_core::time::Instant;
+use raft_kv_core::time::Instant;
 use raft_web::simulation::bugs;
 use raft_web::simulation::demos::Demo;
 use raft_web::simulation::run::Run;
@@ -41,10 +41,10 @@ fn correct_code_passes_every_check_in_every_demo() {
 #[cfg(injected_bugs)]
 mod injected {
     use super::*;
-    use raft_core::config::Extensions;
-    use raft_core::injected::{Bug, inject};
-    use raft_sim::replay::{Failure, Replay};
-    use raft_sim::{HarmKind, Property, linearizability};
+    use raft_kv_core::config::Extensions;
+    use raft_kv_core::injected::{Bug, inject};
+    use raft_kv_sim::replay::{Failure, Replay};
+    use raft_kv_sim::{HarmKind, Property, linearizability};
     use raft_web::render;
     use raft_web::simulation::event::EventKind;
     use raft_web::simulation::link::Link;

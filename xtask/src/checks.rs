@@ -109,7 +109,7 @@ fn clippy(selection: &[&str]) -> Command {
 /// Covers the browser tests and the injected bugs, which the host does not compile.
 fn wasm_lints() -> Result {
     tools::rust_target(tools::WASM)?;
-    run::run(&mut clippy(&["--package", "raft-web", "--target", tools::WASM]))
+    run::run(&mut clippy(&["--package", "raft-kv-web", "--target", tools::WASM]))
 }
 
 /// Type-checking needs none of the dependencies' C code, so `true` stands in for its compiler.

@@ -212,7 +212,7 @@ fn consumer<const N: usize>(name: &str, flags: &[&str], programs: [(&str, PathBu
 
 /// Builds the programs, and returns the command that runs a script of tests/compat on them.
 fn script(python: &Path, name: &str) -> Result<Command> {
-    run::run(&mut cargo(["build", "--release", "--package", "raft-native", "--bins"]))?;
+    run::run(&mut cargo(["build", "--release", "--package", "raft-kv", "--bins"]))?;
     script_on(python, name, "release")
 }
 

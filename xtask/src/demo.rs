@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         other => return Err(run::bad_arguments(other)),
     };
     check_ports_are_free()?;
-    let binaries = || cargo(["build", "--release", "--package", "raft-native", "--bins"]);
+    let binaries = || cargo(["build", "--release", "--package", "raft-kv", "--bins"]);
     println!("[1/3] Building raft-kv, raft-cli and the page");
     run::both(
         // Two progress bars would overwrite each other.

@@ -74,7 +74,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     pack(Path::new(web::DIST), &format!("raft-kv-{VERSION}-page"), &out)?;
     if OS == "linux" {
         tools::cargo_deb()?;
-        let options = ["deb", "--package=raft-native", "--no-build", "--no-strip", "--quiet"];
+        let options = ["deb", "--package=raft-kv", "--no-build", "--no-strip", "--quiet"];
         run::run(tools::tool("cargo", options)?.arg("--output").arg(&out))?;
         build_image(stage, &out.join(format!("raft-kv-{VERSION}-image-{ARCH}.tar")))?;
     }
@@ -93,7 +93,7 @@ pub(crate) fn output_dir() -> Result<PathBuf> {
 /// On Linux it is linked statically with glibc. The alternative, musl, compares memory byte by
 /// byte, and the store does little else than compare keys.
 pub(crate) fn build_binary(name: &str) -> Result<PathBuf> {
-    let mut command = cargo(["rustc", "--profile=dist", "--locked", "--package=raft-native"]);
+    let mut command = cargo(["rustc", "--profile=dist", "--locked", "--package=raft-kv"]);
     command.args(["--bin", name]);
     if OS == "linux" {
         command.args(["--", "-C", "target-feature=+crt-static"]);
@@ -195,7 +195,7 @@ fn write_completions(program: &Path, name: &str, dir: &Path) -> Result {
 /// Copies the licence files of the libraries in the binaries and the page, and lists the libraries.
 fn copy_licences(platform: &str, dir: &Path) -> Result {
     let mut index = BTreeSet::new();
-    for (package, platform) in [("raft-native", platform), ("raft-web", tools::WASM)] {
+    for (package, platform) in [("raft-kv", platform), ("raft-kv-web", tools::WASM)] {
         let mut tree = cargo(["tree", "--locked", "--package", package, "--target", platform]);
         tree.args(["--edges", "normal,no-proc-macro", "--prefix", "none", "--format", "{p} {l}"]);
         let tree = stdout(&mut tree)?;

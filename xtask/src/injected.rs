@@ -16,14 +16,14 @@ with --at-least N if fewer than N are.
 ";
 
 pub(crate) fn run(arguments: &[&str]) -> run::Result {
-    let binary = ["run", "--release", "-q", "-p", "raft-sim", "--bin", "injected-bugs", "--"];
+    let binary = ["run", "--release", "-q", "-p", "raft-kv-sim", "--bin", "injected-bugs", "--"];
     run_with_bugs(cargo(binary).args(arguments))
 }
 
 /// Tests the page's what-if scenarios, lessons and challenges with their bugs enabled.
 pub(crate) fn in_page() -> run::Result {
     let tests = ["whatif", "lessons", "challenges", "simulation"].map(|name| ["--test", name]);
-    run_with_bugs(cargo(["test", "--release", "-q", "-p", "raft-web"]).args(tests.concat()))
+    run_with_bugs(cargo(["test", "--release", "-q", "-p", "raft-kv-web"]).args(tests.concat()))
 }
 
 /// Uses a separate target directory, because changing `RUSTFLAGS` rebuilds everything.

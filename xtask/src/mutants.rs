@@ -58,28 +58,28 @@ struct Pass {
 const PASSES: [Pass; 4] = [
     Pass {
         profile: "mutants",
-        packages: &["raft-tests"],
+        packages: &["raft-kv-tests"],
         targets: &["--test=scripts"],
         features: "",
         timeout_s: 60,
     },
     Pass {
         profile: "mutants",
-        packages: &["raft-core"],
+        packages: &["raft-kv-core"],
         targets: &["--lib"],
         features: "",
         timeout_s: 300,
     },
     Pass {
         profile: "dev",
-        packages: &["raft-tests"],
+        packages: &["raft-kv-tests"],
         targets: &["--test=simulation"],
-        features: "raft-tests/sim",
+        features: "raft-kv-tests/sim",
         timeout_s: 600,
     },
     Pass {
         profile: "dev",
-        packages: &["raft-tests"],
+        packages: &["raft-kv-tests"],
         targets: &["--test=formats", "--test=images", "--test=properties"],
         features: "",
         timeout_s: 900,

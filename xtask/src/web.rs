@@ -78,7 +78,7 @@ pub(crate) fn compile(profile: Profile) -> Result {
         // Link-time optimization applies only if `cdylib` is the sole crate type.
         Profile::Dist => cargo(["rustc", "--crate-type", "cdylib"]),
     };
-    command.args(["--package", "raft-web", "--lib", "--target", tools::WASM]);
+    command.args(["--package", "raft-kv-web", "--lib", "--target", tools::WASM]);
     run::both(tools::wasm_bindgen, || run::run(command.args(["--profile", profile.name()])))
 }
 
@@ -182,7 +182,7 @@ fn gzip(content: &[u8], profile: Profile) -> Vec<u8> {
 /// Builds the page and runs tests/e2e with these test harness arguments.
 pub(crate) fn end_to_end(profile: Profile, arguments: &[&str]) -> Result {
     run::both(|| tools::browser().and_then(|()| tools::axe()), || build(profile))?;
-    // Selecting a test of raft-native makes cargo build the node binaries, with the current page.
+    // Selecting a test of raft-kv makes cargo build the node binaries, with the current page.
     run::run(&mut cargo(["test", "--workspace", "--no-run", "--test", "binaries"]))?;
     run::run(cargo(["test", "--workspace", "--test", "e2e", "--"]).args(arguments))
 }
@@ -207,5 +207,5 @@ fn file_names(dir: &Path) -> Result<Vec<String>> {
 
 fn serve(port: u16) -> Result {
     build(Profile::Quick)?;
-    run::run(&mut cargo(["run", "--package", "raft-site", "--", &format!("localhost:{port}")]))
+    run::run(&mut cargo(["run", "--package", "raft-kv-site", "--", &format!("localhost:{port}")]))
 }

@@ -1,19 +1,19 @@
-//! Microbenchmarks of the core: `cargo bench -p raft-core-bench`. For end-to-end results with disks
-//! and sockets, run `cargo xtask bench`.
+//! Microbenchmarks of the core: `cargo bench -p raft-kv-core-bench`. For end-to-end results with
+//! disks and sockets, run `cargo xtask bench`.
 
 use divan::counter::{BytesCount, ItemsCount};
 use divan::{Bencher, black_box};
-use raft_core::bytes::Bytes;
-use raft_core::config::Limits;
-use raft_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
-use raft_core::store::command::{Command, Condition, Read};
-use raft_core::store::{Budget, Store};
-use raft_core::time::ClusterTime;
-use raft_core::wal::{Op, Owner, Replayed, SEGMENT_BYTES, Wal, Write, replay, snapshot};
-use raft_core::wire::Frame;
-use raft_core_bench::{Cluster, gets, puts};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::Limits;
+use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_kv_core::store::command::{Command, Condition, Read};
+use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::time::ClusterTime;
+use raft_kv_core::wal::{Op, Owner, Replayed, SEGMENT_BYTES, Wal, Write, replay, snapshot};
+use raft_kv_core::wire::Frame;
+use raft_kv_core_bench::{Cluster, gets, puts};
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
@@ -64,7 +64,7 @@ fn decode_request(bencher: Bencher) {
 fn command(number: u64) -> Command {
     let key = format!("key-{:012}", number * 7_919 % KEYS).into();
     let value = Bytes::from(vec![1; VALUE_BYTES]);
-    let write = raft_core::store::command::Write::set(key, value, Condition::Any);
+    let write = raft_kv_core::store::command::Write::set(key, value, Condition::Any);
     Command::new(None, write)
 }
 

@@ -1,23 +1,25 @@
 //! A three-node cluster in memory, to measure the core's CPU cost. It runs the real replica, frame
 //! codec and WAL encoder, but has no sockets, disks or threads.
 
-use raft_core::bytes::Bytes;
-use raft_core::config::{Config, Extensions, Limits, Timing};
-use raft_core::fair::Flow;
-use raft_core::id::{ClientId, ClusterId, Incarnation, Index, NodeId, Revision, Sequence, Ticket};
-use raft_core::link::{Packet, Part};
-use raft_core::raft::disk::Durable;
-use raft_core::raft::event::RoleName;
-use raft_core::raft::membership::Member;
-use raft_core::replica::{Effects, Envelope, Input, Replica};
-use raft_core::request::{Consistency, Reply, Request};
-use raft_core::store::auth::Caller;
-use raft_core::store::command::{Condition, Read, Session, Write};
-use raft_core::store::range::{KeyRange, Range};
-use raft_core::store::txn::{Op, Put, Txn};
-use raft_core::time::Instant;
-use raft_core::wal::{Owner, Replayed, SEGMENT_BYTES, Wal};
-use raft_core::wire::Frame;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::{Config, Extensions, Limits, Timing};
+use raft_kv_core::fair::Flow;
+use raft_kv_core::id::{
+    ClientId, ClusterId, Incarnation, Index, NodeId, Revision, Sequence, Ticket,
+};
+use raft_kv_core::link::{Packet, Part};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::raft::membership::Member;
+use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
+use raft_kv_core::request::{Consistency, Reply, Request};
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::{Condition, Read, Session, Write};
+use raft_kv_core::store::range::{KeyRange, Range};
+use raft_kv_core::store::txn::{Op, Put, Txn};
+use raft_kv_core::time::Instant;
+use raft_kv_core::wal::{Owner, Replayed, SEGMENT_BYTES, Wal};
+use raft_kv_core::wire::Frame;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -158,7 +160,7 @@ impl Node {
     }
 
     /// Encodes a write for the WAL and reports it as persisted.
-    fn write(&mut self, now: Instant, mut write: raft_core::wal::Write) {
+    fn write(&mut self, now: Instant, mut write: raft_kv_core::wal::Write) {
         let seq = write.seq;
         // A real node stores snapshots outside the log, on another thread.
         let stored = write.snapshot.take();

@@ -1,9 +1,9 @@
 //! A fixed workload for counting instructions: puts, updates or gets on three in-memory nodes.
 //! `cargo xtask instructions` runs it.
 //!
-//!     cargo run --profile dist -p raft-core-bench -- puts 100000
+//!     cargo run --profile dist -p raft-kv-core-bench -- puts 100000
 
-use raft_core_bench::{Cluster, gets, puts, updates};
+use raft_kv_core_bench::{Cluster, gets, puts, updates};
 use std::process::ExitCode;
 
 /// Requests per batch.
@@ -24,7 +24,7 @@ fn main() -> ExitCode {
         _ => None,
     };
     let Some((workload @ ("puts" | "updates" | "gets"), rounds)) = parsed else {
-        eprintln!("usage: raft-core-bench puts|updates|gets COUNT");
+        eprintln!("usage: raft-kv-core-bench puts|updates|gets COUNT");
         return ExitCode::from(2);
     };
     let mut cluster = Cluster::new();

@@ -11,7 +11,7 @@ use object_store::{
     ClientOptions, Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload,
     RetryConfig,
 };
-use raft_core::time::UnixTime;
+use raft_kv_core::time::UnixTime;
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
@@ -92,7 +92,7 @@ impl Bucket {
                 ([store.clone(), store], Some(directory))
             }
             "s3" => {
-                raft_net::tls::install_provider();
+                raft_kv_net::tls::install_provider();
                 let retry = RetryConfig {
                     max_retries: RETRIES_MAX,
                     retry_timeout: RETRY_TIME_MAX,

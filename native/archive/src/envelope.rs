@@ -6,7 +6,7 @@
 
 use crate::error::{ArchiveError, ErrorKind};
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
-use raft_core::config::REQUEST_BYTES_CEILING;
+use raft_kv_core::config::REQUEST_BYTES_CEILING;
 use ring::digest::{Context, SHA256};
 use std::fmt;
 use std::fs::File;

@@ -1,6 +1,6 @@
 //! The errors of an archive.
 
-use raft_client::ClientError;
+use raft_kv_client::ClientError;
 use std::fmt;
 
 /// Why an operation on an archive has failed. `Display` prints `what happened; what to do`.

@@ -14,10 +14,10 @@ use crate::full::{Saved, new_spool_file};
 use crate::name::{Kind, TimelineId};
 use backlog::{Backlog, Upload};
 use object_store::PutPayload;
-use raft_client::{Client, ClientError, Error};
-use raft_core::archive::{Lineage, LogPage, Point};
-use raft_core::id::{Incarnation, Index};
-use raft_net::clock::wall_time;
+use raft_kv_client::{Client, ClientError, Error};
+use raft_kv_core::archive::{Lineage, LogPage, Point};
+use raft_kv_core::id::{Incarnation, Index};
+use raft_kv_net::clock::wall_time;
 use serde::Serialize;
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -52,7 +52,7 @@ pub struct FollowOptions {
     /// The `host:port` of the nodes.
     pub addresses: Vec<String>,
     /// How to connect to them. The user needs the role `root`.
-    pub connect: raft_client::ConnectOptions,
+    pub connect: raft_kv_client::ConnectOptions,
     /// The timeout of one request to the cluster.
     pub timeout: Duration,
     /// The time between full backups. A busy cluster gets them sooner, and an idle one later.

@@ -9,8 +9,8 @@
 //! - **Each log has a *timeline* of its own.** A restored cluster starts a new one, and a cluster
 //!   that does not descend from the first is refused.
 //!
-//! [`raft_core::archive`] decides which state belongs to a moment. `docs/formats.md` specifies the
-//! objects. All methods need a tokio runtime.
+//! [`raft_kv_core::archive`] decides which state belongs to a moment. `docs/formats.md` specifies
+//! the objects. All methods need a tokio runtime.
 
 #![warn(missing_docs)]
 
@@ -37,8 +37,8 @@ pub use restore::{Restored, check_clock};
 pub use verify::Verified;
 
 use bucket::Bucket;
-use raft_core::archive::Lineage;
-use raft_core::id::Incarnation;
+use raft_kv_core::archive::Lineage;
+use raft_kv_core::id::Incarnation;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

@@ -6,8 +6,8 @@ use crate::catalog::{Full, Timeline};
 use crate::envelope::is_intact;
 use crate::error::ArchiveError;
 use crate::name::TimelineId;
-use raft_core::time::UnixTime;
-use raft_net::clock::wall_time;
+use raft_kv_core::time::UnixTime;
+use raft_kv_net::clock::wall_time;
 use std::time::Duration;
 
 impl Archive {

@@ -3,10 +3,10 @@
 use super::error::CliError;
 use super::output::Output;
 use clap::Subcommand;
-use raft_client::Client;
-use raft_core::id::Revision;
-use raft_core::request::{Request, Status};
-use raft_core::store::command::Write;
+use raft_kv_client::Client;
+use raft_kv_core::id::Revision;
+use raft_kv_core::request::{Request, Status};
+use raft_kv_core::store::command::Write;
 use serde_json::json;
 
 pub(super) const EXAMPLES: &str = "\

@@ -9,8 +9,8 @@ use super::{
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
-use raft_core::id::{LeaseId, NodeId, Revision};
-use raft_server::StartupError;
+use raft_kv_core::id::{LeaseId, NodeId, Revision};
+use raft_kv_server::StartupError;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -4,10 +4,12 @@ use super::error::CliError;
 use super::output::{Output, escape};
 use super::values::bytes;
 use clap::{Args, Subcommand, ValueEnum};
-use raft_client::{Client, ClientError, Login};
-use raft_core::error::{AuthError, Error};
-use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Permission, ROOT, Secret};
-use raft_core::store::range::KeyRange;
+use raft_kv_client::{Client, ClientError, Login};
+use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::store::auth::{
+    Access, AuthChange, AuthInfo, AuthQuery, Permission, ROOT, Secret,
+};
+use raft_kv_core::store::range::KeyRange;
 use serde_json::json;
 use std::convert::Infallible;
 use std::ffi::OsString;

@@ -3,9 +3,9 @@
 use super::error::CliError;
 use super::output::{Output, print};
 use clap::{Args, Subcommand};
-use raft_net::certificates::{self, CA, NODE, certificate_path, client_stem, key_path};
-use raft_net::tls::TlsError;
-use raft_net::tls::issue::{Authority, Issued, hosts_of};
+use raft_kv_net::certificates::{self, CA, NODE, certificate_path, client_stem, key_path};
+use raft_kv_net::tls::TlsError;
+use raft_kv_net::tls::issue::{Authority, Issued, hosts_of};
 use rustls::pki_types::DnsName;
 use serde_json::json;
 use std::io::Write as _;

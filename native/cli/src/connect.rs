@@ -3,9 +3,9 @@
 use super::auth::UserArg;
 use super::error::CliError;
 use clap::Args;
-use raft_client::{CertificatePaths, ConnectOptions, Login};
-use raft_net::address::Addresses;
-use raft_net::tls::TlsError;
+use raft_kv_client::{CertificatePaths, ConnectOptions, Login};
+use raft_kv_net::address::Addresses;
+use raft_kv_net::tls::TlsError;
 use std::path::PathBuf;
 use std::str::FromStr;
 

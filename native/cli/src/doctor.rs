@@ -3,7 +3,7 @@
 use super::error::CliError;
 use super::output::{Output, print};
 use super::survey::{Node, Survey};
-use raft_core::health::{Finding, Level};
+use raft_kv_core::health::{Finding, Level};
 use serde_json::json;
 use std::io::Write as _;
 use std::time::Duration;

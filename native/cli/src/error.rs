@@ -1,11 +1,11 @@
 //! Errors and exit codes of `raft-cli`.
 
-use raft_archive::{ArchiveError, ErrorKind};
-use raft_client::ClientError;
-use raft_core::error::{AuthError, Error};
-use raft_core::request::Reply;
-use raft_net::tls::TlsError;
-use raft_server::{EXIT_USAGE, StartupError};
+use raft_kv_archive::{ArchiveError, ErrorKind};
+use raft_kv_client::ClientError;
+use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::request::Reply;
+use raft_kv_net::tls::TlsError;
+use raft_kv_server::{EXIT_USAGE, StartupError};
 use std::io;
 
 /// Why a command failed.

@@ -3,9 +3,9 @@
 use super::error::CliError;
 use super::output::Output;
 use futures_util::future::join_all;
-use raft_client::{ClientError, ConnectOptions, Monitor};
-use raft_core::id::Index;
-use raft_core::request::Status;
+use raft_kv_client::{ClientError, ConnectOptions, Monitor};
+use raft_kv_core::id::Index;
+use raft_kv_core::request::Status;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -2,14 +2,14 @@
 
 use super::error::CliError;
 use super::output::{Output, count_keys};
-use raft_client::{Client, ClientError, Deleted, Scan, Written};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::request::{Consistency, Reply, Request};
-use raft_core::store::command::{Condition, Write};
-use raft_core::store::range::{KeyRange, Range};
-use raft_core::store::txn::Put;
+use raft_kv_client::{Client, ClientError, Deleted, Scan, Written};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::request::{Consistency, Reply, Request};
+use raft_kv_core::store::command::{Condition, Write};
+use raft_kv_core::store::range::{KeyRange, Range};
+use raft_kv_core::store::txn::Put;
 use serde_json::json;
 
 /// Sets or deletes one key, and reports how many nodes have the write.

@@ -6,9 +6,9 @@ use super::output::{Output, escape};
 use super::values::{bytes, ttl};
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use raft_client::{Client, ClientError, Lease};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
+use raft_kv_client::{Client, ClientError, Lease};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
 use serde_json::json;
 use std::ffi::OsString;
 

@@ -7,12 +7,12 @@ use super::output::{Output, print};
 use super::survey::Survey;
 use super::values::node_id;
 use clap::Subcommand;
-use raft_client::{Client, ClientError, ConnectOptions, Monitor};
-use raft_core::error::Error;
-use raft_core::id::NodeId;
-use raft_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
-use raft_core::request::{Changed, Reply, Request};
-use raft_net::address::{Address, Addresses};
+use raft_kv_client::{Client, ClientError, ConnectOptions, Monitor};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
+use raft_kv_core::request::{Changed, Reply, Request};
+use raft_kv_net::address::{Address, Addresses};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -224,7 +224,7 @@ async fn identify_new_node(
     let deadline = Instant::now() + timeout;
     let remaining = || deadline.saturating_duration_since(Instant::now());
     let welcome = loop {
-        match raft_client::welcome(&address, client.options(), remaining()).await {
+        match raft_kv_client::welcome(&address, client.options(), remaining()).await {
             // Leave the last attempt enough time to find the real reason.
             Err(ClientError::Unreachable { .. }) if remaining() > 2 * CONNECT_RETRY => {
                 sleep(CONNECT_RETRY).await;
@@ -429,7 +429,7 @@ fn final_configuration(configuration: &Configuration) -> Configuration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::id::Incarnation;
+    use raft_kv_core::id::Incarnation;
 
     fn member(id: u64) -> Member {
         Member { id: NodeId(id), address: format!("db:{id}"), incarnation: Incarnation(id) }

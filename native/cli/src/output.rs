@@ -1,12 +1,12 @@
 //! Text and JSON output of `raft-cli`.
 
-pub(super) use raft_core::text::size;
+pub(super) use raft_kv_core::text::size;
 
 use super::error::exit_code;
-use raft_client::ClientError;
-use raft_core::id::{NodeId, Revision};
-use raft_core::store::range::Item;
-use raft_core::store::txn::ReplicaCount;
+use raft_kv_client::ClientError;
+use raft_kv_core::id::{NodeId, Revision};
+use raft_kv_core::store::range::Item;
+use raft_kv_core::store::txn::ReplicaCount;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
@@ -207,7 +207,7 @@ pub(super) fn count_keys(count: u64) -> String {
 
 /// Escapes bytes unambiguously, so that the result contains no tabs or line breaks.
 pub(super) fn escape(bytes: &[u8]) -> String {
-    raft_core::text::escape(bytes, |c| c == '\\' || c.is_ascii_control())
+    raft_kv_core::text::escape(bytes, |c| c == '\\' || c.is_ascii_control())
 }
 
 #[cfg(test)]

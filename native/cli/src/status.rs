@@ -3,12 +3,12 @@
 use super::error::CliError;
 use super::output::{Output, print, size};
 use super::survey::{Contact, Node, Survey};
-use raft_client::ClientError;
-use raft_core::health::{Health, Level};
-use raft_core::id::NodeId;
-use raft_core::raft::disk::DiskHealth;
-use raft_core::raft::event::RoleName;
-use raft_core::raft::membership::Configuration;
+use raft_kv_client::ClientError;
+use raft_kv_core::health::{Health, Level};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::disk::DiskHealth;
+use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::raft::membership::Configuration;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::Duration;

@@ -3,10 +3,10 @@
 use super::error::CliError;
 use super::output::{Output, escape, print};
 use super::values::read_stdin;
-use raft_client::Client;
-use raft_core::store::range::Item;
-use raft_core::store::txn::{Op, OpResult, Txn, TxnResult};
-use raft_core::wire::CLIENT_FRAME_BYTES_CEILING;
+use raft_kv_client::Client;
+use raft_kv_core::store::range::Item;
+use raft_kv_core::store::txn::{Op, OpResult, Txn, TxnResult};
+use raft_kv_core::wire::CLIENT_FRAME_BYTES_CEILING;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 

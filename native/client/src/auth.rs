@@ -2,10 +2,10 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
-use raft_core::error::Error;
-use raft_core::store::auth::{AuthChange, AuthInfo, AuthQuery, Secret};
-use raft_core::store::command::{Read, Write};
-use raft_net::password;
+use raft_kv_core::error::Error;
+use raft_kv_core::store::auth::{AuthChange, AuthInfo, AuthQuery, Secret};
+use raft_kv_core::store::command::{Read, Write};
+use raft_kv_net::password;
 use tokio::task::spawn_blocking;
 
 impl Client {

@@ -1,7 +1,7 @@
 //! The client's errors.
 
-use raft_core::error::Error;
-use raft_net::websocket::ConnectionError;
+use raft_kv_core::error::Error;
+use raft_kv_net::websocket::ConnectionError;
 use std::fmt;
 
 /// The error of a client request. `Display` prints `what happened; what to do`.

@@ -3,19 +3,19 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
-use raft_core::bytes::Bytes;
-use raft_core::client::{Pages, Probe};
-use raft_core::config::Limits;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::client::{Pages, Probe};
+use raft_kv_core::config::Limits;
 #[cfg(doc)]
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::request::{Consistency, Request};
-use raft_core::store::command::{Condition, History, Read, Write};
-use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
-use raft_core::store::stamp::Stamp;
-use raft_core::store::txn::{Delete, Op, OpResult, Put, Txn, TxnResult};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::request::{Consistency, Request};
+use raft_kv_core::store::command::{Condition, History, Read, Write};
+use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult};
+use raft_kv_core::store::stamp::Stamp;
+use raft_kv_core::store::txn::{Delete, Op, OpResult, Put, Txn, TxnResult};
 
-pub use raft_core::store::command::Written;
+pub use raft_kv_core::store::command::Written;
 
 /// The result of deleting a range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

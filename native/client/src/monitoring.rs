@@ -3,14 +3,14 @@
 use crate::connection::Connection;
 use crate::error::{ClientError, unreachable};
 use crate::options::ConnectOptions;
-use raft_core::id::NodeId;
-use raft_core::request::{Request, Status};
-use raft_core::telemetry::ClientUsage;
-use raft_core::telemetry::bundle::{ClockOffset, Diagnostics};
-use raft_core::telemetry::history::{Cursor, NodeHistory};
-use raft_core::wire::{Frame, Welcome};
-use raft_net::clock::wall_time;
-use raft_net::websocket::{Encoding, next_frame};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::request::{Request, Status};
+use raft_kv_core::telemetry::ClientUsage;
+use raft_kv_core::telemetry::bundle::{ClockOffset, Diagnostics};
+use raft_kv_core::telemetry::history::{Cursor, NodeHistory};
+use raft_kv_core::wire::{Frame, Welcome};
+use raft_kv_net::clock::wall_time;
+use raft_kv_net::websocket::{Encoding, next_frame};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 

@@ -1,8 +1,8 @@
 //! The settings with which a client connects to nodes.
 
 use crate::login::Login;
-use raft_net::certificates::CertificatePaths;
-use raft_net::tls::{Connector, TlsError};
+use raft_kv_net::certificates::CertificatePaths;
+use raft_kv_net::tls::{Connector, TlsError};
 
 /// How to connect to a node. The default is plain TCP. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -18,13 +18,13 @@ impl ConnectOptions {
     /// files are read once.
     ///
     /// ```no_run
-    /// use raft_client::{CertificatePaths, Client, ConnectOptions};
+    /// use raft_kv_client::{CertificatePaths, Client, ConnectOptions};
     /// use std::time::Duration;
     ///
     /// let options = ConnectOptions::with_tls(&CertificatePaths::in_directory("certs"))?;
     /// let addresses = vec!["db1:8001".to_owned()];
     /// let client = Client::new(addresses, Duration::from_secs(5)).with_options(options);
-    /// # Ok::<(), raft_net::tls::TlsError>(())
+    /// # Ok::<(), raft_kv_net::tls::TlsError>(())
     /// ```
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! What the client and the server of raft-kv both need: addresses, TLS and its files, WebSocket
 //! framing, password hashes and a clock.
 //!
-//! Applications use `raft-client` or `raft-server` instead.
+//! Applications use `raft-kv-client` or `raft-kv-server` instead.
 
 pub mod address;
 pub mod certificates;

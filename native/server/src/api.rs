@@ -37,12 +37,12 @@ use hosts::AllowedHosts;
 use methods::Methods;
 use observers::Observers;
 use page::Page;
-use raft_core::error::Error;
-use raft_core::request::{Consistency, Request, Resources, Response};
-use raft_core::store::auth::Caller;
-use raft_core::store::command::Read;
-use raft_core::store::txn::Txn;
-use raft_core::wire::client_frame_bytes_max;
+use raft_kv_core::error::Error;
+use raft_kv_core::request::{Consistency, Request, Resources, Response};
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::txn::Txn;
+use raft_kv_core::wire::client_frame_bytes_max;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -12,12 +12,12 @@ pub(crate) use file::{Chunk, Format};
 
 use crate::options::cluster_id;
 use file::Checksum;
-use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
-use raft_core::raft::membership::{Configuration, Member};
-use raft_core::raft::message::SnapshotMeta;
-use raft_core::store::auth::{AuthChange, Caller};
-use raft_core::store::command::{Command, Write};
-use raft_core::wal::Snapshot;
+use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
+use raft_kv_core::raft::membership::{Configuration, Member};
+use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::store::auth::{AuthChange, Caller};
+use raft_kv_core::store::command::{Command, Write};
+use raft_kv_core::wal::Snapshot;
 use ring::digest::{SHA256, digest};
 use serde::Serialize;
 use std::fmt;

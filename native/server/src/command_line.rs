@@ -18,9 +18,9 @@ use crate::storage::bootstrap_marker;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
-use raft_core::config::{TXN_OPS_DEFAULT, Timing};
-use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_net::address::{Address, Addresses};
+use raft_kv_core::config::{TXN_OPS_DEFAULT, Timing};
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_net::address::{Address, Addresses};
 use retention::Bound;
 use sources::Settings;
 use std::ffi::OsString;
@@ -418,8 +418,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
 mod tests {
     use super::*;
     use crate::error::EXIT_USAGE;
-    use raft_core::config::Retention;
-    use raft_core::id::NodeId;
+    use raft_kv_core::config::Retention;
+    use raft_kv_core::id::NodeId;
 
     const THREE: &str = "localhost:8001,localhost:8002,localhost:8003";
     const ONE: &str = "localhost:8001";

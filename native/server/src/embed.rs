@@ -4,7 +4,7 @@ use crate::error::StartupError;
 use crate::node;
 use crate::node::control::{Control, Hooks};
 use crate::options::NodeOptions;
-use raft_client::Client;
+use raft_kv_client::Client;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;

@@ -43,8 +43,8 @@ pub use node::control::{Console, Hooks};
 pub use options::{
     Admission, BootstrapMode, InitialCluster, Keepalive, NodeOptions, Port, Profile, Traffic,
 };
-pub use raft_core::config::{Retention, Timing};
-pub use raft_net::certificates::{CertificatePaths, TlsOptions};
+pub use raft_kv_core::config::{Retention, Timing};
+pub use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
 pub use storage::process::ProcessMemory;
 
 /// What `raft-cli` shares with `raft-kv`: writing a backup file, and the flags of an archive.

@@ -8,8 +8,8 @@
 
 pub(crate) mod steps;
 
-use raft_core::fair::Room;
-use raft_net::password::HASH_BYTES;
+use raft_kv_core::fair::Room;
+use raft_kv_net::password::HASH_BYTES;
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};

@@ -12,7 +12,7 @@ pub(crate) mod rpcs;
 use histogram::Histogram;
 use history::SharedHistory;
 use peers::Peers;
-use raft_core::telemetry::bundle::NodeSettings;
+use raft_kv_core::telemetry::bundle::NodeSettings;
 use requests::Requests;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

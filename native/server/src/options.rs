@@ -3,19 +3,19 @@
 mod ports;
 
 pub use ports::{Admission, Keepalive, Port, Traffic};
-pub use raft_core::raft::membership::Profile;
+pub use raft_kv_core::raft::membership::Profile;
 
 use crate::api::hosts::HostPattern;
 use crate::error::StartupError;
-use raft_core::config::{
+use raft_kv_core::config::{
     REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT, Retention, TXN_OPS_CEILING, TXN_OPS_DEFAULT,
     Timing,
 };
-use raft_core::id::{ClusterId, NodeId};
-use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_net::address::{Address, Addresses, parse_bind_address};
-use raft_net::certificates::TlsOptions;
-use raft_net::password::BCRYPT_COSTS;
+use raft_kv_core::id::{ClusterId, NodeId};
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_net::address::{Address, Addresses, parse_bind_address};
+use raft_kv_net::certificates::TlsOptions;
+use raft_kv_net::password::BCRYPT_COSTS;
 use std::path::PathBuf;
 use std::time::Duration;
 

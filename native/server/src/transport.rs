@@ -1,6 +1,6 @@
 //! Connections between nodes.
 //!
-//! [`raft_core::link`] makes all decisions about them, and the simulator runs that code. This
+//! [`raft_kv_core::link`] makes all decisions about them, and the simulator runs that code. This
 //! module supplies the I/O:
 //!
 //! - [`links`] executes those decisions, and moves the frames.
@@ -23,15 +23,15 @@ use crate::options::Admission;
 use crate::storage::identity::Identity;
 use handshake::introduction;
 use links::Transport;
-use raft_client::ConnectOptions;
-use raft_core::id::{ClusterId, NodeId, StartId, Term};
-use raft_core::link::{Links, Settings};
-use raft_core::replica::Availability;
-use raft_core::store::auth::Auth;
-use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::telemetry::bundle::NodeSettings;
-use raft_net::clock::Clock;
-use raft_net::tls::NodeTls;
+use raft_kv_client::ConnectOptions;
+use raft_kv_core::id::{ClusterId, NodeId, StartId, Term};
+use raft_kv_core::link::{Links, Settings};
+use raft_kv_core::replica::Availability;
+use raft_kv_core::store::auth::Auth;
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_core::telemetry::bundle::NodeSettings;
+use raft_kv_net::clock::Clock;
+use raft_kv_net::tls::NodeTls;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -124,7 +124,7 @@ pub struct LocalNode {
     pub leadership: watch::Sender<Leadership>,
     /// What the node can do for its clients.
     pub availability: watch::Sender<Availability>,
-    /// See [`Replica::is_starting`](raft_core::replica::Replica::is_starting).
+    /// See [`Replica::is_starting`](raft_kv_core::replica::Replica::is_starting).
     pub is_starting: watch::Sender<bool>,
     /// Set, with the reason, if the data directory turns out to be stale or corrupt. The node then
     /// restarts as a new incarnation.

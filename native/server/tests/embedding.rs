@@ -2,9 +2,9 @@
 
 #![cfg(target_os = "linux")]
 
-use raft_net::certificates::{self, NODE};
-use raft_net::tls::issue::Authority;
-use raft_server::{CertificatePaths, Console, EXIT_USAGE, Hooks, Node, NodeOptions};
+use raft_kv_net::certificates::{self, NODE};
+use raft_kv_net::tls::issue::Authority;
+use raft_kv_server::{CertificatePaths, Console, EXIT_USAGE, Hooks, Node, NodeOptions};
 use std::fs;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};

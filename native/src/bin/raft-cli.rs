@@ -2,12 +2,12 @@
 
 mod resolver;
 
-use raft_cli::Page;
+use raft_kv_cli::Page;
 use std::process::ExitCode;
 
 include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
 fn main() -> ExitCode {
     resolver::configure();
-    raft_cli::main(Page(PAGE))
+    raft_kv_cli::main(Page(PAGE))
 }

@@ -1,5 +1,5 @@
-//! Injects the bugs of `raft_core::injected` one at a time and reports how many seeds the simulator
-//! needs to catch each. This measures how much confidence a passing batch deserves.
+//! Injects the bugs of `raft_kv_core::injected` one at a time and reports how many seeds the
+//! simulator needs to catch each. This measures how much confidence a passing batch deserves.
 
 #![cfg_attr(
     injected_bugs,
@@ -44,8 +44,8 @@ fn main() -> ExitCode {
 
 #[cfg(injected_bugs)]
 mod table {
-    use raft_core::injected::{self, Bug, CATALOG, Injection};
-    use raft_sim::{Options, Sim};
+    use raft_kv_core::injected::{self, Bug, CATALOG, Injection};
+    use raft_kv_sim::{Options, Sim};
     use std::cell::RefCell;
     use std::panic::{AssertUnwindSafe, catch_unwind};
     use std::process::ExitCode;

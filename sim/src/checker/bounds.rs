@@ -3,11 +3,11 @@
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
-use raft_core::config::Limits;
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::message::{Body, Entry, Message, Payload};
-use raft_core::raft::progress::{Mode, Progress};
-use raft_core::wal::Write;
+use raft_kv_core::config::Limits;
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::raft::message::{Body, Entry, Message, Payload};
+use raft_kv_core::raft::progress::{Mode, Progress};
+use raft_kv_core::wal::Write;
 use std::collections::BTreeMap;
 
 /// Checks the log's growth since the last snapshot. The threshold grows with `store_bytes`, the

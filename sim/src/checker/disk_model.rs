@@ -3,11 +3,11 @@
 
 use crate::checker::exemption::Exemption;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
-use raft_core::collections::queue::Queue;
-use raft_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
-use raft_core::raft::HardState;
-use raft_core::raft::disk::Durable;
-use raft_core::wal::Write;
+use raft_kv_core::collections::queue::Queue;
+use raft_kv_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::wal::Write;
 use std::collections::BTreeMap;
 
 /// A node's durable state and its unsynced writes.

@@ -13,12 +13,12 @@
 
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
-use raft_core::config::Timing;
-use raft_core::id::{Incarnation, Index, NodeId, Term};
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{AppendResult, Body, Message};
-use raft_core::replica::{Envelope, PeerBody};
-use raft_core::time::Instant;
+use raft_kv_core::config::Timing;
+use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{AppendResult, Body, Message};
+use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_core::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

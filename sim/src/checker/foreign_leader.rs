@@ -1,13 +1,13 @@
 //! Checks that a node ignores the leader of another cluster that has the same cluster id.
 
 use crate::checker::violation::{Check, Property, ensure};
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{Body, Entry, Message, Payload, SnapshotMeta};
-use raft_core::replica::{Envelope, Input, PeerBody, Replica};
-use raft_core::store::Store;
-use raft_core::time::{ClusterTime, Instant};
-use raft_core::wal::snapshot;
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{Body, Entry, Message, Payload, SnapshotMeta};
+use raft_kv_core::replica::{Envelope, Input, PeerBody, Replica};
+use raft_kv_core::store::Store;
+use raft_kv_core::time::{ClusterTime, Instant};
+use raft_kv_core::wal::snapshot;
 
 /// Sends leader messages with a later term and a different cluster incarnation to clones of a
 /// node that has just started. Neither the term nor the log may change.

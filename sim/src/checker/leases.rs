@@ -13,12 +13,12 @@ use crate::checker::violation::{Check, Property, ensure};
 use crate::clock::TRUE_RATE_PPM;
 use crate::model::{EXPIRIES_MAX, LEASE_GAP_MAX_US, Model};
 use crate::sometimes::{Point, Sometimes};
-use raft_core::id::{Index, LeaseId, NodeId, Term};
-use raft_core::raft::event::Event;
-use raft_core::request::Reply;
-use raft_core::store::command::Write;
-use raft_core::store::lease::OwnedLeases;
-use raft_core::time::{Instant, micros};
+use raft_kv_core::id::{Index, LeaseId, NodeId, Term};
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::request::Reply;
+use raft_kv_core::store::command::Write;
+use raft_kv_core::store::lease::OwnedLeases;
+use raft_kv_core::time::{Instant, micros};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Allows for clocks that round to whole microseconds.

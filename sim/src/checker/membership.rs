@@ -6,11 +6,11 @@ use crate::checker::chain::Chains;
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
-use raft_core::config::Timing;
-use raft_core::id::{EntryId, Index, NodeId};
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::Payload;
-use raft_core::time::Instant;
+use raft_kv_core::config::Timing;
+use raft_kv_core::id::{EntryId, Index, NodeId};
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::Payload;
+use raft_kv_core::time::Instant;
 use std::collections::BTreeSet;
 
 /// The latest configuration at or before entry `id`.

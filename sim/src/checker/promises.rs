@@ -5,11 +5,11 @@ use crate::checker::disk_model::DiskModel;
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
-use raft_core::id::{EntryId, Index, NodeId};
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{AppendResult, Body, Message};
-use raft_core::request::Response;
-use raft_core::store::txn::Receipt;
+use raft_kv_core::id::{EntryId, Index, NodeId};
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{AppendResult, Body, Message};
+use raft_kv_core::request::Response;
+use raft_kv_core::store::txn::Receipt;
 
 /// Checks that the term, vote or entries that a message to `to` reports are on the sender's disk.
 pub(super) fn check_message(

@@ -2,9 +2,9 @@
 //! destroy data.
 
 use crate::checker::{Checker, TrackedNode, membership};
-use raft_core::id::{EntryId, Incarnation, Index, NodeId};
-use raft_core::raft::HardState;
-use raft_core::raft::membership::Configuration;
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::membership::Configuration;
 
 impl Checker {
     /// The id of the last committed entry.

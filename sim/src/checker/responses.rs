@@ -9,12 +9,12 @@ use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::model::validity::request_flaws;
 use crate::model::{Model, only_reads};
 use crate::sometimes::{Point, Sometimes};
-use raft_core::error::Error;
-use raft_core::id::{Index, NodeId, Revision, Ticket};
-use raft_core::request::{Consistency, Reply, Request, Response};
-use raft_core::store::auth::Caller;
-use raft_core::store::command::{Read, StoreHash, Write};
-use raft_core::store::txn::{Txn, TxnResult};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{Index, NodeId, Revision, Ticket};
+use raft_kv_core::request::{Consistency, Reply, Request, Response};
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::{Read, StoreHash, Write};
+use raft_kv_core::store::txn::{Txn, TxnResult};
 use std::collections::BTreeMap;
 
 /// The requests that nodes have received and not yet answered.

@@ -9,17 +9,17 @@ use crate::linearizability::certificate::Effect;
 use crate::linearizability::{Call, Operation, Outcome};
 use crate::model::Model;
 use crate::sometimes::{Point, Sometimes};
-use raft_core::bytes::Bytes;
-use raft_core::collections::chunked_vec::ChunkedVec;
-use raft_core::config::Limits;
-use raft_core::error::Error;
-use raft_core::id::{ClientId, Index, LeaseId, NodeId, Revision, Sequence};
-use raft_core::raft::disk::Durable;
-use raft_core::raft::message::{Entry, Payload};
-use raft_core::request::{Reply, Response};
-use raft_core::store::command::{Command, Outcome as Applied, Read, Session};
-use raft_core::store::range::{KeyRange, Range};
-use raft_core::store::{Budget, Store};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::collections::chunked_vec::ChunkedVec;
+use raft_kv_core::config::Limits;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{ClientId, Index, LeaseId, NodeId, Revision, Sequence};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::request::{Reply, Response};
+use raft_kv_core::store::command::{Command, Outcome as Applied, Read, Session};
+use raft_kv_core::store::range::{KeyRange, Range};
+use raft_kv_core::store::{Budget, Store};
 use std::collections::BTreeMap;
 
 /// Hashing a store takes time in proportion to its history. For each this many retained revisions,

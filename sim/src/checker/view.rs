@@ -1,14 +1,14 @@
 //! The part of a node's state that the checker inspects.
 
-use raft_core::config::Limits;
-use raft_core::id::{EntryId, Index, NodeId, Term};
-use raft_core::raft::Role;
-use raft_core::raft::log::Log;
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::progress::Progress;
-use raft_core::replica::{Availability, Replica};
-use raft_core::store::Store;
-use raft_core::time::Instant;
+use raft_kv_core::config::Limits;
+use raft_kv_core::id::{EntryId, Index, NodeId, Term};
+use raft_kv_core::raft::Role;
+use raft_kv_core::raft::log::Log;
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::progress::Progress;
+use raft_kv_core::replica::{Availability, Replica};
+use raft_kv_core::store::Store;
+use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 
 /// A borrowed view of a node's state. Tests build one by hand to show the checker invalid states.

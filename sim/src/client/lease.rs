@@ -2,11 +2,11 @@
 
 use crate::checker::Report;
 use crate::client::{Context, Requester};
-use raft_core::client::{Call, LeaseTimer};
-use raft_core::id::LeaseId;
-use raft_core::request::Reply;
-use raft_core::store::command::Write;
-use raft_core::time::Instant;
+use raft_kv_core::client::{Call, LeaseTimer};
+use raft_kv_core::id::LeaseId;
+use raft_kv_core::request::Reply;
+use raft_kv_core::store::command::Write;
+use raft_kv_core::time::Instant;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {

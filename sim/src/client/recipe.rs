@@ -1,10 +1,10 @@
 //! Drives a [`Recipe`], in a client or inside a node.
 
 use crate::client::{Context, Requester, Stream};
-use raft_core::client::Call;
-use raft_core::client::lock::{Recipe, Step};
-use raft_core::error::Error;
-use raft_core::time::Instant;
+use raft_kv_core::client::Call;
+use raft_kv_core::client::lock::{Recipe, Step};
+use raft_kv_core::error::Error;
+use raft_kv_core::time::Instant;
 
 /// The call or the watches of a recipe's current step.
 #[derive(Clone, Debug)]

@@ -5,12 +5,12 @@ use crate::client::{Action, Api, Context, Host, Route};
 use crate::node::Node;
 use crate::random::mix;
 use crate::sometimes::Point;
-use raft_core::client::{Call, Next, SessionPool};
-use raft_core::error::Error;
-use raft_core::id::{NodeId, Ticket};
-use raft_core::request::Response;
-use raft_core::store::auth::Caller;
-use raft_core::time::Instant;
+use raft_kv_core::client::{Call, Next, SessionPool};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{NodeId, Ticket};
+use raft_kv_core::request::Response;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// The timeout grows with each attempt, up to this multiple, so that retries do not overload a slow

@@ -19,10 +19,10 @@ use crate::workload::scripted_watcher::ScriptedWatcher;
 use crate::workload::store_client::{Role, StoreClient};
 use crate::workload::visitor::Visitor;
 use crate::workload::watch_client::WatchClient;
-use raft_core::id::{NodeId, Ticket};
-use raft_core::replica::Input;
-use raft_core::request::{Consistency, Request, Response};
-use raft_core::time::Instant;
+use raft_kv_core::id::{NodeId, Ticket};
+use raft_kv_core::replica::Input;
+use raft_kv_core::request::{Consistency, Request, Response};
+use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

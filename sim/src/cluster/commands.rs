@@ -10,12 +10,12 @@ use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::scripted_watcher::ScriptedWatcher;
-use raft_core::bytes::Bytes;
-use raft_core::config::Extensions;
-use raft_core::id::NodeId;
-use raft_core::raft::membership::Configuration;
-use raft_core::replica::Input;
-use raft_core::store::command::Condition;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::Extensions;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::replica::Input;
+use raft_kv_core::store::command::Condition;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

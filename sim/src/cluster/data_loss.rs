@@ -9,11 +9,11 @@ use crate::network::Endpoint;
 use crate::node::Node;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Process};
-use raft_core::raft::disk::Durable;
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{Body, Message};
-use raft_core::replica::{Envelope, PeerBody};
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Process};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{Body, Message};
+use raft_kv_core::replica::{Envelope, PeerBody};
 
 /// A node's first incarnation equals its ID. Later incarnations are numbered upwards from here.
 const LATER_INCARNATIONS_BASE: u64 = 1_000;

@@ -12,16 +12,16 @@ use crate::random::mix;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::fuzz_client::FuzzClient;
-use raft_core::config::Config;
-use raft_core::fair::{Accounts, Holder, Share};
-use raft_core::id::{NodeId, Process};
-use raft_core::raft::event::Event as RaftEvent;
-use raft_core::raft::log::LogSize;
-use raft_core::raft::membership::Profile;
-use raft_core::replica::{Effects, Input, Replica};
-use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::time::{Instant, UnixTime};
-use raft_core::wal::Snapshot;
+use raft_kv_core::config::Config;
+use raft_kv_core::fair::{Accounts, Holder, Share};
+use raft_kv_core::id::{NodeId, Process};
+use raft_kv_core::raft::event::Event as RaftEvent;
+use raft_kv_core::raft::log::LogSize;
+use raft_kv_core::raft::membership::Profile;
+use raft_kv_core::replica::{Effects, Input, Replica};
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_core::wal::Snapshot;
 use std::time::Duration;
 
 /// A wall clock jumps this often, and by up to twice as much.

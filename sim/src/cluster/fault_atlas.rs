@@ -15,11 +15,11 @@ use crate::checker::Exemption;
 use crate::cluster::Sim;
 use crate::network::Packet;
 use crate::node::Node;
-use raft_core::id::{EntryId, Incarnation, NodeId, Process, StartId};
-use raft_core::raft::Role;
-use raft_core::raft::membership::{Change, Configuration, Goal};
-use raft_core::replica::Input;
-use raft_core::request::Request;
+use raft_kv_core::id::{EntryId, Incarnation, NodeId, Process, StartId};
+use raft_kv_core::raft::Role;
+use raft_kv_core::raft::membership::{Change, Configuration, Goal};
+use raft_kv_core::replica::Input;
+use raft_kv_core::request::Request;
 
 /// How a node loses data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,13 +5,13 @@ use crate::cluster::Sim;
 use crate::model::validity::TTL_MAX;
 use crate::queue::Event;
 use crate::workload::fuzz_client::{disarm_all, write};
-use raft_core::fair::Flow;
-use raft_core::id::NodeId;
-use raft_core::replica::Input;
-use raft_core::request::{Consistency, Request};
-use raft_core::store::auth::Caller;
-use raft_core::store::command::Write;
-use raft_core::store::watch::WatchRequest;
+use raft_kv_core::fair::Flow;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::replica::Input;
+use raft_kv_core::request::{Consistency, Request};
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::Write;
+use raft_kv_core::store::watch::WatchRequest;
 use std::time::Duration;
 
 impl Sim {

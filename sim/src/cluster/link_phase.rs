@@ -10,11 +10,11 @@ use crate::client::{Api, Route};
 use crate::cluster::Sim;
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_core::id::{EntryId, NodeId, Term, Ticket};
-use raft_core::replica::{Envelope, PeerBody, Replica};
-use raft_core::request::Request;
-use raft_core::store::command::{Condition, Read, Write};
-use raft_core::time::{Instant, micros};
+use raft_kv_core::id::{EntryId, NodeId, Term, Ticket};
+use raft_kv_core::replica::{Envelope, PeerBody, Replica};
+use raft_kv_core::request::Request;
+use raft_kv_core::store::command::{Condition, Read, Write};
+use raft_kv_core::time::{Instant, micros};
 use std::time::Duration;
 
 const ROUNDS: u32 = 3;

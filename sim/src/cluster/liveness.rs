@@ -8,11 +8,11 @@ use crate::linearizability::{self, Operation};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
-use raft_core::raft::log::Log;
-use raft_core::raft::membership::{Goal, Member};
-use raft_core::replica::Replica;
-use raft_core::request::StateCheckResult;
-use raft_core::time::ClusterTime;
+use raft_kv_core::raft::log::Log;
+use raft_kv_core::raft::membership::{Goal, Member};
+use raft_kv_core::replica::Replica;
+use raft_kv_core::request::StateCheckResult;
+use raft_kv_core::time::ClusterTime;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
@@ -260,11 +260,11 @@ impl Sim {
 #[cfg(test)]
 mod tests {
     use crate::{Command, Options, Packet, Property, Sim};
-    use raft_core::error::Error;
-    use raft_core::id::{Index, Revision, Ticket};
-    use raft_core::request::{Reply, Response};
-    use raft_core::store::range::{Item, RangeResult};
-    use raft_core::store::txn::{OpResult, Receipt, TxnResult};
+    use raft_kv_core::error::Error;
+    use raft_kv_core::id::{Index, Revision, Ticket};
+    use raft_kv_core::request::{Reply, Response};
+    use raft_kv_core::store::range::{Item, RangeResult};
+    use raft_kv_core::store::txn::{OpResult, Receipt, TxnResult};
 
     /// Returns a cluster in which the scripted client has sent the request for `command`, and its
     /// ticket.

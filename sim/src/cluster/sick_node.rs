@@ -11,11 +11,11 @@ use crate::options::Sickness;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::workload::visitor::Visitor;
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::membership::Change;
-use raft_core::replica::Availability;
-use raft_core::request::Request;
-use raft_core::time::Instant;
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::raft::membership::Change;
+use raft_kv_core::replica::Availability;
+use raft_kv_core::request::Request;
+use raft_kv_core::time::Instant;
 
 /// How many election timeouts a write, its delivery by a watch and a read may take together. That
 /// includes an election, and an attempt at each node that is no longer a member.

@@ -8,11 +8,11 @@ use crate::node::Node;
 use crate::options::TargetedFaults;
 use crate::queue::Event;
 use crate::random::{Purpose, Random};
-use raft_core::id::{NodeId, Term};
-use raft_core::raft::event::Event as RaftEvent;
-use raft_core::raft::message::{Body, Message};
-use raft_core::replica::{Envelope, PeerBody};
-use raft_core::time::Instant;
+use raft_kv_core::id::{NodeId, Term};
+use raft_kv_core::raft::event::Event as RaftEvent;
+use raft_kv_core::raft::message::{Body, Message};
+use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Records the status reports of simulated nodes, in the format that real nodes send to observers.
 
 use crate::cluster::Sim;
-use raft_core::replica::Effects;
-use raft_core::telemetry::{Collector, StatusReport};
-use raft_core::time::Instant;
+use raft_kv_core::replica::Effects;
+use raft_kv_core::telemetry::{Collector, StatusReport};
+use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// An idle node reports at this interval, so a longer silence indicates a failure. Real nodes

@@ -7,15 +7,15 @@ use crate::faults::Command;
 use crate::harm::Harm;
 use crate::linearizability::Operation;
 use crate::node::Node;
-use raft_core::bytes::Bytes;
-use raft_core::id::Index;
-use raft_core::injected::Bug;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::Index;
+use raft_kv_core::injected::Bug;
 #[cfg(injected_bugs)]
-use raft_core::injected::inject;
-use raft_core::raft::Raft;
-use raft_core::replica::Replica;
-use raft_core::request::{Reply, Response};
-use raft_core::time::Instant;
+use raft_kv_core::injected::inject;
+use raft_kv_core::raft::Raft;
+use raft_kv_core::replica::Replica;
+use raft_kv_core::request::{Reply, Response};
+use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 
 /// The state of what-if mode.

@@ -2,13 +2,13 @@
 
 use crate::coverage::{Coverage, node_index};
 use crate::sometimes::Point;
-use raft_core::error::Error;
-use raft_core::id::{NodeId, Ticket};
-use raft_core::raft::Raft;
-use raft_core::raft::event::RoleName;
-use raft_core::replica::Effects;
-use raft_core::request::{Consistency, Reply, Request, Response};
-use raft_core::store::txn::{ReplicaCount, TxnResult};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{NodeId, Ticket};
+use raft_kv_core::raft::Raft;
+use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::replica::Effects;
+use raft_kv_core::request::{Consistency, Reply, Request, Response};
+use raft_kv_core::store::txn::{ReplicaCount, TxnResult};
 use std::collections::BTreeMap;
 
 /// The reads and writes that nodes have received and not yet responded to.

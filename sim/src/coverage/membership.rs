@@ -3,10 +3,10 @@
 use crate::coverage::{Coverage, node_index};
 use crate::node::Node;
 use crate::sometimes::Point;
-use raft_core::id::{Incarnation, Index, NodeId, Term};
-use raft_core::raft::Raft;
-use raft_core::raft::event::{Event, RoleName};
-use raft_core::raft::membership::{ConfChangeError, Configuration};
+use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
+use raft_kv_core::raft::Raft;
+use raft_kv_core::raft::event::{Event, RoleName};
+use raft_kv_core::raft::membership::{ConfChangeError, Configuration};
 use std::collections::BTreeSet;
 
 /// The membership history needed to detect points.

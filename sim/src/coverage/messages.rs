@@ -4,11 +4,11 @@ use crate::coverage::{Coverage, node_index};
 use crate::network::{Endpoint, Flight, Packet};
 use crate::node::Node;
 use crate::sometimes::{Point, Sometimes};
-use raft_core::id::{EntryId, Index, NodeId};
-use raft_core::raft::message::{AppendResult, Body, Entry, Message};
-use raft_core::raft::progress::Mode;
-use raft_core::raft::{Raft, Role};
-use raft_core::replica::{Effects, Envelope, PeerBody};
+use raft_kv_core::id::{EntryId, Index, NodeId};
+use raft_kv_core::raft::message::{AppendResult, Body, Entry, Message};
+use raft_kv_core::raft::progress::Mode;
+use raft_kv_core::raft::{Raft, Role};
+use raft_kv_core::replica::{Effects, Envelope, PeerBody};
 
 impl Coverage {
     /// Observes the messages and responses that a node sends after a step.

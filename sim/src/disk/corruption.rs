@@ -10,9 +10,9 @@ use crate::disk::pages::Pages;
 use crate::disk::{Disk, SECTOR_BYTES};
 use crate::faults::CorruptionKind;
 use crate::random::{Purpose, Random};
-use raft_core::bytes::Bytes;
-use raft_core::id::EntryId;
-use raft_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Tail};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::EntryId;
+use raft_kv_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Tail};
 use std::ops::Range;
 
 /// The location of a log record.

@@ -3,9 +3,11 @@
 use crate::disk::pages::Pages;
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
-use raft_core::bytes::Bytes;
-use raft_core::id::EntryId;
-use raft_core::wal::{self, Op, ReplayError, Replayed, SEGMENT_HEADER_BYTES, Snapshot, snapshot};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::EntryId;
+use raft_kv_core::wal::{
+    self, Op, ReplayError, Replayed, SEGMENT_HEADER_BYTES, Snapshot, snapshot,
+};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::faults::{Command, CorruptionKind, MessageAction};
 use crate::workload::lock_client::LockAction;
-use raft_core::raft::membership::Goal;
-use raft_core::time::micros;
+use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::time::micros;
 use std::fmt;
 
 impl fmt::Display for Command {

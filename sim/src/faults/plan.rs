@@ -3,9 +3,9 @@
 use crate::faults::{Command, CorruptionKind};
 use crate::options::{Fault, Options};
 use crate::random::{Purpose, Random};
-use raft_core::id::NodeId;
-use raft_core::raft::membership::Goal;
-use raft_core::time::Instant;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::time::Instant;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

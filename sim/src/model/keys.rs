@@ -1,10 +1,10 @@
 //! The model's keys at one revision: ranges, comparisons and changes.
 
-use raft_core::bytes::Bytes;
-use raft_core::id::{ClaimId, LeaseId, Revision};
-use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
-use raft_core::store::txn::{Compare, Relation, Target};
-use raft_core::store::watch::KeyChange;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{ClaimId, LeaseId, Revision};
+use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
+use raft_kv_core::store::txn::{Compare, Relation, Target};
+use raft_kv_core::store::watch::KeyChange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! The model's lists of leases by owner.
 
 use crate::model::{Model, State};
-use raft_core::id::LeaseId;
-use raft_core::store::lease::{LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage};
+use raft_kv_core::id::LeaseId;
+use raft_kv_core::store::lease::{LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

@@ -1,17 +1,17 @@
 //! The model's answers to reads of the past: changes with their stamps, usage, and the log.
 
 use crate::model::{Model, State, contains, size};
-use raft_core::archive::{LogPage, Point};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::{Index, Revision};
-use raft_core::raft::message::{Entry, Payload};
-use raft_core::store::auth::AuthChange;
-use raft_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_core::store::command::{Command, Write};
-use raft_core::store::range::Item;
-use raft_core::store::usage::{NAME_BYTES_MAX, PrefixUsage, Usage};
-use raft_core::time::UnixTime;
+use raft_kv_core::archive::{LogPage, Point};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{Index, Revision};
+use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::store::auth::AuthChange;
+use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
+use raft_kv_core::store::command::{Command, Write};
+use raft_kv_core::store::range::Item;
+use raft_kv_core::store::usage::{NAME_BYTES_MAX, PrefixUsage, Usage};
+use raft_kv_core::time::UnixTime;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

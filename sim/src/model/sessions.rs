@@ -1,10 +1,10 @@
 //! The model's deduplication of retried writes (thesis §6.3).
 
-use raft_core::error::Error;
-use raft_core::id::Index;
-use raft_core::request::Response;
-use raft_core::store::auth::{AuthChange, Name};
-use raft_core::store::command::{Session, Write};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Index;
+use raft_kv_core::request::Response;
+use raft_kv_core::store::auth::{AuthChange, Name};
+use raft_kv_core::store::command::{Session, Write};
 
 /// The sessions that the store must remember.
 #[derive(Clone, Debug)]

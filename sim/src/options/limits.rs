@@ -1,7 +1,7 @@
 //! How a seed varies the replicas' size limits.
 
 use crate::random::Random;
-use raft_core::config::{Limits, Retention};
+use raft_kv_core::config::{Limits, Retention};
 
 /// Draws the limits of a run. A seed without store clients leaves those of the store and of the
 /// request path at their defaults.

@@ -7,11 +7,11 @@ use crate::checker::{Exemption, Report};
 use crate::client::{Api, Context, Lease, Requester, Runner};
 use crate::sometimes::Point;
 use crate::workload::requests::TTL_MAX;
-use raft_core::client::lock::{Acquire, AwaitLoss, Place, Release};
-use raft_core::client::{Backoff, Call};
-use raft_core::id::LeaseId;
-use raft_core::request::Request;
-use raft_core::time::Instant;
+use raft_kv_core::client::lock::{Acquire, AwaitLoss, Place, Release};
+use raft_kv_core::client::{Backoff, Call};
+use raft_kv_core::id::LeaseId;
+use raft_kv_core::request::Request;
+use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// The name of the lock. No other client writes keys with this prefix.

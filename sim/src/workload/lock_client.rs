@@ -4,14 +4,14 @@
 //! withdraws instead of waiting.
 
 use crate::client::{Api, Context, Lease, Requester, Runner};
-use raft_core::bytes::Bytes;
-use raft_core::client::Call;
-use raft_core::client::lock::{Acquire, Place};
-use raft_core::id::{LeaseId, Revision};
-use raft_core::request::Reply;
-use raft_core::store::txn::{Op, Put, Txn};
-use raft_core::text;
-use raft_core::time::Instant;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::client::Call;
+use raft_kv_core::client::lock::{Acquire, Place};
+use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_core::request::Reply;
+use raft_kv_core::store::txn::{Op, Put, Txn};
+use raft_kv_core::text;
+use raft_kv_core::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;

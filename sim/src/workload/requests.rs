@@ -9,16 +9,16 @@ use crate::model::contains;
 use crate::model::validity::conflict;
 use crate::options::FuzzOptions;
 use crate::random::Random;
-use raft_core::bytes::Bytes;
-use raft_core::id::{ClaimId, Index, LeaseId, Revision};
-use raft_core::store::Store;
-use raft_core::store::backups::BackupRecord;
-use raft_core::store::changes::{ChangeQuery, Moment};
-use raft_core::store::command::{Read, Write};
-use raft_core::store::range::{KeyRange, Range, RevisionBounds, SortBy};
-use raft_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
-use raft_core::store::watch::Watch;
-use raft_core::time::UnixTime;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::backups::BackupRecord;
+use raft_kv_core::store::changes::{ChangeQuery, Moment};
+use raft_kv_core::store::command::{Read, Write};
+use raft_kv_core::store::range::{KeyRange, Range, RevisionBounds, SortBy};
+use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
+use raft_kv_core::store::watch::Watch;
+use raft_kv_core::time::UnixTime;
 
 /// The keys that these requests write. They sort before the keys of the single-key clients, whose
 /// linearizability check must know every write to its keys.

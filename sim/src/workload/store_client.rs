@@ -5,13 +5,13 @@ use crate::client::{Api, Context, Requester};
 use crate::sometimes::Point;
 use crate::workload::requests::Generator;
 use crate::workload::{THINK_MIN, access};
-use raft_core::client::{Call, LeaseTimer};
-use raft_core::request::{Consistency, Reply, Request, Response};
-use raft_core::store::auth::{AuthChange, Caller};
-use raft_core::store::command::{Read, Write};
-use raft_core::store::range::{KeyRange, Range};
-use raft_core::store::txn::{Op, Put, Txn};
-use raft_core::time::Instant;
+use raft_kv_core::client::{Call, LeaseTimer};
+use raft_kv_core::request::{Consistency, Reply, Request, Response};
+use raft_kv_core::store::auth::{AuthChange, Caller};
+use raft_kv_core::store::command::{Read, Write};
+use raft_kv_core::store::range::{KeyRange, Range};
+use raft_kv_core::store::txn::{Op, Put, Txn};
+use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// The part that a client plays in authentication.
@@ -132,7 +132,7 @@ impl StoreClient {
     }
 
     fn on_result(&mut self, now: Instant, request: &Request, response: &Response) {
-        let is_served = !response.as_ref().is_err_and(raft_core::error::Error::is_transient);
+        let is_served = !response.as_ref().is_err_and(raft_kv_core::error::Error::is_transient);
         self.requester.preferred = is_served.then_some(self.requester.last_node);
         let Request::Write { write, .. } = request else { return };
         match (write, response, &mut self.lease, &mut self.role) {

@@ -4,10 +4,10 @@
 use super::nodes::{Nodes, below, equals, put_op, range_op, text};
 use super::users::Users;
 use crate::coverage::Coverage;
-use raft_etcd_api::etcdserverpb::TxnRequest;
-use raft_etcd_api::etcdserverpb::compare::TargetUnion;
-use raft_etcd_api::etcdserverpb::response_op::Response;
-use raft_etcd_api::mvccpb::KeyValue;
+use raft_kv_etcd_api::etcdserverpb::TxnRequest;
+use raft_kv_etcd_api::etcdserverpb::compare::TargetUnion;
+use raft_kv_etcd_api::etcdserverpb::response_op::Response;
+use raft_kv_etcd_api::mvccpb::KeyValue;
 use std::cell::Cell;
 use std::rc::Rc;
 use tokio::task::JoinSet;

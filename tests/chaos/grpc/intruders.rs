@@ -9,10 +9,10 @@ use super::watches;
 use crate::coverage::Coverage;
 use crate::load;
 use futures_util::stream;
-use raft_etcd_api::etcdserverpb::auth_client::AuthClient;
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::watch_client::WatchClient;
-use raft_etcd_api::etcdserverpb::{
+use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_etcd_api::etcdserverpb::watch_client::WatchClient;
+use raft_kv_etcd_api::etcdserverpb::{
     AuthUserChangePasswordRequest, DeleteRangeRequest, RangeRequest, TxnRequest,
 };
 use std::cell::Cell;

@@ -3,18 +3,18 @@
 use super::nodes::{CALL_TIMEOUT, INVALID_TOKEN, Link, Nodes, below, equals, range_op};
 use super::users::Users;
 use crate::{load, value};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::store::command::Condition;
-use raft_etcd_api::etcdserverpb::compare::TargetUnion;
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::request_op::Request;
-use raft_etcd_api::etcdserverpb::response_op::Response as Answer;
-use raft_etcd_api::etcdserverpb::{
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::command::Condition;
+use raft_kv_etcd_api::etcdserverpb::compare::TargetUnion;
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_etcd_api::etcdserverpb::request_op::Request;
+use raft_kv_etcd_api::etcdserverpb::response_op::Response as Answer;
+use raft_kv_etcd_api::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use raft_sim::linearizability::{Call, Outcome};
+use raft_kv_sim::linearizability::{Call, Outcome};
 use std::error::Error as _;
 use std::time::Duration;
 use tonic::{Code, Response, Status};

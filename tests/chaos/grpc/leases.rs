@@ -6,9 +6,9 @@
 use super::nodes::{Nodes, text};
 use super::users::Users;
 use futures_util::stream;
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::lease_client::LeaseClient;
-use raft_etcd_api::etcdserverpb::{
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_etcd_api::etcdserverpb::lease_client::LeaseClient;
+use raft_kv_etcd_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest, PutRequest,
 };
 use std::cell::Cell;

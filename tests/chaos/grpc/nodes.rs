@@ -2,15 +2,15 @@
 
 use super::users::PASSWORD;
 use crate::random::Random;
-use raft_etcd_api::etcdserverpb::auth_client::AuthClient;
-use raft_etcd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::request_op::Request as Op;
-use raft_etcd_api::etcdserverpb::{
+use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
+use raft_kv_etcd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_etcd_api::etcdserverpb::request_op::Request as Op;
+use raft_kv_etcd_api::etcdserverpb::{
     AuthenticateRequest, Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
-use raft_etcd_api::mvccpb::KeyValue;
-use raft_net::tls::Connector;
+use raft_kv_etcd_api::mvccpb::KeyValue;
+use raft_kv_net::tls::Connector;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

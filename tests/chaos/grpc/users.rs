@@ -6,10 +6,10 @@ use crate::certificates;
 use crate::cluster::Cluster;
 use crate::load::{self, LONG_TIMEOUT};
 use crate::random::Random;
-use raft_client::{Client, ClientError};
-use raft_core::store::auth::{Access, AuthChange, Permission, ROOT, Secret};
-use raft_core::store::range::KeyRange;
-use raft_net::password::{self, random_bytes};
+use raft_kv_client::{Client, ClientError};
+use raft_kv_core::store::auth::{Access, AuthChange, Permission, ROOT, Secret};
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_net::password::{self, random_bytes};
 use std::path::Path;
 use std::sync::LazyLock;
 

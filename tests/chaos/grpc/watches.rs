@@ -8,15 +8,15 @@
 use super::nodes::{Nodes, below, put_op, text};
 use super::users::Users;
 use futures_util::{StreamExt as _, stream};
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::watch_client::WatchClient;
-use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
-use raft_etcd_api::etcdserverpb::{
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_etcd_api::etcdserverpb::watch_client::WatchClient;
+use raft_kv_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use raft_kv_etcd_api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, RangeRequest, TxnRequest, WatchCreateRequest,
     WatchRequest,
 };
-use raft_etcd_api::mvccpb::event::EventType;
-use raft_etcd_api::mvccpb::{Event, KeyValue};
+use raft_kv_etcd_api::mvccpb::event::EventType;
+use raft_kv_etcd_api::mvccpb::{Event, KeyValue};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

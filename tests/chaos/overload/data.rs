@@ -4,10 +4,10 @@ use super::cluster::{Cluster, retry, unless_full};
 use super::size;
 use crate::random::Random;
 use futures_util::future::try_join_all;
-use raft_etcd_api::etcdserverpb as pb;
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::lease_client::LeaseClient;
-use raft_etcd_api::etcdserverpb::request_op::Request;
+use raft_kv_etcd_api::etcdserverpb as pb;
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_etcd_api::etcdserverpb::lease_client::LeaseClient;
+use raft_kv_etcd_api::etcdserverpb::request_op::Request;
 use std::fmt;
 
 /// What the reader may read, and the writer may read and write.

@@ -8,7 +8,7 @@ use super::values::Values;
 use super::{protobuf, routes, size};
 use crate::random::Random;
 use prost::Message as _;
-use raft_etcd_api::etcdserverpb::PutRequest;
+use raft_kv_etcd_api::etcdserverpb::PutRequest;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! long before it would end a node.
 
 use super::attacker::Target;
-use raft_client::{ConnectOptions, Login, Monitor, Secret};
+use raft_kv_client::{ConnectOptions, Login, Monitor, Secret};
 use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;

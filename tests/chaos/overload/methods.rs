@@ -40,9 +40,10 @@ pub(super) struct Methods {
 impl Methods {
     /// Attacks will use only the methods whose names contain `only`.
     pub(super) fn all(only: &str) -> Result<Self, String> {
-        let pool = DescriptorPool::decode(raft_etcd_api::DESCRIPTORS).expect("valid descriptors");
+        let pool =
+            DescriptorPool::decode(raft_kv_etcd_api::DESCRIPTORS).expect("valid descriptors");
         let mut all = vec![Method::Ping, Method::DeleteAll];
-        for (path, api, name) in raft_server::testing::calls() {
+        for (path, api, name) in raft_kv_server::testing::calls() {
             let is_it = |it: &MethodDescriptor| short_name(it) == name;
             let descriptor = pool.services().find_map(|service| service.methods().find(is_it));
             let descriptor = descriptor.expect("every call has a descriptor");

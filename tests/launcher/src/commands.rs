@@ -54,7 +54,7 @@ pub fn binary(name: &str) -> PathBuf {
         .expect("a parent directory")
         .join(name)
         .with_extension(std::env::consts::EXE_EXTENSION);
-    let build = "cargo build -p raft-native --bins --examples";
+    let build = "cargo build -p raft-kv --bins --examples";
     assert!(path.exists(), "{} is missing; run `{build}` first", path.display());
     path
 }

@@ -2,16 +2,16 @@
 
 use super::*;
 use crate::harness::{Port, binary, node_command};
-use raft_client::Monitor;
-use raft_client::{Client, ConnectOptions};
-use raft_core::request::Request;
+use raft_kv_client::Monitor;
+use raft_kv_client::{Client, ConnectOptions};
+use raft_kv_core::request::Request;
 use rcgen::{
     CertificateRevocationListParams, DnType, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
 };
 use std::process::Command;
 
 fn is_welcome(address: &str, tls: &Connector) -> bool {
-    block_on(raft_client::welcome(address, &Some(tls.clone()).into(), WAIT_TIMEOUT)).is_ok()
+    block_on(raft_kv_client::welcome(address, &Some(tls.clone()).into(), WAIT_TIMEOUT)).is_ok()
 }
 
 /// A certificate without extended key usages, as cert-manager issues by default.

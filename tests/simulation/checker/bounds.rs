@@ -1,14 +1,14 @@
 //! The checker detects exceeded limits.
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated};
-use raft_core::bytes::Bytes;
-use raft_core::config::Limits;
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{Body, Entry, SnapshotMeta};
-use raft_core::raft::progress::{Mode, Progress};
-use raft_core::time::ClusterTime;
-use raft_sim::checker::Property;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::Limits;
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{Body, Entry, SnapshotMeta};
+use raft_kv_core::raft::progress::{Mode, Progress};
+use raft_kv_core::time::ClusterTime;
+use raft_kv_sim::checker::Property;
 
 #[test]
 fn too_many_entries_in_a_message_are_detected() {

@@ -1,13 +1,13 @@
 //! The checker detects wrong responses to clients.
 
 use crate::checker::fixture::{Fixture, Node, configuration, set, violated, voters, written};
-use raft_core::id::{Revision, Ticket};
-use raft_core::replica::Effects;
-use raft_core::request::Reply;
-use raft_core::store::command::Condition;
-use raft_core::store::txn::ReplicaCount;
-use raft_sim::checker::Property;
-use raft_sim::linearizability::{Call, Operation, Outcome};
+use raft_kv_core::id::{Revision, Ticket};
+use raft_kv_core::replica::Effects;
+use raft_kv_core::request::Reply;
+use raft_kv_core::store::command::Condition;
+use raft_kv_core::store::txn::ReplicaCount;
+use raft_kv_sim::checker::Property;
+use raft_kv_sim::linearizability::{Call, Operation, Outcome};
 
 #[test]
 fn a_response_before_its_entry_is_applied_is_detected() {

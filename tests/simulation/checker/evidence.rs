@@ -1,15 +1,17 @@
 //! The checker detects reads and commits that the delivered messages do not justify.
 
 use crate::checker::fixture::{Fixture, Node, send_effects, violated};
-use raft_core::config::Timing;
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Round, StreamId, Term, Ticket};
-use raft_core::raft::HardState;
-use raft_core::raft::disk::Durable;
-use raft_core::raft::message::{AppendResult, Body};
-use raft_core::replica::{Effects, Envelope};
-use raft_core::request::Reply;
-use raft_core::time::Instant;
-use raft_sim::checker::{Check, Property, Stamp};
+use raft_kv_core::config::Timing;
+use raft_kv_core::id::{
+    EntryId, Incarnation, Index, NodeId, Revision, Round, StreamId, Term, Ticket,
+};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::message::{AppendResult, Body};
+use raft_kv_core::replica::{Effects, Envelope};
+use raft_kv_core::request::Reply;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::checker::{Check, Property, Stamp};
 use std::time::Duration;
 
 const TERM: u64 = 2;

@@ -1,22 +1,22 @@
 //! A fake three-node cluster whose states a test builds by hand and shows to the checker.
 
-use raft_core::config::Limits;
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, WriteSeq};
-use raft_core::raft::HardState;
-use raft_core::raft::disk::Durable;
-use raft_core::raft::log::Log;
-use raft_core::raft::membership::{Configuration, Member};
-use raft_core::raft::message::{Body, Entry, Message, Payload};
-use raft_core::raft::progress::Progress;
-use raft_core::replica::{Effects, Envelope, PeerBody};
-use raft_core::request::Reply;
-use raft_core::store::Store;
-use raft_core::store::command::{Command, Condition, Write as StoreWrite};
-use raft_core::store::txn::{OpResult, Receipt, ReplicaCount, TxnResult};
-use raft_core::time::ClusterTime;
-use raft_core::wal::Write;
-use raft_sim::Sometimes;
-use raft_sim::checker::{Check, Checker, Property, View};
+use raft_kv_core::config::Limits;
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, WriteSeq};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::log::Log;
+use raft_kv_core::raft::membership::{Configuration, Member};
+use raft_kv_core::raft::message::{Body, Entry, Message, Payload};
+use raft_kv_core::raft::progress::Progress;
+use raft_kv_core::replica::{Effects, Envelope, PeerBody};
+use raft_kv_core::request::Reply;
+use raft_kv_core::store::Store;
+use raft_kv_core::store::command::{Command, Condition, Write as StoreWrite};
+use raft_kv_core::store::txn::{OpResult, Receipt, ReplicaCount, TxnResult};
+use raft_kv_core::time::ClusterTime;
+use raft_kv_core::wal::Write;
+use raft_kv_sim::Sometimes;
+use raft_kv_sim::checker::{Check, Checker, Property, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 

@@ -1,9 +1,9 @@
 //! The checker detects unsafe membership changes, and quorums that count the wrong nodes.
 
 use crate::checker::fixture::{Fixture, Node, configuration, entry, violated, voters};
-use raft_core::id::{Incarnation, NodeId};
-use raft_core::raft::membership::{Configuration, Goal, Member};
-use raft_sim::checker::Property;
+use raft_kv_core::id::{Incarnation, NodeId};
+use raft_kv_core::raft::membership::{Configuration, Goal, Member};
+use raft_kv_sim::checker::Property;
 
 #[test]
 fn using_an_outdated_configuration_is_detected() {

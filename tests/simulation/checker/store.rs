@@ -1,18 +1,18 @@
 //! The checker detects wrong behaviour of the store that the bugs in tests/store-bugs do not cause.
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated, written};
-use raft_core::error::Error;
-use raft_core::id::{Index, LeaseId, NodeId, Revision, Ticket};
-use raft_core::raft::message::{Entry, Payload};
-use raft_core::replica::Effects;
-use raft_core::request::{Consistency, Reply, Request};
-use raft_core::store::Store;
-use raft_core::store::auth::Caller;
-use raft_core::store::command::{Command, Condition, Read, Settings, Write};
-use raft_core::store::range::RangeResult;
-use raft_core::store::txn::{Op, Put};
-use raft_core::time::{ClusterTime, Instant};
-use raft_sim::checker::{Check, Property};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{Index, LeaseId, NodeId, Revision, Ticket};
+use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::replica::Effects;
+use raft_kv_core::request::{Consistency, Reply, Request};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::{Command, Condition, Read, Settings, Write};
+use raft_kv_core::store::range::RangeResult;
+use raft_kv_core::store::txn::{Op, Put};
+use raft_kv_core::time::{ClusterTime, Instant};
+use raft_kv_sim::checker::{Check, Property};
 
 /// Commits a lease of 2 s, then one tick for each pair of a timestamp and a true time in ms.
 fn tick(times: &[(u64, u64)]) -> Check {

@@ -10,7 +10,7 @@ use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
 use crate::view::builder::timeline as builder;
 use crate::view::scene::timeline::{Timeline, Window};
-use raft_core::time::{Instant, micros};
+use raft_kv_core::time::{Instant, micros};
 use std::time::Duration;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, Event, KeyboardEvent, PointerEvent};

@@ -9,7 +9,7 @@ use super::panels::{lists, node, nodes};
 use super::source::Source;
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
-use raft_core::id::NodeId;
+use raft_kv_core::id::NodeId;
 use std::time::Duration;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, Event, MouseEvent};

@@ -8,12 +8,12 @@ use crate::simulation::run::Run;
 use crate::simulation::session::{Cluster, Session};
 use crate::view::layout::NODES_MAX;
 use crate::view::query;
-use raft_core::health::{ClusterState, Fault, Member};
-use raft_core::id::NodeId;
-use raft_core::raft::Raft;
-use raft_core::raft::membership::Goal;
-use raft_core::replica::Replica;
-use raft_sim::Command;
+use raft_kv_core::health::{ClusterState, Fault, Member};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::Raft;
+use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::replica::Replica;
+use raft_kv_sim::Command;
 use std::time::Duration;
 
 /// The highest term reproduced. Each term takes a leadership transfer.
@@ -171,7 +171,7 @@ fn run_until(run: &mut Run, is_done: &dyn Fn(&Run) -> bool) {
 }
 
 fn rafts(run: &Run) -> impl Iterator<Item = &Raft> {
-    run.sim().nodes().filter_map(raft_sim::Node::replica).map(Replica::raft)
+    run.sim().nodes().filter_map(raft_kv_sim::Node::replica).map(Replica::raft)
 }
 
 fn current_leader(run: &Run) -> Option<&Raft> {

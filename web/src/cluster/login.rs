@@ -5,9 +5,9 @@
 use super::connection::{self, Connection, LoginState, Pool};
 use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
-use raft_core::error::{AuthError, Error};
-use raft_core::store::auth::{Name, Secret};
-use raft_core::wire::{Credentials, Frame};
+use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::store::auth::{Name, Secret};
+use raft_kv_core::wire::{Credentials, Frame};
 use web_sys::{Element, Event};
 
 /// Shows the form whenever a node demands a log-in.

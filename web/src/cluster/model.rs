@@ -5,7 +5,7 @@
 //! history -> load
 //! ```
 //!
-//! The present state and its health come from [`raft_core::health`], which `raft-cli` shares.
+//! The present state and its health come from [`raft_kv_core::health`], which `raft-cli` shares.
 
 pub mod clients;
 pub mod elections;

@@ -2,14 +2,14 @@
 
 use super::model::format;
 use super::model::history::{History, TIME_MAX_US};
-use raft_core::health::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
-use raft_core::id::{NodeId, Term};
-use raft_core::raft::event::Event;
-use raft_core::telemetry::StatusReport;
-use raft_core::telemetry::bundle::{BUNDLE_FORMAT, Bundle};
-use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Record};
-use raft_core::time::{Instant, UnixTime};
-use raft_sim::trace::{read_report, read_run};
+use raft_kv_core::health::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
+use raft_kv_core::id::{NodeId, Term};
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::telemetry::StatusReport;
+use raft_kv_core::telemetry::bundle::{BUNDLE_FORMAT, Bundle};
+use raft_kv_core::telemetry::history::{HistoryEvent, NodeHistory, Record};
+use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_sim::trace::{read_report, read_run};
 use std::time::Duration;
 
 /// The time inserted between two traces that were appended to one file.

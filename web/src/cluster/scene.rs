@@ -9,11 +9,11 @@ use crate::simulation::role::Role;
 use crate::view::layout::{Layout, NODES_MAX};
 use crate::view::options::ViewOptions;
 use crate::view::scene::{Machine, Membership, Message, Node, Scene};
-use raft_core::health::ClusterState;
-use raft_core::id::{Index, NodeId, Term};
-use raft_core::raft::disk::DiskHealth;
-use raft_core::raft::event::Event;
-use raft_core::telemetry::history::HistoryEvent;
+use raft_kv_core::health::ClusterState;
+use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_core::raft::disk::DiskHealth;
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::telemetry::history::HistoryEvent;
 
 /// The cluster as it is now.
 pub fn present(state: Option<&ClusterState>, flights: &[Flight], options: &ViewOptions) -> Scene {

@@ -4,8 +4,8 @@ use super::feed::{self, Feed};
 use super::model::format::{self, Clock, LocalDate};
 use super::model::history::History;
 use super::recording::Recording;
-use raft_core::health::{ClusterState, Health, Level};
-use raft_core::time::{Instant, UnixTime};
+use raft_kv_core::health::{ClusterState, Health, Level};
+use raft_kv_core::time::{Instant, UnixTime};
 use std::cell::Cell;
 use web_sys::js_sys::Date;
 

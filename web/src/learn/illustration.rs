@@ -14,9 +14,9 @@ use crate::simulation::branches::Branches;
 use crate::simulation::selection::Selection;
 use crate::view::builder::{self, ViewOptions};
 use crate::view::scene::Scene;
-use raft_sim::display::Abbreviated;
-use raft_sim::linearizability::Outcome;
-use raft_sim::{Node, Sim};
+use raft_kv_sim::display::Abbreviated;
+use raft_kv_sim::linearizability::Outcome;
+use raft_kv_sim::{Node, Sim};
 use web_sys::Element;
 
 /// The most entries that the narrow table of logs shows without scrolling.

@@ -4,7 +4,7 @@ use crate::simulation::script::Instruction;
 use crate::simulation::script::condition::Condition;
 use crate::simulation::script::messages::MessageFilter;
 use crate::simulation::session::Session;
-use raft_core::id::NodeId;
+use raft_kv_core::id::NodeId;
 
 /// A sequence of steps on one topic.
 #[derive(Debug, Default)]

@@ -5,8 +5,8 @@ use super::store_panels;
 use crate::render::vnode::VNode;
 use crate::simulation::run::Run;
 use crate::view::builder::checks;
-use raft_sim::display::Abbreviated;
-use raft_sim::{Node, Sim};
+use raft_kv_sim::display::Abbreviated;
+use raft_kv_sim::{Node, Sim};
 
 /// The most keys shown for one state machine.
 const KEYS_MAX: usize = 4;

@@ -1,15 +1,15 @@
 //! The panels of the lessons on watches and locks. Each compares a client's view with the store.
 
 use crate::render::vnode::VNode;
-use raft_core::request::Reply;
-use raft_core::store::command::Read;
-use raft_core::store::range::Item;
-use raft_core::store::{Budget, Store};
-use raft_sim::display::Abbreviated;
-use raft_sim::workload::lock_client::{
+use raft_kv_core::request::Reply;
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::Item;
+use raft_kv_core::store::{Budget, Store};
+use raft_kv_sim::display::Abbreviated;
+use raft_kv_sim::workload::lock_client::{
     LOCK_NAME, LockClient, LockClientId, LockOperation, PROTECTED_KEY,
 };
-use raft_sim::{Node, Sim};
+use raft_kv_sim::{Node, Sim};
 
 /// Renders the watcher's connection, and each change to its key with the nodes that delivered it.
 pub(super) fn watch(sim: &Sim) -> VNode {

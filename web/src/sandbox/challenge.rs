@@ -10,7 +10,7 @@ use crate::simulation::run::Run;
 use crate::simulation::script::condition::Condition;
 use crate::simulation::script::{self, Instruction};
 use crate::simulation::session::Session;
-use raft_sim::Command;
+use raft_kv_sim::Command;
 use std::sync::LazyLock;
 
 macro_rules! challenges {

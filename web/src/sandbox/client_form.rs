@@ -1,8 +1,8 @@
 //! The form with which the user sends client requests.
 
 use crate::browser::dom::{self, Result};
-use raft_core::store::command::Condition;
-use raft_sim::Command;
+use raft_kv_core::store::command::Condition;
+use raft_kv_sim::Command;
 use web_sys::Element;
 
 /// The request for `verb` with the form's contents, or `None` if the key is empty. A write of a

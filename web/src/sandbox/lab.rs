@@ -11,8 +11,8 @@ use crate::simulation::search::{self, Task};
 use crate::simulation::session::{Cluster, Session, Timing};
 use crate::view::builder;
 use crate::view::scene::Scene;
-use raft_core::config::Extensions;
-use raft_sim::options::PLAYGROUND_NODES_MAX;
+use raft_kv_core::config::Extensions;
+use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
 use web_sys::Element;
 use web_sys::js_sys::Math;
 

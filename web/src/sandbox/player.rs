@@ -9,7 +9,7 @@ use crate::simulation::playback::{Playback, Speed};
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
 use crate::simulation::session::Session;
-use raft_sim::Command;
+use raft_kv_sim::Command;
 
 /// The extra field of a link that names its challenge.
 pub(super) const CHALLENGE: &str = "challenge";

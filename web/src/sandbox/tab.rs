@@ -23,8 +23,8 @@ use crate::simulation::session::{Cluster, Session, Timing};
 use crate::simulation::{bugs, trace};
 use crate::view::builder::message::tooltip;
 use crate::view::input::{self, Input};
-use raft_sim::Command;
-use raft_sim::options::PLAYGROUND_NODES_MAX;
+use raft_kv_sim::Command;
+use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, Event, HtmlElement, PointerEvent};
 

@@ -7,9 +7,9 @@ pub use codec::Fork;
 use crate::simulation::run::Run;
 use crate::simulation::session::{STEPS_MAX, Session};
 use codec::{SavedBranch, SavedBranches};
-use raft_core::id::NodeId;
-use raft_core::time::Instant;
-use raft_sim::Command;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::Command;
 
 /// The number of branches kept. After its fork, each has its own record and checkpoints.
 pub const BRANCHES_MAX: usize = 8;

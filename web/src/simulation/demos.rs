@@ -2,7 +2,7 @@
 
 use crate::simulation::bugs::{InjectedBug, Scenario};
 use crate::simulation::session::Session;
-use raft_core::time::Instant;
+use raft_kv_core::time::Instant;
 
 /// A short run that ends when the client observes the harm that a bug does.
 #[derive(Clone, Debug, PartialEq)]

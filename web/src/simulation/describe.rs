@@ -4,13 +4,13 @@
 use crate::simulation::event::{EventKind, RunEvent};
 use crate::simulation::role::{Role, RoleSpan};
 use crate::simulation::text::{self, Readable};
-use raft_core::error::Error;
-use raft_core::id::{Index, NodeId, Term};
-use raft_core::raft::event::{Event, StepDownReason};
-use raft_core::raft::message::VoteRejection;
-use raft_core::request::Response;
-use raft_sim::trace::{Line, TraceEvent};
-use raft_sim::{Command, Endpoint, Node, Packet, Sim};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_core::raft::event::{Event, StepDownReason};
+use raft_kv_core::raft::message::VoteRejection;
+use raft_kv_core::request::Response;
+use raft_kv_sim::trace::{Line, TraceEvent};
+use raft_kv_sim::{Command, Endpoint, Node, Packet, Sim};
 
 /// Why a leader rejects a vote request. The core's reason is worded for a follower.
 pub const VOTER_IS_LEADER: &str = "the voter is the active leader (thesis §4.2.3)";

@@ -1,11 +1,11 @@
 //! The entries of the events list, and the conditions on which playback pauses.
 
-use raft_core::id::{Index, NodeId, Term};
-use raft_core::raft::event::Event;
-use raft_core::request::Response;
-use raft_core::time::Instant;
-use raft_sim::trace::TraceEvent;
-use raft_sim::{Command, Packet};
+use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::request::Response;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::trace::TraceEvent;
+use raft_kv_sim::{Command, Packet};
 
 /// An event of a run, described for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]

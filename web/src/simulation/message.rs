@@ -1,11 +1,11 @@
 //! Classifies the simulator's messages for display.
 
-use raft_core::id::{Index, Term};
-use raft_core::raft::Role;
-use raft_core::raft::message::{AppendResult, Body, Message};
-use raft_core::replica::PeerBody;
-use raft_sim::linearizability::Outcome;
-use raft_sim::{Endpoint, Flight, Node, Packet, Sim};
+use raft_kv_core::id::{Index, Term};
+use raft_kv_core::raft::Role;
+use raft_kv_core::raft::message::{AppendResult, Body, Message};
+use raft_kv_core::replica::PeerBody;
+use raft_kv_sim::linearizability::Outcome;
+use raft_kv_sim::{Endpoint, Flight, Node, Packet, Sim};
 
 /// The kind of a request. A reply has the kind of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use crate::simulation::injection;
 use crate::simulation::session::Session;
-use raft_core::time::Instant;
-use raft_sim::Sim;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::Sim;
 
 /// The state of a session after some steps. Every method must be given the same session.
 #[derive(Clone, Debug)]

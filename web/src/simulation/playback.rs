@@ -2,8 +2,8 @@
 
 use crate::simulation::event::PauseWhen;
 use crate::simulation::run::Run;
-use raft_core::time::{Instant, micros};
-use raft_sim::Node;
+use raft_kv_core::time::{Instant, micros};
+use raft_kv_sim::Node;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! A node's role, at one instant and over time.
 
-use raft_core::id::Term;
-use raft_core::raft::{self, Raft};
-use raft_core::time::Instant;
+use raft_kv_core::id::Term;
+use raft_kv_core::raft::{self, Raft};
+use raft_kv_core::time::Instant;
 
 /// A node's Raft role, or the reason why it has none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

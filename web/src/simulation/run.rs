@@ -11,10 +11,10 @@ use crate::simulation::play::{Next, Play};
 use crate::simulation::record::{Arrow, Record};
 use crate::simulation::session::Session;
 use checkpoints::{Checkpoints, State};
-use raft_core::id::NodeId;
-use raft_core::raft::disk::Durable;
-use raft_core::time::Instant;
-use raft_sim::{Command, Sim};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::{Command, Sim};
 
 /// How many steps to look ahead for a key event. An idle cluster never has another.
 const LOOKAHEAD_STEPS: u64 = 2_000;

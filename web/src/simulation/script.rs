@@ -10,7 +10,7 @@ use crate::simulation::run::Run;
 use crate::simulation::session::{self, Session};
 use condition::{Baseline, Condition, split_keyword};
 use messages::MessageFilter;
-use raft_sim::{Command, MessageAction};
+use raft_kv_sim::{Command, MessageAction};
 use std::time::Duration;
 
 /// The number of simulation steps after which `until` gives up.

@@ -10,13 +10,13 @@ pub use timing::Timing;
 use crate::simulation::bugs::{self, InjectedBug};
 use crate::simulation::injection;
 use codec::format_command;
-use raft_core::config::Extensions;
-use raft_core::id::NodeId;
-use raft_core::injected::Bug;
-use raft_core::time::Instant;
-use raft_sim::options::PLAYGROUND_NODES_MAX;
-use raft_sim::replay::Replay;
-use raft_sim::{Command, Options, Sim};
+use raft_kv_core::config::Extensions;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::injected::Bug;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
+use raft_kv_sim::replay::Replay;
+use raft_kv_sim::{Command, Options, Sim};
 
 /// The furthest step that a link may refer to. A browser plays that far in a few seconds.
 pub const STEPS_MAX: u64 = 200_000;
@@ -260,10 +260,10 @@ fn parse_timed_command(text: &str) -> Option<(Instant, Command)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::raft::membership::Goal;
-    use raft_core::store::command::Condition;
-    use raft_sim::MessageAction;
-    use raft_sim::workload::lock_client::{LockAction, LockClientId};
+    use raft_kv_core::raft::membership::Goal;
+    use raft_kv_core::store::command::Condition;
+    use raft_kv_sim::MessageAction;
+    use raft_kv_sim::workload::lock_client::{LockAction, LockClientId};
     use std::time::Duration;
 
     /// Every command that a user or a seed search can issue.

@@ -1,16 +1,16 @@
-//! Text for the types of `raft-core` and `raft-sim`.
+//! Text for the types of `raft-kv-core` and `raft-kv-sim`.
 //!
 //! Most of their `Display` output suits the page. This module replaces only the notation that a
 //! newcomer would not know, such as `3@t2`, `1->2`, microseconds and rates per million.
 
-use raft_core::id::{EntryId, NodeId};
-use raft_core::raft::message::VoteRejection;
-use raft_core::request::{Reply, Response};
-use raft_core::store::txn::TxnResult;
-use raft_core::time::micros;
-use raft_sim::display::{Abbreviated, DisplayCondition, DisplayResponse};
-use raft_sim::linearizability::{Call, Operation};
-use raft_sim::{Command, MessageAction, Property, Violation};
+use raft_kv_core::id::{EntryId, NodeId};
+use raft_kv_core::raft::message::VoteRejection;
+use raft_kv_core::request::{Reply, Response};
+use raft_kv_core::store::txn::TxnResult;
+use raft_kv_core::time::micros;
+use raft_kv_sim::display::{Abbreviated, DisplayCondition, DisplayResponse};
+use raft_kv_sim::linearizability::{Call, Operation};
+use raft_kv_sim::{Command, MessageAction, Property, Violation};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;

@@ -4,7 +4,7 @@
 use crate::simulation::link::{Link, Moment};
 use crate::simulation::play::Play;
 use crate::simulation::session::Session;
-use raft_sim::trace::{print_report, print_run, read_run};
+use raft_kv_sim::trace::{print_report, print_run, read_run};
 
 /// The size limit of a trace: about 20,000 reports, which a browser parses in 1 to 2 seconds.
 pub const BYTES_MAX: usize = 16 << 20;

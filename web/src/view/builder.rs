@@ -23,8 +23,8 @@ use crate::view::layout::Layout;
 use crate::view::scene::menu::Menu;
 use crate::view::scene::{Node, Outlook, Scene};
 use crate::view::{election, query};
-use raft_core::raft::message::Body;
-use raft_sim::{Endpoint, Flight, Sim};
+use raft_kv_core::raft::message::Body;
+use raft_kv_sim::{Endpoint, Flight, Sim};
 
 /// The maximum number of events in a scene.
 pub(crate) const EVENTS_MAX: usize = 120;
@@ -34,7 +34,7 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
     let sim = run.sim();
     let members = query::configuration(run);
     let sides = network::sides(sim, members);
-    let ids: Vec<_> = query::started_nodes(sim).map(raft_sim::Node::id).collect();
+    let ids: Vec<_> = query::started_nodes(sim).map(raft_kv_sim::Node::id).collect();
     let layout = Layout::new(&ids, options.viewport, &|from, to| sim.is_cut(from, to));
     let nodes: Vec<Node> = query::started_nodes(sim)
         .map(|node| node::build(run, options, &layout, members, node))

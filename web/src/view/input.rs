@@ -3,8 +3,8 @@
 use crate::simulation::selection::{Group, Selection};
 use crate::simulation::session::parse_commands;
 use crate::view::scene::Scene;
-use raft_core::id::{Index, NodeId};
-use raft_sim::Command;
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_sim::Command;
 
 /// The effect of a click or a key press.
 #[derive(Clone, Debug, PartialEq, Eq)]

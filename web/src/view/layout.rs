@@ -4,8 +4,8 @@
 //! pixel per unit, so that text stays legible, and gets smaller nodes with fewer labels instead.
 
 use crate::view::geometry::{Point, Rect};
-use raft_core::id::NodeId;
-use raft_sim::options::PLAYGROUND_NODES_MAX;
+use raft_kv_core::id::NodeId;
+use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
 
 /// The largest cluster that the stage is designed for.
 pub const NODES_MAX: usize = PLAYGROUND_NODES_MAX as usize;

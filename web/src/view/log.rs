@@ -2,15 +2,15 @@
 
 use crate::simulation::run::Run;
 use crate::view::scene::logs::Cell;
-use raft_core::id::{EntryId, Index, NodeId};
-use raft_core::raft::disk::Durable;
-use raft_core::raft::message::{Entry, Payload};
-use raft_core::replica::Replica;
-use raft_core::store::command::{Command, Condition, KeyWrite, Write};
-use raft_core::store::txn::{Op, Put, Txn};
-use raft_sim::Node;
-use raft_sim::display::Abbreviated;
-use raft_sim::workload::lock_client::PROTECTED_KEY;
+use raft_kv_core::id::{EntryId, Index, NodeId};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::replica::Replica;
+use raft_kv_core::store::command::{Command, Condition, KeyWrite, Write};
+use raft_kv_core::store::txn::{Op, Put, Txn};
+use raft_kv_sim::Node;
+use raft_kv_sim::display::Abbreviated;
+use raft_kv_sim::workload::lock_client::PROTECTED_KEY;
 
 /// A node's log. A crashed node has only the part that reached its disk.
 pub(super) enum Log<'a> {
@@ -141,8 +141,8 @@ fn txn_label(txn: &Txn) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::store::range::KeyRange;
-    use raft_core::store::txn::{Compare, Relation, Target};
+    use raft_kv_core::store::range::KeyRange;
+    use raft_kv_core::store::txn::{Compare, Relation, Target};
 
     #[test]
     fn transaction_with_one_put_is_labelled_like_a_write() {

@@ -8,13 +8,13 @@ use crate::simulation::run::Run;
 use crate::view::election;
 use crate::view::log::Log;
 use crate::view::scene::Membership;
-use raft_core::id::{EntryId, Index, NodeId};
-use raft_core::raft::disk::Durable;
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{Body, Payload};
-use raft_core::raft::{Raft, quorum};
-use raft_core::replica::{Envelope, PeerBody, Replica};
-use raft_sim::{Endpoint, Flight, Node, Packet, Sim};
+use raft_kv_core::id::{EntryId, Index, NodeId};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{Body, Payload};
+use raft_kv_core::raft::{Raft, quorum};
+use raft_kv_core::replica::{Envelope, PeerBody, Replica};
+use raft_kv_sim::{Endpoint, Flight, Node, Packet, Sim};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ pub fn configuration(run: &Run) -> Option<&Configuration> {
 /// A node's own configuration, once a bug has made a membership change unsafe. The cluster then has
 /// no single [`configuration`]: each side of a partition may have a quorum by its own.
 pub fn diverged_configuration(sim: &Sim, id: NodeId) -> Option<&Configuration> {
-    sim.violation().filter(|violation| violation.property == raft_sim::Property::Membership)?;
+    sim.violation().filter(|violation| violation.property == raft_kv_sim::Property::Membership)?;
     let own = node(sim, id)?.replica()?.raft().configuration();
     (!own.members.is_empty()).then_some(own)
 }

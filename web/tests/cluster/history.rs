@@ -1,11 +1,11 @@
 //! Merging the nodes' histories: order, elections, roles and load.
 
 use crate::support::{NOW, failover_events, follows, node_history, past_of, record, run, sample};
-use raft_core::id::{Incarnation, Index, NodeId, Term};
-use raft_core::raft::event::{Event, StepDownReason};
-use raft_core::raft::membership::{Configuration, Member};
-use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Sample};
-use raft_core::time::{Instant, UnixTime};
+use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
+use raft_kv_core::raft::event::{Event, StepDownReason};
+use raft_kv_core::raft::membership::{Configuration, Member};
+use raft_kv_core::telemetry::history::{HistoryEvent, NodeHistory, Sample};
+use raft_kv_core::time::{Instant, UnixTime};
 use raft_web::cluster::model::history::History;
 use raft_web::cluster::model::incidents::Kind;
 use raft_web::cluster::model::load;

@@ -1,11 +1,11 @@
 //! Sources of statuses and histories.
 
-use raft_core::health::Health;
-use raft_core::id::{Index, NodeId, Term};
-use raft_core::raft::event::Event;
-use raft_core::request::Status;
-use raft_core::telemetry::history::{HistoryEvent, Latency, NodeHistory, Record, Sample};
-use raft_core::time::{Instant, UnixTime};
+use raft_kv_core::health::Health;
+use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::request::Status;
+use raft_kv_core::telemetry::history::{HistoryEvent, Latency, NodeHistory, Record, Sample};
+use raft_kv_core::time::{Instant, UnixTime};
 use raft_web::cluster::model::history::History;
 use raft_web::cluster::model::replay::Past;
 use raft_web::cluster::recording::Recording;

@@ -1,9 +1,9 @@
 //! Forking, evicting and comparing branches, and restoring them from links.
 
 use crate::support::{Rng, position};
-use raft_core::id::NodeId;
-use raft_core::time::Instant;
-use raft_sim::Command;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::Command;
 use raft_web::simulation::branches::{BRANCHES_MAX, Branch, Branches};
 use raft_web::simulation::link::Link;
 use raft_web::simulation::run::Run;

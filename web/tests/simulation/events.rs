@@ -1,8 +1,8 @@
 //! The events list, and the session options that affect it.
 
 use crate::support::played;
-use raft_core::time::Instant;
-use raft_sim::Command;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::Command;
 use raft_web::simulation::branches::Branches;
 use raft_web::simulation::link::Link;
 use raft_web::simulation::run::Run;

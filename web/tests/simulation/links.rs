@@ -1,10 +1,10 @@
 //! Links and traces. A link is outside input: it is either rejected or playable.
 
 use crate::support::{Rng, played, position};
-use raft_core::id::{Index, NodeId};
-use raft_core::time::Instant;
-use raft_sim::replay::Replay;
-use raft_sim::{Command, Options, Property};
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::time::Instant;
+use raft_kv_sim::replay::Replay;
+use raft_kv_sim::{Command, Options, Property};
 use raft_web::simulation::branches::Branches;
 use raft_web::simulation::link::{self, Link, STEPS_MAX};
 use raft_web::simulation::run::Run;

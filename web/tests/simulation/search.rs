@@ -1,11 +1,11 @@
 //! Seed search and shrinking.
 
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::event::{Event, StepDownReason};
-use raft_core::raft::message::VoteRejection;
-use raft_core::replica::Replica;
-use raft_sim::trace::Line;
-use raft_sim::{Node, Sim};
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::raft::event::{Event, StepDownReason};
+use raft_kv_core::raft::message::VoteRejection;
+use raft_kv_core::replica::Replica;
+use raft_kv_sim::trace::Line;
+use raft_kv_sim::{Node, Sim};
 use raft_web::simulation::link::Link;
 use raft_web::simulation::play::Play;
 use raft_web::simulation::search::{
@@ -83,7 +83,7 @@ fn running(sim: &Sim) -> impl Iterator<Item = &Replica> {
 }
 
 fn is_leader(node: &Replica) -> bool {
-    matches!(node.raft().role(), raft_core::raft::Role::Leader(_))
+    matches!(node.raft().role(), raft_kv_core::raft::Role::Leader(_))
 }
 
 /// Checks a target from the nodes' states and events, independently of the search's detector.

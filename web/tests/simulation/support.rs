@@ -1,8 +1,8 @@
 //! Random inputs and shorthands.
 
-use raft_core::id::NodeId;
-use raft_core::time::Instant;
-use raft_sim::Command;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::Command;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::session::{Cluster, Session};
 

@@ -6,12 +6,12 @@
 
 use crate::fixture::*;
 use crate::random::{RandomUser, location};
-use raft_core::id::{Index, NodeId, Term};
-use raft_core::raft::Raft;
-use raft_core::raft::event::{Event, RoleName};
-use raft_core::raft::message::VoteRejection;
-use raft_core::replica::Replica;
-use raft_sim::{Endpoint, Node, Packet};
+use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_core::raft::Raft;
+use raft_kv_core::raft::event::{Event, RoleName};
+use raft_kv_core::raft::message::VoteRejection;
+use raft_kv_core::replica::Replica;
+use raft_kv_sim::{Endpoint, Node, Packet};
 use raft_web::simulation::event::{EventKind, RunEvent};
 use raft_web::simulation::run::Run;
 use raft_web::view::input::Input;

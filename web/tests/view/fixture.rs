@@ -1,8 +1,8 @@
 //! Prepared runs, and helpers that drive them as a user would.
 
-use raft_core::config::Extensions;
-use raft_core::id::NodeId;
-use raft_core::time::Instant;
+use raft_kv_core::config::Extensions;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::time::Instant;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::{Group, Selection};
 use raft_web::simulation::session::{Cluster, Session, parse_commands};

@@ -1,8 +1,8 @@
 //! The inspector's facts about nodes, groups, links and entries.
 
 use crate::fixture::*;
-use raft_core::id::Index;
-use raft_core::time::Instant;
+use raft_kv_core::id::Index;
+use raft_kv_core::time::Instant;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::search;
 use raft_web::simulation::selection::Selection;

@@ -1,8 +1,8 @@
 //! The descriptions and positions of messages.
 
 use crate::fixture::*;
-use raft_core::id::NodeId;
-use raft_sim::Endpoint;
+use raft_kv_core::id::NodeId;
+use raft_kv_sim::Endpoint;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
 use raft_web::view::builder::message::{details, tooltip};

@@ -2,7 +2,7 @@
 //! follow no rules.
 
 use crate::fixture::*;
-use raft_core::time::Instant;
+use raft_kv_core::time::Instant;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
 use raft_web::simulation::session::{Cluster, Session};

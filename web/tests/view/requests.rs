@@ -1,7 +1,7 @@
 //! A pending request explains why it is waiting.
 
 use crate::fixture::*;
-use raft_sim::Packet;
+use raft_kv_sim::Packet;
 use raft_web::simulation::run::Run;
 use raft_web::view::scene::{Request, Scene};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use crate::fixture::*;
 use crate::random::RandomUser;
-use raft_core::id::NodeId;
+use raft_kv_core::id::NodeId;
 use raft_web::simulation::rule::Rule::{self, *};
 use raft_web::simulation::rule::SECTIONS;
 use raft_web::simulation::run::Run;

@@ -2,13 +2,13 @@
 
 use crate::error::CliError;
 use clap::Args;
-use raft_client::{CertificatePaths, ConnectOptions, Login};
-use raft_etcd_api::etcdserverpb::auth_client::AuthClient;
-use raft_etcd_api::etcdserverpb::kv_client::KvClient;
-use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use raft_etcd_api::etcdserverpb::{self as pb, RangeRequest, RangeResponse, SnapshotResponse};
-use raft_net::address::Address;
-use raft_server::EXIT_OTHER;
+use raft_kv_client::{CertificatePaths, ConnectOptions, Login};
+use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
+use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use raft_kv_etcd_api::etcdserverpb::{self as pb, RangeRequest, RangeResponse, SnapshotResponse};
+use raft_kv_net::address::Address;
+use raft_kv_server::EXIT_OTHER;
 use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::iter::successors;

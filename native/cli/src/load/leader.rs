@@ -1,9 +1,9 @@
 //! Finds the leader, and follows it during a run.
 
 use futures_util::future::join_all;
-use raft_client::{ClientError, ConnectOptions};
-use raft_core::error::Error;
-use raft_core::id::NodeId;
+use raft_kv_client::{ClientError, ConnectOptions};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::NodeId;
 use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -38,7 +38,7 @@ impl Leader {
         timeout: Duration,
     ) -> Result<Self, ClientError> {
         let results =
-            join_all(cluster.iter().map(|at| raft_client::status(at, options, timeout))).await;
+            join_all(cluster.iter().map(|at| raft_kv_client::status(at, options, timeout))).await;
         let statuses = || {
             let results = cluster.iter().zip(&results);
             results.filter_map(|(address, result)| Some((address, &result.as_ref().ok()?.1)))

@@ -4,12 +4,12 @@
 use super::{identify_new_node, print_change, request};
 use crate::error::CliError;
 use crate::output::Output;
-use raft_client::{Client, ClientError, ConnectOptions};
-use raft_core::error::{ConfChangeError, Error};
-use raft_core::id::NodeId;
-use raft_core::raft::membership::{Change, Configuration, Goal, Member};
-use raft_core::request::{Request, Status};
-use raft_net::address::Address;
+use raft_kv_client::{Client, ClientError, ConnectOptions};
+use raft_kv_core::error::{ConfChangeError, Error};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::{Change, Configuration, Goal, Member};
+use raft_kv_core::request::{Request, Status};
+use raft_kv_net::address::Address;
 use serde::Serialize;
 use serde_json::json;
 use std::fmt;
@@ -157,7 +157,7 @@ async fn advance(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::id::Incarnation;
+    use raft_kv_core::id::Incarnation;
 
     #[test]
     fn new_voters_come_before_removals() {

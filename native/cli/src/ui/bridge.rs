@@ -3,12 +3,12 @@
 use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use raft_client::{ClientError, ConnectOptions, Connection};
-use raft_core::health::NODES_MAX;
-use raft_core::id::NodeId;
-use raft_core::request::Status;
-use raft_core::wire::{CLIENT_FRAME_BYTES_CEILING, Frame};
-use raft_net::websocket::{self, Encoding};
+use raft_kv_client::{ClientError, ConnectOptions, Connection};
+use raft_kv_core::health::NODES_MAX;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::request::Status;
+use raft_kv_core::wire::{CLIENT_FRAME_BYTES_CEILING, Frame};
+use raft_kv_net::websocket::{self, Encoding};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

@@ -5,9 +5,9 @@ use crate::api::auth::Remote;
 use crate::net::presence::Presence;
 use crate::options::{Port, Traffic};
 use crate::transport::{PEER_PATH, Tls};
-use raft_client::CLIENT_PATH;
-use raft_core::error::Error;
-use raft_net::tls::{NodeTls, RemoteCertificate, Stream};
+use raft_kv_client::CLIENT_PATH;
+use raft_kv_core::error::Error;
+use raft_kv_net::tls::{NodeTls, RemoteCertificate, Stream};
 use std::net::IpAddr;
 use std::sync::Arc;
 

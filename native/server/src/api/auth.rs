@@ -18,11 +18,13 @@ use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use hyper::http::Extensions;
 use passwords::Passwords;
-use raft_core::error::{AuthError, Error};
-use raft_core::request::{Consistency, Request};
-use raft_core::store::auth::{Auth, AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, Secret};
-use raft_core::store::command::{Read, Write};
-use raft_core::wire::Credentials;
+use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::request::{Consistency, Request};
+use raft_kv_core::store::auth::{
+    Auth, AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, Secret,
+};
+use raft_kv_core::store::command::{Read, Write};
+use raft_kv_core::wire::Credentials;
 use rounds::Rounds;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -222,7 +224,7 @@ impl Authenticator {
     /// [`Error::NoQuorum`] if a restored cluster cannot commit its first key.
     pub async fn token_for(&self, caller: &Caller) -> Result<Secret, Error> {
         if self.users().lacks_key() {
-            let token_key = Secret::new(raft_net::password::random_bytes::<32>());
+            let token_key = Secret::new(raft_kv_net::password::random_bytes::<32>());
             let write = Write::Auth(AuthChange::SupplyTokenKey { token_key });
             let retried = |sender| Responder::Call(sender, None);
             let _ = self.node.inbox.submit(Caller::Node, write.into(), retried).await;
@@ -348,5 +350,5 @@ pub(crate) fn credentials(headers: &HeaderMap) -> Option<Credentials> {
 
 /// The wall-clock time in seconds, which the nodes share closely enough to expire tokens.
 fn now() -> u64 {
-    raft_net::clock::wall_time().0 / 1_000_000
+    raft_kv_net::clock::wall_time().0 / 1_000_000
 }

@@ -8,8 +8,8 @@
 
 use hyper::header::{HOST, HeaderName, ORIGIN};
 use hyper::{HeaderMap, Method, Request, Version};
-use raft_core::error::Error;
-use raft_net::address::{Address, host_and_port, is_ip_address, is_loopback};
+use raft_kv_core::error::Error;
+use raft_kv_net::address::{Address, host_and_port, is_ip_address, is_loopback};
 use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::{PoisonError, RwLock};

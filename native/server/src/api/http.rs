@@ -20,9 +20,9 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, Uri};
 use query::unescape;
-use raft_core::bytes::Bytes;
-use raft_core::error::{AuthError, Error};
-use raft_core::request::{self, Reply};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::request::{self, Reply};
 use response::{
     HttpResponse, content, error_response, json, not_allowed, or_rejection, unexpected,
 };

@@ -5,9 +5,9 @@ use crate::storage::bootstrap_marker;
 use crate::transport::LocalNode;
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::try_join_all;
-use raft_core::error::Error;
-use raft_core::id::Index;
-use raft_core::store::auth::ROOT;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Index;
+use raft_kv_core::store::auth::ROOT;
 use tokio::task::spawn_blocking;
 use tracing::info;
 
@@ -34,7 +34,7 @@ pub(super) async fn permit(node: &LocalNode) -> Result<(), String> {
     let Some(dir) = node.awaits_init.clone() else { return Ok(()) };
     let options = &node.tls.connect_options();
     let checks = node.startup_members.clone().into_iter().map(|(id, address)| async move {
-        match raft_client::status(&address, options, PROBE_TIMEOUT).await {
+        match raft_kv_client::status(&address, options, PROBE_TIMEOUT).await {
             Ok((_, status)) if status.last_index == Index(0) => Ok(()),
             Ok(_) => Err(format!("node {id} at {address} has data")),
             Err(error) => Err(format!("node {id} at {address} is silent ({})", error.reason())),

@@ -2,9 +2,9 @@
 //!
 //! The driver never waits for an observer. A slow one misses reports and is told how many.
 
-use raft_core::replica::Effects;
-use raft_core::telemetry::{Collector, StatusReport};
-use raft_core::time::Instant;
+use raft_kv_core::replica::Effects;
+use raft_kv_core::telemetry::{Collector, StatusReport};
+use raft_kv_core::time::Instant;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,11 +103,11 @@ pub(crate) async fn next_report(subscription: &mut Option<Subscription>) -> Stat
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::id::{Index, NodeId, Term};
-    use raft_core::raft::disk::DiskHealth;
-    use raft_core::raft::event::{Event, RoleName};
-    use raft_core::raft::membership::Configuration;
-    use raft_core::request::Status;
+    use raft_kv_core::id::{Index, NodeId, Term};
+    use raft_kv_core::raft::disk::DiskHealth;
+    use raft_kv_core::raft::event::{Event, RoleName};
+    use raft_kv_core::raft::membership::Configuration;
+    use raft_kv_core::request::Status;
 
     fn report(at: Instant) -> StatusReport {
         let status = Status {

@@ -5,11 +5,11 @@
 
 use crate::api::Api;
 use crate::transport::authenticate::known_members;
-use raft_client::{ClientError, ConnectOptions, Connection, Login};
-use raft_core::error::Error;
-use raft_core::id::NodeId;
-use raft_core::store::auth::Caller;
-use raft_net::websocket::{self, Encoding, Socket};
+use raft_kv_client::{ClientError, ConnectOptions, Connection, Login};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_net::websocket::{self, Encoding, Socket};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split};

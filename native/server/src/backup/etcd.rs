@@ -11,8 +11,8 @@ pub(super) use export::{encode, warning};
 pub(super) use import::decode;
 
 use prost::Message;
-use raft_core::id::Revision;
-use raft_etcd_api::authpb;
+use raft_kv_core::id::Revision;
+use raft_kv_etcd_api::authpb;
 
 /// The names of the buckets.
 mod bucket {

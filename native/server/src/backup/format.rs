@@ -1,13 +1,13 @@
-//! The backup file format: a header, a [snapshot](raft_core::wal::snapshot), padding and a SHA-256.
-//! `docs/formats.md` specifies the bytes.
+//! The backup file format: a header, a [snapshot](raft_kv_core::wal::snapshot), padding and a
+//! SHA-256. `docs/formats.md` specifies the bytes.
 
 use super::file::{BLOCK_BYTES, CHECKSUM_BYTES, CHUNK_BYTES, Content, FormatError, read_chunks};
 use super::{Backup, Source};
 use crate::progress::Progress;
-use raft_core::archive::BackupHeader;
-use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::wal::Snapshot;
-use raft_core::wal::snapshot::{Decoder, Encoder};
+use raft_kv_core::archive::BackupHeader;
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_core::wal::Snapshot;
+use raft_kv_core::wal::snapshot::{Decoder, Encoder};
 use std::io::{self, Read, Seek};
 use std::iter;
 
@@ -111,11 +111,11 @@ pub(super) fn read_header(file: &mut (impl Read + Seek)) -> io::Result<[u8; HEAD
 mod tests {
     use super::*;
     use crate::backup::file::{Format, decode};
-    use raft_core::id::{ClusterId, EntryId, Index};
-    use raft_core::raft::message::SnapshotMeta;
-    use raft_core::store::Store;
-    use raft_core::store::command::{Command, Condition, Write};
-    use raft_core::time::ClusterTime;
+    use raft_kv_core::id::{ClusterId, EntryId, Index};
+    use raft_kv_core::raft::message::SnapshotMeta;
+    use raft_kv_core::store::Store;
+    use raft_kv_core::store::command::{Command, Condition, Write};
+    use raft_kv_core::time::ClusterTime;
     use ring::digest::{SHA256, digest};
 
     fn backup(value_bytes: usize) -> Backup {
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn header_matches_the_documented_format() {
         let Snapshot { meta, store } = backup(1).snapshot;
-        let snapshot = raft_core::wal::snapshot::encode(&meta, &store);
+        let snapshot = raft_kv_core::wal::snapshot::encode(&meta, &store);
         let fields = [snapshot.len() as u64, 1, 1_000, 9, 1, 2].map(u64::to_le_bytes);
         let start = [b"RAFTKVB\x01", fields.as_flattened(), &snapshot].concat();
         assert!(encode(backup(1)).starts_with(&start));

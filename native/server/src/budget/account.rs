@@ -3,8 +3,8 @@
 use super::consumers::{Consumer, Tenant};
 use super::{Budget, OVERLOADED, Owner};
 use crate::net::limits::{ConnectionPermit, Usage};
-use raft_core::error::Error;
-use raft_core::fair::{Flow, Purpose, Share, share_max};
+use raft_kv_core::error::Error;
+use raft_kv_core::fair::{Flow, Purpose, Share, share_max};
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
@@ -88,12 +88,12 @@ impl Account {
 
     /// Reserves what the parser may need in order to reject `json`, which is usually nothing.
     pub(crate) fn charge_for_parsing(&self, json: &[u8]) -> Result<Option<Charge>, Error> {
-        let bytes = raft_net::json::error_bytes(json);
+        let bytes = raft_kv_net::json::error_bytes(json);
         Error::check_size(share_max(self.budget().capacity()), bytes)?;
         (bytes > 0).then(|| self.charge(Purpose::Transfer, bytes)).transpose()
     }
 
-    /// Like [`Account::charge`], but [waits](raft_core::fair::Ledger::wait) for room. The caller
+    /// Like [`Account::charge`], but [waits](raft_kv_core::fair::Ledger::wait) for room. The caller
     /// must not hold memory of this purpose that it frees only afterwards.
     ///
     /// # Errors

@@ -18,8 +18,8 @@ use crate::options::{
 use crate::storage::capacity::memory_bytes;
 use clap::error::{ContextKind, ErrorKind};
 use members::{DEFAULT_TOKEN, Members, PeerUrl};
-use raft_core::config::{Retention, Timing};
-use raft_net::address::Url;
+use raft_kv_core::config::{Retention, Timing};
+use raft_kv_net::address::Url;
 use settings::{Settings, flag_of_variable};
 use std::ffi::OsString;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! The flags of `raft-kv` that say where it listens, and what it publishes about itself.
 
 use crate::options::{NodeOptions, Port, Profile, Traffic};
-use raft_net::address::{Address, Url, host_and_port, parse_bind_address};
+use raft_kv_net::address::{Address, Url, host_and_port, parse_bind_address};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Addresses")]

@@ -2,7 +2,7 @@
 
 use super::etcd::members::{DEFAULT_TOKEN, Members, PeerUrl};
 use crate::error::StartupError;
-use raft_net::address::Addresses;
+use raft_kv_net::address::Addresses;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, clap::Args)]

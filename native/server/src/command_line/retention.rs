@@ -1,6 +1,6 @@
 //! The values of `--history-retention`.
 
-use raft_core::config::Retention;
+use raft_kv_core::config::Retention;
 use std::str::FromStr;
 use std::time::Duration;
 

@@ -239,7 +239,7 @@ mod tests {
     use crate::error::{EXIT_USAGE, StartupError};
     use crate::options::NodeOptions;
     use crate::storage::config_file::tests::temporary;
-    use raft_core::id::NodeId;
+    use raft_kv_core::id::NodeId;
     use std::ffi::OsString;
 
     const THREE: &str = "localhost:1,localhost:2,localhost:3";

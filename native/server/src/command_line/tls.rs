@@ -2,8 +2,8 @@
 
 use crate::error::StartupError;
 use crate::options::NodeOptions;
-use raft_net::certificates::{CertificatePaths, TlsOptions};
-use raft_net::tls::Policy;
+use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
+use raft_kv_net::tls::Policy;
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, clap::Args)]

@@ -2,11 +2,11 @@
 
 use super::{Format, Inbound, Inbox};
 use crate::budget::{Account, Charge};
-use raft_core::error::Error;
-use raft_core::fair::Purpose;
-use raft_core::id::Ticket;
-use raft_core::store::auth::Caller;
-use raft_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
+use raft_kv_core::error::Error;
+use raft_kv_core::fair::Purpose;
+use raft_kv_core::id::Ticket;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -37,7 +37,7 @@ pub struct WatchSink {
     pub(crate) format: Format,
 }
 
-/// One [watch stream](raft_core::store::watch) of the replica. Dropping it ends its watches.
+/// One [watch stream](raft_kv_core::store::watch) of the replica. Dropping it ends its watches.
 ///
 /// The replica sends changes only as fast as they are received here. Every request has a response
 /// too, so the owner must not keep sending requests while it receives nothing.

@@ -3,8 +3,8 @@
 //! prometheus-client's own histogram takes a lock per observation, has no weights, and cannot be
 //! read back, which the percentiles of the history need.
 
-use raft_core::telemetry::history::Latency;
-use raft_core::time::micros;
+use raft_kv_core::telemetry::history::Latency;
+use raft_kv_core::time::micros;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 

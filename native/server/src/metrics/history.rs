@@ -1,17 +1,17 @@
-//! The bounded buffers behind a node's [history](raft_core::telemetry::history).
+//! The bounded buffers behind a node's [history](raft_kv_core::telemetry::history).
 //!
 //! Two rules keep a long outage from pushing out its cause. Repeats of an event share one record.
 //! And when the buffer is full, the records that began an incident outlive those that followed.
 //! The samples around those records are kept too.
 
-use raft_core::id::Term;
-use raft_core::raft::event::Event;
-use raft_core::telemetry::history::{
+use raft_kv_core::id::Term;
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::telemetry::history::{
     Cursor, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, HistoryEvent, Latency, NodeHistory, Recent, Record,
     Sample,
 };
-use raft_core::time::UnixTime;
-use raft_net::clock::wall_time;
+use raft_kv_core::time::UnixTime;
+use raft_kv_net::clock::wall_time;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -272,7 +272,7 @@ fn push<T>(queue: &mut VecDeque<T>, length_max: usize, item: T) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::id::NodeId;
+    use raft_kv_core::id::NodeId;
 
     fn second(number: u64) -> UnixTime {
         UnixTime(number * 1_000_000)

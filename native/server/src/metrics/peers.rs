@@ -1,13 +1,13 @@
 //! Whether the other members respond, and how quickly.
 
 use crate::metrics::histogram::Histogram;
-use raft_core::error::Error;
-use raft_core::id::NodeId;
-use raft_core::link::Failure;
-use raft_core::request::Status;
-use raft_core::telemetry::bundle::PeerStatus;
-use raft_core::telemetry::history::HistoryEvent;
-use raft_core::time::micros;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::link::Failure;
+use raft_kv_core::request::Status;
+use raft_kv_core::telemetry::bundle::PeerStatus;
+use raft_kv_core::telemetry::history::HistoryEvent;
+use raft_kv_core::time::micros;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

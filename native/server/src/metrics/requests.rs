@@ -4,7 +4,7 @@
 //! no lookup by label, and a client cannot create labels.
 
 use crate::metrics::histogram::Histogram;
-use raft_core::error::Error;
+use raft_kv_core::error::Error;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -16,7 +16,7 @@
 use crate::descriptors;
 use crate::throttle::Throttle;
 use hashbrown::HashMap;
-use raft_core::request::Resources;
+use raft_kv_core::request::Resources;
 use std::cmp::Reverse;
 use std::hash::Hash;
 use std::net::IpAddr;

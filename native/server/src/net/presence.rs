@@ -1,7 +1,7 @@
 //! Checks for a disconnect while hyper owns a connection.
 
 use futures_util::FutureExt as _;
-use raft_net::tls::Stream;
+use raft_kv_net::tls::Stream;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::io::Interest;
 use tokio::task::unconstrained;

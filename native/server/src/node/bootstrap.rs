@@ -24,12 +24,12 @@ use crate::storage::{diverged, superseded};
 use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
-use raft_client::ConnectOptions;
-use raft_core::error::{ConfChangeError, Error};
-use raft_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
-use raft_core::link::Settings;
-use raft_core::raft::membership::{Configuration, Member};
-use raft_core::wire::{Hello, VERSION, Welcome};
+use raft_kv_client::ConnectOptions;
+use raft_kv_core::error::{ConfChangeError, Error};
+use raft_kv_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
+use raft_kv_core::link::Settings;
+use raft_kv_core::raft::membership::{Configuration, Member};
+use raft_kv_core::wire::{Hello, VERSION, Welcome};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -266,7 +266,7 @@ fn cluster_at(options: &NodeOptions, addresses: &[String], inspected: &Inspected
 /// The cluster ids of the nodes at `addresses` that respond within the probe timeout.
 pub(super) async fn cluster_ids(addresses: &[String], connect: &ConnectOptions) -> Vec<ClusterId> {
     let welcomes =
-        addresses.iter().map(|address| raft_client::welcome(address, connect, PROBE_TIMEOUT));
+        addresses.iter().map(|address| raft_kv_client::welcome(address, connect, PROBE_TIMEOUT));
     join_all(welcomes).await.into_iter().flatten().map(|welcome| welcome.cluster).collect()
 }
 
@@ -278,19 +278,19 @@ async fn fetch_configuration(
     let mut reason = "no address is given".to_owned();
     let (mut mismatch, mut denial) = (None, None);
     for address in addresses {
-        match raft_client::status(address, connect, JOIN_TIMEOUT).await {
+        match raft_kv_client::status(address, connect, JOIN_TIMEOUT).await {
             Ok((welcome, status)) => return Ok((welcome.cluster, status.configuration)),
-            Err(raft_client::ClientError::Unreachable { reason: cause, .. }) => reason = cause,
-            Err(raft_client::ClientError::Api(error @ Error::VersionMismatch { .. })) => {
+            Err(raft_kv_client::ClientError::Unreachable { reason: cause, .. }) => reason = cause,
+            Err(raft_kv_client::ClientError::Api(error @ Error::VersionMismatch { .. })) => {
                 mismatch = Some(error);
             }
-            Err(raft_client::ClientError::Api(error @ Error::Denied { .. })) => {
+            Err(raft_kv_client::ClientError::Api(error @ Error::Denied { .. })) => {
                 denial = Some(format!("cannot join at {address}: {error}"));
             }
             // Without TLS, a node cannot prove that it is one. It learns the other members from
             // the leader that admits it.
-            Err(raft_client::ClientError::Api(Error::Auth { .. })) => {
-                match raft_client::welcome(address, connect, JOIN_TIMEOUT).await {
+            Err(raft_kv_client::ClientError::Api(Error::Auth { .. })) => {
+                match raft_kv_client::welcome(address, connect, JOIN_TIMEOUT).await {
                     Ok(Welcome { cluster, node: id, incarnation, .. }) => {
                         let member = Member { id, address: address.clone(), incarnation };
                         let mut configuration = Configuration::default();
@@ -300,7 +300,7 @@ async fn fetch_configuration(
                     Err(error) => reason = error.to_string(),
                 }
             }
-            Err(raft_client::ClientError::Api(error)) => reason = error.to_string(),
+            Err(raft_kv_client::ClientError::Api(error)) => reason = error.to_string(),
         }
     }
     if let Some(error) = mismatch {

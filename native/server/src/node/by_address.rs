@@ -13,10 +13,10 @@ use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::storage::recovery::{Content, Inspected};
 use crate::transport::LocalNode;
 use futures_util::future::join_all;
-use raft_client::ConnectOptions;
-use raft_core::id::{ClusterId, NodeId};
-use raft_core::request::{Reply, Request, Status};
-use raft_core::store::auth::Caller;
+use raft_kv_client::ConnectOptions;
+use raft_kv_core::id::{ClusterId, NodeId};
+use raft_kv_core::request::{Reply, Request, Status};
+use raft_kv_core::store::auth::Caller;
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::atomic::Ordering;
@@ -81,7 +81,7 @@ async fn find_member(
     connect: &ConnectOptions,
 ) -> Result<(NodeId, BootstrapMode), StartupError> {
     let responses =
-        join_all(others.iter().map(|at| raft_client::status(at, connect, JOIN_TIMEOUT))).await;
+        join_all(others.iter().map(|at| raft_kv_client::status(at, connect, JOIN_TIMEOUT))).await;
     let statuses = others.iter().zip(&responses);
     let statuses = statuses.filter_map(|(at, response)| Some((*at, &response.as_ref().ok()?.1)));
     let Some((at, status)) = statuses.max_by_key(|(_, it)| (it.commit_index, it.last_index)) else {
@@ -136,7 +136,8 @@ pub(super) async fn removed(node: &LocalNode) -> StartupError {
         let addresses: BTreeSet<&String> = members.chain(&node.startup_addresses).collect();
         let connect = node.tls.connect_options();
         let others = addresses.into_iter().filter(|address| **address != node.address);
-        let responses = join_all(others.map(|at| raft_client::status(at, &connect, JOIN_TIMEOUT)));
+        let responses =
+            join_all(others.map(|at| raft_kv_client::status(at, &connect, JOIN_TIMEOUT)));
         let mut responses = responses.await.into_iter().flatten();
         if responses.any(|(it, of)| it.cluster == node.identity.cluster && has_removed(&of, &own)) {
             return StartupError::identity(

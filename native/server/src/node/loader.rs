@@ -7,7 +7,7 @@ use crate::background;
 use crate::inbox::Inbound;
 use crate::storage::recovery::StoredState;
 use crate::transport::LocalNode;
-use raft_core::replica::Dropped;
+use raft_kv_core::replica::Dropped;
 use std::io;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};

@@ -4,8 +4,8 @@ use crate::api::Capacity;
 use crate::budget::{ELEMENT_BYTES, NO_LOGIN_DIVISOR, REQUEST_BYTES, REQUEST_COPIES};
 use crate::error::StartupError;
 use crate::net::limits::SLOT_BYTES;
-use raft_core::config::{Limits, REQUEST_BYTES_DEFAULT};
-use raft_core::fair::share_max;
+use raft_kv_core::config::{Limits, REQUEST_BYTES_DEFAULT};
+use raft_kv_core::fair::share_max;
 
 /// This fraction of the memory is given to nobody. It absorbs wrong estimates, and leaves the
 /// [backstop](super::backstop) time to act.

@@ -7,10 +7,10 @@
 use crate::node::bootstrap::cluster_ids;
 use crate::options::{BootstrapMode, NodeOptions};
 use crate::transport::LocalNode;
-use raft_core::error::Error;
-use raft_core::id::{ClusterId, Index};
-use raft_core::request::{Reply, Request};
-use raft_core::store::auth::Caller;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{ClusterId, Index};
+use raft_kv_core::request::{Reply, Request};
+use raft_kv_core::store::auth::Caller;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

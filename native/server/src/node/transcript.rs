@@ -3,9 +3,9 @@
 //! Scripts rely on the wording of transcript lines. Diagnostics are for people and may change.
 
 use crate::storage::identity::Identity;
-use raft_core::id::{Incarnation, NodeId, Term};
-use raft_core::raft::event::Event;
-use raft_core::raft::membership::Configuration;
+use raft_kv_core::id::{Incarnation, NodeId, Term};
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::membership::Configuration;
 use tracing::{error, info, warn};
 
 /// The first two lines that a node prints.
@@ -217,9 +217,9 @@ impl Membership {
 mod tests {
     use super::*;
     use crate::storage::identity::Origin;
-    use raft_core::id::{ClusterId, Index};
-    use raft_core::raft::event::StepDownReason;
-    use raft_core::raft::membership::{Change, Goal, Member};
+    use raft_kv_core::id::{ClusterId, Index};
+    use raft_kv_core::raft::event::StepDownReason;
+    use raft_kv_core::raft::membership::{Change, Goal, Member};
 
     fn member(id: u64, incarnation: u64) -> Member {
         Member {

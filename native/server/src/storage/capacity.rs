@@ -1,7 +1,7 @@
 //! How much memory the process may use, and how much disk space is free.
 
 use crate::storage::name::Name;
-use raft_core::config::REQUEST_BYTES_DEFAULT;
+use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
 use std::os::unix::fs::MetadataExt;

@@ -16,7 +16,7 @@ use crate::descriptors;
 use crate::error::StartupError;
 use crate::storage::identity::Identity;
 use crate::storage::name::{IDENTITY, Name, own_files};
-use raft_core::id::EntryId;
+use raft_kv_core::id::EntryId;
 use rustix::fs::OFlags;
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Seek, SeekFrom, Write};

@@ -1,4 +1,5 @@
-//! The marker file that keeps a [diverged](raft_core::replica::Replica::is_diverged) node stopped.
+//! The marker file that keeps a [diverged](raft_kv_core::replica::Replica::is_diverged) node
+//! stopped.
 //!
 //! The node's data is left alone. It is the only evidence of the cause, and it may even be right,
 //! if a faulty leader has sent its snapshot to a majority.

@@ -9,7 +9,7 @@
 use crate::error::StartupError;
 use crate::storage::datadir::{create_private, io_error};
 use crate::storage::name::{IDENTITY, own_files};
-use raft_core::id::Incarnation;
+use raft_kv_core::id::Incarnation;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;

@@ -9,9 +9,9 @@ use crate::storage::diverged;
 use crate::storage::recovery::{
     self, Content, READ_CHUNK_BYTES, RecoveryError, StoredSnapshot, unsupported_error,
 };
-use raft_core::id::{EntryId, NodeId};
-use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::wal::Snapshot;
+use raft_kv_core::id::{EntryId, NodeId};
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_core::wal::Snapshot;
 use std::cell::Cell;
 use std::path::Path;
 
@@ -63,7 +63,7 @@ pub(crate) fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup),
 
 /// Whether `directory` holds an archive instead of a node's data.
 pub(crate) fn is_archive(directory: &Path) -> bool {
-    directory.join(raft_archive::DESCRIPTOR).exists()
+    directory.join(raft_kv_archive::DESCRIPTOR).exists()
 }
 
 /// Whether `file` would be an entry of `directory`.
@@ -102,11 +102,11 @@ mod tests {
     use crate::storage::datadir::DataDir;
     use crate::storage::identity::{Identity, Origin};
     use crate::storage::restore::write_log;
-    use raft_core::id::{ClusterId, Incarnation, Index, Term};
-    use raft_core::raft::message::{Entry, Payload};
-    use raft_core::store::command::{Command, Condition, Write};
-    use raft_core::time::ClusterTime;
-    use raft_core::wal;
+    use raft_kv_core::id::{ClusterId, Incarnation, Index, Term};
+    use raft_kv_core::raft::message::{Entry, Payload};
+    use raft_kv_core::store::command::{Command, Condition, Write};
+    use raft_kv_core::time::ClusterTime;
+    use raft_kv_core::wal;
 
     #[test]
     fn entries_beyond_the_commit_index_are_applied_and_reported() {

@@ -12,9 +12,9 @@ use super::name::IDENTITY;
 use crate::background;
 use crate::metrics::history::SharedHistory;
 use crate::transport::LocalNode;
-use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
-use raft_core::time::UnixTime;
-use raft_net::clock::wall_time;
+use raft_kv_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
+use raft_kv_core::time::UnixTime;
+use raft_kv_net::clock::wall_time;
 use rustix::fs::{OFlags, Timespec, Timestamps, UTIME_NOW, futimens};
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -193,8 +193,8 @@ fn decode(line: &[u8]) -> Option<NodeHistory> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::id::NodeId;
-    use raft_core::telemetry::history::Sample;
+    use raft_kv_core::id::NodeId;
+    use raft_kv_core::telemetry::history::Sample;
 
     const KILLED: HistoryEvent = HistoryEvent::Stopped { is_clean: false };
 

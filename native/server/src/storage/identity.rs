@@ -1,7 +1,7 @@
 //! The identity file: a short, human-readable record of which node owns a data directory.
 
-use raft_core::id::{ClusterId, Incarnation, NodeId};
-use raft_core::wal::{Owner, Unsupported};
+use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
+use raft_kv_core::wal::{Owner, Unsupported};
 
 /// The format version of the whole data directory, stored on the first line.
 pub(super) const VERSION: u32 = 6;

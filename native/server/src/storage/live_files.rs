@@ -6,7 +6,7 @@
 use crate::descriptors;
 use crate::storage::datadir::DataDir;
 use crate::storage::name::{Name, own_files};
-use raft_core::id::EntryId;
+use raft_kv_core::id::EntryId;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};

@@ -1,7 +1,7 @@
 //! The exact names of the files that a node creates. It never touches a file with another name.
 
 use crate::descriptors;
-use raft_core::id::EntryId;
+use raft_kv_core::id::EntryId;
 use std::fs::{self, FileType};
 use std::io;
 use std::path::{Path, PathBuf};

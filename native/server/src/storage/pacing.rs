@@ -3,7 +3,7 @@
 //! A clone keeps every version alive that is replaced meanwhile, so its cost grows with what is
 //! logged. Each therefore comes with an *allowance* for the log, which its progress raises.
 
-use raft_core::store::Store;
+use raft_kv_core::store::Store;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 

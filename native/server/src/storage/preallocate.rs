@@ -5,8 +5,8 @@
 
 use crate::storage::datadir::{DataDir, create_private, fill_with_zeros, is_full};
 use crate::storage::name::{Name, own_files};
-use raft_core::id::EntryId;
-use raft_core::wal::SEGMENT_BYTES;
+use raft_kv_core::id::EntryId;
+use raft_kv_core::wal::SEGMENT_BYTES;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, retry_on_intr};
 use std::fs::{self, File};
@@ -421,7 +421,7 @@ mod tests {
     use super::*;
     use crate::storage::identity::{Identity, Origin};
     use crate::storage::recovery;
-    use raft_core::id::{ClusterId, Incarnation, NodeId};
+    use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 
     /// Otherwise writes could use up the reserve before the disk is known to be full.
     #[test]

@@ -1,10 +1,10 @@
-//! The marker file that keeps a [superseded](raft_core::raft::bootstrap) node stopped.
+//! The marker file that keeps a [superseded](raft_kv_core::raft::bootstrap) node stopped.
 //!
 //! The node's data is left alone: clients may have written to the younger cluster, and only an
 //! operator can decide what those writes are worth.
 
 use crate::error::StartupError;
-use raft_core::id::NodeId;
+use raft_kv_core::id::NodeId;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;

@@ -6,11 +6,11 @@ use crate::transport::LocalNode;
 use crate::transport::authenticate::check_peer;
 use crate::transport::handshake::receive_hello;
 use crate::transport::links::{Connection, json_error};
-use raft_core::error::Error;
-use raft_core::wire::{Hello, VERSION, VERSION_MIN};
-use raft_net::address::Address;
-use raft_net::tls::RemoteCertificate;
-use raft_net::websocket::{self, ConnectionError, Encoding, Socket};
+use raft_kv_core::error::Error;
+use raft_kv_core::wire::{Hello, VERSION, VERSION_MIN};
+use raft_kv_net::address::Address;
+use raft_kv_net::tls::RemoteCertificate;
+use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket};
 use std::sync::Arc;
 use tracing::debug;
 

@@ -11,14 +11,14 @@
 use crate::transport::LocalNode;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{SinkExt as _, StreamExt as _};
-use raft_core::error::Error;
-use raft_core::id::{NodeId, Process};
-use raft_core::link::{ConnectionId, Failure};
-use raft_core::request::{Reply, Request};
-use raft_core::store::auth::Caller;
-use raft_core::wire::{Frame, Hello, PeerId};
-use raft_net::tls::RemoteCertificate;
-use raft_net::websocket::{self, Encoding, Socket};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{NodeId, Process};
+use raft_kv_core::link::{ConnectionId, Failure};
+use raft_kv_core::request::{Reply, Request};
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::wire::{Frame, Hello, PeerId};
+use raft_kv_net::tls::RemoteCertificate;
+use raft_kv_net::websocket::{self, Encoding, Socket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -149,7 +149,7 @@ async fn is_listed_elsewhere(
     addresses.remove(&node.address);
     let mut lookups = FuturesUnordered::new();
     for address in addresses {
-        lookups.push(raft_client::status(address, &options, LOOKUP_TIMEOUT));
+        lookups.push(raft_kv_client::status(address, &options, LOOKUP_TIMEOUT));
     }
     while let Some(lookup) = lookups.next().await {
         if let Ok((welcome, status)) = lookup

@@ -3,10 +3,10 @@
 use crate::transport::authenticate::check_dialed;
 use crate::transport::links::{Connection, socket_config};
 use crate::transport::{LocalNode, PEER_PATH};
-use raft_client::{ClientError, ConnectOptions, open_websocket};
-use raft_core::id::NodeId;
-use raft_core::link::Failure;
-use raft_net::websocket::Socket;
+use raft_kv_client::{ClientError, ConnectOptions, open_websocket};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::link::Failure;
+use raft_kv_net::websocket::Socket;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;

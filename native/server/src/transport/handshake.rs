@@ -1,17 +1,17 @@
 //! The start of every WebSocket connection: the dialing side sends a [`Hello`]. A client or a probe
-//! gets a [`Welcome`], and the [links](raft_core::link) take over the connection of a peer.
+//! gets a [`Welcome`], and the [links](raft_kv_core::link) take over the connection of a peer.
 
 use crate::storage::identity::Identity;
 use crate::transport::LocalNode;
 use futures_util::SinkExt;
-use raft_core::error::Error;
-use raft_core::id::{Index, StartId};
-use raft_core::request::{Reply, Request};
-use raft_core::store::auth::Caller;
-use raft_core::wire::{
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{Index, StartId};
+use raft_kv_core::request::{Reply, Request};
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::wire::{
     Frame, HANDSHAKE_VERSION, Hello, PeerId, VERSION, VERSION_MIN, Welcome, negotiate,
 };
-use raft_net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
+use raft_kv_net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
 use std::sync::atomic::Ordering;
 use tokio::time::timeout;
 

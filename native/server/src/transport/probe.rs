@@ -6,12 +6,12 @@
 use crate::transport::dial::open_at;
 use futures_util::SinkExt as _;
 use futures_util::future::join_all;
-use raft_client::ConnectOptions;
-use raft_core::error::Error;
-use raft_core::id::NodeId;
-use raft_core::link::Failure;
-use raft_core::wire::{Frame, Hello, PeerId};
-use raft_net::websocket::{self, ConnectionError, Encoding};
+use raft_kv_client::ConnectOptions;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::link::Failure;
+use raft_kv_core::wire::{Frame, Hello, PeerId};
+use raft_kv_net::websocket::{self, ConnectionError, Encoding};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::lookup_host;

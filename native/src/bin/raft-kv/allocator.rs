@@ -6,7 +6,7 @@
 mod arena;
 
 use mimalloc::MiMalloc;
-use raft_server::{MemoryGauge, MemoryReading, ProcessMemory};
+use raft_kv_server::{MemoryGauge, MemoryReading, ProcessMemory};
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};

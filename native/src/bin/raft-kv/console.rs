@@ -4,13 +4,13 @@
 //! blocks the node. If the thread falls behind, lines are dropped.
 //!
 //! A diagnostic is one line, `level: message field=value`. `RUST_LOG` selects levels and modules,
-//! for example `warn` or `raft_server::transport=debug`. The default level is `info`.
+//! for example `warn` or `raft_kv_server::transport=debug`. The default level is `info`.
 //!
 //! With [`LogFormat::Json`], all output is on standard error, as one object per line with
 //! `timestamp`, `level`, `message`, `target` and the event's fields. The transcript's lines have
 //! the target `transcript`, and `RUST_LOG` does not filter them.
 
-use raft_server::command_line::{LogFormat, Logging};
+use raft_kv_server::command_line::{LogFormat, Logging};
 use serde_json::json;
 use std::fmt;
 use std::io::{self, Write};

@@ -1,6 +1,6 @@
 //! `raft-kv`: one node of a replicated key-value store.
 //!
-//! The node is in `raft-server`. This adds what belongs to a process: signals, output, the
+//! The node is in `raft-kv-server`. This adds what belongs to a process: signals, output, the
 //! allocator and the exit code.
 
 mod allocator;
@@ -9,8 +9,8 @@ mod console;
 mod resolver;
 
 use console::{Console, print_fatal};
-use raft_server::command_line::{self, Parsed};
-use raft_server::{Hooks, Node, NodeOptions, Page, ProcessMemory, StartupError};
+use raft_kv_server::command_line::{self, Parsed};
+use raft_kv_server::{Hooks, Node, NodeOptions, Page, ProcessMemory, StartupError};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::{env, io};
@@ -58,7 +58,7 @@ async fn serve(options: NodeOptions, console: Console) -> Result<(), StartupErro
     let mut stop = StopSignals::new().map_err(StartupError::cannot_start)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(StartupError::cannot_start)?;
     let hooks = Hooks {
-        console: raft_server::Console::new(move |line| console.print(line)),
+        console: raft_kv_server::Console::new(move |line| console.print(line)),
         notifies_systemd: true,
         page: Page(PAGE),
         memory: Some(Arc::new(allocator::Gauge(ProcessMemory::open()))),

@@ -2,8 +2,8 @@
 
 #![expect(clippy::disallowed_types, reason = "measures how fast this machine runs seeds")]
 
-use raft_sim::replay::{Failure, Outcome, Replay, play_checked};
-use raft_sim::{Counters, Sometimes};
+use raft_kv_sim::replay::{Failure, Outcome, Replay, play_checked};
+use raft_kv_sim::{Counters, Sometimes};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Mutex;

@@ -4,9 +4,9 @@
 mod batch;
 
 use crate::batch::{Batch, Until, quietly};
-use raft_sim::replay::{Failure, Replay};
-use raft_sim::shrink::{Shrunk, shrink};
-use raft_sim::{Options, Point, Sometimes};
+use raft_kv_sim::replay::{Failure, Replay};
+use raft_kv_sim::shrink::{Shrunk, shrink};
+use raft_kv_sim::{Options, Point, Sometimes};
 use std::io::{BufWriter, Write as _};
 use std::process::ExitCode;
 
@@ -206,7 +206,7 @@ fn report(replay: &Replay, failure: &Failure, should_shrink: bool) {
         eprintln!("  {at}  {command}");
     }
     eprintln!("{failure}");
-    eprintln!("\nReplay it:    cargo run --release -p raft-sim -- --trace --replay {replay}");
+    eprintln!("\nReplay it:    cargo run --release -p raft-kv-sim -- --trace --replay {replay}");
     eprintln!("On the page:  http://localhost:8001/#sandbox/{}", quietly(|| replay.link()));
     eprintln!("Build the page from the same code: cargo xtask web --serve 8001");
     if matches!(failure, Failure::Panic(_)) {

@@ -1,12 +1,12 @@
 //! The requests of a large seed, which fill the store with numbered keys and drain it again.
 
 use super::{Generator, TTL_MAX};
-use raft_core::bytes::Bytes;
-use raft_core::config::TXN_OPS_DEFAULT;
-use raft_core::id::LeaseId;
-use raft_core::store::command::Write;
-use raft_core::store::range::KeyRange;
-use raft_core::store::txn::{Delete, Op, Put, Txn};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::TXN_OPS_DEFAULT;
+use raft_kv_core::id::LeaseId;
+use raft_kv_core::store::command::Write;
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::store::txn::{Delete, Op, Put, Txn};
 
 /// No other client deletes these keys. Some are too long to be stored inline.
 fn key(number: u64) -> Bytes {

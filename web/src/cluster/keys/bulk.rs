@@ -6,14 +6,14 @@
 use super::client::{self, Client, Task};
 use super::past;
 use super::value::{Value, diff};
-use raft_core::client::revert::{Difference, Revert, Summary};
-use raft_core::config::Limits;
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::request::{Consistency, Reply, Request, Status};
-use raft_core::store::command::Read;
-use raft_core::store::range::{KeyRange, Range, RangeResult};
-use raft_core::store::txn::{Compare, Delete, Op, Relation, Target, Txn, TxnResult};
+use raft_kv_core::client::revert::{Difference, Revert, Summary};
+use raft_kv_core::config::Limits;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::request::{Consistency, Reply, Request, Status};
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::{KeyRange, Range, RangeResult};
+use raft_kv_core::store::txn::{Compare, Delete, Op, Relation, Target, Txn, TxnResult};
 
 /// How many keys a preview lists.
 pub(super) const PREVIEW_KEYS_MAX: usize = 100;

@@ -6,12 +6,12 @@ use super::feed::Feed;
 use super::location::{Base, Location};
 use super::query::Query;
 use super::value::{Format, Formatted, Value, diff};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::store::command::{History, Read};
-use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::stamp::Stamp;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::command::{History, Read};
+use raft_kv_core::store::range::{Item, KeyRange};
+use raft_kv_core::store::stamp::Stamp;
 
 const PAGE_VERSIONS: usize = 10;
 

@@ -2,14 +2,14 @@
 
 use super::client::{self, Client, Task, unexpected_reply};
 use super::escape;
-use raft_core::bytes::Bytes;
-use raft_core::config::Limits;
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::request::{Reply, Request};
-use raft_core::store::command::{Condition, Write};
-use raft_core::store::range::Item;
-use raft_core::store::txn::Put;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::Limits;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::request::{Reply, Request};
+use raft_kv_core::store::command::{Condition, Write};
+use raft_kv_core::store::range::Item;
+use raft_kv_core::store::txn::Put;
 use serde_json::Value as Json;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Shows untrusted bytes as text in which nothing is invisible or reorders its surroundings.
 
-use raft_core::text::escape;
+use raft_kv_core::text::escape;
 
 /// How much of a key or value a label shows.
 const LABEL_BYTES_MAX: usize = 200;

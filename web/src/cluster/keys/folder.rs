@@ -6,15 +6,15 @@ use super::listing::{Listing, Row};
 use super::past::{self, Comparison};
 use super::query::Query;
 use super::recent::{self, Recent};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::request::Consistency;
-use raft_core::store::changes::{ChangePage, Moment};
-use raft_core::store::command::Read;
-use raft_core::store::range::KeyRange;
-use raft_core::store::usage::{PrefixUsage, Usage};
-use raft_core::time::UnixTime;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::request::Consistency;
+use raft_kv_core::store::changes::{ChangePage, Moment};
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::store::usage::{PrefixUsage, Usage};
+use raft_kv_core::time::UnixTime;
 
 /// A measurement visits every key and version. These rates limit the load of a page that stays open
 /// on a busy cluster.

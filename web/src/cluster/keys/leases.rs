@@ -3,13 +3,13 @@
 use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
 use super::locks;
 use super::value::Value;
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::LeaseId;
-use raft_core::request::Reply;
-use raft_core::store::command::Read;
-use raft_core::store::lease::LeaseInfo;
-use raft_core::store::range::RangeResult;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::LeaseId;
+use raft_kv_core::request::Reply;
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::lease::LeaseInfo;
+use raft_kv_core::store::range::RangeResult;
 
 const PAGE_LEASES: usize = 50;
 

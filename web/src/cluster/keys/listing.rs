@@ -7,12 +7,12 @@ use super::access::{self, Readable};
 use super::client::{Client, unexpected_reply};
 use super::locks;
 use super::query::Query;
-use raft_core::bytes::Bytes;
-use raft_core::config::Limits;
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::store::command::Read;
-use raft_core::store::range::{Item, KeyRange, Range};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::Limits;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::{Item, KeyRange, Range};
 
 const PAGE_ROWS: usize = 50;
 

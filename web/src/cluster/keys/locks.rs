@@ -4,11 +4,11 @@
 //! key with the lowest `create_revision` holds the lock or leads the election.
 
 use super::client::Client;
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::LeaseId;
-use raft_core::store::command::Read;
-use raft_core::store::range::{KeyRange, Range, RangeResult, SortBy};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::LeaseId;
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::{KeyRange, Range, RangeResult, SortBy};
 
 /// How many contenders of a queue are read.
 const CONTENDERS_MAX: u64 = 10;

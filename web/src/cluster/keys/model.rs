@@ -16,14 +16,14 @@ use super::query::Query;
 use super::search::{self, End, Search};
 use super::value::Format;
 use crate::cluster::model::format::{self, Clock};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::{Index, Revision};
-use raft_core::store::auth::Name;
-use raft_core::store::changes::Moment;
-use raft_core::store::range::{Item, KeyRange};
-use raft_core::time::UnixTime;
-use raft_core::wire::Frame;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{Index, Revision};
+use raft_kv_core::store::auth::Name;
+use raft_kv_core::store::changes::Moment;
+use raft_kv_core::store::range::{Item, KeyRange};
+use raft_kv_core::time::UnixTime;
+use raft_kv_core::wire::Frame;
 
 /// What a button does.
 #[derive(Clone)]

@@ -3,15 +3,15 @@
 use super::access;
 use super::client::Client;
 use crate::cluster::model::format::Clock;
-use raft_core::bytes::Bytes;
-use raft_core::client::revert::{Diff, Difference};
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::request::{Consistency, Request};
-use raft_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_core::store::command::Read;
-use raft_core::store::range::KeyRange;
-use raft_core::time::{Instant, UnixTime};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::client::revert::{Diff, Difference};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::request::{Consistency, Request};
+use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::time::{Instant, UnixTime};
 use std::time::Duration;
 
 /// A comparison gives up after reading this much, which also bounds its memory.

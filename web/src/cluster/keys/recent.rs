@@ -5,14 +5,14 @@
 
 use super::client::Client;
 use super::listing::folder_length;
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::request::{Request, Status, StoreStatus};
-use raft_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_core::store::command::Read;
-use raft_core::store::range::KeyRange;
-use raft_core::store::stamp::Stamp;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::request::{Request, Status, StoreStatus};
+use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::store::stamp::Stamp;
 
 /// How many revisions are kept.
 const COMMITS_MAX: usize = 50;

@@ -5,12 +5,12 @@
 use super::access;
 use super::client::{self, Client, Task};
 use super::location::Location;
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::store::command::Read;
-use raft_core::store::range::{KeyRange, Range};
-use raft_core::store::usage::Usage;
-use raft_core::time::UnixTime;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::{KeyRange, Range};
+use raft_kv_core::store::usage::Usage;
+use raft_kv_core::time::UnixTime;
 use std::cell::{Ref, RefCell};
 use std::ops::ControlFlow;
 use std::rc::Rc;

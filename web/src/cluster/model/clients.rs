@@ -1,9 +1,9 @@
 //! The rates of each node's clients, from successive totals.
 
-use raft_core::error::Error;
-use raft_core::id::NodeId;
-use raft_core::telemetry::ClientUsage;
-use raft_core::time::Instant;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::telemetry::ClientUsage;
+use raft_kv_core::time::Instant;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;

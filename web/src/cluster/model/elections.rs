@@ -3,10 +3,10 @@
 use super::events::ClusterEvent;
 use super::format;
 use super::history::History;
-use raft_core::id::{NodeId, Term};
-use raft_core::raft::event::{Event, StepDownReason};
-use raft_core::telemetry::history::HistoryEvent;
-use raft_core::time::Instant;
+use raft_kv_core::id::{NodeId, Term};
+use raft_kv_core::raft::event::{Event, StepDownReason};
+use raft_kv_core::telemetry::history::HistoryEvent;
+use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// A leader that steps down within this time after a stall does so because of the stall.

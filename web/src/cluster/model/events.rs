@@ -6,10 +6,10 @@
 
 use super::format;
 use super::history::{History, ProcessHistory};
-use raft_core::id::{NodeId, Term};
-use raft_core::raft::event::{Event, StepDownReason};
-use raft_core::telemetry::history::{HistoryEvent, Record};
-use raft_core::time::Instant;
+use raft_kv_core::id::{NodeId, Term};
+use raft_kv_core::raft::event::{Event, StepDownReason};
+use raft_kv_core::telemetry::history::{HistoryEvent, Record};
+use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// The largest error of a clock offset that the merge repairs.

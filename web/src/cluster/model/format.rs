@@ -1,7 +1,7 @@
 //! Times, durations and quantities as text.
 
 use crate::render::vnode::decimal;
-use raft_core::time::{Instant, micros};
+use raft_kv_core::time::{Instant, micros};
 use std::time::Duration;
 
 /// How to display the times of a cluster's history.

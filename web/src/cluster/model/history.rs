@@ -4,9 +4,9 @@
 //! which then replaces their copies. Each copy knows the offset that converts its times to the
 //! observer's clock.
 
-use raft_core::id::NodeId;
-use raft_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory, Record, Sample};
-use raft_core::time::{Instant, UnixTime};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory, Record, Sample};
+use raft_kv_core::time::{Instant, UnixTime};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 

@@ -6,11 +6,11 @@ use super::format;
 use super::history::History;
 use super::load;
 use super::window::Window;
-use raft_core::health::{capitalize, list_nodes};
-use raft_core::id::NodeId;
-use raft_core::raft::event::Event;
-use raft_core::telemetry::history::HistoryEvent;
-use raft_core::time::Instant;
+use raft_kv_core::health::{capitalize, list_nodes};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::telemetry::history::HistoryEvent;
+use raft_kv_core::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

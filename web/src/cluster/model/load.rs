@@ -3,10 +3,10 @@
 use super::history::{History, ProcessHistory};
 use super::roles::Lane;
 use super::window::Window;
-use raft_core::id::NodeId;
-use raft_core::raft::event::Event;
-use raft_core::telemetry::history::{HistoryEvent, Latency, Sample};
-use raft_core::time::Instant;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::telemetry::history::{HistoryEvent, Latency, Sample};
+use raft_kv_core::time::Instant;
 use std::ops::Range;
 use std::time::Duration;
 

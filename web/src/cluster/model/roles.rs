@@ -6,11 +6,11 @@
 use super::events::ClusterEvent;
 use super::history::History;
 use crate::simulation::role::Role;
-use raft_core::health::{ClusterState, Fault, Member};
-use raft_core::id::{NodeId, Term};
-use raft_core::raft::event::{Event, RoleName};
-use raft_core::telemetry::history::HistoryEvent;
-use raft_core::time::Instant;
+use raft_kv_core::health::{ClusterState, Fault, Member};
+use raft_kv_core::id::{NodeId, Term};
+use raft_kv_core::raft::event::{Event, RoleName};
+use raft_kv_core::telemetry::history::HistoryEvent;
+use raft_kv_core::time::Instant;
 
 /// The maximum number of lanes. It leaves room for members that have been replaced.
 const LANES_MAX: usize = 32;

@@ -2,7 +2,7 @@
 
 use super::banner;
 use crate::render::vnode::VNode;
-use raft_core::health::{Health, Level, capitalize};
+use raft_kv_core::health::{Health, Level, capitalize};
 use std::cmp::Reverse;
 
 /// One list item per check, the most urgent first.

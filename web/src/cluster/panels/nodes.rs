@@ -4,10 +4,10 @@ use crate::cluster::model::history::History;
 use crate::cluster::model::{format, roles};
 use crate::render::format::term_class;
 use crate::render::vnode::VNode;
-use raft_core::health::{ClusterState, Fault, Member};
-use raft_core::id::NodeId;
-use raft_core::raft::readiness::NotReady;
-use raft_core::time::Instant;
+use raft_kv_core::health::{ClusterState, Fault, Member};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::readiness::NotReady;
+use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// One table row per member. A row opens its node's details, and the `selected` one closes them.

@@ -8,8 +8,8 @@ use super::Challenge;
 use crate::simulation::run::Run;
 use crate::simulation::script::condition::Baseline;
 use crate::simulation::session::Session;
-use raft_core::time::Instant;
-use raft_sim::Command;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::Command;
 
 /// The most steps that are judged: several simulated minutes. Each new command replays them.
 const STEPS_MAX: u64 = 20_000;

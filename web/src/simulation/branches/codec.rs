@@ -8,8 +8,8 @@
 //! Times are in microseconds. `COUNT` detects a link that was cut off between two branches.
 
 use crate::simulation::session::{STEPS_MAX, format_timed, parse_timed};
-use raft_core::time::Instant;
-use raft_sim::Command;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::Command;
 use std::fmt;
 
 const BRANCH_PREFIX: &str = ".branch=";

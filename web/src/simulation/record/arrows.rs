@@ -1,10 +1,10 @@
 //! The messages between nodes, which the timeline draws as arrows.
 
 use crate::simulation::message::{MessageKind, classify};
-use raft_core::collections::chunked_vec::ChunkedVec;
-use raft_core::id::{NodeId, Term};
-use raft_core::time::Instant;
-use raft_sim::{Endpoint, Flight, Sim};
+use raft_kv_core::collections::chunked_vec::ChunkedVec;
+use raft_kv_core::id::{NodeId, Term};
+use raft_kv_core::time::Instant;
+use raft_kv_sim::{Endpoint, Flight, Sim};
 use std::time::Duration;
 
 /// The number of messages kept, which take 8 MiB.

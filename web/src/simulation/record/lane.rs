@@ -2,9 +2,9 @@
 
 use crate::simulation::record::retention::{ITEMS_MAX, trim_oldest};
 use crate::simulation::role::{Role, RoleSpan};
-use raft_core::id::{NodeId, Term};
-use raft_core::time::Instant;
-use raft_sim::Node;
+use raft_kv_core::id::{NodeId, Term};
+use raft_kv_core::time::Instant;
+use raft_kv_sim::Node;
 
 /// The roles of one node over time.
 #[derive(Clone, Debug)]

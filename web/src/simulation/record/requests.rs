@@ -2,8 +2,8 @@
 
 use crate::simulation::record::retention::{ITEMS_MAX, trim_oldest};
 use crate::simulation::text;
-use raft_core::time::Instant;
-use raft_sim::Sim;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::Sim;
 
 /// The number of concurrent requests that are recorded. The timeline has a row for each.
 pub const REQUEST_ROWS: usize = 2;

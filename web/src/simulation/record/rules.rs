@@ -4,14 +4,14 @@
 use crate::simulation::record::retention::{ITEMS_MAX, trim_oldest};
 use crate::simulation::role::Role;
 use crate::simulation::rule::Rule;
-use raft_core::id::{Index, NodeId, Term};
-use raft_core::raft::Raft;
-use raft_core::raft::event::{Event, StepDownReason};
-use raft_core::raft::message::{AppendResult, Body, Payload, VoteRejection};
-use raft_core::replica::{Envelope, PeerBody, Replica};
-use raft_core::time::Instant;
-use raft_sim::trace::{Line, TraceEvent};
-use raft_sim::{Command, Node, Packet, Sim};
+use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_core::raft::Raft;
+use raft_kv_core::raft::event::{Event, StepDownReason};
+use raft_kv_core::raft::message::{AppendResult, Body, Payload, VoteRejection};
+use raft_kv_core::replica::{Envelope, PeerBody, Replica};
+use raft_kv_core::time::Instant;
+use raft_kv_sim::trace::{Line, TraceEvent};
+use raft_kv_sim::{Command, Node, Packet, Sim};
 use std::collections::VecDeque;
 
 /// One use of a rule by a node.

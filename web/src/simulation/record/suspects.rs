@@ -1,8 +1,8 @@
 //! Chooses what to offer for inspection when a check fails.
 
 use crate::simulation::selection::Selection;
-use raft_core::id::{Index, NodeId};
-use raft_sim::{Node, Sim};
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_sim::{Node, Sim};
 
 /// Returns the leaders, the node that acted last, and the first committed entry that one of these
 /// nodes has lost or overwritten. `sim` is the cluster at the moment of the violation.

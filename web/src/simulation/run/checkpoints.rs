@@ -1,8 +1,8 @@
 //! Saved states of a run, from which a seek replays.
 
 use crate::simulation::play::Play;
-use raft_core::id::{Incarnation, NodeId};
-use raft_core::raft::disk::Durable;
+use raft_kv_core::id::{Incarnation, NodeId};
+use raft_kv_core::raft::disk::Durable;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -3,15 +3,15 @@
 
 use super::messages::MessageFilter;
 use crate::simulation::run::Run;
-use raft_core::id::{Index, NodeId, Term};
-use raft_core::raft::event::{Event, RoleName};
-use raft_core::raft::log::Log;
-use raft_core::raft::{HardState, Raft, Role};
-use raft_core::replica::Replica;
-use raft_sim::linearizability::Outcome;
-use raft_sim::trace::TraceEvent;
-use raft_sim::workload::lock_client::LockClientId;
-use raft_sim::{Node, Sim};
+use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_core::raft::event::{Event, RoleName};
+use raft_kv_core::raft::log::Log;
+use raft_kv_core::raft::{HardState, Raft, Role};
+use raft_kv_core::replica::Replica;
+use raft_kv_sim::linearizability::Outcome;
+use raft_kv_sim::trace::TraceEvent;
+use raft_kv_sim::workload::lock_client::LockClientId;
+use raft_kv_sim::{Node, Sim};
 
 /// A conjunction of clauses, such as `elected on 2 and not pending`.
 #[derive(Debug)]

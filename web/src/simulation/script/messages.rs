@@ -1,9 +1,9 @@
 //! Selects messages in flight by their kind, sender and recipient.
 
-use raft_core::id::NodeId;
-use raft_core::raft::message::{AppendResult, Body};
-use raft_core::replica::{Envelope, PeerBody};
-use raft_sim::{Endpoint, Flight, Packet, Sim};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::message::{AppendResult, Body};
+use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_sim::{Endpoint, Flight, Packet, Sim};
 
 type Predicate = fn(&Packet) -> bool;
 

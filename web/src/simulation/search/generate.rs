@@ -3,11 +3,11 @@
 
 use crate::simulation::search::target::Target;
 use crate::simulation::session::{Cluster, Session};
-use raft_core::id::NodeId;
-use raft_core::time::Instant;
-use raft_sim::options::{Fault, FaultOptions, PLAYGROUND_NODES_MAX, TargetedFaults};
-use raft_sim::replay::Replay;
-use raft_sim::{Command, Options};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::options::{Fault, FaultOptions, PLAYGROUND_NODES_MAX, TargetedFaults};
+use raft_kv_sim::replay::Replay;
+use raft_kv_sim::{Command, Options};
 use std::time::Duration;
 
 /// The end of a generated session, which leaves time for about 10 elections.

@@ -5,8 +5,8 @@ use crate::simulation::search::progress::Effort;
 use crate::simulation::search::target::Target;
 use crate::simulation::search::trial::{Found, first_match};
 use crate::simulation::session::{Cluster, Session};
-use raft_core::time::Instant;
-use raft_sim::shrink::minimize;
+use raft_kv_core::time::Instant;
+use raft_kv_sim::shrink::minimize;
 
 /// The smallest cluster tried. With fewer nodes, a majority is the whole cluster.
 const NODES_MIN: u64 = 3;

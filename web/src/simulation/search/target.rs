@@ -1,7 +1,7 @@
 //! The situations that a seed search can find.
 
-use raft_core::id::Term;
-use raft_sim::{Point, Sim};
+use raft_kv_core::id::Term;
+use raft_kv_sim::{Point, Sim};
 
 /// A situation to search for.
 #[derive(Debug, PartialEq, Eq)]
@@ -116,7 +116,7 @@ impl Detector {
             Condition::Coverage(point) => sim.sometimes().hits(point) > 0,
             Condition::ElectionRounds(rounds) => {
                 // A pre-vote does not increment the term, so every term had a candidate.
-                let running = sim.nodes().filter_map(raft_sim::Node::replica);
+                let running = sim.nodes().filter_map(raft_kv_sim::Node::replica);
                 let term = running.map(|node| node.raft().term()).max().unwrap_or_default();
                 if sim.counters().elections > self.elections {
                     (self.elections, self.elected_term) = (sim.counters().elections, term);

@@ -5,7 +5,7 @@ use crate::simulation::play::Play;
 use crate::simulation::search::progress::Effort;
 use crate::simulation::search::target::{Detector, Target};
 use crate::simulation::session::{STEPS_MAX, Session};
-use raft_core::time::Instant;
+use raft_kv_core::time::Instant;
 
 /// A run that reaches a target.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,15 +3,15 @@
 //! Nodes and messages are IDs, durations are in microseconds, and rates are per million. In keys
 //! and values, any byte other than an ASCII letter or digit is `!` and 2 hexadecimal digits.
 
-use raft_core::bytes::Bytes;
-use raft_core::config::Limits;
-use raft_core::id::NodeId;
-use raft_core::raft::membership::Goal;
-use raft_core::store::command::Condition;
-use raft_core::time::micros;
-use raft_sim::faults::{DELAY_MAX, RATE_PPM_MAX, RATE_PPM_MIN};
-use raft_sim::workload::lock_client::{LockAction, LockClientId};
-use raft_sim::{Command, MessageAction};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::Limits;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::store::command::Condition;
+use raft_kv_core::time::micros;
+use raft_kv_sim::faults::{DELAY_MAX, RATE_PPM_MAX, RATE_PPM_MIN};
+use raft_kv_sim::workload::lock_client::{LockAction, LockClientId};
+use raft_kv_sim::{Command, MessageAction};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

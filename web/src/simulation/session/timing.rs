@@ -1,6 +1,6 @@
 //! The timeouts and the latency of a playground, which the user can change.
 
-use raft_sim::Options;
+use raft_kv_sim::Options;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 

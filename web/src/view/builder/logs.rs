@@ -7,10 +7,10 @@ use crate::view::options::ViewOptions;
 use crate::view::query;
 use crate::view::scene::Node;
 use crate::view::scene::logs::{Cell, Logs, Progress, Row};
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::Role;
-use raft_core::replica::Replica;
-use raft_sim::Sim;
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::raft::Role;
+use raft_kv_core::replica::Replica;
+use raft_kv_sim::Sim;
 
 pub(super) fn build(run: &Run, options: &ViewOptions, nodes: &[Node]) -> Logs {
     let logs: Vec<_> = nodes.iter().map(|node| Log::of(run, node.id)).collect();

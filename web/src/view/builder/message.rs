@@ -7,7 +7,7 @@ use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::query;
 use crate::view::scene::{Message, MessageDetails};
-use raft_sim::{Endpoint, Flight, Packet, Sim};
+use raft_kv_sim::{Endpoint, Flight, Packet, Sim};
 
 pub(super) fn build(sim: &Sim, options: &ViewOptions, layout: &Layout) -> Vec<Message> {
     // Held messages do not move, so they stay visible at any speed.

@@ -5,10 +5,10 @@
 
 use super::message_text;
 use crate::view::scene::MessageDetails;
-use raft_core::id::NodeId;
-use raft_core::raft::message::{AppendResult, Body, Message};
-use raft_core::replica::{Envelope, PeerBody};
-use raft_sim::{Endpoint, Flight, Packet};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::message::{AppendResult, Body, Message};
+use raft_kv_core::replica::{Envelope, PeerBody};
+use raft_kv_sim::{Endpoint, Flight, Packet};
 
 macro_rules! fields {
     ($($name:ident: $value:expr),* $(,)?) => { vec![$((stringify!($name), $value.to_string())),*] };

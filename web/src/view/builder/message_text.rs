@@ -2,15 +2,15 @@
 
 use crate::simulation::text::Readable;
 use crate::view::log::entry_label;
-use raft_core::error::Error;
-use raft_core::id::{EntryId, Index, NodeId};
-use raft_core::raft::message::{AppendResult, Body, Entry, VoteRejection};
-use raft_core::replica::PeerBody;
-use raft_core::request::{Reply, Response};
-use raft_core::store::command::Outcome;
-use raft_core::store::txn::TxnResult;
-use raft_sim::Packet;
-use raft_sim::display::{Abbreviated, DisplayRequest};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{EntryId, Index, NodeId};
+use raft_kv_core::raft::message::{AppendResult, Body, Entry, VoteRejection};
+use raft_kv_core::replica::PeerBody;
+use raft_kv_core::request::{Reply, Response};
+use raft_kv_core::store::command::Outcome;
+use raft_kv_core::store::txn::TxnResult;
+use raft_kv_sim::Packet;
+use raft_kv_sim::display::{Abbreviated, DisplayRequest};
 
 /// The maximum number of entries listed for one message.
 const ENTRIES_MAX: usize = 4;

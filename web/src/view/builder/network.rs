@@ -5,9 +5,9 @@ use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::query;
 use crate::view::scene::{Degradation, Link, Side};
-use raft_core::id::NodeId;
-use raft_core::raft::membership::Configuration;
-use raft_sim::{Node, Sim};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_sim::{Node, Sim};
 use std::time::Duration;
 
 pub(super) fn links(sim: &Sim, options: &ViewOptions, layout: &Layout) -> Vec<Link> {

@@ -6,19 +6,19 @@ use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::query::{self, HUNG_SYNC};
 use crate::view::scene::{Ballot, BallotState, LeaderWait, Machine, Node};
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::membership::{Configuration, Goal};
-use raft_core::raft::message::Body;
-use raft_core::raft::{self, Raft};
-use raft_core::time::{Instant, micros};
-use raft_sim::Sim;
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::raft::membership::{Configuration, Goal};
+use raft_kv_core::raft::message::Body;
+use raft_kv_core::raft::{self, Raft};
+use raft_kv_core::time::{Instant, micros};
+use raft_kv_sim::Sim;
 
 pub(super) fn build(
     run: &Run,
     options: &ViewOptions,
     layout: &Layout,
     members: Option<&Configuration>,
-    node: &raft_sim::Node,
+    node: &raft_kv_sim::Node,
 ) -> Node {
     let (sim, id) = (run.sim(), node.id());
     let on_disk = run.on_disk(id).map(|disk| disk.hard_state).unwrap_or_default();
@@ -67,7 +67,7 @@ pub(super) fn build(
     }
 }
 
-fn machine(node: &raft_sim::Node) -> Machine {
+fn machine(node: &raft_kv_sim::Node) -> Machine {
     Machine {
         paused: node.is_paused(),
         slow_disk: node.slow_sync().is_some_and(|sync| sync < HUNG_SYNC),
@@ -139,6 +139,6 @@ fn ballots(sim: &Sim, layout: &Layout, raft: &Raft) -> Vec<Ballot> {
             None => BallotState::Pending,
         },
     };
-    let ids = query::started_nodes(sim).map(raft_sim::Node::id);
+    let ids = query::started_nodes(sim).map(raft_kv_sim::Node::id);
     ids.filter(|id| raft.configuration().is_voter(*id)).map(ballot).collect()
 }

@@ -6,9 +6,9 @@ use crate::simulation::run::Run;
 use crate::simulation::text;
 use crate::view::scene::{Request, Scene};
 use diagnosis::Severity;
-use raft_sim::PendingOperation;
-use raft_sim::display::Abbreviated;
-use raft_sim::linearizability::{Operation, Outcome};
+use raft_kv_sim::PendingOperation;
+use raft_kv_sim::display::Abbreviated;
+use raft_kv_sim::linearizability::{Operation, Outcome};
 
 /// The maximum number of requests in a scene.
 const REQUESTS_MAX: usize = 12;
@@ -17,8 +17,9 @@ const REQUESTS_MAX: usize = 12;
 pub(super) fn build(run: &Run, scene: &Scene) -> Vec<Request> {
     let sim = run.sim();
     let current = sim.pending_operation();
-    let has_wrong_response =
-        sim.harm().is_some_and(|harm| harm.kind.property() == raft_sim::Property::Linearizability);
+    let has_wrong_response = sim
+        .harm()
+        .is_some_and(|harm| harm.kind.property() == raft_kv_sim::Property::Linearizability);
     let request = |&id: &usize| match &current {
         Some(current) if current.operation == id => pending(run, scene, current),
         // A wrong response ends the run, so it belongs to the last operation.

@@ -5,8 +5,8 @@ use crate::simulation::rule::{Rule, SECTIONS};
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
 use crate::view::query;
-use raft_core::config::Extensions;
-use raft_core::id::NodeId;
+use raft_kv_core::config::Extensions;
+use raft_kv_core::id::NodeId;
 
 /// The rules that the nodes follow.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use super::{election, replication};
 use crate::simulation::event::EventKind;
 use crate::simulation::role::Role;
 use crate::view::scene::{LeaderWait, Link, Membership, Node, Outlook, Scene};
-use raft_core::raft::event::Event;
-use raft_core::raft::message::VoteRejection;
-use raft_core::raft::quorum;
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::message::VoteRejection;
+use raft_kv_core::raft::quorum;
 
 /// Returns a headline if its situation applies to the scene and its leader.
 type Situation = fn(&Scene, &Node) -> Option<String>;

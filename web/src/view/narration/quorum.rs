@@ -2,8 +2,8 @@
 
 use super::election;
 use crate::view::scene::{Node, Outlook, Scene};
-use raft_core::id::NodeId;
-use raft_core::raft::quorum;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::quorum;
 
 pub(super) fn describe(scene: &Scene) -> Option<String> {
     if scene.outlook == Outlook::EntriesInFlight && scene.leader().is_none() {

@@ -1,7 +1,7 @@
 //! Menus as plain data, shared by buttons and keyboard shortcuts.
 
 use crate::simulation::session::format_commands;
-use raft_sim::Command;
+use raft_kv_sim::Command;
 
 /// The actions available on the cluster, or on a part of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

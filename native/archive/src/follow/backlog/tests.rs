@@ -1,10 +1,10 @@
 use super::*;
 use crate::name::TimelineId;
-use raft_core::archive::Lineage;
-use raft_core::id::{Incarnation, Term};
-use raft_core::raft::message::{Entry, Payload};
-use raft_core::store::command::{Command, Write};
-use raft_core::time::ClusterTime;
+use raft_kv_core::archive::Lineage;
+use raft_kv_core::id::{Incarnation, Term};
+use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::store::command::{Command, Write};
+use raft_kv_core::time::ClusterTime;
 
 const STEP: Duration = Duration::from_millis(500);
 

@@ -3,14 +3,14 @@
 use super::backend::{Answer, Backend};
 use super::{convert, errors};
 use crate::api::auth::Remote;
-use raft_core::bytes::Bytes;
-use raft_core::error::{AuthError, Error};
-use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Permission, Secret};
-use raft_core::store::command::{Read, Write};
-use raft_core::store::range::KeyRange;
-use raft_core::wire::Credentials;
-use raft_etcd_api::authpb::{self, permission::Type};
-use raft_etcd_api::etcdserverpb::{self as pb, auth_server::Auth};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Permission, Secret};
+use raft_kv_core::store::command::{Read, Write};
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::wire::Credentials;
+use raft_kv_etcd_api::authpb::{self, permission::Type};
+use raft_kv_etcd_api::etcdserverpb::{self as pb, auth_server::Auth};
 use std::net::IpAddr;
 use tonic::{Request, Response, Status};
 

@@ -2,15 +2,15 @@
 
 use super::backend::{Answer, Backend};
 use super::errors;
-use raft_core::error::ConfChangeError::{LastVoter, LosesQuorum};
-use raft_core::error::Error;
-use raft_core::id::{Incarnation, Index, NodeId, Revision};
-use raft_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
-use raft_core::request::{self, Changed};
-use raft_core::store::command::Read;
-use raft_core::store::txn::Txn;
-use raft_etcd_api::etcdserverpb::{self as pb, cluster_server::Cluster};
-use raft_net::address::{Address, Url};
+use raft_kv_core::error::ConfChangeError::{LastVoter, LosesQuorum};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{Incarnation, Index, NodeId, Revision};
+use raft_kv_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
+use raft_kv_core::request::{self, Changed};
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::txn::Txn;
+use raft_kv_etcd_api::etcdserverpb::{self as pb, cluster_server::Cluster};
+use raft_kv_net::address::{Address, Url};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
@@ -115,7 +115,8 @@ impl Backend {
     /// started there with `--join` and an ID of its own.
     async fn identify(&self, address: String) -> Member {
         let node = &self.api.node;
-        match raft_client::welcome(&address, &node.tls.connect_options(), CONTACT_TIMEOUT).await {
+        match raft_kv_client::welcome(&address, &node.tls.connect_options(), CONTACT_TIMEOUT).await
+        {
             Ok(it) if it.cluster == node.identity.cluster && it.commit_index == Index(0) => {
                 Member { id: it.node, address, incarnation: it.incarnation }
             }

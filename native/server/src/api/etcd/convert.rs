@@ -4,15 +4,17 @@
 //! the error.
 
 use super::errors::{self, invalid};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::{LeaseId, Revision};
-use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
-use raft_core::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
-use raft_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use raft_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
-use raft_etcd_api::etcdserverpb::{self as pb, ResponseHeader, request_op, response_op};
-use raft_etcd_api::mvccpb::KeyValue;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
+use raft_kv_core::store::txn::{
+    Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult,
+};
+use raft_kv_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use raft_kv_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use raft_kv_etcd_api::etcdserverpb::{self as pb, ResponseHeader, request_op, response_op};
+use raft_kv_etcd_api::mvccpb::KeyValue;
 use tonic::Status;
 
 /// Copies bytes out of a request, so that the store does not keep the connection's buffer alive.

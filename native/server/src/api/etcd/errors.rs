@@ -1,8 +1,8 @@
 //! etcd's status codes and error texts. Clients match the texts, so they must be exact.
 
 use crate::api::MESSAGE_CHARS_MAX;
-use raft_core::error::{AuthError, ConfChangeError, Error};
-use raft_core::store::alarm::AlarmKind;
+use raft_kv_core::error::{AuthError, ConfChangeError, Error};
+use raft_kv_core::store::alarm::AlarmKind;
 use tonic::{Code, Status};
 
 /// An error with one of etcd's texts.

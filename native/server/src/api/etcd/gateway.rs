@@ -20,7 +20,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor};
-use raft_net::json::describe;
+use raft_kv_net::json::describe;
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::LazyLock;
@@ -114,7 +114,7 @@ const ROUTES: [(&str, &[(&str, &str)]); 8] = [
 ];
 
 static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    DescriptorPool::decode(raft_etcd_api::DESCRIPTORS).expect("the build has checked them")
+    DescriptorPool::decode(raft_kv_etcd_api::DESCRIPTORS).expect("the build has checked them")
 });
 
 /// The gateway in front of the gRPC `services`. Clients of etcd 3.3 use the prefix `/v3beta`.
@@ -330,7 +330,7 @@ pub(super) fn json_response(status: StatusCode, json: impl Into<Body>) -> Respon
 mod tests {
     use super::*;
     use prost::Message as _;
-    use raft_etcd_api::etcdserverpb::RangeRequest;
+    use raft_kv_etcd_api::etcdserverpb::RangeRequest;
 
     #[test]
     fn every_method_of_etcd_has_a_route() {

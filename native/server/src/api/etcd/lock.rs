@@ -2,7 +2,7 @@
 
 use super::backend::{Answer, Backend, requires_leader};
 use super::convert;
-use raft_etcd_api::v3lockpb::{self as pb, lock_server::Lock};
+use raft_kv_etcd_api::v3lockpb::{self as pb, lock_server::Lock};
 use tonic::{Request, Response};
 
 #[tonic::async_trait]

@@ -10,8 +10,8 @@ use super::gateway::{grpc_path, methods};
 use hashbrown::HashMap;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{Kind, MessageDescriptor};
-use raft_core::error::Error;
-use raft_net::websocket::invalid;
+use raft_kv_core::error::Error;
+use raft_kv_net::websocket::invalid;
 use std::sync::LazyLock;
 
 /// How deeply protobuf messages may nest before prost rejects them.
@@ -62,7 +62,7 @@ fn count(descriptor: &MessageDescriptor, mut message: &[u8], depth: usize) -> Op
 mod tests {
     use super::*;
     use prost::Message as _;
-    use raft_etcd_api::etcdserverpb::{Compare, RequestOp, TxnRequest, request_op};
+    use raft_kv_etcd_api::etcdserverpb::{Compare, RequestOp, TxnRequest, request_op};
 
     const TXN: &str = "/etcdserverpb.KV/Txn";
 

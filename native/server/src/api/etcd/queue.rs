@@ -1,4 +1,4 @@
-//! Drives the [recipes](raft_core::client::lock) behind the Lock and Election services.
+//! Drives the [recipes](raft_kv_core::client::lock) behind the Lock and Election services.
 //!
 //! The server drops the future of a call whose client has gone, which stops its recipe. For
 //! HTTP/1.1 that can take seconds, so each step also checks the connection.
@@ -7,13 +7,13 @@ use super::backend::Backend;
 use super::{convert, errors};
 use crate::budget::Charge;
 use crate::inbox::WatchStream;
-use raft_core::bytes::Bytes;
-use raft_core::client::Backoff;
-use raft_core::client::lock::{Acquire, Held, Recipe, Release, Step};
-use raft_core::error::Error;
-use raft_core::id::{LeaseId, Revision};
-use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest};
-use raft_net::password::random_bytes;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::client::Backoff;
+use raft_kv_core::client::lock::{Acquire, Held, Recipe, Release, Step};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest};
+use raft_kv_net::password::random_bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -9,16 +9,16 @@ use axum::body::Body;
 use hyper::header::{self, HeaderName};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::{LeaseId, Revision};
-use raft_core::request::{Consistency, Request, Response};
-use raft_core::store::command::{Condition, Read, Write};
-use raft_core::store::lease::LeaseInfo;
-use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
-use raft_core::store::txn::{Compare, Delete, Op, Put, Relation, TxnResult};
-use raft_core::text;
-use raft_net::websocket::invalid;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_core::request::{Consistency, Request, Response};
+use raft_kv_core::store::command::{Condition, Read, Write};
+use raft_kv_core::store::lease::LeaseInfo;
+use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult};
+use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, TxnResult};
+use raft_kv_core::text;
+use raft_kv_net::websocket::invalid;
 use serde::Serialize;
 
 /// The store, as one caller may use it.

@@ -4,12 +4,12 @@ use super::response::{HttpResponse, error_response, json};
 use crate::api::Api;
 use axum::extract::State;
 use hyper::{StatusCode, Uri};
-use raft_core::raft::readiness::NotReady;
-use raft_core::request::{Consistency, Request, Status};
-use raft_core::store::alarm::AlarmKind;
-use raft_core::store::auth::Caller;
-use raft_core::store::command::Read;
-use raft_core::store::txn::Txn;
+use raft_kv_core::raft::readiness::NotReady;
+use raft_kv_core::request::{Consistency, Request, Status};
+use raft_kv_core::store::alarm::AlarmKind;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::txn::Txn;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +30,9 @@ pub(super) async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
     }
 }
 
-/// `/readyz`: whether the node is [ready](raft_core::raft::readiness), and can serve a linearizable
-/// read. The read comes first, so that the status reflects all that was committed before the probe.
+/// `/readyz`: whether the node is [ready](raft_kv_core::raft::readiness), and can serve a
+/// linearizable read. The read comes first, so that the status reflects all that was committed
+/// before the probe.
 ///
 /// With etcd's `exclude=linearizable_read`, the node needs no quorum. With
 /// `exclude=data_corruption`, it ignores the alarm `CORRUPT`.

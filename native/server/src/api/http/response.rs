@@ -4,9 +4,9 @@ use crate::api::MESSAGE_CHARS_MAX;
 use axum::body::Body;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
-use raft_core::error::{AuthError, Error};
-use raft_core::request::Reply;
-use raft_net::websocket::invalid;
+use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::request::Reply;
+use raft_kv_net::websocket::invalid;
 
 /// A response with any body.
 pub(crate) type HttpResponse = hyper::Response<Body>;
@@ -23,7 +23,7 @@ pub(crate) fn content(content_type: &'static str, body: impl Into<Body>) -> Http
 
 /// A response with a JSON body.
 pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> HttpResponse {
-    let mut response = content("application/json", raft_net::json::encode(value));
+    let mut response = content("application/json", raft_kv_net::json::encode(value));
     *response.status_mut() = status;
     response
 }

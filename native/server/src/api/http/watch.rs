@@ -14,15 +14,15 @@ use crate::inbox::{CallContext, WatchStream};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use hyper::http::request::Parts;
-use raft_core::bytes::Bytes;
-use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::replica::Availability;
-use raft_core::request::{Consistency, Request};
-use raft_core::store::command::Read;
-use raft_core::store::range::{KeyRange, Range};
-use raft_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
-use raft_net::websocket::invalid;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::replica::Availability;
+use raft_kv_core::request::{Consistency, Request};
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::{KeyRange, Range};
+use raft_kv_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
+use raft_kv_net::websocket::invalid;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -163,7 +163,7 @@ impl Encoder {
                         self.open = Some(revision);
                         text += &format!("data: {{\"revision\":{revision},\"changes\":[");
                     }
-                    text += &raft_net::json::encode(&change);
+                    text += &raft_kv_net::json::encode(&change);
                 }
                 if !partial {
                     self.end_event(&mut text);
@@ -210,8 +210,8 @@ impl Encoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::store::range::Item;
-    use raft_core::store::watch::KeyChange;
+    use raft_kv_core::store::range::Item;
+    use raft_kv_core::store::watch::KeyChange;
     use std::sync::Arc;
 
     fn changes(revisions: &[u64], partial: bool) -> WatchEvent {

@@ -6,7 +6,7 @@ use super::pacer::Pacer;
 use crate::net::limits::Usage;
 use crate::net::presence::Presence;
 use futures_util::FutureExt as _;
-use raft_net::tls::Stream;
+use raft_kv_net::tls::Stream;
 use socket2::{SockRef, TcpKeepalive};
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};

@@ -8,11 +8,11 @@ use crate::api::etcd::{key_value, permission_message};
 use crate::backup::bbolt::{self, Bucket, Record};
 use crate::backup::file::Content;
 use prost::Message as _;
-use raft_core::id::{LeaseId, Revision};
-use raft_core::store::Store;
-use raft_core::store::auth::{AuthTables, Name, Permission, UserRecord};
-use raft_etcd_api::authpb::UserAddOptions;
-use raft_net::password::{BCRYPT_COST_DEFAULT, bcrypt_cost_of, random_bytes};
+use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::auth::{AuthTables, Name, Permission, UserRecord};
+use raft_kv_etcd_api::authpb::UserAddOptions;
+use raft_kv_net::password::{BCRYPT_COST_DEFAULT, bcrypt_cost_of, random_bytes};
 use std::iter;
 
 /// Encodes a snapshot up to its checksum; see [`Format::encode`](crate::backup::Format::encode).

@@ -14,21 +14,21 @@ use crate::backup::{Backup, Source};
 use crate::progress::Progress;
 use hashbrown::HashMap;
 use prost::Message;
-use raft_core::bytes::Bytes;
-use raft_core::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
-use raft_core::id::{ClusterId, EntryId, LeaseId, Revision};
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::SnapshotMeta;
-use raft_core::store::auth::{
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
+use raft_kv_core::id::{ClusterId, EntryId, LeaseId, Revision};
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::store::auth::{
     AUTH_BYTES_MAX, Access, Auth, AuthTables, NAME_BYTES_MAX, Name, Permission, ROOT, Secret,
     UserRecord,
 };
-use raft_core::store::range::Item;
-use raft_core::store::restore::Import;
-use raft_core::wal::Snapshot;
-use raft_etcd_api::etcdserverpb::{AlarmMember, AlarmType};
-use raft_etcd_api::mvccpb::KeyValue;
-use raft_net::password::{self, BCRYPT_COST_DEFAULT, BCRYPT_COSTS};
+use raft_kv_core::store::range::Item;
+use raft_kv_core::store::restore::Import;
+use raft_kv_core::wal::Snapshot;
+use raft_kv_etcd_api::etcdserverpb::{AlarmMember, AlarmType};
+use raft_kv_etcd_api::mvccpb::KeyValue;
+use raft_kv_net::password::{self, BCRYPT_COST_DEFAULT, BCRYPT_COSTS};
 use std::io::{Read, Seek};
 
 /// The known values of `storageVersion`, which etcd writes from 3.6 on. They have the same records.

@@ -3,10 +3,10 @@ use crate::backup::bbolt::{self, Reader, Record};
 use crate::backup::file::{self, FormatError};
 use crate::backup::{Backup, Format};
 use crate::progress::Progress;
-use raft_core::id::LeaseId;
-use raft_core::store::Store;
-use raft_core::store::auth::{Auth, AuthTables, Secret};
-use raft_net::password;
+use raft_kv_core::id::LeaseId;
+use raft_kv_core::store::Store;
+use raft_kv_core::store::auth::{Auth, AuthTables, Secret};
+use raft_kv_net::password;
 use std::io::Cursor;
 
 /// See `fixtures/make.sh` for their content.

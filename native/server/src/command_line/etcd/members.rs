@@ -1,6 +1,6 @@
 //! The values of `--initial-cluster` and its companions.
 
-use raft_net::address::{Address, Addresses, Url, host_and_port};
+use raft_kv_net::address::{Address, Addresses, Url, host_and_port};
 use std::str::FromStr;
 
 /// The value of `--initial-cluster-token` that stands for none.

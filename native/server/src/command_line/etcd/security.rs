@@ -2,9 +2,9 @@
 
 use super::settings::Settings;
 use crate::options::{Admission, Keepalive, NodeOptions, Port, Traffic};
-use raft_net::certificates::{CertificatePaths, TlsOptions};
-use raft_net::password::BCRYPT_COST_DEFAULT;
-use raft_net::tls::{Policy, Version};
+use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
+use raft_kv_net::password::BCRYPT_COST_DEFAULT;
+use raft_kv_net::tls::{Policy, Version};
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::time::Duration;

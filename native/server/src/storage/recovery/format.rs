@@ -3,8 +3,8 @@
 use super::listing::Listing;
 use super::read_prefix;
 use crate::error::StartupError;
-use raft_core::wal::snapshot::{Decoder, FormatCheck};
-use raft_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
+use raft_kv_core::wal::snapshot::{Decoder, FormatCheck};
+use raft_kv_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;

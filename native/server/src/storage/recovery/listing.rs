@@ -1,7 +1,7 @@
 //! Classifies the files of a data directory by name.
 
 use crate::storage::name::{self, Name, QUARANTINE_PREFIX};
-use raft_core::wal::SEGMENT_BYTES;
+use raft_kv_core::wal::SEGMENT_BYTES;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -5,11 +5,11 @@ use super::listing::Listing;
 use crate::descriptors;
 use crate::storage::datadir::{DataDir, fill_with_zeros};
 use crate::storage::identity::Identity;
-use raft_core::raft::disk::Durable;
-use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::{Payload, SnapshotMeta};
-use raft_core::wal::snapshot::{Decoder, SnapshotError};
-use raft_core::wal::{
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::message::{Payload, SnapshotMeta};
+use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
+use raft_kv_core::wal::{
     Replay, ReplayError, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot,
     Tail, Unsupported,
 };

@@ -6,10 +6,10 @@ use crate::metrics::Fsyncs;
 use crate::storage::capacity::DiskSpace;
 use crate::storage::datadir::{DataDir, create_private};
 use crate::storage::pacing::{Allowance, Pacer};
-use raft_core::id::EntryId;
-use raft_core::raft::message::SnapshotMeta;
-use raft_core::wal::Snapshot;
-use raft_core::wal::snapshot::Encoder;
+use raft_kv_core::id::EntryId;
+use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::wal::Snapshot;
+use raft_kv_core::wal::snapshot::Encoder;
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
@@ -69,7 +69,7 @@ impl Saves {
 }
 
 impl Writer {
-    /// Executes [`Op::Receive`](raft_core::wal::Op::Receive).
+    /// Executes [`Op::Receive`](raft_kv_core::wal::Op::Receive).
     pub(super) fn receive(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Failure> {
         let path = self.dir.incoming_snapshot();
         let mut write = || {
@@ -91,7 +91,7 @@ impl Writer {
         synced.map_err(|error| Failure::new(&self.dir.incoming_snapshot(), error))
     }
 
-    /// Executes [`Op::StoreReceived`](raft_core::wal::Op::StoreReceived).
+    /// Executes [`Op::StoreReceived`](raft_kv_core::wal::Op::StoreReceived).
     pub(super) fn store_received(&mut self, last: EntryId) -> Result<(), Failure> {
         self.sync_received()?;
         self.incoming = None;

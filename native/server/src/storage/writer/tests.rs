@@ -2,11 +2,11 @@ use super::*;
 use crate::storage::identity::{Identity, Origin};
 use crate::storage::preallocate::SPARES_KEPT_MAX;
 use crate::storage::recovery;
-use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
-use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
-use raft_core::store::Store;
-use raft_core::time::ClusterTime;
-use raft_core::wal::{SEGMENT_BYTES, Snapshot};
+use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
+use raft_kv_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_kv_core::store::Store;
+use raft_kv_core::time::ClusterTime;
+use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot};
 use std::io::Write as _;
 
 const VALUE_BYTES: usize = 1 << 20;

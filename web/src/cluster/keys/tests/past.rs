@@ -4,10 +4,10 @@ use super::fixture::Fixture;
 use super::rows;
 use super::values::{DEPLOYMENTS, SECRETS};
 use crate::cluster::keys::model::Action;
-use raft_core::id::{LeaseId, Revision};
-use raft_core::store::changes::Moment;
-use raft_core::store::command::Write;
-use raft_core::time::UnixTime;
+use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_core::store::changes::Moment;
+use raft_kv_core::store::command::Write;
+use raft_kv_core::time::UnixTime;
 
 /// `app/` has lost `a`, changed `b` and gained `d` since revision 5.
 fn with_changes() -> Fixture {

@@ -179,7 +179,7 @@ impl Outline {
             return self.mask(depth, label, Content::Bytes(bytes));
         }
         if !super::is_text(bytes) {
-            let start = raft_core::text::base16(&bytes[..bytes.len().min(BINARY_BYTES_MAX)]);
+            let start = raft_kv_core::text::base16(&bytes[..bytes.len().min(BINARY_BYTES_MAX)]);
             let rest = if bytes.len() > BINARY_BYTES_MAX { "…" } else { "" };
             return self.push(depth, &format!("{label} 0x{start}{rest} ({} bytes)", bytes.len()));
         }

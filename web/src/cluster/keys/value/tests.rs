@@ -1,8 +1,8 @@
 use super::diff::{self, Mark};
 use super::*;
 use crate::cluster::keys::tests::values::{DEPLOYMENTS, SECRET_JSON, SECRETS};
-use raft_core::bytes::Bytes;
-use raft_core::id::Revision;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::Revision;
 
 fn item(key: &str, value: impl AsRef<[u8]>) -> Item {
     let (key, value) = (key.into(), Some(Bytes::copy_from_slice(value.as_ref())));

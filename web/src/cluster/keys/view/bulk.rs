@@ -8,9 +8,9 @@ use crate::cluster::keys::escape;
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_core::client::revert::Revert;
-use raft_core::error::Error;
-use raft_core::store::range::KeyRange;
+use raft_kv_core::client::revert::Revert;
+use raft_kv_core::error::Error;
+use raft_kv_core::store::range::KeyRange;
 
 pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialog {
     let scope = match &bulk.keys {

@@ -10,8 +10,8 @@ use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::keys::value::{Format, Formatted};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_core::id::Revision;
-use raft_core::store::range::{Item, KeyRange};
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::range::{Item, KeyRange};
 
 pub(super) fn render(detail: &Detail, model: &Model, buttons: &mut Buttons) -> VNode {
     let pane = VNode::of("section", "card scroll key-detail");

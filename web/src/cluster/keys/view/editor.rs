@@ -7,7 +7,7 @@ use crate::cluster::keys::editor::{Editor, Failure, Operation};
 use crate::cluster::keys::model::Action;
 use crate::cluster::keys::value::Value;
 use crate::render::vnode::VNode;
-use raft_core::store::range::Item;
+use raft_kv_core::store::range::Item;
 
 pub(super) fn render(editor: &Editor, detail: Option<&Detail>, buttons: &mut Buttons) -> Dialog {
     let (title, verb) = match editor.operation {

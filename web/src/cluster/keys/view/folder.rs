@@ -7,10 +7,10 @@ use crate::cluster::keys::location::{Base, Location};
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_core::client::revert;
-use raft_core::id::Revision;
-use raft_core::store::range::KeyRange;
-use raft_core::store::usage::{PrefixUsage, Usage};
+use raft_kv_core::client::revert;
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::store::usage::{PrefixUsage, Usage};
 use std::cmp::Reverse;
 
 /// How many of the largest parts, and how many changed keys, are listed.

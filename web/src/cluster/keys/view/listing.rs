@@ -9,8 +9,8 @@ use crate::cluster::keys::search::{End, Search};
 use crate::cluster::keys::{escape, locks};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_core::bytes::Bytes;
-use raft_core::store::range::{Item, KeyRange};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::store::range::{Item, KeyRange};
 
 /// A deeper path shows its first folders as one.
 const PATH_SEGMENTS_MAX: usize = 8;

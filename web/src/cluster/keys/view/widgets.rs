@@ -8,13 +8,13 @@ use crate::cluster::keys::model::Action;
 use crate::cluster::keys::value::diff::{Mark, Rows};
 use crate::cluster::model::format::{self, Clock};
 use crate::render::vnode::VNode;
-use raft_core::bytes::Bytes;
-use raft_core::client::revert::{self, Difference};
-use raft_core::error::Error;
-use raft_core::id::{LeaseId, Revision};
-use raft_core::store::stamp::{Author, Stamp};
-use raft_core::store::usage::{NAME_BYTES_MAX, PrefixUsage};
-use raft_core::time::{Instant, UnixTime};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::client::revert::{self, Difference};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_core::store::stamp::{Author, Stamp};
+use raft_kv_core::store::usage::{NAME_BYTES_MAX, PrefixUsage};
+use raft_kv_core::time::{Instant, UnixTime};
 
 pub(super) const TOO_MANY_CHANGES: &str = "Too much has changed for the page to compare. Choose a \
     smaller folder or a later moment, or use raft-cli diff and revert.";

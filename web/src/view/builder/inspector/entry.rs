@@ -7,11 +7,11 @@ use crate::view::log::{Log, condition};
 use crate::view::query;
 use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector};
 use crate::view::scene::logs::Cell;
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::event::Event;
-use raft_sim::display::DisplayCondition;
-use raft_sim::trace::TraceEvent;
-use raft_sim::{Node, Sim};
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::raft::event::Event;
+use raft_kv_sim::display::DisplayCondition;
+use raft_kv_sim::trace::TraceEvent;
+use raft_kv_sim::{Node, Sim};
 use std::rc::Rc;
 
 type NodeLog<'a> = (NodeId, Log<'a>);

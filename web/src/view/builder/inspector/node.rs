@@ -8,16 +8,16 @@ use crate::view::builder::message_text;
 use crate::view::scene::Membership;
 use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector, Related};
 use crate::view::{election, query};
-use raft_core::id::{Index, NodeId};
-use raft_core::raft::disk::Durable;
-use raft_core::raft::event::Event;
-use raft_core::raft::progress::{Mode, Progress};
-use raft_core::raft::{self, Raft};
-use raft_core::replica::Replica;
-use raft_core::store::Store;
-use raft_core::time::{Instant, micros};
-use raft_sim::display::Abbreviated;
-use raft_sim::{Endpoint, Node, Sim};
+use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::progress::{Mode, Progress};
+use raft_kv_core::raft::{self, Raft};
+use raft_kv_core::replica::Replica;
+use raft_kv_core::store::Store;
+use raft_kv_core::time::{Instant, micros};
+use raft_kv_sim::display::Abbreviated;
+use raft_kv_sim::{Endpoint, Node, Sim};
 use std::rc::Rc;
 
 // The maximum lengths of the inspector's lists.

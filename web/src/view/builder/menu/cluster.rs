@@ -4,10 +4,10 @@ use crate::simulation::run::Run;
 use crate::view::query;
 use crate::view::scene::menu::{Item, Menu};
 use crate::view::scene::{Link, Machine, Node, Scene};
-use raft_core::id::NodeId;
-use raft_core::raft::membership::Goal;
-use raft_sim::options::PLAYGROUND_NODES_MAX;
-use raft_sim::{Command, MessageAction};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::Goal;
+use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
+use raft_kv_sim::{Command, MessageAction};
 use std::collections::BTreeSet;
 
 /// The levels of message loss, in millionths.
@@ -37,7 +37,7 @@ pub(crate) fn menu(run: &Run, scene: &Scene) -> Menu {
         loss(run, scene).with_action("loss").with_shortcut('O'),
         delay(run, scene).with_action("delay").with_shortcut('Y'),
     ];
-    let spare = run.sim().nodes().find(|node| !node.has_started()).map(raft_sim::Node::id);
+    let spare = run.sim().nodes().find(|node| !node.has_started()).map(raft_kv_sim::Node::id);
     if let Some(spare) = spare.filter(|id| id.0 <= PLAYGROUND_NODES_MAX) {
         items.extend(new_node(scene, spare));
     }

@@ -3,7 +3,7 @@
 use crate::simulation::selection::Group;
 use crate::view::scene::menu::{Item, Menu, Section};
 use crate::view::scene::{Node, Scene};
-use raft_sim::Command;
+use raft_kv_sim::Command;
 
 pub(super) fn menu(scene: &Scene, group: Group) -> Menu {
     let member = |node: &Node| Item {

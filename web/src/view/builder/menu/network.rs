@@ -2,7 +2,7 @@
 
 use crate::view::scene::menu::{Item, Menu};
 use crate::view::scene::{Link, Message};
-use raft_sim::{Command, MessageAction};
+use raft_kv_sim::{Command, MessageAction};
 use std::time::Duration;
 
 /// The share of messages that a lossy link loses, in millionths.

@@ -7,9 +7,9 @@ use crate::simulation::selection::Group;
 use crate::view::query::{self, HUNG_SYNC};
 use crate::view::scene::menu::{Item, Menu};
 use crate::view::scene::{Membership, Node, Scene};
-use raft_core::id::NodeId;
-use raft_core::raft::membership::Goal;
-use raft_sim::Command;
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::membership::Goal;
+use raft_kv_sim::Command;
 
 /// The rate of a fast clock, in millionths: fast enough to be obvious.
 const FAST_CLOCK_PPM: u32 = 4_000_000;
@@ -81,7 +81,7 @@ fn prefer(scene: &Scene, id: NodeId) -> Item {
 }
 
 fn snapshot(run: &Run, id: NodeId) -> Item {
-    let has_new_entries = (query::node(run.sim(), id).and_then(raft_sim::Node::replica))
+    let has_new_entries = (query::node(run.sim(), id).and_then(raft_kv_sim::Node::replica))
         .is_some_and(|replica| replica.applied_index() > replica.raft().snapshot_last().index);
     let description = "Save the state machine to disk, and compact the log (§7)";
     Item::new("Take snapshot", description, vec![Command::Snapshot(id)])
