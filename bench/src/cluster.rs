@@ -9,12 +9,11 @@ use raft_kv_net::certificates::{self, CA, CertificatePaths, NODE, certificate_pa
 use raft_kv_net::tls::issue::Authority;
 use raft_kv_net::tls::{Connector, TlsError};
 use rustix::fs::{statfs, sync};
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 

@@ -1,11 +1,10 @@
 //! Formats the results: medians, ranges, and ratios between raft-kv and etcd.
 
-use crate::chart;
 use crate::cluster::Programs;
 use crate::fsync_probe::median_fsync_latency;
 use crate::measure::Measurement;
 use crate::results::{Metric, Outcome, Row, Spread, median, number};
-use crate::targets;
+use crate::{chart, targets};
 use serde::Serialize;
 use std::fmt::{self, Write as _};
 use std::fs;

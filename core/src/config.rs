@@ -16,6 +16,9 @@ pub struct Config {
     /// log contains a configuration. Empty for a node that joins later or has lost its data; such a
     /// node waits for a leader to admit it.
     pub initial_members: Vec<Member>,
+    /// The longest time that a peer takes to connect. A node that would bootstrap a cluster waits
+    /// that much longer, so that an existing cluster can reach it first.
+    pub bootstrap_delay: Option<Duration>,
     /// Whether the transport never duplicates a message, as is true of TCP connections. If it can,
     /// the leader's rejection of a forwarded write proves nothing, because it may have accepted a
     /// duplicate.
@@ -29,6 +32,23 @@ pub struct Config {
     pub timing: Timing,
     /// Bounds on sizes and counts.
     pub limits: Limits,
+}
+
+impl Config {
+    /// A configuration with the default timing and limits, for a transport without duplicates.
+    pub fn new(id: NodeId, incarnation: Incarnation, members: Vec<Member>, seed: u64) -> Self {
+        Self {
+            id,
+            incarnation,
+            initial_members: members,
+            bootstrap_delay: None,
+            no_duplicates: true,
+            seed,
+            extensions: Extensions::default(),
+            timing: Timing::default(),
+            limits: Limits::default(),
+        }
+    }
 }
 
 /// A member of the cluster.

@@ -1,12 +1,13 @@
 //! The errors that clients see. The Rust API, the wire protocol, HTTP statuses and exit codes all
 //! derive from this one list.
 
+mod alarm;
 mod auth;
 
+pub use alarm::AlarmKind;
 pub use auth::AuthError;
 
 use crate::id::{ClusterId, NodeId, Revision};
-use crate::store::alarm::AlarmKind;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -5,7 +5,7 @@
 //! the flows in turn. docs/guarantees.md describes the result under "Resources".
 //!
 //! The driver owns the ledger, because it allocates most of the memory. The replica reaches it
-//! through [`Accounts`].
+//! through [`Accounts`](crate::store::Accounts).
 
 mod ledger;
 mod queue;
@@ -14,7 +14,6 @@ pub use ledger::{Ledger, Purpose, Room, Share, share_max};
 pub use queue::FairQueue;
 
 use crate::id::Ticket;
-use crate::store::watch::KeyChange;
 use serde::{Deserialize, Serialize};
 
 /// The requests of one tenant on one connection. The default is the node's own.
@@ -46,39 +45,11 @@ pub struct Demand {
     pub flow: Flow,
     /// The size of the message in memory, together with its binary encoding.
     pub bytes: usize,
-    /// If the changes are the first piece of a revision, the [length](Accounts::encoded_bytes) of
-    /// all its pieces, and otherwise 0. A driver that joins them must reserve that much more.
+    /// If the changes are the first piece of a revision, the
+    /// [length](crate::store::Accounts::encoded_bytes) of all its pieces, and otherwise 0. A driver
+    /// that joins them must reserve that much more.
     pub revision_bytes: usize,
     /// Whether the replica waits if there is no room. The driver must then step
     /// [`Input::Room`](crate::replica::Input::Room), unless the client goes away first.
     pub may_wait: bool,
-}
-
-/// The driver's accounts of its clients. The methods must not block.
-pub trait Accounts {
-    /// Reserves memory, which the driver releases once it has sent or dropped the message. Returns
-    /// `false` if there is no room.
-    fn reserve(&mut self, demand: Demand) -> bool;
-
-    /// The length of `change` in a message of `stream` that has a whole revision. With the exact
-    /// length, a driver can begin to send that message before it has all the pieces.
-    fn encoded_bytes(&self, _stream: Ticket, change: &KeyChange) -> usize {
-        change.size()
-    }
-
-    /// Releases any memory that a watch `stream` has waited for, and has not used in its turn.
-    fn release(&mut self, _stream: Ticket) {}
-
-    /// Records that `flow` has caused `units` of [work](crate::store::Budget).
-    fn add_work(&mut self, _flow: Flow, _units: usize) {}
-}
-
-/// Accounts that always have room.
-#[derive(Clone, Copy, Debug)]
-pub struct Unlimited;
-
-impl Accounts for Unlimited {
-    fn reserve(&mut self, _: Demand) -> bool {
-        true
-    }
 }

@@ -30,13 +30,10 @@
 
 mod channel;
 mod lane;
-mod packet;
 mod peer;
 #[cfg(test)]
 mod tests;
 mod window;
-
-pub use packet::{Lane, PACKET_BYTES_MAX, Packet, Part};
 
 use crate::config::Timing;
 use crate::error::{ConfChangeError, Error};

@@ -4,50 +4,64 @@
 //! A node serves reads itself and forwards writes to the leader. When the leader changes, pending
 //! requests fail immediately instead of timing out. Clients can then retry reads, and also writes
 //! with a session, which are idempotent. For clients that do not retry, the node does so itself.
+//!
+//! A replica consists of *parts*. Each owns its state, reads Raft and the store through a `&State`,
+//! and returns what it has decided. Only the *wiring*, the methods of [`Replica`], changes Raft,
+//! the store or the effects. [`Replica::effects_within`] shows in which order the parts run.
 
-mod access;
+// The wiring.
 mod apply;
+mod duties;
+mod memory;
+mod requests;
+mod responses;
+mod snapshots;
+mod status;
+
+// The parts.
+mod admission;
 mod availability;
 mod calls;
-mod forwards;
 mod garbage;
+mod inquiries;
 mod jobs;
 mod log_reads;
 mod maintenance;
+mod message;
 mod pending;
 mod profile;
 mod queries;
 mod quota;
-mod requests;
-mod snapshots;
+mod state;
 mod state_check;
-#[cfg(test)]
-mod tests;
 mod ticks;
 mod version;
 mod writes;
 
+#[cfg(test)]
+mod tests;
+
 pub use availability::Availability;
 pub use jobs::{Job, JobResult};
+pub use message::{Envelope, Lane, PeerBody};
 pub use quota::QuotaMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 
-use crate::archive::Lineage;
 use crate::collections::chunked_vec::ChunkedVec;
-use crate::config::{Config, Limits};
+use crate::config::Config;
 use crate::error::Error;
-use crate::fair::{Accounts, Flow, Holder, Unlimited};
-use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
-use crate::link::Lane;
+use crate::fair::{Flow, Holder};
+use crate::id::{Incarnation, NodeId, Ticket, WriteSeq};
 use crate::raft::disk::{Durable, WriteBatch};
 use crate::raft::event::Event;
 use crate::raft::membership::Profile;
-use crate::raft::message::{Entry, Message, SnapshotMeta};
-use crate::raft::progress::Progress;
+use crate::raft::message::{Entry, SnapshotMeta};
 use crate::raft::{Output, Raft};
-use crate::replica::availability::Monitor;
-use crate::replica::calls::Calls;
+use crate::replica::availability::AvailabilityTracker;
+use crate::replica::calls::{Attempt, Calls};
 use crate::replica::garbage::Garbage;
+use crate::replica::inquiries::Inquiries;
+use crate::replica::jobs::Work;
 use crate::replica::log_reads::PageEnds;
 use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
 use crate::replica::pending::{Origin, Pending};
@@ -55,22 +69,19 @@ use crate::replica::profile::Publisher;
 use crate::replica::queries::Queries;
 use crate::replica::quota::Quotas;
 use crate::replica::snapshots::Snapshots;
+use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
 use crate::replica::ticks::Ticks;
 use crate::replica::version::Versions;
 use crate::replica::writes::Writes;
-use crate::request::{
-    Applied, FollowerStatus, Request, Resources, Response, Status, StoreStatus, TxnLimits,
-};
+use crate::request::{Request, Response};
 use crate::store::auth::Caller;
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
-use crate::store::{Store, write_bytes_max};
-use crate::time::{ClusterTime, Instant, UnixTime};
+use crate::store::{Accounts, Store, Unlimited};
+use crate::time::{Instant, UnixTime};
 use crate::wal::{Snapshot, Write};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
-use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
 /// An input to [`Replica::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -147,62 +158,23 @@ pub enum Input {
     },
     /// A job from [`Effects::jobs`] has finished.
     JobDone(JobResult),
-}
-
-/// A message between replicas.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Envelope {
-    /// The sender.
-    pub from: NodeId,
-    /// The sender's incarnation.
-    pub incarnation: Incarnation,
-    /// The recipient.
-    pub to: NodeId,
-    /// The message.
-    pub body: PeerBody,
-}
-
-/// The content of an [`Envelope`]. Variant order is part of the wire format: only append.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PeerBody {
-    /// A Raft protocol message.
-    Raft(Message),
-    /// A client write forwarded to the leader. It always has a session, because the network may
-    /// duplicate it.
-    Forward {
-        /// The forwarding node's ID for the request.
-        ticket: Ticket,
-        /// Who sent the request, as verified by the forwarding node.
-        caller: Caller,
-        /// The request, boxed to keep the other variants small.
-        request: Box<Request>,
-        /// Whose share of the leader it takes.
-        flow: Flow,
-    },
-    /// The leader's response to a forwarded request.
-    Forwarded {
-        /// The ticket of the [`PeerBody::Forward`] message.
-        ticket: Ticket,
-        /// The response.
-        response: Result<Applied, Error>,
-    },
-    /// A follower with watches asks its leader to announce commits without delay, for a few
-    /// seconds.
-    Subscribe,
-    /// A step in the comparison of the members' stores.
-    StateCheck(StateCheckMessage),
-    /// A report of disk space, or the refusal of a learner.
-    Quota(QuotaMessage),
-    /// A member asks its leader to publish its profile.
+    /// The contents of the snapshot that the node was restored with, or of the one that
+    /// [`Effects::load`] has named. Until then the node can vote, store entries and lead, but
+    /// applies nothing. The snapshot is discarded if a leader has installed a newer one meanwhile.
+    SnapshotLoaded(Box<Snapshot>),
+    /// The time that this node, as leader, records in the commands that it proposes from now on. It
+    /// may jump in either direction, and affects nothing else.
+    WallClock(UnixTime),
+    /// The quota of this incarnation of a node, in bytes. The driver reports the node's own at
+    /// startup, and a peer's whenever it connects. Without any report, the store has no quota.
+    Quota(NodeId, Incarnation, u64),
+    /// The quota in bytes for which this node's disk has space at present.
+    DiskQuota(u64),
+    /// The highest cluster version that a node supports, reported like its quota. Without any
+    /// report, the cluster keeps its version.
+    SupportedVersion(NodeId, u32),
+    /// This node's name and client URLs, which it then has published in the configuration.
     Profile(Profile),
-    /// A follower asks after forwarded writes that have had no response. The leader answers
-    /// [`Error::OutcomeUnknown`] for each that it is not working on.
-    Inquire {
-        /// The lane of those writes. The inquiry takes it too, so it cannot overtake them.
-        lane: Lane,
-        /// The tickets of their [`PeerBody::Forward`] messages.
-        tickets: Vec<Ticket>,
-    },
 }
 
 /// Work for the driver. The fields can be handled independently of each other; see the [driver
@@ -213,7 +185,7 @@ pub struct Effects {
     /// A write to make durable, in order, and then report with [`Input::Persisted`].
     pub write: Option<Write>,
     /// A leader's snapshot that is now on disk. The driver reads it, after it has freed what was
-    /// [dropped](Effects::dropped), and passes it to [`Replica::load_snapshot`].
+    /// [dropped](Effects::dropped), and steps [`Input::SnapshotLoaded`].
     pub load: Option<Box<SnapshotMeta>>,
     /// Messages to send. They may be lost, reordered and, unless [`Config::no_duplicates`] is set,
     /// duplicated.
@@ -243,23 +215,16 @@ pub enum Dropped {
 /// One node of the cluster: Raft and the state machine that it replicates.
 #[derive(Clone, Debug)]
 pub struct Replica {
-    config: Config,
-    now: Instant,
+    state: State,
     /// The driver's latest reading of the wall clock.
     wall_clock: UnixTime,
-    raft: Raft,
-    store: Store,
-    applied: EntryId,
-    /// The commit index that was on disk at startup.
-    restored_commit: Index,
-    /// The entry that a job is applying.
-    applying: Option<EntryId>,
-    /// The work of the current phase of `effects`.
-    work_done: usize,
+    /// The work of applying and responding since `effects` last began.
+    work: Work,
     calls: Calls,
     queries: Queries,
     writes: Writes,
-    monitor: Monitor,
+    inquiries: Inquiries,
+    tracker: AvailabilityTracker,
     watchers: Watchers,
     maintenance: Maintenance,
     versions: Versions,
@@ -276,25 +241,24 @@ pub struct Replica {
 
 impl Replica {
     /// Restores a node from its durable state. It starts as a follower (§5.2). If `durable` names a
-    /// snapshot, the driver must also call [`Replica::load_snapshot`].
+    /// snapshot, the driver must also step [`Input::SnapshotLoaded`].
     pub fn restore(config: Config, durable: Durable, now: Instant) -> Self {
         let applied = durable.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let mut rng = Pcg32::seed_from_u64(!config.seed);
-        let raft = Raft::restore(config.clone(), durable, now);
+        let mut raft = Raft::restore(config.clone(), durable, now);
+        if let Some(delay) = config.bootstrap_delay {
+            raft.delay_bootstrap(delay);
+        }
+        let (store, restored_commit) = (Store::default(), raft.commit_index());
         Self {
-            restored_commit: raft.commit_index(),
             ticks: Ticks::new(raft.log().last()),
-            raft,
-            config,
-            now,
+            state: State { config, now, raft, store, applied, applying: None, restored_commit },
             wall_clock: UnixTime(0),
-            store: Store::default(),
-            applied,
-            applying: None,
-            work_done: 0,
+            work: Work::default(),
             queries: Queries::default(),
             writes: Writes::default(),
-            monitor: Monitor::new(now),
+            inquiries: Inquiries::default(),
+            tracker: AvailabilityTracker::new(now),
             watchers: Watchers::default(),
             maintenance: Maintenance::default(),
             versions: Versions::default(),
@@ -310,53 +274,60 @@ impl Replica {
         }
     }
 
-    /// See [`Raft::delay_bootstrap`]. Call it before the first step.
-    pub fn delay_bootstrap(&mut self, redial_delay: Duration) {
-        self.raft.delay_bootstrap(redial_delay);
-    }
-
-    /// Sets the time that this node, as leader, records in the commands that it proposes from now
-    /// on. It may jump in either direction, and affects nothing else.
-    pub fn set_wall_clock(&mut self, time: UnixTime) {
-        self.wall_clock = time;
-    }
-
     /// Processes one input. The results appear in the next [`Replica::effects`].
     ///
     /// # Panics
     ///
     /// If a message shows that one of Raft's safety properties has been violated.
     pub fn step(&mut self, now: Instant, input: Input) {
-        self.now = self.now.max(now);
+        self.state.now = self.state.now.max(now);
         match input {
             Input::Peer(envelope) => self.on_envelope(envelope),
-            Input::PeerGone(node) => self.raft.peer_gone(now, node),
+            Input::PeerGone(node) => self.state.raft.peer_gone(now, node),
             Input::PeerLinked(node) => {
-                self.raft.peer_linked(now, node);
-                self.inquire_after_reset(node);
+                self.state.raft.peer_linked(now, node);
+                if self.state.raft.leader() == Some(node) {
+                    for inquiry in self.inquiries.inquire(&self.state, &self.pending, true) {
+                        self.send(node, inquiry);
+                    }
+                }
             }
-            Input::PeerBusy(node, incarnation) => self.raft.peer_busy(now, node, incarnation),
+            Input::PeerBusy(node, incarnation) => self.state.raft.peer_busy(now, node, incarnation),
             Input::Client { ticket, flow, caller, request } => {
-                self.on_client(ticket, flow, caller, request);
+                let attempt = Attempt { ticket, flow, caller, request };
+                let attempt = self.calls.once(&self.state, attempt);
+                self.attempt(attempt);
             }
             Input::Call { ticket, flow, caller, request } => {
-                self.on_call(ticket, flow, caller, request);
+                let attempt = Attempt { ticket, flow, caller, request };
+                let attempt = self.calls.start(&self.state, attempt);
+                self.attempt(attempt);
             }
             Input::Release(ticket) => self.release(ticket),
             Input::Room { holder: Holder::Reply(ticket), result } => {
                 self.on_room_for_reply(ticket, result);
             }
             Input::Room { holder: Holder::Changes(stream), result } => {
-                self.watchers.on_room(stream, result, &self.store, &mut self.effects.watch);
+                self.watchers.on_room(stream, result, &self.state.store, &mut self.effects.watch);
             }
-            Input::Persisted(seq) => self.raft.persisted(now, seq),
-            Input::Wake => self.raft.wake(now),
-            Input::DiskFull(is_full) => self.raft.disk_full(now, is_full),
+            Input::Persisted(seq) => self.state.raft.persisted(now, seq),
+            Input::Wake => self.state.raft.wake(now),
+            Input::DiskFull(is_full) => self.state.raft.disk_full(now, is_full),
             Input::Snapshot => self.snapshots.is_requested = true,
             Input::Watch { stream, flow, caller, request } => {
                 self.on_watch_request(stream, flow, caller, request);
             }
             Input::JobDone(result) => self.on_job_done(result),
+            Input::SnapshotLoaded(snapshot) => self.load_snapshot(*snapshot),
+            Input::WallClock(time) => self.wall_clock = time,
+            Input::Quota(node, incarnation, bytes) => {
+                self.quotas.record(&self.state, node, incarnation, bytes);
+            }
+            Input::DiskQuota(bytes) => self.quotas.record_own_disk(&self.state, bytes),
+            Input::SupportedVersion(node, version) => {
+                self.versions.record(&self.state, node, version);
+            }
+            Input::Profile(profile) => self.publisher.set(profile),
         }
     }
 
@@ -364,7 +335,7 @@ impl Replica {
     /// The disk and the peers can then work in parallel with the apply step (thesis §10.2.1).
     /// Follow it with [`Replica::effects`].
     pub fn urgent_effects(&mut self) -> Effects {
-        let output = self.raft.output();
+        let output = self.state.raft.output();
         self.handle_output(output);
         std::mem::take(&mut self.effects)
     }
@@ -372,7 +343,7 @@ impl Replica {
     /// Like [`Replica::effects_within`] at the time of the last step, for a driver that has just
     /// stepped the node and does not limit its clients' memory.
     pub fn effects(&mut self) -> Effects {
-        self.effects_within(self.now, &mut Unlimited)
+        self.effects_within(self.state.now, &mut Unlimited)
     }
 
     /// Applies committed entries, completes pending requests, and takes all accumulated effects.
@@ -385,44 +356,59 @@ impl Replica {
     ///
     /// If a committed command cannot be decoded. Skipping it would make the replicas diverge.
     pub fn effects_within(&mut self, now: Instant, accounts: &mut dyn Accounts) -> Effects {
-        self.now = self.now.max(now);
-        self.work_done = 0;
+        self.state.now = self.state.now.max(now);
+        self.work = Work::default();
+        let (is_loading, is_diverged) = (self.state.raft.is_loading(), self.is_diverged());
+        let has_store = !is_loading && !is_diverged;
+
+        // 1. Apply. Every later step sees the newest store, and a leader that has just stepped down
+        //    still answers the writes that it has committed.
         self.limit_unapplied();
-        if self.raft.is_loading() {
-            // Applying, reading and snapshotting all need the loaded state.
-            self.raft.step_down_if_removed();
-            self.update_availability();
-            self.request_load();
-            self.complete_forwards();
-            self.abandon_writes();
-            self.expire_requests();
-            self.poll_calls();
-            return self.urgent_effects();
+        if has_store {
+            self.effects.jobs.extend(self.state_checks.hash_if_at_target(&self.state));
+            self.apply();
+            self.limit_unapplied();
         }
-        if self.is_diverged() {
-            self.update_availability();
-            self.abandon_requests();
-            self.poll_calls();
-            return self.urgent_effects();
-        }
-        self.hash_if_at_target();
-        self.apply();
-        self.limit_unapplied();
-        self.raft.step_down_if_removed();
+        self.state.raft.step_down_if_removed();
+        self.request_load();
+
+        // 2. End the attempts that are over, and then retry their calls. Both depend on the
+        //    availability. This frees room in the window for step 4.
         self.update_availability();
-        self.complete_forwards();
+        if is_diverged {
+            self.abandon_requests();
+        } else {
+            self.complete_forwards();
+        }
+        if !has_store {
+            self.abandon_writes();
+        }
         self.expire_requests();
         self.poll_calls();
+        if !has_store {
+            return self.urgent_effects();
+        }
+
+        // 3. Watches read the history before it is freed, and a snapshot holds only what is left.
         self.serve_watches(accounts);
         self.collect_garbage();
         self.maybe_snapshot();
-        self.propose_maintenance();
+
+        // 4. Propose. The node's own commands go first, so that no client delays the lease clock.
+        self.maintain();
         self.serve_writes();
-        self.poll_state_check();
-        let output = self.raft.output();
+        self.check_state(StateChecks::poll);
+
+        // 5. Take Raft's output once, so that all proposals share one write and one message.
+        let output = self.state.raft.output();
         self.handle_output(output);
+
+        // 6. Use that output: serve the reads that it confirms, and the chunks that it asks for.
+        //    Nothing may be proposed here, because it would wait for the next call.
         self.serve_reads();
-        self.finish_replica_counts();
+        for count in self.pending.finish_counts(&self.state) {
+            self.complete_write(count.origin, count.applied, Some(count.txn));
+        }
         self.serve_queries(accounts);
         self.send_chunk();
         self.release_snapshot();
@@ -432,54 +418,61 @@ impl Replica {
     /// The latest time at which the driver must step [`Input::Wake`].
     pub fn deadline(&self) -> Instant {
         let has_work = self.can_apply()
-            || self.watchers.has_work(&self.store)
+            || self.watchers.has_work(&self.state.store)
             || self.has_garbage()
-            || self.pending.has_confirmed_forward(self.applied.index)
+            || self.pending.has_confirmed_forward(self.state.applied.index)
             || !self.snapshots.wanted_chunks.is_empty()
             || self.queries.has_work();
-        if has_work && !self.raft.is_loading() && !self.is_diverged() {
-            return self.now;
+        if has_work && !self.state.raft.is_loading() && !self.is_diverged() {
+            return self.state.now;
         }
-        let requests =
-            self.pending.deadline().min(self.calls.deadline()).min(self.inquiry_deadline());
-        self.raft.deadline().min(requests).min(self.writes.deadline())
+        let inquiry = self.inquiries.deadline(&self.state, &self.pending);
+        let requests = self.pending.deadline().min(self.calls.deadline()).min(inquiry);
+        self.state.raft.deadline().min(requests).min(self.writes.deadline())
     }
 
     fn on_envelope(&mut self, envelope: Envelope) {
         let Envelope { from, incarnation, to, body } = envelope;
-        if to != self.config.id {
+        if to != self.state.config.id {
             return;
         }
         match body {
             PeerBody::Raft(message) => {
-                if self.refuse_if_too_small(from, message.term) {
-                    return;
+                if let Some(refusal) = self.quotas.refusal(&self.state, from, message.term) {
+                    return self.send(from, PeerBody::Quota(refusal));
                 }
-                self.monitor.on_message(self.now, &message);
-                self.raft.step(self.now, from, incarnation, message);
+                self.tracker.on_message(self.state.now, &message);
+                self.state.raft.step(self.state.now, from, incarnation, message);
                 self.receive_chunk();
             }
             PeerBody::Forward { ticket, caller, request, flow } => {
                 // The follower responds to its client once it has applied the write itself.
-                self.raft.announce_commits_to(from, self.now + SUBSCRIPTION);
+                self.state.raft.announce_commits_to(from, self.state.now + SUBSCRIPTION);
                 self.on_request(Origin::Peer { node: from, ticket, flow }, caller, *request);
             }
             PeerBody::Forwarded { ticket, response } => {
-                let no_duplicates = self.config.no_duplicates;
+                let no_duplicates = self.state.config.no_duplicates;
                 let reply = self.pending.on_forward_response(ticket, response, no_duplicates);
                 if let Some((ticket, response)) = reply {
                     self.reply(ticket, response);
                 }
             }
-            PeerBody::Inquire { tickets, .. } => self.on_inquiry(from, tickets),
-            PeerBody::Subscribe => self.raft.announce_commits_to(from, self.now + SUBSCRIPTION),
+            PeerBody::Inquire { tickets, .. } => {
+                for ticket in inquiries::lost(from, tickets, &self.writes, &self.pending) {
+                    let response = Err(Error::OutcomeUnknown);
+                    self.send(from, PeerBody::Forwarded { ticket, response });
+                }
+            }
+            PeerBody::Subscribe => {
+                self.state.raft.announce_commits_to(from, self.state.now + SUBSCRIPTION);
+            }
             PeerBody::Profile(profile) => {
-                self.raft.publish_profile(self.now, (from, incarnation), profile);
+                self.state.raft.publish_profile(self.state.now, (from, incarnation), profile);
             }
-            PeerBody::Quota(message) => self.on_quota_message(from, message),
-            PeerBody::StateCheck(message) => {
-                self.on_state_check_message(from, incarnation, message);
-            }
+            PeerBody::Quota(message) => self.quotas.on_message(&self.state, from, message),
+            PeerBody::StateCheck(message) => self.check_state(|checks, state, actions| {
+                checks.on_message(state, from, incarnation, message, actions);
+            }),
         }
     }
 
@@ -497,7 +490,8 @@ impl Replica {
                 entries,
                 commit,
             } = write;
-            let installed = self.raft.snapshot().filter(|_| replaces_log).cloned().map(Box::new);
+            let installed =
+                self.state.raft.snapshot().filter(|_| replaces_log).cloned().map(Box::new);
             let snapshot = self.snapshots.latest.as_ref().filter(|_| snapshot);
             let snapshot = snapshot.map(|encoder| Box::new(encoder.snapshot().clone()));
             self.effects.write = Some(Write {
@@ -521,8 +515,8 @@ impl Replica {
 
     /// Moves Raft's outgoing messages into the effects.
     fn send_messages(&mut self) {
-        let Config { id: from, incarnation, .. } = self.config;
-        for (to, message) in self.raft.take_messages() {
+        let Config { id: from, incarnation, .. } = self.state.config;
+        for (to, message) in self.state.raft.take_messages() {
             self.effects.send.push(Envelope {
                 from,
                 incarnation,
@@ -532,109 +526,14 @@ impl Replica {
         }
     }
 
-    fn send(&mut self, to: NodeId, body: PeerBody) {
-        let Config { id: from, incarnation, .. } = self.config;
-        self.effects.send.push(Envelope { from, incarnation, to, body });
-    }
-}
-
-/// Read-only accessors.
-impl Replica {
-    /// The node's current status, as shown by `raft-cli status`.
-    pub fn status(&self) -> Status {
-        let raft = &self.raft;
-        let follower = |(node, progress): (&NodeId, &Progress)| FollowerStatus {
-            node: *node,
-            match_index: progress.match_index,
-            last_contact_ms: progress
-                .heard_at
-                .map(|at| u64::try_from((self.now - at).as_millis()).unwrap_or(u64::MAX)),
-        };
-        let (history_evictions, reach) = self.early_evictions();
-        Status {
-            node: raft.id(),
-            role: raft.role_name(),
-            term: raft.term(),
-            leader: raft.leader(),
-            last_index: raft.log().last_index(),
-            durable_index: raft.log().durable(),
-            commit_index: raft.commit_index(),
-            applied_index: if raft.is_loading() { Index(0) } else { self.applied.index },
-            snapshot_index: raft.snapshot_last().index,
-            keys: self.store.len() as u64,
-            store: StoreStatus {
-                revision: self.store.revision(),
-                compact_revision: self.store.compact_revision(),
-                bytes: self.store.total_bytes(),
-                used_bytes: self.store.used_bytes(),
-                quota_bytes: self.store.quota(),
-                leases: self.store.lease_count() as u64,
-                watches: self.watchers.len() as u64,
-                cluster_version: self.cluster_version(),
-                history_evictions,
-                history_cut_to_seconds: reach.map(|reach| reach.as_secs()),
-            },
-            disk: raft.disk_health(),
-            resources: Resources::default(),
-            configuration: raft.configuration().clone(),
-            followers: raft.followers().map(follower).collect(),
-            configuration_index: raft.configuration_index(),
-            not_ready: raft.not_ready(self.applied.index),
-            state_check: self.state_check_status(),
-            alarms: self.store.alarms().collect(),
-            backups: self.store.backups(),
-            first_cluster: Lineage::of(raft.configuration(), &self.store).first_cluster,
-            wall_time_lead_seconds: self.store.wall_time_lead().as_secs(),
-            txn_limits: TxnLimits {
-                operations_max: self.config.limits.txn_ops_max as u64,
-                bytes_max: write_bytes_max(self.store.quota())
-                    .min(self.config.limits.request_bytes_max) as u64,
-            },
+    fn send_to_leader(&mut self, body: PeerBody) {
+        if let Some(leader) = self.state.remote_leader() {
+            self.send(leader, body);
         }
     }
 
-    /// Whether the store is a complete, though possibly old, state of the cluster. It is not before
-    /// the node has applied its own admission, or while it replays its log after a restart.
-    pub fn has_complete_state(&self) -> bool {
-        !self.raft.is_loading()
-            && !self.raft.is_superseded()
-            && !self.is_diverged()
-            && self.applied.index >= self.restored_commit
-            && self.raft.is_admitted_by(self.applied.index)
-    }
-
-    /// This node's limits.
-    pub fn limits(&self) -> &Limits {
-        &self.config.limits
-    }
-
-    /// The store, with all entries up to [`Replica::applied_index`] applied. It has no keys while
-    /// the node [is loading](Raft::is_loading).
-    pub fn store(&self) -> &Store {
-        &self.store
-    }
-
-    /// The applied state with the latest configuration, for a backup. Takes constant time. Returns
-    /// `None` while the state is being loaded.
-    pub fn clone_state(&self) -> Option<Snapshot> {
-        let (time, configuration) = (self.applied_time(), self.raft.configuration());
-        let meta = SnapshotMeta { last: self.applied, time, configuration: configuration.clone() };
-        (!self.raft.is_loading()).then(|| Snapshot { meta, store: self.store.clone() })
-    }
-
-    /// The timestamp of the last applied entry.
-    fn applied_time(&self) -> ClusterTime {
-        let entry = self.raft.log().entry(self.applied.index).map(|entry| entry.time);
-        entry.or(self.raft.snapshot().map(|meta| meta.time)).unwrap_or_default()
-    }
-
-    /// The Raft state.
-    pub fn raft(&self) -> &Raft {
-        &self.raft
-    }
-
-    /// The index of the last entry applied to the store.
-    pub fn applied_index(&self) -> Index {
-        self.applied.index
+    fn send(&mut self, to: NodeId, body: PeerBody) {
+        let Config { id: from, incarnation, .. } = self.state.config;
+        self.effects.send.push(Envelope { from, incarnation, to, body });
     }
 }

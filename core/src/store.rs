@@ -23,6 +23,7 @@
 //! | `mvcc` | The versions of keys, and compaction |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
+mod accounts;
 pub mod alarm;
 pub mod auth;
 pub mod backups;
@@ -48,6 +49,7 @@ pub mod usage;
 mod value;
 pub mod watch;
 
+pub use accounts::{Accounts, Unlimited};
 pub(crate) use budget::BYTES_PER_UNIT;
 pub use budget::{Budget, ReadError};
 pub use history::Evictions;

@@ -103,7 +103,7 @@ impl Write {
 }
 
 /// A snapshot of the state machine. Cheap to clone, because stores share their data.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
     /// The last included entry, and the configuration at that entry.
     pub meta: SnapshotMeta,

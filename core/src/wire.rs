@@ -8,12 +8,16 @@
 //! receives [`Frame::Response`]s in any order. After [`Frame::Observe`], it also receives periodic
 //! [`Frame::StatusReport`]s. [`link`](crate::link) describes the connections between peers.
 
+mod packet;
+
+pub(crate) use packet::{LANE_PARTS_MAX, MESSAGE_BYTES_MAX, PIECE_BYTES_MAX};
+pub use packet::{PACKET_BYTES_MAX, Packet, Part};
+
 use crate::archive::{Lineage, Point};
 use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
-use crate::link::Packet;
 use crate::request::{Request, Response};
 use crate::store::auth::{Name, Secret};
 use crate::store::watch::{WatchRequest, WatchResponse};

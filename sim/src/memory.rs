@@ -2,9 +2,10 @@
 //! a random time to read.
 
 use raft_kv_core::error::Error;
-use raft_kv_core::fair::{Accounts, Demand, Flow, Holder, Ledger, Purpose, Share, share_max};
+use raft_kv_core::fair::{Demand, Flow, Holder, Ledger, Purpose, Share, share_max};
 use raft_kv_core::id::Ticket;
 use raft_kv_core::replica::Input;
+use raft_kv_core::store::Accounts;
 use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 

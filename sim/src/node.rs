@@ -225,7 +225,7 @@ impl Node {
     /// Finishes loading the snapshot into the replica.
     pub(crate) fn load(&mut self, now: Instant) {
         if let (Some(replica), Some(snapshot)) = (&mut self.replica, self.loading.take()) {
-            replica.load_snapshot(self.clock.read(now), snapshot);
+            replica.step(self.clock.read(now), Input::SnapshotLoaded(Box::new(snapshot)));
         }
     }
 

@@ -62,6 +62,7 @@ impl Cluster {
             id: NodeId(id),
             incarnation: Incarnation(id),
             initial_members: if id > initial_members { Vec::new() } else { members.clone() },
+            bootstrap_delay: None,
             no_duplicates: false,
             seed: id,
             extensions: Extensions::default(),
@@ -240,7 +241,7 @@ impl Cluster {
             let Effects { write, load, send, .. } = take(&mut node.replica);
             node.unsynced.extend(write.map(|write| join_chunks(&mut node.received, write)));
             if let Some(snapshot) = load.and_then(|_| node.disk.snapshot.clone()) {
-                node.replica.load_snapshot(self.now, snapshot);
+                node.replica.step(self.now, Input::SnapshotLoaded(Box::new(snapshot)));
             }
             self.recently_sent.extend(send.iter().cloned());
             self.in_flight.extend(send);
@@ -316,7 +317,9 @@ impl DurableState {
         let meta = snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
         let durable = Durable { hard_state, snapshot: meta, entries, commit };
         let mut replica = Replica::restore(config, durable, now);
-        snapshot.into_iter().for_each(|snapshot| replica.load_snapshot(now, snapshot));
+        snapshot
+            .into_iter()
+            .for_each(|snapshot| replica.step(now, Input::SnapshotLoaded(Box::new(snapshot))));
         replica
     }
 }

@@ -7,7 +7,6 @@ use raft_kv_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
 };
-use raft_kv_core::link::{Lane, Packet, Part};
 use raft_kv_core::raft::disk::DiskHealth;
 use raft_kv_core::raft::event::{Event, RoleName, StepDownReason};
 use raft_kv_core::raft::membership::{
@@ -17,11 +16,10 @@ use raft_kv_core::raft::message::{
     AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
 };
 use raft_kv_core::raft::readiness::NotReady;
-use raft_kv_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
-use raft_kv_core::request::TxnLimits;
+use raft_kv_core::replica::{Lane, PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
 use raft_kv_core::request::{
     Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,
-    StateCheckResult, StateCheckStatus, Status, StoreStatus,
+    StateCheckResult, StateCheckStatus, Status, StoreStatus, TxnLimits,
 };
 use raft_kv_core::store::alarm::{self, AlarmKind};
 use raft_kv_core::store::auth::{
@@ -49,7 +47,7 @@ use raft_kv_core::telemetry::history::{
 };
 use raft_kv_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
-use raft_kv_core::wire::{Credentials, Frame, Hello, PeerId, VERSION, Welcome};
+use raft_kv_core::wire::{Credentials, Frame, Hello, Packet, Part, PeerId, VERSION, Welcome};
 
 const ALARM: alarm::Alarm = alarm::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
 

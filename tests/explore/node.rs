@@ -140,6 +140,7 @@ impl Node {
             id,
             incarnation: Incarnation(1),
             initial_members: members,
+            bootstrap_delay: None,
             no_duplicates: false,
             seed: seed(id, 0),
             extensions: Extensions::default(),

@@ -8,10 +8,12 @@ use raft_kv_client::CLIENT_PATH;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId};
-use raft_kv_core::link::{Lane, Packet, Part};
+use raft_kv_core::replica::Lane;
 use raft_kv_core::request::Request;
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
-use raft_kv_core::wire::{Frame, Hello, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max};
+use raft_kv_core::wire::{
+    Frame, Hello, Packet, Part, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max,
+};
 use raft_kv_server::testing::PEER_PATH;
 use std::future::ready;
 use std::time::Duration;

@@ -3,8 +3,7 @@
 
 use crate::edit::edit;
 use crate::tape::Tape;
-use raft_kv_server::command_line as args;
-use raft_kv_server::{BootstrapMode, EXIT_USAGE, StartupError};
+use raft_kv_server::{BootstrapMode, EXIT_USAGE, StartupError, command_line as args};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 

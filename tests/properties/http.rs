@@ -19,11 +19,10 @@ use raft_kv_server::{Port, Traffic};
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::panic;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
-use std::thread;
 use std::time::Duration;
+use std::{panic, thread};
 
 /// The node's advertised address, independent of the port it listens on.
 const ADDRESS: &str = "localhost:8001";
@@ -253,6 +252,7 @@ fn replica() -> Replica {
         id,
         incarnation,
         initial_members: vec![Member { id, address: ADDRESS.to_owned(), incarnation }],
+        bootstrap_delay: None,
         no_duplicates: true,
         seed: 1,
         extensions: Extensions::default(),

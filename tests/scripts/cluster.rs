@@ -4,12 +4,13 @@
 use crate::disk::Disk;
 use crate::show;
 use raft_kv_core::config::{Config, Extensions, Limits, Timing};
-use raft_kv_core::fair::{Accounts, Demand, Flow, Holder};
+use raft_kv_core::fair::{Demand, Flow, Holder};
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::membership::Member;
 use raft_kv_core::raft::message::{Body, Message};
 use raft_kv_core::replica::{Dropped, Effects, Envelope, Input, Job, PeerBody, Replica};
 use raft_kv_core::request::Request;
+use raft_kv_core::store::Accounts;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::watch::WatchRequest;
 use raft_kv_core::time::Instant;
@@ -130,6 +131,7 @@ impl Cluster {
             id,
             incarnation: member(id).incarnation,
             initial_members: members,
+            bootstrap_delay: None,
             no_duplicates: self.no_duplicates,
             seed: id.0,
             extensions: self.extensions,
@@ -168,7 +170,7 @@ impl Cluster {
     pub(crate) fn set_quota(&mut self, id: NodeId, bytes: u64) -> Result<(), String> {
         let incarnation = self.node(id)?.config.incarnation;
         for replica in self.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
-            replica.set_quota(id, incarnation, bytes);
+            replica.step(self.now, Input::Quota(id, incarnation, bytes));
         }
         Ok(())
     }
@@ -176,7 +178,7 @@ impl Cluster {
     /// Tells every running node the highest cluster version that node `id` supports.
     pub(crate) fn set_supported_version(&mut self, id: NodeId, version: u32) {
         for replica in self.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
-            replica.set_supported_version(id, version);
+            replica.step(self.now, Input::SupportedVersion(id, version));
         }
     }
 
@@ -410,7 +412,7 @@ impl Cluster {
         snapshot
             .filter(|_| is_loaded)
             .into_iter()
-            .for_each(|snapshot| replica.load_snapshot(now, snapshot));
+            .for_each(|snapshot| replica.step(now, Input::SnapshotLoaded(Box::new(snapshot))));
         node.replica = Some(replica);
         self.record(format!("n{id} restarts with {shown}"));
         Ok(())
@@ -422,7 +424,7 @@ impl Cluster {
         let node = self.node(id)?;
         let ((_, snapshot), replica) = (node.disk.recover()?, node.replica.as_mut());
         if let (Some(snapshot), Some(replica)) = (snapshot, replica) {
-            replica.load_snapshot(now, snapshot);
+            replica.step(now, Input::SnapshotLoaded(Box::new(snapshot)));
             self.record(format!("n{id} loaded its snapshot"));
         }
         Ok(())

@@ -97,13 +97,17 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "watch" | "progress" | "acknowledge" => watch(cluster, name, &mut args)?,
             "name" => {
                 let (id, name) = (args.node()?, args.word("a name")?.to_owned());
-                cluster.replica(id)?.set_profile(Profile { name, client_urls: Vec::new() });
+                let now = cluster.now;
+                cluster
+                    .replica(id)?
+                    .step(now, Input::Profile(Profile { name, client_urls: Vec::new() }));
             }
             "quota" => {
                 let (id, bytes) = (args.node()?, parse(args.word("a number of bytes")?)?);
                 cluster.set_quota(id, bytes)?;
                 if let Some(bytes) = args.named("disk")? {
-                    cluster.replica(id)?.set_disk_quota(bytes);
+                    let now = cluster.now;
+                    cluster.replica(id)?.step(now, Input::DiskQuota(bytes));
                 }
             }
             "supports" => {

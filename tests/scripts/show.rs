@@ -2,8 +2,7 @@
 
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{EntryId, Incarnation, Index, Term};
-use raft_kv_core::raft::disk::DiskHealth;
-use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::disk::{DiskHealth, Durable};
 use raft_kv_core::raft::log::Log;
 use raft_kv_core::raft::membership::{Change, Member};
 use raft_kv_core::raft::message::{Entry, Payload};

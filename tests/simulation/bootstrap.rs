@@ -57,14 +57,14 @@ impl World {
             id,
             incarnation,
             initial_members: (1..=initial_members).map(unknown).collect(),
+            bootstrap_delay: Some(Duration::from_millis(REDIAL_DELAY_MS)),
             no_duplicates: true,
             seed: self.rng.next_u64(),
             extensions: Extensions::default(),
             timing: Timing::default(),
             limits: Limits::default(),
         };
-        let mut replica = Replica::restore(config, Durable::default(), self.now);
-        replica.delay_bootstrap(Duration::from_millis(REDIAL_DELAY_MS));
+        let replica = Replica::restore(config, Durable::default(), self.now);
         self.nodes.insert(id, (incarnation, replica));
         incarnation
     }
@@ -208,6 +208,7 @@ fn node_with_the_only_copy_of_a_write_says_so_when_it_stops() {
         id: NodeId(1),
         incarnation: Incarnation(1),
         initial_members: (1..=3).map(|id| member(NodeId(id), Incarnation(id))).collect(),
+        bootstrap_delay: None,
         no_duplicates: true,
         seed: 1,
         extensions: Extensions::default(),

@@ -3,8 +3,6 @@
 use crate::run::{self, Result, cargo};
 use crate::web::{self, Profile};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use std::env;
-use std::fs;
 use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::net::{TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
@@ -12,8 +10,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, fs, thread};
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask demo [--keep]

@@ -1,11 +1,10 @@
 //! Helpers for running other programs.
 
-use std::env;
 use std::io::{self, ErrorKind};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
+use std::{env, thread};
 
 /// Errors are messages for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;

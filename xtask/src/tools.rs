@@ -2,11 +2,10 @@
 
 use crate::debian::Release;
 use crate::run::{self, Result, cargo, output};
-use std::env;
 use std::ffi::{OsStr, OsString};
-use std::fs;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
+use std::{env, fs};
 
 /// The page's compilation target.
 pub(crate) const WASM: &str = "wasm32-unknown-unknown";

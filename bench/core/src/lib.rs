@@ -7,7 +7,6 @@ use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{
     ClientId, ClusterId, Incarnation, Index, NodeId, Revision, Sequence, Ticket,
 };
-use raft_kv_core::link::{Packet, Part};
 use raft_kv_core::raft::disk::Durable;
 use raft_kv_core::raft::event::RoleName;
 use raft_kv_core::raft::membership::Member;
@@ -19,7 +18,7 @@ use raft_kv_core::store::range::{KeyRange, Range};
 use raft_kv_core::store::txn::{Op, Put, Txn};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{Owner, Replayed, SEGMENT_BYTES, Wal};
-use raft_kv_core::wire::Frame;
+use raft_kv_core::wire::{Frame, Packet, Part};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -144,6 +143,7 @@ impl Node {
             id: NodeId(id),
             incarnation,
             initial_members: members.collect(),
+            bootstrap_delay: None,
             no_duplicates: true,
             seed: id,
             extensions: Extensions::default(),

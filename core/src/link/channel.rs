@@ -9,12 +9,11 @@
 
 use crate::error::Error;
 use crate::link::lane::{Receiver, Sender};
-use crate::link::packet::{Lane, Packet, Part};
 use crate::link::window::Window;
 use crate::link::{Output, Settings, violation};
-use crate::replica::{Envelope, Input, PeerBody};
+use crate::replica::{Envelope, Input, Lane, PeerBody};
 use crate::time::Instant;
-use crate::wire::PeerId;
+use crate::wire::{Packet, Part, PeerId};
 
 /// What a packet counts for apart from its parts, in bytes.
 const HEADER_BYTES: usize = 8;

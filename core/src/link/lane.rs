@@ -4,11 +4,11 @@ use crate::binary;
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{EntryId, StreamId};
-use crate::link::packet::{LANE_PARTS_MAX, Lane, MESSAGE_BYTES_MAX, Part};
 use crate::link::violation;
 use crate::raft::message::{Body, Message};
-use crate::replica::PeerBody;
+use crate::replica::{Lane, PeerBody};
 use crate::time::Instant;
+use crate::wire::{LANE_PARTS_MAX, MESSAGE_BYTES_MAX, Part};
 use std::collections::VecDeque;
 
 /// A lane drops new messages while it holds this much memory, in bytes. That is above the windows

@@ -3,11 +3,10 @@
 use crate::error::Error;
 use crate::id::NodeId;
 use crate::link::channel::Channel;
-use crate::link::packet::Packet;
 use crate::link::{ConnectionId, Failure, Local, Output, violation};
 use crate::replica::Input;
 use crate::time::{Instant, micros};
-use crate::wire::{Frame, Hello, PeerId, VERSION, Welcome};
+use crate::wire::{Frame, Hello, Packet, PeerId, VERSION, Welcome};
 use rand_core::Rng as _;
 use std::time::Duration;
 

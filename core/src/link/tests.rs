@@ -5,6 +5,7 @@ use crate::raft::membership::Member;
 use crate::raft::message::{Body, Entry, Message, Payload};
 use crate::replica::PeerBody;
 use crate::time::ClusterTime;
+use crate::wire::Packet;
 use std::collections::VecDeque;
 
 fn settings() -> Settings {

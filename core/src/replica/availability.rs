@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::id::Index;
 use crate::raft::disk::DiskHealth;
 use crate::raft::message::{Body, Message, VoteRejection};
-use crate::replica::Replica;
+use crate::replica::state::State;
 use crate::store::auth::Caller;
 use crate::time::Instant;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub enum Availability {
 
 /// The evidence for a node's [`Availability`].
 #[derive(Clone, Debug, Default)]
-pub(super) struct Monitor {
+pub(super) struct AvailabilityTracker {
     current: Availability,
     /// When the node last had a leader, and a complete state. Both begin at its start.
     leader_at: Instant,
@@ -51,7 +51,7 @@ pub(super) struct Monitor {
     asked_at: Instant,
 }
 
-impl Monitor {
+impl AvailabilityTracker {
     pub(super) fn new(now: Instant) -> Self {
         Self { leader_at: now, complete_at: now, target_at: now, ..Self::default() }
     }
@@ -64,36 +64,31 @@ impl Monitor {
             self.peer_has_leader_at.get_or_insert((now, now)).1 = now;
         }
     }
-}
 
-impl Replica {
-    /// What the node can do for its clients, as of the last call to [`Replica::effects`].
-    pub fn availability(&self) -> Availability {
-        self.monitor.current
+    pub(super) fn current(&self) -> Availability {
+        self.current
     }
 
-    /// Whether the node may still lack what the cluster did before its start, including new users.
-    /// It must not yet refuse anyone's credentials.
-    pub fn is_starting(&self) -> bool {
-        let may_catch_up = self.availability() != Availability::Isolated;
-        !self.monitor.has_caught_up && (may_catch_up || !self.has_complete_state())
+    pub(super) fn is_starting(&self, state: &State) -> bool {
+        let may_catch_up = self.current != Availability::Isolated;
+        !self.has_caught_up && (may_catch_up || !state.has_complete_state())
     }
 
     /// Whether the node is starting, and does not know `caller` so far.
-    pub(super) fn cannot_identify(&self, caller: &Caller) -> bool {
-        self.is_starting() && self.store.auth().require_login(caller).is_err()
+    pub(super) fn cannot_identify(&self, state: &State, caller: &Caller) -> bool {
+        self.is_starting(state) && state.store.auth().require_login(caller).is_err()
     }
 
     /// For how long the node has had no leader.
-    pub(super) fn leaderless_for(&self) -> Duration {
-        self.raft.leader().map_or(self.now - self.monitor.leader_at, |_| Duration::ZERO)
+    pub(super) fn leaderless_for(&self, state: &State) -> Duration {
+        state.raft.leader().map_or(state.now - self.leader_at, |_| Duration::ZERO)
     }
 
     /// The error that sends a client to another node.
-    pub(super) fn unavailable_error(&self) -> Error {
-        if self.is_diverged() {
+    pub(super) fn unavailable_error(&self, state: &State) -> Error {
+        if state.raft.is_diverged() {
             Error::Diverged
-        } else if self.has_complete_state() && self.availability() == Availability::Unavailable {
+        } else if state.has_complete_state() && self.current == Availability::Unavailable {
             Error::Unavailable
         } else {
             Error::Incomplete
@@ -101,73 +96,71 @@ impl Replica {
     }
 
     /// Whether this is a follower that will not apply new entries soon.
-    pub(super) fn is_apply_blocked(&self) -> bool {
-        self.raft.leader() != Some(self.config.id)
-            && (self.raft.is_receiving_snapshot() || self.monitor.is_behind)
+    pub(super) fn is_apply_blocked(&self, state: &State) -> bool {
+        !state.is_leader() && (state.raft.is_receiving_snapshot() || self.is_behind)
     }
 
     /// Updates the availability. Heartbeats and election timeouts wake a node often enough that
-    /// this needs no deadline of its own.
-    pub(super) fn update_availability(&mut self) {
-        let (now, timeout) = (self.now, self.config.timing.election_timeout_max);
+    /// this needs no deadline of its own. Returns whether to ask the voters if they have a leader.
+    pub(super) fn update(&mut self, state: &State) -> bool {
+        let (now, timeout) = (state.now, state.config.timing.election_timeout_max);
         let grace = timeout * GRACE_TIMEOUTS;
-        self.update_lag(self.config.timing.lag_limit());
-        if self.has_complete_state() {
-            self.monitor.complete_at = now;
-            self.monitor.has_caught_up |= self.raft.leader().is_some()
-                && self.applied.term == self.raft.term()
-                && self.applied.index >= self.monitor.target;
+        self.update_lag(state, state.config.timing.lag_limit());
+        if state.has_complete_state() {
+            self.complete_at = now;
+            self.has_caught_up |= state.raft.leader().is_some()
+                && state.applied.term == state.raft.term()
+                && state.applied.index >= self.target;
         }
-        if self.raft.leader().is_some() {
-            (self.monitor.leader_at, self.monitor.peer_has_leader_at) = (now, None);
+        if state.raft.leader().is_some() {
+            (self.leader_at, self.peer_has_leader_at) = (now, None);
         }
-        self.monitor.peer_has_leader_at.take_if(|(_, last)| now - *last > grace);
-        let Monitor { complete_at, is_behind, peer_has_leader_at, asked_at, .. } = self.monitor;
-        let is_out = self.is_diverged() || self.raft.is_removed() || now - complete_at > grace;
-        let is_leaderless = self.leaderless_for() > grace;
+        self.peer_has_leader_at.take_if(|(_, last)| now - *last > grace);
+        let Self { complete_at, is_behind, peer_has_leader_at, asked_at, .. } = *self;
+        let is_out =
+            state.raft.is_diverged() || state.raft.is_removed() || now - complete_at > grace;
+        let is_leaderless = self.leaderless_for(state) > grace;
         // Only a campaign tells a node that it was removed or is cut off, and a learner has none.
-        if is_leaderless && !is_out && now - asked_at >= timeout {
-            self.monitor.asked_at = now;
-            self.raft.poll_voters_as_learner();
+        let should_ask = is_leaderless && !is_out && now - asked_at >= timeout;
+        if should_ask {
+            self.asked_at = now;
         }
         // One answer proves nothing: a peer that resumes from a pause reads old heartbeats, and a
         // new leader may not have its link to this node yet.
         let is_cut_off = peer_has_leader_at.is_some_and(|(first, last)| last - first >= timeout);
         // A follower with a hung disk applies from memory for a while, so its calls can finish.
         let is_behind = is_behind
-            || self.raft.is_unanswered()
-            || (self.raft.disk_health() == DiskHealth::Hung
-                && self.raft.leader() != Some(self.config.id)
-                && self.raft.known_commit() > self.raft.log().durable());
+            || state.raft.is_unanswered()
+            || (state.raft.disk_health() == DiskHealth::Hung
+                && !state.is_leader()
+                && state.raft.known_commit() > state.raft.log().durable());
         let is_left_behind = if is_leaderless { is_cut_off } else { is_behind };
-        self.monitor.current = if is_out || is_left_behind {
+        self.current = if is_out || is_left_behind {
             Availability::Unavailable
         } else if is_leaderless {
             Availability::Isolated
         } else {
             Availability::Serving
         };
-        if self.monitor.current == Availability::Unavailable {
-            self.watchers.end_all(&self.unavailable_error(), &self.store, &mut self.effects.watch);
-        }
+        should_ask
     }
 
     /// Tracks whether the node applies committed entries within `limit`. Measuring the effect
     /// covers every cause: a hung or slow disk, a slow link, a snapshot.
-    fn update_lag(&mut self, limit: Duration) {
-        let (now, commit, monitor) = (self.now, self.raft.known_commit(), &mut self.monitor);
-        let is_leader = self.raft.leader() == Some(self.config.id);
+    fn update_lag(&mut self, state: &State, limit: Duration) {
+        let (now, commit) = (state.now, state.raft.known_commit());
+        let is_leader = state.is_leader();
         // No other node is ahead of the leader, and a large command delays all nodes alike.
-        if is_leader || self.applying.is_some() {
-            monitor.target_at = now;
+        if is_leader || state.applying.is_some() {
+            self.target_at = now;
         }
-        let is_late = now - monitor.target_at > limit;
-        if is_leader || self.applied.index >= monitor.target {
-            monitor.is_behind &= is_late && self.applied.index < commit;
-            (monitor.target, monitor.target_at) = (commit, now);
+        let is_late = now - self.target_at > limit;
+        if is_leader || state.applied.index >= self.target {
+            self.is_behind &= is_late && state.applied.index < commit;
+            (self.target, self.target_at) = (commit, now);
         } else {
-            monitor.is_behind |= is_late;
+            self.is_behind |= is_late;
         }
-        monitor.is_behind |= self.raft.disk_is_full() && commit > self.raft.log().last_index();
+        self.is_behind |= state.raft.disk_is_full() && commit > state.raft.log().last_index();
     }
 }

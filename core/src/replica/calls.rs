@@ -7,9 +7,11 @@
 use crate::client::{Call, Next, SessionPool};
 use crate::fair::Flow;
 use crate::id::{NodeId, Term, Ticket};
-use crate::link::Lane;
-use crate::replica::pending::Origin;
-use crate::replica::{Availability, Replica};
+use crate::replica::Lane;
+use crate::replica::availability::{Availability, AvailabilityTracker};
+use crate::replica::queries::Queries;
+use crate::replica::state::State;
+use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
 use crate::store::auth::Caller;
 use crate::time::Instant;
@@ -25,9 +27,24 @@ pub(super) struct Calls {
     sessions: SessionPool,
     /// When to look for writes in flight that have passed their deadline.
     sweep_at: Instant,
-    /// The leader, term and availability, and whether the state is complete. A change makes all
-    /// retries due.
-    conditions: (Option<NodeId>, Term, Availability, bool),
+    conditions: Conditions,
+}
+
+/// The leader, term and availability, and whether the state is complete. A change makes all retries
+/// due.
+type Conditions = (Option<NodeId>, Term, Availability, bool);
+
+fn conditions(state: &State, tracker: &AvailabilityTracker) -> Conditions {
+    (state.raft.leader(), state.raft.term(), tracker.current(), state.has_complete_state())
+}
+
+/// A request of one of this node's clients.
+#[derive(Debug)]
+pub(super) struct Attempt {
+    pub(super) ticket: Ticket,
+    pub(super) flow: Flow,
+    pub(super) caller: Caller,
+    pub(super) request: Request,
 }
 
 #[derive(Clone, Debug)]
@@ -77,128 +94,137 @@ impl Calls {
             self.sessions.release(call);
         }
     }
-}
 
-impl Replica {
-    /// Handles the request of a client that retries by itself.
-    pub(super) fn on_client(
-        &mut self,
-        ticket: Ticket,
-        flow: Flow,
-        caller: Caller,
-        request: Request,
-    ) {
+    /// The only attempt for a client that retries by itself.
+    pub(super) fn once(&mut self, state: &State, attempt: Attempt) -> Attempt {
         // The network may duplicate a forwarded write, so even a single attempt needs a session.
-        let is_forwarded = self.raft.leader().is_some_and(|leader| leader != self.config.id);
-        if is_forwarded && matches!(request, Request::Write { session: None, .. }) {
-            let call = Call::new(request, Instant::MAX);
-            self.attempt(ticket, NodeCall { call, flow, caller, may_retry: false, retry_at: None });
-        } else {
-            self.on_request(Origin::Client(ticket, flow), caller, request);
+        let lacks_session = matches!(attempt.request, Request::Write { session: None, .. });
+        if !lacks_session || state.remote_leader().is_none() {
+            return attempt;
         }
+        let Attempt { ticket, flow, caller, request } = attempt;
+        let call = Call::new(request, Instant::MAX);
+        let entry = NodeCall { call, flow, caller, may_retry: false, retry_at: None };
+        self.attempt(state, ticket, entry)
     }
 
-    /// Handles a request that this node retries.
-    pub(super) fn on_call(&mut self, ticket: Ticket, flow: Flow, caller: Caller, request: Request) {
-        let call = Call::new(request, self.now + self.config.timing.call_timeout());
-        self.calls.sweep_at = self.calls.sweep_at.min(call.deadline());
+    /// The first attempt of a request that this node retries.
+    pub(super) fn start(&mut self, state: &State, attempt: Attempt) -> Attempt {
+        let Attempt { ticket, flow, caller, request } = attempt;
+        let call = Call::new(request, state.now + state.config.timing.call_timeout());
+        self.sweep_at = self.sweep_at.min(call.deadline());
         // Only the leader executes these, so a retry at this node would not help.
         let may_retry = !call.is_at_most_once();
-        self.attempt(ticket, NodeCall { call, flow, caller, may_retry, retry_at: None });
+        self.attempt(state, ticket, NodeCall { call, flow, caller, may_retry, retry_at: None })
     }
 
-    fn attempt(&mut self, ticket: Ticket, mut entry: NodeCall) {
+    fn attempt(&mut self, state: &State, ticket: Ticket, mut entry: NodeCall) -> Attempt {
         // This node's own log may lag so far that a session opened at its end counts as evicted.
-        let request = entry.call.attempt(&mut self.calls.sessions, self.raft.known_commit());
+        let request = entry.call.attempt(&mut self.sessions, state.raft.known_commit());
         let (flow, caller) = (entry.flow, entry.caller.clone());
-        self.calls.by_ticket.insert(ticket, Some(NodeCall { retry_at: None, ..entry }));
-        self.on_request(Origin::Client(ticket, flow), caller, request);
+        self.by_ticket.insert(ticket, Some(NodeCall { retry_at: None, ..entry }));
+        Attempt { ticket, flow, caller, request }
     }
 
-    /// Makes the attempts that are due, and ends the writes that have timed out.
-    pub(super) fn poll_calls(&mut self) {
-        if self.calls.retries.is_empty() && self.now < self.calls.sweep_at {
-            return;
+    /// Takes the calls whose [next attempt](Calls::retry) is due.
+    pub(super) fn take_due(&mut self, state: &State, tracker: &AvailabilityTracker) -> Vec<Ticket> {
+        if self.retries.is_empty() {
+            return Vec::new();
         }
-        let conditions = self.call_conditions();
-        let has_changed = std::mem::replace(&mut self.calls.conditions, conditions) != conditions;
-        let due_by = if has_changed { Instant::MAX } else { self.now };
-        let later = self.calls.retries.split_off(&(due_by, Ticket(u64::MAX)));
-        for (_, ticket) in std::mem::replace(&mut self.calls.retries, later) {
-            if let Some(Some(entry)) = self.calls.by_ticket.remove(&ticket) {
-                self.attempt(ticket, entry);
-            }
-        }
-        if self.now >= self.calls.sweep_at {
-            self.expire_calls();
-        }
+        let conditions = conditions(state, tracker);
+        let has_changed = std::mem::replace(&mut self.conditions, conditions) != conditions;
+        let due_by = if has_changed { Instant::MAX } else { state.now };
+        let later = self.retries.split_off(&(due_by, Ticket(u64::MAX)));
+        std::mem::replace(&mut self.retries, later).into_iter().map(|(_, ticket)| ticket).collect()
     }
 
-    fn call_conditions(&self) -> (Option<NodeId>, Term, Availability, bool) {
-        (self.raft.leader(), self.raft.term(), self.availability(), self.has_complete_state())
+    pub(super) fn retry(&mut self, state: &State, ticket: Ticket) -> Option<Attempt> {
+        let entry = self.by_ticket.remove(&ticket)??;
+        Some(self.attempt(state, ticket, entry))
     }
 
+    /// Ends the writes that have timed out, and returns their errors.
+    ///
     /// A leader may never learn the fate of a proposal. A read has a deadline of its own, and a
     /// result that is being built is worth waiting for.
-    fn expire_calls(&mut self) {
+    pub(super) fn expire(
+        &mut self,
+        state: &State,
+        writes: &Writes,
+        queries: &Queries,
+    ) -> Vec<(Ticket, Response)> {
+        if state.now < self.sweep_at {
+            return Vec::new();
+        }
         let (mut expired, mut next) = (Vec::new(), Instant::MAX);
-        for (ticket, entry) in &self.calls.by_ticket {
+        for (ticket, entry) in &self.by_ticket {
             let Some(NodeCall { call, .. }) = entry else { continue };
-            if call.deadline() > self.now {
+            if call.deadline() > state.now {
                 next = next.min(call.deadline());
-            } else if self.writes.contains(*ticket) {
+            } else if writes.contains(*ticket) {
                 // The queue is about to start the write, or to refuse it with a definite error.
-                next = self.now;
-            } else if call.may_be_executed() && !self.queries.contains(*ticket) {
-                expired.push((*ticket, call.give_up()));
+                next = state.now;
+            } else if call.may_be_executed() && !queries.contains(*ticket) {
+                expired.push((*ticket, Err(call.give_up())));
             }
         }
-        self.calls.sweep_at = next.max(self.now + self.config.timing.heartbeat_interval);
-        for (ticket, error) in expired {
-            self.calls.cancel(ticket, true);
-            self.effects.reply.push((ticket, Err(error)));
-        }
+        self.sweep_at = next.max(state.now + state.config.timing.heartbeat_interval);
+        expired.iter().for_each(|(ticket, _)| self.cancel(*ticket, true));
+        expired
     }
 
-    /// Sends the response to a client of this node, unless its call goes on or has ended.
-    pub(super) fn reply(&mut self, ticket: Ticket, response: Response) {
-        let mut entry = match self.calls.by_ticket.remove(&ticket) {
-            None => return self.effects.reply.push((ticket, response)),
-            Some(None) => return,
-            Some(Some(entry)) => entry,
-        };
-        let response = match entry.call.on_response(self.now, response) {
+    /// Returns what to tell the client, unless its call goes on or has ended.
+    pub(super) fn on_response(
+        &mut self,
+        state: &State,
+        tracker: &AvailabilityTracker,
+        ticket: Ticket,
+        response: Response,
+    ) -> Option<Response> {
+        let Some(entry) = self.by_ticket.remove(&ticket) else { return Some(response) };
+        let mut entry = entry?;
+        let response = match entry.call.on_response(state.now, response) {
             Next::Done(response) => response,
-            Next::Retry { same_node_at: at, .. } if self.may_retry(&entry, at) => {
-                if self.calls.retries.is_empty() {
-                    self.calls.conditions = self.call_conditions();
+            Next::Retry { same_node_at: at, .. } if self.may_retry(state, tracker, &entry, at) => {
+                if self.retries.is_empty() {
+                    self.conditions = conditions(state, tracker);
                 }
-                self.calls.retries.insert((at, ticket));
-                self.calls.by_ticket.insert(ticket, Some(NodeCall { retry_at: Some(at), ..entry }));
-                return;
+                self.retries.insert((at, ticket));
+                self.by_ticket.insert(ticket, Some(NodeCall { retry_at: Some(at), ..entry }));
+                return None;
             }
             Next::Retry { .. } => {
                 let is_sent_away = entry.may_retry
                     && !entry.call.may_be_executed()
-                    && self.availability() == Availability::Unavailable;
-                Err(if is_sent_away { self.unavailable_error() } else { entry.call.give_up() })
+                    && tracker.current() == Availability::Unavailable;
+                Err(if is_sent_away {
+                    tracker.unavailable_error(state)
+                } else {
+                    entry.call.give_up()
+                })
             }
         };
-        self.calls.release_session(entry.call);
-        self.effects.reply.push((ticket, response));
+        self.release_session(entry.call);
+        Some(response)
     }
 
     /// Whether the response to this request would be discarded.
     pub(super) fn is_abandoned(&self, ticket: Ticket) -> bool {
-        matches!(self.calls.by_ticket.get(&ticket), Some(None))
+        matches!(self.by_ticket.get(&ticket), Some(None))
     }
 
     /// A node that has no prospect of serving fails at once, so that its client tries another.
-    fn may_retry(&self, entry: &NodeCall, at: Instant) -> bool {
+    fn may_retry(
+        &self,
+        state: &State,
+        tracker: &AvailabilityTracker,
+        entry: &NodeCall,
+        at: Instant,
+    ) -> bool {
         entry.may_retry
             && at < entry.call.deadline()
-            && self.availability() != Availability::Unavailable
-            && self.leaderless_for() < self.config.timing.call_timeout()
-            && self.calls.retries.len() < self.config.limits.requests_max
+            && tracker.current() != Availability::Unavailable
+            && tracker.leaderless_for(state) < state.config.timing.call_timeout()
+            && self.retries.len() < state.config.limits.requests_max
     }
 }

@@ -15,6 +15,27 @@ use crate::store::txn::{Receipt, Shape, Txn, TxnOutcome};
 use crate::store::{Budget, ReadError, Store};
 use crate::time::ClusterTime;
 
+/// A phase of `effects` stops after this many times [`Limits::inline_work_max`].
+const WORK_FACTOR: usize = 8;
+
+/// The units of work that the main loop has done in one phase of `effects`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Work(pub(super) usize);
+
+impl Work {
+    pub(super) fn is_exhausted(&self, limits: &Limits) -> bool {
+        self.0 > limits.inline_work_max.saturating_mul(WORK_FACTOR)
+    }
+
+    /// Runs `task` with the budget of the main loop, and counts what it used.
+    pub(super) fn run<T>(&mut self, limits: &Limits, task: impl FnOnce(&mut Budget) -> T) -> T {
+        let mut budget = Budget::new(limits.inline_work_max);
+        let result = task(&mut budget);
+        self.0 += budget.spent();
+        result
+    }
+}
+
 /// A computation for the driver to [run](Job::run) off the main loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job(Box<(Store, Task)>);

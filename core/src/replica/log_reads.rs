@@ -8,8 +8,8 @@ use crate::archive::{Lineage, LogPage, Point, Segment, without_token_key};
 use crate::error::Error;
 use crate::id::Index;
 use crate::raft::log::LogSize;
-use crate::replica::Replica;
 use crate::replica::jobs::Built;
+use crate::replica::state::State;
 use crate::request::Reply;
 use crate::store::auth::Caller;
 use crate::store::{Budget, ReadError};
@@ -26,37 +26,35 @@ pub(super) struct PageEnds {
     since_last: LogSize,
 }
 
-impl Replica {
+impl PageEnds {
     /// Takes note of an applied entry of this size.
-    pub(super) fn note_page_end(&mut self, entry: LogSize) {
-        let (size, limits) = (self.page_ends.since_last + entry, &self.config.limits);
-        self.page_ends.since_last = size;
+    pub(super) fn on_applied(&mut self, state: &State, entry: LogSize) {
+        let (size, limits) = (self.since_last + entry, &state.config.limits);
+        self.since_last = size;
         if size.entries >= limits.list_keys_max as u64 || size.bytes >= limits.list_bytes_max {
-            let (head, base) = (self.head(), self.raft.log().base().index);
-            let PageEnds { points, since_last } = &mut self.page_ends;
+            let (head, base) = (head(state), state.raft.log().base().index);
+            let Self { points, since_last } = self;
             points.drain(..points.partition_point(|point| point.index <= base));
             points.push_back(head);
             *since_last = LogSize::default();
         }
     }
 
-    fn head(&self) -> Point {
-        let Self { applied, .. } = self;
-        Point::new(applied.index, Point::mark(applied.term, self.applied_time()), &self.store)
-    }
-
-    /// Builds the reply to a read of the entries `after` an index.
-    pub(super) fn read_log(
+    /// Builds the reply to a read of the entries `after` an index. `hash` is the last one that a
+    /// quorum has confirmed.
+    pub(super) fn read(
         &self,
+        state: &State,
         caller: &Caller,
         after: Option<Index>,
+        hash: Option<(Index, u32)>,
         budget: &mut Budget,
     ) -> Result<Built, ReadError> {
-        self.store.auth().require_root(caller).map_err(Error::from)?;
-        if self.raft.is_loading() {
+        state.store.auth().require_root(caller).map_err(Error::from)?;
+        if state.raft.is_loading() {
             return Err(Error::Incomplete.into());
         }
-        let (log, head, points) = (self.raft.log(), self.head(), &self.page_ends.points);
+        let (log, head, points) = (state.raft.log(), head(state), &self.points);
         let after = after.unwrap_or(head.index);
         let segment = (log.base().index..=head.index).contains(&after).then(|| {
             let end = points.get(points.partition_point(|point| point.index <= after));
@@ -70,14 +68,20 @@ impl Replica {
         let previous = log.entry(after).filter(|_| after < head.index);
         let previous_mark = previous.map(|entry| Point::mark(entry.term, entry.time));
         let reply = Reply::Log(Box::new(LogPage {
-            lineage: Lineage::of(self.raft.configuration(), &self.store),
+            lineage: Lineage::of(state.raft.configuration(), &state.store),
             head,
             segment,
             previous_mark: previous_mark.or((after == head.index).then_some(head.mark)),
-            hash: self.state_checks.confirmed,
+            hash,
         }));
         let bytes = reply.size().memory();
-        Error::check_size(self.config.limits.reply_bytes_max, bytes)?;
+        Error::check_size(state.config.limits.reply_bytes_max, bytes)?;
         Ok(Built { reply: Some(reply), bytes, items })
     }
+}
+
+/// The point after the last applied entry.
+fn head(state: &State) -> Point {
+    let mark = Point::mark(state.applied.term, state.applied_time());
+    Point::new(state.applied.index, mark, &state.store)
 }

@@ -1,16 +1,15 @@
 //! What a node does without being asked: the leader compacts history and replicates its settings,
-//! and every node serves its watches.
+//! and a follower with watches subscribes to commits.
 
-use crate::fair::Accounts;
 use crate::id::{EntryId, Term};
-use crate::replica::{PeerBody, Replica};
-use crate::request::Reply;
-use crate::store::auth::Caller;
-use crate::store::command::{Command, Settings, Write};
+use crate::replica::quota::Quotas;
+use crate::replica::state::State;
+use crate::replica::version::Versions;
+use crate::store::command::{Settings, Write};
 use crate::time::Instant;
 use std::time::Duration;
 
-/// How often a follower with watches renews its [`PeerBody::Subscribe`].
+/// How often a follower with watches renews its subscription.
 const SUBSCRIBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the leader announces commits promptly to a follower that has clients waiting for them.
@@ -19,92 +18,70 @@ pub(super) const SUBSCRIPTION: Duration = Duration::from_secs(3);
 /// The timers of a node's maintenance.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Maintenance {
-    /// The last proposal of each of the [`TASKS`], which makes no other until that is applied.
-    proposed: [EntryId; TASKS.len()],
+    /// The last proposal of each [`Task`], which makes no other until that is applied.
+    proposed: [EntryId; 3],
     /// When the leader next checks whether a command is due.
     check_at: Instant,
     /// The term and time of this follower's last subscription.
     subscribed: Option<(Term, Instant)>,
 }
 
-/// Each returns the command that a leader should propose, if any. None waits for another.
-const TASKS: [fn(&mut Replica) -> Option<Write>; 3] =
-    [Replica::next_settings, Replica::next_quota, Replica::next_compaction];
+/// What a leader keeps up to date. None waits for another.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Task {
+    Settings,
+    Quota,
+    Compaction,
+}
 
-impl Replica {
-    /// As leader, proposes the maintenance commands that are due. Heartbeats wake a leader often
-    /// enough that this needs no deadline of its own.
-    pub(super) fn propose_maintenance(&mut self) {
-        self.poll_ticks();
-        self.report_disk_quota();
-        self.publish_profile();
-        if !self.is_current_leader() || self.now < self.maintenance.check_at {
-            return;
+impl Maintenance {
+    /// The commands that a leader should propose now. Heartbeats wake a leader often enough that
+    /// this needs no deadline of its own.
+    pub(super) fn poll(
+        &mut self,
+        state: &State,
+        versions: &Versions,
+        quotas: &Quotas,
+    ) -> Vec<(Task, Write)> {
+        if !state.is_current_leader() || state.now < self.check_at {
+            return Vec::new();
         }
-        self.maintenance.check_at = self.now + self.config.timing.heartbeat_interval / 2;
-        for (number, task) in TASKS.into_iter().enumerate() {
-            if self.applied >= self.maintenance.proposed[number]
-                && let Some(id) = task(self).and_then(|write| self.propose_own(write))
-            {
-                self.maintenance.proposed[number] = id;
-            }
-        }
+        self.check_at = state.now + state.config.timing.heartbeat_interval / 2;
+        let command = |task| match task {
+            _ if state.applied < self.proposed[task as usize] => None,
+            Task::Settings => next_settings(state, versions.next_cluster_version(state)),
+            Task::Quota => quotas.correction(state),
+            Task::Compaction => next_compaction(state),
+        };
+        let tasks = [Task::Settings, Task::Quota, Task::Compaction];
+        tasks.into_iter().filter_map(|task| Some((task, command(task)?))).collect()
     }
 
-    /// Whether this node is the leader, and its state includes all earlier terms.
-    pub(super) fn is_current_leader(&self) -> bool {
-        self.raft.leader() == Some(self.config.id) && self.applied.term == self.raft.term()
+    pub(super) fn on_proposed(&mut self, task: Task, id: EntryId) {
+        self.proposed[task as usize] = id;
     }
 
-    /// Proposes a command of the leader itself. Returns `None` if it has to be tried again.
-    pub(super) fn propose_own(&mut self, write: Write) -> Option<EntryId> {
-        self.propose(Command::of(Caller::Node, None, write)).ok()
-    }
-
-    fn next_settings(&mut self) -> Option<Write> {
-        let sessions_max = self.store.sessions_max(&self.config.limits);
-        let settings = Settings { cluster_version: self.next_cluster_version(), sessions_max };
-        (settings != self.store.settings()).then_some(Write::Configure(settings))
-    }
-
-    fn next_compaction(&mut self) -> Option<Write> {
-        let time = self.raft.cluster_time(self.now)?;
-        let revision = self.store.compaction_target(&self.config.limits, time)?;
-        Some(Write::Compact { revision }).filter(|write| self.store.check_alarms(write).is_ok())
-    }
-
-    /// Takes note of a command that has been applied successfully.
-    pub(super) fn note_applied(&mut self, id: EntryId, command: &Command) {
-        match command.write {
-            Write::Tick | Write::RenewAll => self.ticks.on_applied(id, self.raft.term()),
-            Write::Configure(_) => {
-                if let Some((origin, _)) = self.pending.take_change(id) {
-                    self.respond(origin, Ok(Reply::Done { revision: self.store.revision() }));
-                }
-            }
-            Write::RecordBackup(record) => self.state_checks.on_backup(record),
-            // A client that compacts wants the memory back, whatever that means for watches.
-            Write::Compact { revision }
-                if command.session.is_some() || command.caller != Caller::Node =>
-            {
-                self.garbage.release(revision);
-            }
-            _ => {}
-        }
-    }
-
-    /// Delivers changes to watches. A follower with watches also asks the leader to announce
-    /// commits at once; otherwise their events would wait for the next heartbeat.
-    pub(super) fn serve_watches(&mut self, accounts: &mut dyn Accounts) {
-        self.watchers.dispatch(&self.store, &self.config.limits, accounts, &mut self.effects.watch);
-        let (term, now) = (self.raft.term(), self.now);
+    /// Whether a node with watches should now ask its leader to announce commits at once. Their
+    /// events would otherwise wait for the next heartbeat.
+    pub(super) fn poll_subscription(&mut self, state: &State) -> bool {
+        let (term, now) = (state.raft.term(), state.now);
         let is_fresh = |(of, at): (Term, Instant)| of == term && now - at < SUBSCRIBE_INTERVAL;
-        if self.watchers.len() > 0
-            && !self.maintenance.subscribed.is_some_and(is_fresh)
-            && let Some(leader) = self.raft.leader().filter(|leader| *leader != self.config.id)
-        {
-            self.maintenance.subscribed = Some((term, now));
-            self.send(leader, PeerBody::Subscribe);
+        let is_due = !self.subscribed.is_some_and(is_fresh) && state.remote_leader().is_some();
+        if is_due {
+            self.subscribed = Some((term, now));
         }
+        is_due
     }
+}
+
+fn next_settings(state: &State, cluster_version: u32) -> Option<Write> {
+    let sessions_max = state.store.sessions_max(&state.config.limits);
+    let settings = Settings { cluster_version, sessions_max };
+    (settings != state.store.settings()).then_some(Write::Configure(settings))
+}
+
+fn next_compaction(state: &State) -> Option<Write> {
+    let time = state.raft.cluster_time(state.now)?;
+    let revision = state.store.compaction_target(&state.config.limits, time)?;
+    Some(Write::Compact { revision }).filter(|write| state.store.check_alarms(write).is_ok())
 }

@@ -1,16 +1,18 @@
 //! Bookkeeping for client requests that are in flight.
 
 use crate::collections::queue::Queue;
-use crate::error::Error;
+use crate::error::{ConfChangeError, Error};
 use crate::fair::Flow;
 use crate::id::{EntryId, Index, NodeId, Revision, Term, Ticket};
-use crate::link::Lane;
+use crate::raft::Role;
 use crate::raft::change::ChangePreview;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
-use crate::request::{Applied, Response};
+use crate::replica::Lane;
+use crate::replica::state::State;
+use crate::request::{Applied, Reply, Response};
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Read};
-use crate::store::txn::Txn;
+use crate::store::txn::{ReplicaCount, Txn};
 use crate::time::Instant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -157,8 +159,6 @@ pub(super) struct Pending {
     confirmed_forwards: VecDeque<ConfirmedForward>,
     window: Window,
     last_forward_ticket: Ticket,
-    /// When the leader was last asked after forwarded writes.
-    pub(super) inquired_at: Instant,
 }
 
 impl Pending {
@@ -248,8 +248,58 @@ impl Pending {
         self.transfers.push(transfer);
     }
 
-    pub(super) fn take_transfers(&mut self) -> Vec<PendingTransfer> {
-        std::mem::take(&mut self.transfers)
+    /// Removes the leadership transfers that have ended: either another node is now the leader, or
+    /// this node has abandoned the transfer, or the deadline has passed.
+    pub(super) fn finish_transfers(&mut self, state: &State) -> Vec<(Origin, Response)> {
+        let mut finished = Vec::new();
+        for transfer in std::mem::take(&mut self.transfers) {
+            let PendingTransfer { origin, to, deadline } = transfer;
+            let response = match state.raft.leader() {
+                Some(leader) if leader != state.config.id => Ok(Reply::Transferred { leader }),
+                // Check the deadline too: a leader with a full disk may have started a new attempt.
+                Some(_) if state.raft.transfer_target().is_none() || state.now >= deadline => {
+                    Err(Error::Refused { reason: ConfChangeError::TransferTimedOut(to) })
+                }
+                None if state.now >= deadline => Err(Error::OutcomeUnknown),
+                _ => {
+                    self.add_transfer(transfer);
+                    continue;
+                }
+            };
+            finished.push((origin, response));
+        }
+        finished
+    }
+
+    /// Removes the writes with `count_replicas`, once every live voter has the entry on disk or the
+    /// deadline has passed.
+    pub(super) fn finish_counts(&mut self, state: &State) -> Vec<PendingCount> {
+        let mut finished = Vec::new();
+        let Role::Leader(leader) = state.raft.role() else { return finished };
+        for mut count in self.take_counts() {
+            let contact_timeout = state.config.timing.heartbeat_interval * 3;
+            let (mut replicas, mut voters, mut missing) = (0, 0, false);
+            for voter in state.raft.configuration().all_voters() {
+                let progress = leader.followers.get(&voter);
+                let on_disk = match progress {
+                    Some(progress) => progress.match_index,
+                    None => state.raft.log().durable(),
+                };
+                // A follower that has not responded yet counts as last heard at the election.
+                let heard_at = progress.map(|progress| progress.heard_at.unwrap_or(leader.since()));
+                let is_up = heard_at.is_none_or(|at| state.now - at <= contact_timeout);
+                voters += 1;
+                replicas += u32::from(on_disk >= count.index);
+                missing |= on_disk < count.index && is_up;
+            }
+            if missing && state.now < count.deadline {
+                self.add_count(count);
+                continue;
+            }
+            count.applied.replicas = Some(ReplicaCount { durable: replicas, voters });
+            finished.push(count);
+        }
+        finished
     }
 
     pub(super) fn add_read(

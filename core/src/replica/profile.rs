@@ -5,7 +5,7 @@
 
 use crate::id::Index;
 use crate::raft::membership::Profile;
-use crate::replica::{PeerBody, Replica};
+use crate::replica::state::State;
 use crate::time::Instant;
 
 /// This node's profile, and the progress of publishing it.
@@ -16,30 +16,23 @@ pub(super) struct Publisher {
     attempted: (Index, Instant),
 }
 
-impl Replica {
-    /// Sets this node's profile. The driver calls this at startup.
-    pub fn set_profile(&mut self, profile: Profile) {
-        self.publisher.profile = profile;
+impl Publisher {
+    pub(super) fn set(&mut self, profile: Profile) {
+        self.profile = profile;
     }
 
-    pub(super) fn publish_profile(&mut self) {
-        let (id, incarnation) = (self.config.id, self.config.incarnation);
-        let Publisher { profile, attempted } = &mut self.publisher;
-        let (configuration, commit) = (self.raft.configuration(), self.raft.commit_index());
+    /// The profile to pass to the leader now, if any.
+    pub(super) fn poll(&mut self, state: &State) -> Option<Profile> {
+        let State { config, raft, now, .. } = state;
+        let (configuration, commit) = (raft.configuration(), raft.commit_index());
         // A commit may have ended the change that made the leader ignore the last attempt.
-        let is_due = commit != attempted.0 || self.now >= attempted.1;
-        if !configuration.has_profile(id, profile)
-            && is_due
-            && configuration.incarnation_of(id) == incarnation
-            && let Some(leader) = self.raft.leader()
-        {
-            *attempted = (commit, self.now + self.config.timing.heartbeat_interval);
-            let profile = profile.clone();
-            if leader == id {
-                self.raft.publish_profile(self.now, (id, incarnation), profile);
-            } else {
-                self.send(leader, PeerBody::Profile(profile));
-            }
-        }
+        let is_due = (commit != self.attempted.0 || *now >= self.attempted.1)
+            && !configuration.has_profile(config.id, &self.profile)
+            && configuration.incarnation_of(config.id) == config.incarnation
+            && raft.leader().is_some();
+        is_due.then(|| {
+            self.attempted = (commit, *now + config.timing.heartbeat_interval);
+            self.profile.clone()
+        })
     }
 }

@@ -6,13 +6,16 @@
 //! point only after it has been applied, so nothing here ever waits for a commit.
 
 use crate::error::Error;
-use crate::fair::{Accounts, Demand, FairQueue, Flow, Holder};
+use crate::fair::{Demand, FairQueue, Flow, Holder};
 use crate::id::{Revision, Ticket};
-use crate::replica::Replica;
-use crate::replica::jobs::{Built, Job, Query};
-use crate::replica::requests::OVERLOADED;
+use crate::replica::admission::OVERLOADED;
+use crate::replica::jobs::{Built, Job, Query, Work};
+use crate::replica::log_reads::PageEnds;
+use crate::replica::state::State;
+use crate::replica::state_check::StateChecks;
+use crate::request::{Reply, Response};
 use crate::store::command::Read;
-use crate::store::{Budget, ReadError};
+use crate::store::{Accounts, Budget, ReadError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Without a reservation, a job keeps this many times
@@ -34,6 +37,14 @@ pub(super) struct Queries {
     pins: BTreeSet<(Revision, Ticket)>,
     /// The work that the driver has not been told about.
     work: Vec<(Flow, usize)>,
+}
+
+/// What queries read.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    pub(super) state: &'a State,
+    pub(super) page_ends: &'a PageEnds,
+    pub(super) state_checks: &'a StateChecks,
 }
 
 #[derive(Clone, Debug)]
@@ -106,144 +117,156 @@ impl Queries {
         self.jobs.insert(ticket, self.awaiting_job.serve(ticket)?);
         Some(ticket)
     }
-}
 
-impl Replica {
-    /// Responds with the result of `query`, at once or from a later state.
-    pub(super) fn run_query(&mut self, ticket: Ticket, flow: Flow, query: Query) {
-        if self.is_abandoned(ticket) {
-            return self.calls.cancel(ticket, false);
-        }
-        let compact_revision = self.store.compact_revision();
+    /// Returns the result of `query`, or leaves it to [`Queries::serve`] and a later state.
+    pub(super) fn submit(
+        &mut self,
+        source: Source<'_>,
+        work: &mut Work,
+        ticket: Ticket,
+        flow: Flow,
+        query: Query,
+    ) -> Option<Response> {
+        let state = source.state;
+        let compact_revision = state.store.compact_revision();
         let deferred = Deferred { query, flow, compact_revision, reserved_items: 0 };
         let result = match &deferred.query {
             Query::Read(_, read) if !read.is_point_read() => {
-                self.queries.insert(ticket, deferred);
-                return self.await_loop(ticket);
+                self.insert(ticket, deferred);
+                self.await_loop(state, ticket);
+                return None;
             }
             // Only a node that is behind may acknowledge a write that it has not applied, so this
             // result must not wait until the node serves again. It reads no keys.
-            query @ Query::TxnResult(_, it, _) if it.revision > self.store.revision() => {
-                let run = |budget: &mut Budget| query.run(&self.store, &self.config.limits, budget);
-                let reply = Budget::unlimited(run).and_then(|it| it.reply.ok_or(OVERLOADED));
-                return self.reply(ticket, reply);
+            query @ Query::TxnResult(_, it, _) if it.revision > state.store.revision() => {
+                let run =
+                    |budget: &mut Budget| query.run(&state.store, &state.config.limits, budget);
+                return Some(Budget::unlimited(run).and_then(|it| it.reply.ok_or(OVERLOADED)));
             }
-            _ => self.run_inline(&deferred),
+            _ => self.run_inline(source, work, &deferred),
         };
         match result {
             Ok(Built { reply: Some(reply), bytes, .. })
-                if bytes <= self.config.limits.small_reply_bytes_max =>
+                if bytes <= state.config.limits.small_reply_bytes_max =>
             {
-                self.reply(ticket, Ok(reply));
+                Some(Ok(reply))
             }
             result => {
-                self.queries.insert(ticket, deferred);
-                self.on_result(ticket, result);
+                self.insert(ticket, deferred);
+                self.on_result(ticket, result)
             }
         }
     }
 
-    fn await_loop(&mut self, ticket: Ticket) {
-        let Some(Deferred { query, flow, .. }) = self.queries.by_ticket.get(&ticket) else {
+    /// Queues a query for its turn on the main loop.
+    pub(super) fn await_loop(&mut self, state: &State, ticket: Ticket) {
+        let Some(Deferred { query, flow, .. }) = self.by_ticket.get(&ticket) else {
             return;
         };
-        let (shape, work_max) = (query.shape(), self.config.limits.inline_work_max);
+        let (shape, work_max) = (query.shape(), state.config.limits.inline_work_max);
         let cost = if shape.scans + shape.ranges > 0 { work_max } else { shape.elements };
-        self.queries.awaiting_loop.push(ticket, *flow, cost, ());
+        self.awaiting_loop.push(ticket, *flow, cost, ());
     }
 
-    fn run_inline(&mut self, Deferred { query, flow, .. }: &Deferred) -> Result<Built, ReadError> {
-        let before = self.work_done;
-        let result = self.within_budget(|this, budget| match query {
-            Query::Read(caller, Read::Log { after }) => this.read_log(caller, *after, budget),
-            query => query.run(&this.store, &this.config.limits, budget),
+    fn run_inline(
+        &mut self,
+        source: Source<'_>,
+        work: &mut Work,
+        deferred: &Deferred,
+    ) -> Result<Built, ReadError> {
+        let Source { state, page_ends, state_checks } = source;
+        let (before, limits) = (work.0, &state.config.limits);
+        let result = work.run(limits, |budget| match &deferred.query {
+            Query::Read(caller, Read::Log { after }) => {
+                page_ends.read(state, caller, *after, state_checks.confirmed(), budget)
+            }
+            query => query.run(&state.store, limits, budget),
         });
-        self.queries.add_work(*flow, self.work_done - before);
+        self.add_work(deferred.flow, work.0 - before);
         result
     }
 
-    fn on_result(&mut self, ticket: Ticket, result: Result<Built, ReadError>) {
+    fn on_result(&mut self, ticket: Ticket, result: Result<Built, ReadError>) -> Option<Response> {
         match result {
-            Ok(built) => self.queries.built.push((ticket, built)),
-            Err(ReadError::OverBudget) => self.queries.await_job(ticket),
-            Err(ReadError::Failed(error)) => {
-                if self.queries.remove(ticket).is_some() {
-                    self.reply(ticket, Err(error));
-                }
-            }
+            Ok(built) => self.built.push((ticket, built)),
+            Err(ReadError::OverBudget) => self.await_job(ticket),
+            Err(ReadError::Failed(error)) => return self.remove(ticket).map(|_| Err(error)),
         }
+        None
     }
 
-    /// Handles the result of a job that has done `work`.
-    pub(super) fn on_query_done(
+    /// Handles the result of a job that has done `work`. Returns the response if it has failed.
+    pub(super) fn on_job_done(
         &mut self,
         ticket: Ticket,
         result: Result<Built, Error>,
         work: usize,
-    ) {
-        if let Some(flow) = self.queries.jobs.remove(&ticket) {
-            self.queries.add_work(flow, work);
-            self.on_result(ticket, result.map_err(ReadError::Failed));
-        }
+    ) -> Option<Response> {
+        let flow = self.jobs.remove(&ticket)?;
+        self.add_work(flow, work);
+        self.on_result(ticket, result.map_err(ReadError::Failed))
     }
 
-    /// Handles the end of a query's wait for memory.
-    pub(super) fn on_room_for_reply(&mut self, ticket: Ticket, result: Result<(), Error>) {
-        let Err(error) = result else { return self.await_loop(ticket) };
-        if let Some(query) = self.queries.remove(ticket) {
-            // The node must not retry: that would keep the memory which is in the way.
-            self.calls.cancel(ticket, false);
-            self.effects.reply.push((ticket, Err(query.omitted(error))));
-        }
-    }
-
-    /// Runs a bounded number of queries, sends the results that have room, and starts jobs.
-    pub(super) fn serve_queries(&mut self, accounts: &mut dyn Accounts) {
+    /// Runs a bounded number of queries. Returns the failures, and the results that have room.
+    pub(super) fn serve(
+        &mut self,
+        source: Source<'_>,
+        accounts: &mut dyn Accounts,
+    ) -> Vec<(Ticket, Response)> {
         // Applying has had its own budget, so neither starves the other.
-        self.work_done = 0;
-        while !self.is_out_of_work()
-            && let Some((ticket, ())) = self.queries.awaiting_loop.pop()
+        let (mut work, mut responses) = (Work::default(), Vec::new());
+        while !work.is_exhausted(&source.state.config.limits)
+            && let Some((ticket, ())) = self.awaiting_loop.pop()
         {
-            let deferred = self.queries.by_ticket.remove(&ticket).expect("a queued query exists");
-            let result = self.run_inline(&deferred);
-            self.queries.by_ticket.insert(ticket, deferred);
-            self.on_result(ticket, result);
+            let deferred = self.by_ticket.remove(&ticket).expect("a queued query exists");
+            let result = self.run_inline(source, &mut work, &deferred);
+            self.by_ticket.insert(ticket, deferred);
+            responses.extend(self.on_result(ticket, result).map(|failure| (ticket, failure)));
         }
-        for (ticket, built) in std::mem::take(&mut self.queries.built) {
-            self.offer(ticket, built, accounts);
+        for (ticket, built) in std::mem::take(&mut self.built) {
+            let reply = self.offer(source.state, ticket, built, accounts);
+            responses.extend(reply.map(|reply| (ticket, Ok(reply))));
         }
-        let limits = &self.config.limits;
-        while !self.garbage.bars_clones
-            && let Some(ticket) = self.queries.next_job(limits.query_jobs_max)
-        {
-            let Deferred { query, reserved_items, .. } = self.queries.by_ticket[&ticket].clone();
-            let items_max = reserved_items + limits.inline_work_max * UNRESERVED_ITEMS_FACTOR;
-            let job = Job::query(self.store.clone(), ticket, query, limits.clone(), items_max);
-            self.effects.jobs.push(job);
-        }
-        self.queries.work.drain(..).for_each(|(flow, units)| accounts.add_work(flow, units));
+        self.work.drain(..).for_each(|(flow, units)| accounts.add_work(flow, units));
+        responses
     }
 
-    /// Reserves the memory of a result, and then sends it, or builds it if it was only measured.
-    fn offer(&mut self, ticket: Ticket, built: Built, accounts: &mut dyn Accounts) {
-        let Some(deferred) = self.queries.by_ticket.get_mut(&ticket) else { return };
+    /// The job for the next query, if a slot is free.
+    pub(super) fn start_job(&mut self, state: &State) -> Option<Job> {
+        let limits = &state.config.limits;
+        let ticket = self.next_job(limits.query_jobs_max)?;
+        let Deferred { query, reserved_items, .. } = self.by_ticket[&ticket].clone();
+        let items_max = reserved_items + limits.inline_work_max * UNRESERVED_ITEMS_FACTOR;
+        Some(Job::query(state.store.clone(), ticket, query, limits.clone(), items_max))
+    }
+
+    /// Reserves the memory of a result, and then returns it, or builds it if it was only measured.
+    fn offer(
+        &mut self,
+        state: &State,
+        ticket: Ticket,
+        built: Built,
+        accounts: &mut dyn Accounts,
+    ) -> Option<Reply> {
+        let deferred = self.by_ticket.get_mut(&ticket)?;
         let Built { reply, bytes, items } = built;
         let (holder, flow) = (Holder::Reply(ticket), deferred.flow);
         deferred.reserved_items = items;
-        if bytes > self.config.limits.small_reply_bytes_max
+        if bytes > state.config.limits.small_reply_bytes_max
             && !accounts.reserve(Demand { holder, flow, bytes, revision_bytes: 0, may_wait: true })
         {
-            return;
+            return None;
         }
-        let Some(reply) = reply else { return self.queries.await_job(ticket) };
-        self.queries.remove(ticket);
-        self.reply(ticket, Ok(reply));
+        if reply.is_some() {
+            self.remove(ticket);
+        } else {
+            self.await_job(ticket);
+        }
+        reply
     }
 
-    /// Fails all queries, because the store cannot be trusted. Some are the results of writes.
-    pub(super) fn abandon_queries(&mut self) {
-        for ticket in std::mem::take(&mut self.queries).by_ticket.into_keys() {
-            self.reply(ticket, Err(Error::OutcomeUnknown));
-        }
+    /// Drops all queries. Some are the results of writes.
+    pub(super) fn take_all(&mut self) -> Vec<Ticket> {
+        std::mem::take(self).by_ticket.into_keys().collect()
     }
 }

@@ -7,7 +7,7 @@
 //! disks do, and can still log deletes. One full disk stops only its own node.
 
 use crate::id::{Incarnation, NodeId, Term};
-use crate::replica::{PeerBody, Replica};
+use crate::replica::state::State;
 use crate::store::command::Write;
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
@@ -55,97 +55,100 @@ fn is_too_small(bytes: u64, quota: u64) -> bool {
     bytes < quota - quota / TOLERANCE_DIVISOR
 }
 
-impl Replica {
-    /// Records the quota of `node` in bytes. The driver calls this for the node itself at startup,
-    /// and for a peer whenever it connects. Without any call, the store has no quota.
-    pub fn set_quota(&mut self, node: NodeId, incarnation: Incarnation, bytes: u64) {
-        let reports = &mut self.quotas.reports;
+impl Quotas {
+    /// Records the quota of `node` in bytes.
+    pub(super) fn record(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        incarnation: Incarnation,
+        bytes: u64,
+    ) {
+        let reports = &mut self.reports;
         if reports.len() >= REPORTS_MAX {
-            let members = &self.raft.configuration().members;
-            reports.retain(|node, _| *node == self.config.id || members.contains_key(node));
+            let members = &state.raft.configuration().members;
+            reports.retain(|node, _| *node == state.config.id || members.contains_key(node));
         }
         let disk = reports.get(&node).and_then(|report| report.disk);
         reports.insert(node, Report { incarnation, bytes, disk });
     }
 
     /// Records the quota in bytes for which this node's disk has space at present.
-    pub fn set_disk_quota(&mut self, bytes: u64) {
-        if let Some(own) = self.quotas.reports.get_mut(&self.config.id) {
+    pub(super) fn record_own_disk(&mut self, state: &State, bytes: u64) {
+        if let Some(own) = self.reports.get_mut(&state.config.id) {
             own.disk = (bytes < own.bytes).then_some((bytes, Instant::MAX));
         }
     }
 
-    /// The cluster's quota in bytes, if the leader refuses this node because its own is smaller.
-    /// The driver should then stop the node.
-    pub fn refused_for_quota(&self) -> Option<u64> {
-        self.quotas.refused
+    pub(super) fn refused(&self) -> Option<u64> {
+        self.refused
     }
 
     /// Whether the disks have pushed the quota far below the store's size. A put would then fail,
     /// and its entry would take space that deletes need.
-    pub(super) fn is_short_of_disk(&self) -> bool {
-        let mut disks = self.quotas.reports.values().filter_map(|report| report.disk);
-        self.store.room().is_none() && disks.any(|(bytes, _)| Some(bytes) <= self.store.quota())
+    pub(super) fn is_short_of_disk(&self, state: &State) -> bool {
+        let mut disks = self.reports.values().filter_map(|report| report.disk);
+        state.store.room().is_none() && disks.any(|(bytes, _)| Some(bytes) <= state.store.quota())
     }
 
-    /// Tells the leader if this node's disk has no space for its quota.
-    pub(super) fn report_disk_quota(&mut self) {
-        let (id, term, now) = (self.config.id, self.raft.term(), self.now);
-        if let Some((bytes, _)) = self.quotas.reports.get(&id).and_then(|own| own.disk)
-            && let Some(leader) = self.raft.leader().filter(|leader| *leader != id)
-            && self.quotas.sent.is_none_or(|(of, at)| of != term || now - at >= DISK_INTERVAL)
-        {
-            self.quotas.sent = Some((term, now));
-            self.send(leader, PeerBody::Quota(QuotaMessage::Disk(bytes)));
-        }
+    /// The message for the leader that is due, if this node's disk has no space for its quota.
+    pub(super) fn poll_report(&mut self, state: &State) -> Option<QuotaMessage> {
+        let (bytes, _) = self.reports.get(&state.config.id)?.disk?;
+        let (term, now) = (state.raft.term(), state.now);
+        let is_due = state.remote_leader().is_some()
+            && self.sent.is_none_or(|(of, at)| of != term || now - at >= DISK_INTERVAL);
+        is_due.then(|| {
+            self.sent = Some((term, now));
+            QuotaMessage::Disk(bytes)
+        })
     }
 
-    pub(super) fn on_quota_message(&mut self, from: NodeId, message: QuotaMessage) {
+    pub(super) fn on_message(&mut self, state: &State, from: NodeId, message: QuotaMessage) {
         match message {
             QuotaMessage::Disk(bytes) => {
-                if let Some(report) = self.quotas.reports.get_mut(&from) {
-                    report.disk = Some((bytes, self.now + DISK_VALIDITY));
+                if let Some(report) = self.reports.get_mut(&from) {
+                    report.disk = Some((bytes, state.now + DISK_VALIDITY));
                 }
             }
             QuotaMessage::Refused(quota) => {
                 // The message may be meant for an earlier start with less memory.
-                let own = self.quotas.reports.get(&self.config.id);
-                if self.raft.leader() == Some(from)
+                let own = self.reports.get(&state.config.id);
+                if state.raft.leader() == Some(from)
                     && own.is_some_and(|own| is_too_small(own.bytes, quota))
                 {
-                    self.quotas.refused = Some(quota);
+                    self.refused = Some(quota);
                 }
             }
         }
     }
 
-    /// As leader, refuses `node` if it is a learner that is too small. The caller then ignores its
-    /// message of `term`, so it gets neither data nor a vote.
-    pub(super) fn refuse_if_too_small(&mut self, node: NodeId, term: Term) -> bool {
-        if self.raft.configuration().learners.contains_key(&node)
-            && term <= self.raft.term()
-            && self.is_current_leader()
-            && let Some((bytes, quota)) = self.reported_quota(node).zip(self.store.quota())
+    /// A leader's answer to `node`, if it is a learner that is too small. The caller then ignores
+    /// its message of `term`, so it gets neither data nor a vote.
+    pub(super) fn refusal(&self, state: &State, node: NodeId, term: Term) -> Option<QuotaMessage> {
+        if state.raft.configuration().learners.contains_key(&node)
+            && term <= state.raft.term()
+            && state.is_current_leader()
+            && let Some((bytes, quota)) = self.reported_quota(state, node).zip(state.store.quota())
             && is_too_small(bytes, quota)
         {
-            self.send(node, PeerBody::Quota(QuotaMessage::Refused(quota)));
-            return true;
+            return Some(QuotaMessage::Refused(quota));
         }
-        false
+        None
     }
 
     /// The quota of a member. A node that returns without its data is not that member yet.
-    fn reported_quota(&self, node: NodeId) -> Option<u64> {
+    fn reported_quota(&self, state: &State, node: NodeId) -> Option<u64> {
         let (report, admitted) =
-            (self.quotas.reports.get(&node)?, self.raft.configuration().incarnation_of(node));
+            (self.reports.get(&node)?, state.raft.configuration().incarnation_of(node));
         [report.incarnation, Incarnation::UNKNOWN].contains(&admitted).then_some(report.bytes)
     }
 
     /// The command that a leader should propose, if the store has the wrong quota.
-    pub(super) fn next_quota(&mut self) -> Option<Write> {
-        let (current, configuration) = (self.store.quota(), self.raft.configuration());
-        let is_confirmed = configuration.all_voters().any(|it| self.reported_quota(it) >= current);
-        let limit = |node: &NodeId| match (self.reported_quota(*node), current) {
+    pub(super) fn correction(&self, state: &State) -> Option<Write> {
+        let (current, configuration) = (state.store.quota(), state.raft.configuration());
+        let is_confirmed =
+            configuration.all_voters().any(|it| self.reported_quota(state, it) >= current);
+        let limit = |node: &NodeId| match (self.reported_quota(state, *node), current) {
             (Some(bytes), Some(quota))
                 if !configuration.is_voter(*node)
                     || (is_confirmed && !is_too_small(bytes, quota)) =>
@@ -157,8 +160,8 @@ impl Replica {
         };
         let smallest = configuration.members.keys().filter_map(limit).min()?;
         let disk = |node| {
-            let disk = self.quotas.reports.get(&node).and_then(|report| report.disk);
-            disk.filter(|(_, until)| self.now < *until).map_or(smallest, |it| it.0.min(smallest))
+            let disk = self.reports.get(&node).and_then(|report| report.disk);
+            disk.filter(|(_, until)| state.now < *until).map_or(smallest, |it| it.0.min(smallest))
         };
         let fits = |bytes: &u64| configuration.has_quorum(|voter| disk(voter) >= *bytes);
         let bytes = configuration.all_voters().map(disk).filter(fits).max()?;

@@ -75,22 +75,15 @@ impl Replica {
         self.snapshots.unsaved = entries;
     }
 
-    /// Supplies the contents of the snapshot that the node was restored with, or of the one that
-    /// [`Effects::load`](super::Effects::load) has named.
-    ///
-    /// Until then the node can vote, store entries and lead, but applies nothing. The snapshot is
-    /// discarded if a leader has installed a newer one in the meantime.
-    pub fn load_snapshot(&mut self, now: Instant, Snapshot { meta, store }: Snapshot) {
-        // Waiting calls are proposed next, and a renewal must not get an earlier timestamp.
-        self.now = self.now.max(now);
-        if !self.raft.is_loading() || meta.last != self.raft.snapshot_last() {
+    pub(super) fn load_snapshot(&mut self, Snapshot { meta, store }: Snapshot) {
+        if !self.state.raft.is_loading() || meta.last != self.state.raft.snapshot_last() {
             return self.drop_store(store);
         }
-        self.raft.snapshot_loaded();
+        self.state.raft.snapshot_loaded();
         self.snapshots.saved_bytes = store.bytes();
         if self.snapshots.installation.take().is_none() || !injected(Bug::KeepsOldState) {
-            self.store = store;
-            self.watchers.on_store_replaced(&self.store, &self.config.limits);
+            self.state.store = store;
+            self.watchers.on_store_replaced(&self.state.store, &self.state.config.limits);
         }
     }
 
@@ -102,12 +95,13 @@ impl Replica {
     /// leader's flow control bounds its log. The same goes for one that installs a snapshot.
     pub(super) fn limit_unapplied(&mut self) {
         let Snapshots { unapplied, counted, installation, .. } = &mut self.snapshots;
-        let new = self.applied.index.max(*counted).next().0..=self.raft.commit_index().0;
+        let new =
+            self.state.applied.index.max(*counted).next().0..=self.state.raft.commit_index().0;
         *unapplied =
-            *unapplied + LogSize::of(new.filter_map(|it| self.raft.log().entry(Index(it))));
-        *counted = self.raft.commit_index();
-        let is_behind = unapplied.memory() > self.config.limits.log_bytes_max;
-        self.raft.hold_acknowledgements(is_behind || installation.is_some());
+            *unapplied + LogSize::of(new.filter_map(|it| self.state.raft.log().entry(Index(it))));
+        *counted = self.state.raft.commit_index();
+        let is_behind = unapplied.memory() > self.state.config.limits.log_bytes_max;
+        self.state.raft.hold_acknowledgements(is_behind || installation.is_some());
     }
 
     /// Takes a snapshot if the log has grown enough, the driver requested one, or a follower needs
@@ -115,7 +109,8 @@ impl Replica {
     pub(super) fn maybe_snapshot(&mut self) {
         let is_sending = self.is_sending_snapshot();
         let Snapshots { since_latest: since, unsaved, sending_since, .. } = self.snapshots;
-        self.snapshots.sending_since = sending_since.or(Some(self.now)).filter(|_| is_sending);
+        self.snapshots.sending_since =
+            sending_since.or(Some(self.state.now)).filter(|_| is_sending);
         let is_missing = is_sending && self.snapshots.latest.is_none();
         // A store that is larger than its log is not worth saving just because it is sent.
         let should_save = self.should_save() || (is_missing && unsaved.entries == 0);
@@ -126,25 +121,26 @@ impl Replica {
             true
         } else if is_sending
             && !is_too_long
-            && !self.raft.exceeds_retention_limit(since.entries, since.bytes)
+            && !self.state.raft.exceeds_retention_limit(since.entries, since.bytes)
         {
             // A new snapshot would restart the running transfer. Postpone it, unless the log has
             // grown far beyond its limit.
             false
         } else {
-            (should_save || is_too_long || self.has_grown(since, 1)) && !self.raft.disk_is_full()
+            (should_save || is_too_long || self.has_grown(since, 1))
+                && !self.state.raft.disk_is_full()
         };
-        if !self.raft.followers().any(|(_, progress)| progress.snapshot_bytes.is_some()) {
+        if !self.state.raft.followers().any(|(_, progress)| progress.snapshot_bytes.is_some()) {
             self.snapshots.restarts = 0;
         }
         if should_take {
-            self.snapshots.restarts += u32::from(self.raft.least_received_bytes().is_some());
+            self.snapshots.restarts += u32::from(self.state.raft.least_received_bytes().is_some());
             self.take_snapshot(should_save);
         }
     }
 
     fn is_sending_snapshot(&self) -> bool {
-        self.raft.is_sending_snapshot() && !self.garbage.bars_clones
+        self.state.raft.is_sending_snapshot() && !self.garbage.bars_clones
     }
 
     /// How often writes have overtaken the running transfer of a snapshot, and made it start again.
@@ -153,7 +149,7 @@ impl Replica {
     }
 
     fn has_grown(&self, log: LogSize, scale: usize) -> bool {
-        let limits = &self.config.limits;
+        let limits = &self.state.config.limits;
         log.entries / scale as u64 >= limits.snapshot_log_entries
             || log.bytes / scale >= limits.snapshot_log_bytes
     }
@@ -161,38 +157,46 @@ impl Replica {
     /// Whether the log on disk should be replaced by a snapshot.
     fn should_save(&mut self) -> bool {
         let Snapshots { since_latest, unsaved, saved_bytes, .. } = self.snapshots;
-        let (log, limits) = (since_latest + unsaved, &self.config.limits);
+        let (log, limits) = (since_latest + unsaved, &self.state.config.limits);
         // After a compaction, the old snapshot and the log may hold mostly data that is gone.
         let has_shrunk = std::mem::take(&mut self.garbage.has_collected)
-            && (saved_bytes + log.bytes).saturating_sub(3 * self.store.bytes())
+            && (saved_bytes + log.bytes).saturating_sub(3 * self.state.store.bytes())
                 > limits.snapshot_log_bytes / 8;
         // The thresholds grow with the state, so that snapshots never write more than the log does.
         let scale = (saved_bytes / limits.snapshot_log_bytes.max(1)).max(1);
         std::mem::take(&mut self.snapshots.is_requested)
             || has_shrunk
             || self.has_grown(log, scale)
-            || log.memory() >= self.store.log_bytes_max(limits)
+            || log.memory() >= self.state.store.log_bytes_max(limits)
     }
 
     fn take_snapshot(&mut self, should_save: bool) {
         let meta = if self.snapshots.since_latest.entries == 0 {
             // Nothing was applied since the latest snapshot, so the current state is that snapshot.
-            self.raft.snapshot().cloned()
+            self.state.raft.snapshot().cloned()
         } else {
             let keep_bytes_max = self.retained_bytes_max();
             self.snapshots.sending_since = None;
-            let archived = self.store.backups().continuous.map(|record| record.index);
-            self.raft.compact(self.now, self.applied.index, keep_bytes_max, !should_save, archived)
+            let archived = self.state.store.backups().continuous.map(|record| record.index);
+            self.state.raft.compact(
+                self.state.now,
+                self.state.applied.index,
+                keep_bytes_max,
+                !should_save,
+                archived,
+            )
         };
         let Some(meta) = meta else { return };
         self.drop_snapshot();
         let (snapshot, snapshots) =
-            (Snapshot { meta, store: self.store.clone() }, &mut self.snapshots);
-        snapshots.latest = Some(Encoder::new(snapshot, self.config.limits.snapshot_chunk_bytes));
+            (Snapshot { meta, store: self.state.store.clone() }, &mut self.snapshots);
+        snapshots.latest =
+            Some(Encoder::new(snapshot, self.state.config.limits.snapshot_chunk_bytes));
         snapshots.unsaved = snapshots.unsaved + std::mem::take(&mut snapshots.since_latest);
         if should_save {
-            (snapshots.unsaved, snapshots.saved_bytes) = (LogSize::default(), self.store.bytes());
-            self.raft.save_snapshot();
+            (snapshots.unsaved, snapshots.saved_bytes) =
+                (LogSize::default(), self.state.store.bytes());
+            self.state.raft.save_snapshot();
         }
     }
 
@@ -200,15 +204,16 @@ impl Replica {
     /// that only its clone of the store may still have.
     fn retained_bytes(&self) -> usize {
         let Snapshots { latest, since_latest, .. } = &self.snapshots;
-        let pinned =
-            latest.as_ref().map_or(0, |it| self.store.bytes_freed_since(&it.snapshot().store));
+        let pinned = latest
+            .as_ref()
+            .map_or(0, |it| self.state.store.bytes_freed_since(&it.snapshot().store));
         since_latest.memory().max(pinned.try_into().unwrap_or(usize::MAX))
     }
 
     fn retained_bytes_max(&self) -> usize {
-        let limits = &self.config.limits;
-        let unused = usize::try_from(self.store.unused_bytes() / 2).unwrap_or(usize::MAX);
-        limits.log_bytes_max.saturating_add(unused).min(self.store.log_bytes_max(limits))
+        let limits = &self.state.config.limits;
+        let unused = usize::try_from(self.state.store.unused_bytes() / 2).unwrap_or(usize::MAX);
+        limits.log_bytes_max.saturating_add(unused).min(self.state.store.log_bytes_max(limits))
     }
 
     /// Whether the log grows so fast that it would force a new snapshot, and so restart a transfer.
@@ -216,13 +221,13 @@ impl Replica {
     /// does each [`TRANSFER_TIME`].
     pub(super) fn is_outrunning_transfer(&self) -> bool {
         let Some(since) = self.snapshots.sending_since else { return false };
-        let Some(received) = self.raft.least_received_bytes() else { return false };
+        let Some(received) = self.state.raft.least_received_bytes() else { return false };
         let (quarter, total) =
-            (self.retained_bytes_max() as u128 / 4, self.store.bytes() as u64 + 1);
+            (self.retained_bytes_max() as u128 / 4, self.state.store.bytes() as u64 + 1);
         let time = TRANSFER_TIME + Duration::from_secs(total / TRANSFER_BYTES_PER_SECOND);
         let time = time * (1 << self.snapshots.restarts.min(DOUBLINGS_MAX));
         let for_progress = quarter * u128::from(received.min(total)) / u128::from(total);
-        let for_time = quarter * (self.now - since).as_millis() / time.as_millis();
+        let for_time = quarter * (self.state.now - since).as_millis() / time.as_millis();
         self.retained_bytes() as u128 > quarter + for_progress + for_time
     }
 
@@ -235,7 +240,7 @@ impl Replica {
             return;
         }
         let next = match encoder.chunk(wanted.offset) {
-            Some((data, done)) => self.raft.send_chunk(wanted, data.into(), done),
+            Some((data, done)) => self.state.raft.send_chunk(wanted, data.into(), done),
             // The encoder has not reached this offset yet; the next call continues.
             None => Some(wanted),
         };
@@ -246,24 +251,24 @@ impl Replica {
     /// Verifies the chunk just received from the leader, if any, and passes it to the disk. After
     /// the last chunk, the snapshot atomically replaces the log.
     pub(super) fn receive_chunk(&mut self) {
-        if let Some(Chunk { meta, offset, data, done }) = self.raft.take_received_chunk() {
+        if let Some(Chunk { meta, offset, data, done }) = self.state.raft.take_received_chunk() {
             let partial = self.snapshots.incoming.take().filter(|_| offset > 0);
             let decoder =
                 self.snapshots.incoming.insert(partial.unwrap_or_else(Decoder::verifying));
             let is_complete = |decoder: Decoder| decoder.finish().is_ok_and(|it| it.meta == meta);
             if decoder.push(&data).is_err() || (done && !is_complete(std::mem::take(decoder))) {
-                self.raft.reject_snapshot(&meta);
+                self.state.raft.reject_snapshot(&meta);
             } else {
-                self.raft.write_chunk(offset, data);
+                self.state.raft.write_chunk(offset, data);
                 if done {
-                    self.raft.install_snapshot(self.now, meta);
+                    self.state.raft.install_snapshot(self.state.now, meta);
                     self.unload();
                 }
             }
         }
-        if !self.raft.is_receiving_snapshot() && self.snapshots.incoming.take().is_some() {
+        if !self.state.raft.is_receiving_snapshot() && self.snapshots.incoming.take().is_some() {
             // This frees the space of the abandoned transfer.
-            self.raft.write_chunk(0, Default::default());
+            self.state.raft.write_chunk(0, Default::default());
         }
     }
 
@@ -272,28 +277,29 @@ impl Replica {
         self.drop_snapshot();
         self.snapshots =
             Snapshots { installation: Some(Installation::Writing), ..Snapshots::default() };
-        (self.applied, self.applying) = (self.raft.snapshot_last(), None);
-        self.raft.hold_acknowledgements(true);
-        self.state_checks.on_store_replaced(self.config.id);
+        (self.state.applied, self.state.applying) = (self.state.raft.snapshot_last(), None);
+        self.state.raft.hold_acknowledgements(true);
+        self.state_checks.on_store_replaced(self.state.config.id);
         if !injected(Bug::KeepsOldState) {
-            let old = self.store.take_data();
+            let old = self.state.store.take_data();
             self.drop_store(old);
         }
     }
 
     /// Asks the driver to load a leader's snapshot, once its file is durable.
     pub(super) fn request_load(&mut self) {
-        if self.snapshots.installation == Some(Installation::Writing) && !self.raft.is_installing()
+        if self.snapshots.installation == Some(Installation::Writing)
+            && !self.state.raft.is_installing()
         {
             self.snapshots.installation = Some(Installation::Loading);
-            self.effects.load = self.raft.snapshot().cloned().map(Box::new);
+            self.effects.load = self.state.raft.snapshot().cloned().map(Box::new);
         }
     }
 
     /// Drops the snapshot once neither the disk nor a follower needs it. While it is held, every
     /// modified key takes memory twice.
     pub(super) fn release_snapshot(&mut self) {
-        if !self.raft.has_snapshot_to_write() && !self.is_sending_snapshot() {
+        if !self.state.raft.has_snapshot_to_write() && !self.is_sending_snapshot() {
             self.drop_snapshot();
         }
     }

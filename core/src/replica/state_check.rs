@@ -12,12 +12,11 @@
 //! A check writes nothing to the log, so it also works on an idle cluster and on full disks. A
 //! member that misses a message takes part in the next check.
 
-use crate::error::Error;
 use crate::id::{Incarnation, Index, NodeId, Revision};
 use crate::raft::event::Event;
 use crate::raft::readiness::NotReady;
 use crate::replica::jobs::Job;
-use crate::replica::{PeerBody, Replica};
+use crate::replica::state::State;
 use crate::request::{StateCheckResult, StateCheckStatus};
 use crate::store::backups::BackupRecord;
 use crate::time::{ClusterTime, Instant};
@@ -63,6 +62,19 @@ pub enum StateCheckMessage {
     },
 }
 
+/// What a node must do for a state check.
+#[derive(Debug)]
+pub(super) enum Action {
+    /// Send [`StateCheckMessage::Request`] to the leader.
+    Request,
+    /// Send this to all other members.
+    Broadcast(StateCheckMessage),
+    Hash(Job),
+    Report(Event),
+    /// Stop, because the store differed from a quorum's after this entry.
+    Stop(Index),
+}
+
 /// A member's latest hash.
 #[derive(Clone, Copy, Debug)]
 struct Report {
@@ -93,7 +105,7 @@ pub(super) struct StateChecks {
     /// Whether a follower has requested a check since the last one began.
     is_requested: bool,
     /// The last hash of this node that a quorum has confirmed, with its entry.
-    pub(super) confirmed: Option<(Index, u32)>,
+    confirmed: Option<(Index, u32)>,
     /// The revision that an archiver has last reported, and the store's when the last check began.
     archived_revision: Revision,
     checked_revision: Revision,
@@ -108,6 +120,10 @@ impl StateChecks {
         }
     }
 
+    pub(super) fn confirmed(&self) -> Option<(Index, u32)> {
+        self.confirmed
+    }
+
     pub(super) fn is_hashing(&self) -> bool {
         self.hashing.is_some()
     }
@@ -117,96 +133,105 @@ impl StateChecks {
         self.reports.remove(&own);
         self.result = StateCheckResult::Unverified;
     }
-}
 
-impl Replica {
     /// Starts or requests a check if one is due. Heartbeats wake a node often enough that this
     /// needs no deadline of its own.
-    pub(super) fn poll_state_check(&mut self) {
-        let Some(interval) = self.config.timing.state_check_interval else { return };
-        let Some(leader) = self.raft.leader() else { return };
-        let checks = &self.state_checks;
-        if self.now < checks.poll_at || checks.target.is_some() || checks.hashing.is_some() {
+    pub(super) fn poll(&mut self, state: &State, actions: &mut Vec<Action>) {
+        let Some(interval) = state.config.timing.state_check_interval else { return };
+        let Some(leader) = state.raft.leader() else { return };
+        if state.now < self.poll_at || self.target.is_some() || self.hashing.is_some() {
             return;
         }
-        if self.raft.not_ready(self.applied.index).contains(&NotReady::CatchingUp) {
+        if state.raft.not_ready(state.applied.index).contains(&NotReady::CatchingUp) {
             return;
         }
-        let is_wanted = checks.result != StateCheckResult::Verified;
-        let hash_time = self.store.hash_time();
-        let spacing = if is_wanted || checks.is_requested {
+        let is_wanted = self.result != StateCheckResult::Verified;
+        let hash_time = state.store.hash_time();
+        let spacing = if is_wanted || self.is_requested {
             hash_time * REQUESTED_SPACING
-        } else if checks.archived_revision.min(self.store.revision()) > checks.checked_revision {
+        } else if self.archived_revision.min(state.store.revision()) > self.checked_revision {
             ARCHIVED_INTERVAL.min(interval).max(hash_time * PERIODIC_SPACING)
         } else {
             interval.max(hash_time * PERIODIC_SPACING)
         };
-        let is_due = checks.started_at.is_none_or(|at| self.now - at >= spacing);
-        self.state_checks.poll_at =
-            self.now + interval.min(self.config.timing.election_timeout_max);
-        if leader != self.config.id {
+        let is_due = self.started_at.is_none_or(|at| state.now - at >= spacing);
+        self.poll_at = state.now + interval.min(state.config.timing.election_timeout_max);
+        if leader != state.config.id {
             if is_wanted {
-                self.send(leader, PeerBody::StateCheck(StateCheckMessage::Request));
+                actions.push(Action::Request);
             }
         } else if is_due
-            && self.cluster_version() >= CLUSTER_VERSION
-            && let Some(time) = self.raft.cluster_time(self.now)
+            && state.cluster_version() >= CLUSTER_VERSION
+            && let Some(time) = state.raft.cluster_time(state.now)
         {
-            let check = StateCheckId { index: self.raft.commit_index(), time };
-            self.send_to_members(StateCheckMessage::Start(check));
-            self.start_state_check(check);
+            let check = StateCheckId { index: state.raft.commit_index(), time };
+            actions.push(Action::Broadcast(StateCheckMessage::Start(check)));
+            self.start(state, check, actions);
         }
     }
 
-    pub(super) fn on_state_check_message(
+    pub(super) fn on_message(
         &mut self,
+        state: &State,
         from: NodeId,
         incarnation: Incarnation,
         message: StateCheckMessage,
+        actions: &mut Vec<Action>,
     ) {
         // A node of another cluster at a member's address has another state for a good reason.
-        if from == self.config.id || !self.is_admitted(from, incarnation) || self.is_diverged() {
+        if from == state.config.id
+            || !is_admitted(state, from, incarnation)
+            || state.raft.is_diverged()
+        {
             return;
         }
         match message {
-            StateCheckMessage::Request => self.state_checks.is_requested = true,
-            StateCheckMessage::Start(check) => self.start_state_check(check),
-            StateCheckMessage::Hash { check, hash } => self.compare(from, incarnation, check, hash),
+            StateCheckMessage::Request => self.is_requested = true,
+            StateCheckMessage::Start(check) => self.start(state, check, actions),
+            StateCheckMessage::Hash { check, hash } => {
+                self.compare(state, (from, incarnation), check, hash, actions);
+            }
         }
     }
 
-    fn start_state_check(&mut self, check: StateCheckId) {
-        let checks = &mut self.state_checks;
-        (checks.target, checks.started_at) = (Some(check), Some(self.now));
-        (checks.is_requested, checks.checked_revision) = (false, self.store.revision());
-        self.hash_if_at_target();
+    fn start(&mut self, state: &State, check: StateCheckId, actions: &mut Vec<Action>) {
+        (self.target, self.started_at) = (Some(check), Some(state.now));
+        (self.is_requested, self.checked_revision) = (false, state.store.revision());
+        actions.extend(self.hash_if_at_target(state).map(Action::Hash));
     }
 
-    /// Starts hashing if the store is at the entry of the current check. A node sits the check out
-    /// if it has passed that entry, or is still hashing for an earlier check.
-    pub(super) fn hash_if_at_target(&mut self) {
-        let (checks, applied) = (&mut self.state_checks, self.applied.index);
-        let reached = checks.target.take_if(|it| it.index <= applied && !self.raft.is_loading());
-        if reached.is_some_and(|it| it.index == applied) && checks.hashing.is_none() {
-            checks.hashing = reached;
-            checks.round += 1;
-            self.effects.jobs.push(Job::hash(self.store.clone(), checks.round));
-        }
+    /// The job that hashes the store, if that is at the entry of the current check. A node sits the
+    /// check out if it has passed that entry, or is still hashing for an earlier check.
+    pub(super) fn hash_if_at_target(&mut self, state: &State) -> Option<Job> {
+        let applied = state.applied.index;
+        let reached = self.target.take_if(|it| it.index <= applied && !state.raft.is_loading())?;
+        (reached.index == applied && self.hashing.is_none()).then(|| {
+            self.hashing = Some(reached);
+            self.round += 1;
+            Job::hash(state.store.clone(), self.round)
+        })
     }
 
-    pub(super) fn on_hashed(&mut self, hash: u32) {
-        let Some(check) = self.state_checks.hashing.take() else { return };
-        self.send_to_members(StateCheckMessage::Hash { check, hash });
-        if !self.is_diverged() {
-            self.compare(self.config.id, self.config.incarnation, check, hash);
+    pub(super) fn on_hashed(&mut self, state: &State, hash: u32, actions: &mut Vec<Action>) {
+        let Some(check) = self.hashing.take() else { return };
+        actions.push(Action::Broadcast(StateCheckMessage::Hash { check, hash }));
+        if !state.raft.is_diverged() {
+            self.compare(state, (state.config.id, state.config.incarnation), check, hash, actions);
         }
     }
 
     /// Records a member's hash, and compares this node's with all others of the same check.
-    fn compare(&mut self, node: NodeId, incarnation: Incarnation, check: StateCheckId, hash: u32) {
+    fn compare(
+        &mut self,
+        state: &State,
+        (node, incarnation): (NodeId, Incarnation),
+        check: StateCheckId,
+        hash: u32,
+        actions: &mut Vec<Action>,
+    ) {
         let index = check.index;
-        let (id, configuration) = (self.config.id, self.raft.configuration());
-        let reports = &mut self.state_checks.reports;
+        let (id, configuration) = (state.config.id, state.raft.configuration());
+        let reports = &mut self.reports;
         reports.retain(|node, it| configuration.incarnation_of(*node) == it.incarnation);
         if configuration.incarnation_of(node) != incarnation {
             return;
@@ -217,7 +242,7 @@ impl Replica {
         for (node, report) in reports.iter_mut().filter(|(_, report)| report.check == check) {
             let differed = std::mem::replace(&mut report.differs, report.hash != own.hash);
             if report.differs && !differed {
-                self.effects.events.push(Event::StateDiffers { node: *node, index });
+                actions.push(Action::Report(Event::StateDiffers { node: *node, index }));
             }
         }
         let hash_of = |node| reports.get(&node).filter(|it| it.check == check).map(|it| it.hash);
@@ -225,60 +250,36 @@ impl Replica {
         let agreed =
             hashes().find(|hash| configuration.has_quorum(|node| hash_of(node) == Some(*hash)));
         let is_unanimous = hashes().all(|hash| hash == own.hash);
-        let checks = &mut self.state_checks;
         match agreed {
             Some(hash) if hash == own.hash => {
-                (checks.result, checks.verified_index) = (StateCheckResult::Verified, index);
-                checks.confirmed = Some((index, hash));
+                (self.result, self.verified_index) = (StateCheckResult::Verified, index);
+                self.confirmed = Some((index, hash));
             }
             Some(_) => {
-                (checks.result, checks.target) = (StateCheckResult::Diverged, None);
-                self.raft.stop_as_diverged(self.now, index);
+                (self.result, self.target) = (StateCheckResult::Diverged, None);
+                actions.push(Action::Stop(index));
             }
             None if is_unanimous => {}
-            None => checks.result = StateCheckResult::NoMajority,
+            None => self.result = StateCheckResult::NoMajority,
         }
     }
 
-    /// Fails the requests that wait for the store of a node that has diverged.
-    pub(super) fn abandon_requests(&mut self) {
-        self.expire_requests();
-        self.abandon_queries();
-        self.abandon_writes();
-        while let Some(confirmed) = self.pending.take_confirmed_forward(|_| true) {
-            self.reply(confirmed.forward.ticket, Err(Error::OutcomeUnknown));
-        }
-    }
-
-    /// Whether this node has stopped, because its state differs from that of a quorum. It then only
-    /// reports its status. The driver must not restart it on the same data.
-    pub fn is_diverged(&self) -> bool {
-        self.raft.is_diverged()
-    }
-
-    pub(super) fn state_check_status(&self) -> StateCheckStatus {
-        let StateChecks { reports, result, verified_index, .. } = &self.state_checks;
+    pub(super) fn status(&self, state: &State) -> StateCheckStatus {
+        let Self { reports, result, verified_index, .. } = self;
         let is_suspect = |node: NodeId, report: &Report| match result {
-            StateCheckResult::Diverged => node == self.config.id,
-            StateCheckResult::NoMajority if node == self.config.id => true,
-            _ => report.differs && self.is_admitted(node, report.incarnation),
+            StateCheckResult::Diverged => node == state.config.id,
+            StateCheckResult::NoMajority if node == state.config.id => true,
+            _ => report.differs && is_admitted(state, node, report.incarnation),
         };
         let suspects = reports.iter().filter(|(node, report)| is_suspect(**node, report));
         let suspects = suspects.map(|(node, _)| *node).collect();
         StateCheckStatus { result: *result, verified_index: *verified_index, suspects }
     }
+}
 
-    fn is_admitted(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        incarnation != Incarnation::UNKNOWN
-            && self.raft.configuration().incarnation_of(node) == incarnation
-    }
-
-    fn send_to_members(&mut self, message: StateCheckMessage) {
-        let members = self.raft.configuration().members.keys();
-        for to in members.copied().filter(|to| *to != self.config.id).collect::<Vec<_>>() {
-            self.send(to, PeerBody::StateCheck(message));
-        }
-    }
+fn is_admitted(state: &State, node: NodeId, incarnation: Incarnation) -> bool {
+    incarnation != Incarnation::UNKNOWN
+        && state.raft.configuration().incarnation_of(node) == incarnation
 }
 
 #[cfg(test)]

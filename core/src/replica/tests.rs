@@ -3,29 +3,24 @@
 mod admission;
 
 use super::*;
-use crate::config::{Extensions, Limits, Member, Timing};
+use crate::config::{Limits, Member};
 use crate::error::ConfChangeError;
-use crate::id::{Incarnation, LeaseId, Term};
+use crate::id::{Incarnation, Index, LeaseId, Term};
 use crate::raft::HardState;
 use crate::raft::message::{Entry, Payload};
 use crate::request::Reply;
 use crate::store::auth::AuthChange;
 use crate::store::command::{Command, Condition, Read, Write};
+use crate::time::ClusterTime;
+use std::time::Duration;
 
 /// The only voter, with `commands` in its log. It has applied as many of the first `commit` as it
 /// can.
 pub(super) fn restored(commands: Vec<Vec<u8>>, commit: u64) -> Replica {
     let (id, incarnation) = (NodeId(1), Incarnation(1));
-    let config = Config {
-        id,
-        incarnation,
-        initial_members: vec![Member { id, address: "a:1".to_owned(), incarnation }],
-        no_duplicates: true,
-        seed: 1,
-        extensions: Extensions::default(),
-        timing: Timing::default(),
-        limits: Limits { list_keys_max: 2, ..Limits::default() },
-    };
+    let members = vec![Member { id, address: "a:1".to_owned(), incarnation }];
+    let limits = Limits { list_keys_max: 2, ..Limits::default() };
+    let config = Config { limits, ..Config::new(id, incarnation, members, 1) };
     let entry = |command: Vec<u8>| Entry {
         term: Term(1),
         time: ClusterTime(0),
@@ -48,7 +43,7 @@ pub(super) fn encode(write: Write) -> Vec<u8> {
 
 fn submit(replica: &mut Replica, request: impl Into<Request>) {
     let (flow, caller, request) = (Flow::default(), Caller::Anonymous, request.into());
-    replica.step(replica.now, Input::Client { ticket: Ticket(1), flow, caller, request });
+    replica.step(replica.state.now, Input::Client { ticket: Ticket(1), flow, caller, request });
 }
 
 /// Completes the disk writes until `is_done`, or until there are none. Returns the last response.
@@ -58,7 +53,7 @@ fn run(replica: &mut Replica, is_done: impl Fn(&Replica) -> bool) -> Option<Resp
         let Effects { write, mut reply, .. } = replica.effects();
         response = reply.pop().map(|(_, it)| it).or(response);
         let Some(write) = write else { break };
-        replica.step(replica.now, Input::Persisted(write.seq));
+        replica.step(replica.state.now, Input::Persisted(write.seq));
     }
     response
 }
@@ -67,7 +62,7 @@ fn run(replica: &mut Replica, is_done: impl Fn(&Replica) -> bool) -> Option<Resp
 fn elected(commands: Vec<Vec<u8>>) -> Replica {
     let mut replica = restored(commands, 0);
     replica.step(replica.deadline(), Input::Wake);
-    run(&mut replica, |it| it.raft.leader().is_some());
+    run(&mut replica, |it| it.state.raft.leader().is_some());
     replica
 }
 
@@ -83,9 +78,11 @@ fn set(key: &str) -> Write {
 #[test]
 fn only_an_earlier_leaders_change_of_users_delays_an_administrative_request() {
     let add_role = |role: &str| Write::Auth(AuthChange::AddRole { role: role.into() });
-    let refusal = |replica: &mut Replica| match replica
-        .authorize(&Caller::Anonymous, &Request::Transfer { to: None })
-    {
+    let refusal = |replica: &mut Replica| match super::admission::authorize(
+        &replica.state,
+        &Caller::Anonymous,
+        &Request::Transfer { to: None },
+    ) {
         Err(Error::Refused { reason }) => Some(reason),
         _ => None,
     };
@@ -100,9 +97,9 @@ fn only_an_earlier_leaders_change_of_users_delays_an_administrative_request() {
 #[test]
 fn write_gets_the_leaders_wall_clock_and_evicts_no_history() {
     let mut replica = elected(Vec::new());
-    replica.set_wall_clock(UnixTime(7));
+    replica.step(replica.state.now, Input::WallClock(UnixTime(7)));
     call(&mut replica, set("a")).unwrap();
-    assert_eq!(replica.store.time_of(replica.store.revision()), UnixTime(7));
+    assert_eq!(replica.state.store.time_of(replica.state.store.revision()), UnixTime(7));
     assert_eq!(replica.status().store.history_cut_to_seconds, None);
 }
 
@@ -111,16 +108,16 @@ fn write_gets_the_leaders_wall_clock_and_evicts_no_history() {
 fn renewal_of_all_leases_is_stamped_with_the_time_of_its_proposal() {
     let mut replica = elected(vec![encode(Write::Grant { id: None, ttl: 2 })]);
     let seq = replica.effects().write.expect("the leader appends an entry").seq;
-    replica.step(replica.now, Input::Persisted(seq));
-    let later = replica.now + Duration::from_millis(6);
+    replica.step(replica.state.now, Input::Persisted(seq));
+    let later = replica.state.now + Duration::from_millis(6);
     let _ = replica.effects_within(later, &mut Unlimited);
-    let log = replica.raft.log();
+    let log = replica.state.raft.log();
     let entry = log.entry(log.last_index()).unwrap();
     assert_eq!(
         entry.payload,
         Payload::Command(Command::of(Caller::Node, None, Write::RenewAll).encode())
     );
-    assert_eq!(Some(entry.time), replica.raft.cluster_time(later));
+    assert_eq!(Some(entry.time), replica.state.raft.cluster_time(later));
 }
 
 /// A leader whose disk has not completed a write for most of the request timeout.
@@ -128,8 +125,9 @@ fn congested() -> Replica {
     let mut replica = elected(Vec::new());
     run(&mut replica, |_| false);
     submit(&mut replica, set("a"));
-    replica.step(replica.now + replica.config.timing.request_timeout * 3 / 4, Input::Wake);
-    assert!(replica.raft.is_congested(replica.now));
+    replica
+        .step(replica.state.now + replica.state.config.timing.request_timeout * 3 / 4, Input::Wake);
+    assert!(replica.state.raft.is_congested(replica.state.now));
     replica
 }
 
@@ -138,7 +136,8 @@ fn queued_write_is_refused_although_the_node_wakes_after_its_deadline() {
     let mut replica = congested();
     submit(&mut replica, set("b"));
     assert_eq!(replica.effects().reply, []);
-    replica.step(replica.now + replica.config.timing.request_timeout * 3 / 4, Input::Wake);
+    replica
+        .step(replica.state.now + replica.state.config.timing.request_timeout * 3 / 4, Input::Wake);
     let replies = replica.effects().reply;
     assert!(replies.iter().any(|(_, it)| matches!(it, Err(Error::Overloaded { .. }))));
 }
@@ -148,9 +147,9 @@ fn queued_write_is_refused_although_the_node_wakes_after_its_deadline() {
 fn congested_leader_takes_renewals_but_only_one_delete() {
     let mut replica = congested();
     let mut entries_for_three = |write: Write| {
-        let before = replica.raft.log().last_index();
+        let before = replica.state.raft.log().last_index();
         (0..3).for_each(|_| submit(&mut replica, write.clone()));
-        replica.raft.log().last_index().0 - before.0
+        replica.state.raft.log().last_index().0 - before.0
     };
     assert_eq!(entries_for_three(set("a")), 0);
     assert_eq!(entries_for_three(Write::delete("a".into(), Condition::Any)), 1);
@@ -172,5 +171,5 @@ fn pages_of_the_log_follow_each_other() {
 fn large_entries_are_applied_over_several_calls() {
     let write = Write::set("a".into(), vec![0; 1 << 20].into(), Condition::Any);
     let replica = restored(vec![encode(write); 12], 12);
-    assert_eq!(replica.applied.index, Index(8));
+    assert_eq!(replica.state.applied.index, Index(8));
 }

@@ -4,7 +4,7 @@
 //! clock. It pauses only while a tick takes much longer than the previous one did.
 
 use crate::id::{EntryId, Term};
-use crate::replica::Replica;
+use crate::replica::state::State;
 use crate::store::command::Write;
 use crate::store::lease::{GAP_MAX, TICK_INTERVAL};
 use crate::time::Instant;
@@ -52,6 +52,39 @@ impl Ticks {
     pub(super) fn on_applied(&mut self, id: EntryId, term: Term) {
         self.suspects_outage &= id.term < term || id <= self.restored;
     }
+
+    /// The tick or the renewal of all leases that a leader should propose now, if any.
+    pub(super) fn poll(&mut self, state: &State, leaderless_for: Duration) -> Option<Write> {
+        let (now, term) = (state.now, state.raft.term());
+        let is_current = state.applied.term == term && state.applied > self.restored;
+        self.suspects_outage |= leaderless_for > OUTAGE;
+        let Self { suspects_outage, schedule, .. } = self;
+        if schedule.term != term {
+            *schedule = Schedule { term, ..Schedule::default() };
+        }
+        let is_stalled = schedule.update(now, state.applied);
+        let Some(expiry) = state.store.next_expiry() else {
+            *suspects_outage &= !is_current;
+            schedule.due = None;
+            return None;
+        };
+        let time = state.raft.cluster_time(now)?;
+        let is_idle = schedule.in_flight.is_empty();
+        let (write, is_due) = if *suspects_outage {
+            (Write::RenewAll, is_idle)
+        } else {
+            let due = *schedule.due.get_or_insert(now + TICK_INTERVAL);
+            let is_due = now >= due || (is_idle && expiry <= time);
+            let is_grace = now < schedule.grace_until && expiry <= time;
+            (Write::Tick, is_due && is_current && !is_stalled && !is_grace)
+        };
+        is_due.then_some(write)
+    }
+
+    pub(super) fn on_proposed(&mut self, id: EntryId, now: Instant) {
+        self.schedule.in_flight.push_back((id, now));
+        self.schedule.due = Some(now + TICK_INTERVAL);
+    }
 }
 
 impl Schedule {
@@ -67,39 +100,6 @@ impl Schedule {
             self.in_flight.retain(|(id, _)| *id > applied);
         }
         now - at > timeout || self.in_flight.len() >= IN_FLIGHT_MAX
-    }
-}
-
-impl Replica {
-    /// As leader, proposes a tick or the renewal of all leases, if one is due.
-    pub(super) fn poll_ticks(&mut self) {
-        let (now, term) = (self.now, self.raft.term());
-        let is_current = self.applied.term == term && self.applied > self.ticks.restored;
-        self.ticks.suspects_outage |= self.leaderless_for() > OUTAGE;
-        let Ticks { suspects_outage, schedule, .. } = &mut self.ticks;
-        if schedule.term != term {
-            *schedule = Schedule { term, ..Schedule::default() };
-        }
-        let is_stalled = schedule.update(now, self.applied);
-        let Some(expiry) = self.store.next_expiry() else {
-            *suspects_outage &= !is_current;
-            schedule.due = None;
-            return;
-        };
-        let Some(time) = self.raft.cluster_time(now) else { return };
-        let is_idle = schedule.in_flight.is_empty();
-        let (write, is_due) = if *suspects_outage {
-            (Write::RenewAll, is_idle)
-        } else {
-            let due = *schedule.due.get_or_insert(now + TICK_INTERVAL);
-            let is_due = now >= due || (is_idle && expiry <= time);
-            let is_grace = now < schedule.grace_until && expiry <= time;
-            (Write::Tick, is_due && is_current && !is_stalled && !is_grace)
-        };
-        if is_due && let Some(id) = self.propose_own(write) {
-            self.ticks.schedule.in_flight.push_back((id, now));
-            self.ticks.schedule.due = Some(now + TICK_INTERVAL);
-        }
     }
 }
 

@@ -9,11 +9,10 @@
 use crate::error::{ConfChangeError, Error};
 use crate::id::{EntryId, NodeId};
 use crate::raft::membership::Change;
-use crate::replica::Replica;
 use crate::replica::pending::Origin;
-use crate::request::{Reply, Request};
-use crate::store::auth::Caller;
-use crate::store::command::{CLUSTER_VERSION_MAX, Command, Settings, Write};
+use crate::replica::state::State;
+use crate::request::Request;
+use crate::store::command::{CLUSTER_VERSION_MAX, Settings, Write};
 use std::collections::BTreeMap;
 
 /// Beyond this many reports, those of nodes that are not members are forgotten.
@@ -34,66 +33,48 @@ impl Default for Versions {
     }
 }
 
-impl Replica {
-    /// Records the highest cluster version that `node` supports. The driver calls this whenever a
-    /// peer connects, and once for this node itself. A driver that never does keeps the cluster at
-    /// its current version.
-    pub fn set_supported_version(&mut self, node: NodeId, version: u32) {
-        if node == self.config.id {
-            self.versions.own = version;
+impl Versions {
+    /// Records the highest cluster version that `node` supports.
+    pub(super) fn record(&mut self, state: &State, node: NodeId, version: u32) {
+        if node == state.config.id {
+            self.own = version;
         }
-        if self.versions.reported.len() >= REPORTS_MAX {
-            let members = &self.raft.configuration().members;
-            self.versions
-                .reported
-                .retain(|node, _| members.contains_key(node) || *node == self.config.id);
+        if self.reported.len() >= REPORTS_MAX {
+            let members = &state.raft.configuration().members;
+            self.reported.retain(|node, _| members.contains_key(node) || *node == state.config.id);
         }
-        self.versions.reported.insert(node, version);
+        self.reported.insert(node, version);
     }
 
-    /// The cluster version as of the last applied entry, or 0 if no leader has chosen one yet.
-    pub fn cluster_version(&self) -> u32 {
-        self.store.settings().cluster_version
-    }
-
-    /// Whether the cluster version is higher than this node supports. It then applies no more
-    /// entries, and the driver must stop it.
-    pub fn is_outdated(&self) -> bool {
-        self.cluster_version() > self.versions.own
+    pub(super) fn is_outdated(&self, state: &State) -> bool {
+        state.cluster_version() > self.own
     }
 
     /// The cluster version that a leader should have in its log. A new cluster does not wait for
     /// the members that have yet to start.
-    pub(super) fn next_cluster_version(&self) -> u32 {
-        if self.cluster_version() > 0 {
-            return self.cluster_version();
+    pub(super) fn next_cluster_version(&self, state: &State) -> u32 {
+        if state.cluster_version() > 0 {
+            return state.cluster_version();
         }
-        let members = self.raft.configuration().members.keys();
-        members.filter_map(|id| self.versions.reported.get(id)).copied().min().unwrap_or(0)
+        let members = state.raft.configuration().members.keys();
+        members.filter_map(|id| self.reported.get(id)).copied().min().unwrap_or(0)
     }
 
-    /// As leader, raises the cluster version to `version`, and responds once that is applied.
-    pub(super) fn finalize(&mut self, origin: Origin, version: u32) {
-        if version <= self.cluster_version() {
-            return self.respond(origin, Ok(Reply::Done { revision: self.store.revision() }));
-        }
-        let write =
-            Write::Configure(Settings { cluster_version: version, ..self.store.settings() });
-        let checked = self.check_members(version).map_err(|reason| Error::Refused { reason });
-        match checked.and_then(|()| self.propose(Command::of(Caller::Node, None, write))) {
-            Ok(id) => {
-                self.versions.proposed = (id, version.max(self.required_version()));
-                self.pending.add_change(id, origin, None);
-            }
-            Err(error) => self.respond(origin, Err(error)),
-        }
+    /// The command that raises the cluster version to `version`, if all members support that.
+    pub(super) fn upgrade(&self, state: &State, version: u32) -> Result<Write, Error> {
+        self.check_members(state, version).map_err(|reason| Error::Refused { reason })?;
+        Ok(Write::Configure(Settings { cluster_version: version, ..state.store.settings() }))
+    }
+
+    pub(super) fn on_proposed(&mut self, state: &State, id: EntryId, version: u32) {
+        self.proposed = (id, version.max(self.required_version(state)));
     }
 
     /// Checks that all members, including learners, support `required`. A member must be up, since
     /// one that is down may be returning to its old build.
-    fn check_members(&self, required: u32) -> Result<(), ConfChangeError> {
-        self.raft.configuration().members.keys().try_for_each(|&node| {
-            match self.versions.reported.get(&node).filter(|_| self.raft.is_up(node)) {
+    fn check_members(&self, state: &State, required: u32) -> Result<(), ConfChangeError> {
+        state.raft.configuration().members.keys().try_for_each(|&node| {
+            match self.reported.get(&node).filter(|_| state.raft.is_up(node)) {
                 None => Err(ConfChangeError::Silent(node)),
                 Some(&supported) if supported < required => {
                     Err(ConfChangeError::NotUpgraded { node, supported, required })
@@ -104,23 +85,30 @@ impl Replica {
     }
 
     /// The version that a new member must support: the cluster's, or one that may yet be committed.
-    fn required_version(&self) -> u32 {
-        let (id, proposed) = self.versions.proposed;
-        self.cluster_version().max(if self.applied < id { proposed } else { 0 })
+    fn required_version(&self, state: &State) -> u32 {
+        let (id, proposed) = self.proposed;
+        state.cluster_version().max(if state.applied < id { proposed } else { 0 })
     }
 
     /// Rejects a write that some member may be unable to apply, and the admission of a node that is
     /// known to be too old.
-    pub(super) fn check_version(&self, origin: Origin, request: &Request) -> Result<(), Error> {
+    pub(super) fn check(
+        &self,
+        state: &State,
+        origin: Origin,
+        request: &Request,
+    ) -> Result<(), Error> {
         match request {
             // The forwarding node has checked it, and may have applied more than this one.
             Request::Write { .. } if matches!(origin, Origin::Peer { .. }) => Ok(()),
-            Request::Write { write, .. } => check_write(write.version(), self.cluster_version())
-                .map_err(|error| if self.has_complete_state() { error } else { Error::Incomplete }),
+            Request::Write { write, .. } => check_write(write.version(), state.cluster_version())
+                .map_err(
+                    |error| if state.has_complete_state() { error } else { Error::Incomplete },
+                ),
             Request::Change {
                 change: Change::Add { member, .. } | Change::Replace { by: member, .. },
                 ..
-            } => match (self.versions.reported.get(&member.id), self.required_version()) {
+            } => match (self.reported.get(&member.id), self.required_version(state)) {
                 (Some(&supported), required) if supported < required => Err(Error::Refused {
                     reason: ConfChangeError::TooOld { node: member.id, supported, required },
                 }),
@@ -157,7 +145,7 @@ mod tests {
     fn outdated_node_stops_before_the_first_unknown_command() {
         let replica = restored(vec![configure(CLUSTER_VERSION_MAX + 1), vec![0, 99]], 2);
         assert!(replica.is_outdated());
-        assert_eq!(replica.applied, EntryId { term: Term(1), index: Index(1) });
+        assert_eq!(replica.state.applied, EntryId { term: Term(1), index: Index(1) });
     }
 
     #[test]

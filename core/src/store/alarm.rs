@@ -3,6 +3,8 @@
 //! They are replicated, and last until they are disarmed. A full store and a diverged node need no
 //! alarm to protect the data, so the cluster never raises one by itself.
 
+pub use crate::error::AlarmKind;
+
 use crate::id::NodeId;
 use crate::store::Store;
 use crate::store::command::Write;
@@ -13,17 +15,6 @@ use std::fmt;
 /// The most alarms of one kind. Every status lists them all.
 pub const ALARMS_MAX: usize = 32;
 
-/// Which writes an alarm stops. Reads, watches, renewals and the expiry of leases continue. Variant
-/// order is part of the log format: only append.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum AlarmKind {
-    /// Stops transactions, compactions, and the granting and revoking of leases.
-    Corrupt,
-    /// Stops transactions with a put in any branch, and the granting of leases.
-    NoSpace,
-}
-
 /// An alarm. It applies to the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Alarm {
@@ -31,15 +22,6 @@ pub struct Alarm {
     pub kind: AlarmKind,
     /// The node that it is about, which need not be a member.
     pub node: NodeId,
-}
-
-impl fmt::Display for AlarmKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Corrupt => "CORRUPT",
-            Self::NoSpace => "NOSPACE",
-        })
-    }
 }
 
 impl fmt::Display for Alarm {

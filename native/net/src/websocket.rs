@@ -7,8 +7,7 @@ mod reader;
 pub use arrival::{Arrival, Arrivals, next_frame_unless_silent};
 pub use reader::Gate;
 
-use crate::json;
-use crate::tls;
+use crate::{json, tls};
 use futures_util::future::poll_immediate;
 use futures_util::{SinkExt, StreamExt};
 use raft_kv_core::error::Error;
@@ -18,11 +17,10 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite;
 use tokio_tungstenite::tungstenite::error::{CapacityError, ProtocolError};
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, WebSocketConfig};
+use tokio_tungstenite::{WebSocketStream, tungstenite};
 
 /// An established WebSocket connection.
 pub type Socket = WebSocketStream<Stream>;

@@ -27,13 +27,12 @@ use crate::inbox::Inbox;
 use crate::metrics::Metrics;
 use crate::net::listener::Listener;
 use crate::options::{BootstrapMode, NodeOptions, Port, Traffic};
-use crate::storage::bootstrap_marker;
 use crate::storage::capacity::memory_bytes;
 use crate::storage::history_file::Recorder;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
-use crate::storage::{diverged, etcd_directory, superseded};
+use crate::storage::{bootstrap_marker, diverged, etcd_directory, superseded};
 use crate::transport::handshake::introduction;
 use crate::transport::links::Transport;
 use crate::transport::{LocalNode, Tls};
@@ -47,7 +46,7 @@ use raft_kv_core::config::{Config, Extensions, Limits};
 use raft_kv_core::id::Incarnation;
 use raft_kv_core::link::{Links, Settings};
 use raft_kv_core::raft::membership::{Configuration, Member};
-use raft_kv_core::replica::Replica;
+use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::write_bytes_max;
@@ -215,8 +214,8 @@ async fn run_incarnation(
     let state = opened.take_state(node.inbox.limits().log_keep_bytes);
     let (mut replica, writer, disk_state, thread) =
         restore(options, &node, opened, clock, is_marked)?;
-    replica.set_quota(options.id, node.identity.incarnation, quota_bytes);
-    replica.set_profile(options.profile.clone());
+    replica.step(clock.now(), Input::Quota(options.id, node.identity.incarnation, quota_bytes));
+    replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
 
     if data_loss.is_none() {
@@ -435,6 +434,7 @@ fn restore(
         id: node,
         incarnation,
         initial_members: initial_members.collect(),
+        bootstrap_delay: Some(Settings::new(&options.timing).redial_delay_max()),
         no_duplicates: true,
         seed: random()?,
         extensions: Extensions::default(),
@@ -443,7 +443,6 @@ fn restore(
     };
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
     let mut replica = Replica::restore(config, durable, timer_start);
-    replica.set_supported_version(node, options.cluster_version_max);
-    replica.delay_bootstrap(Settings::new(&options.timing).redial_delay_max());
+    replica.step(timer_start, Input::SupportedVersion(node, options.cluster_version_max));
     Ok((replica, writer, disk_state, thread))
 }

@@ -13,12 +13,13 @@ use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::Config;
-use raft_kv_core::fair::{Accounts, Holder, Share};
+use raft_kv_core::fair::{Holder, Share};
 use raft_kv_core::id::{NodeId, Process};
 use raft_kv_core::raft::event::Event as RaftEvent;
 use raft_kv_core::raft::log::LogSize;
 use raft_kv_core::raft::membership::Profile;
 use raft_kv_core::replica::{Effects, Input, Replica};
+use raft_kv_core::store::Accounts;
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_core::wal::Snapshot;
@@ -74,6 +75,7 @@ impl Sim {
             } else {
                 Vec::new()
             },
+            bootstrap_delay: None,
             no_duplicates: self.options.network.no_duplicates,
             seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),
             extensions: self.options.extensions,
@@ -103,11 +105,12 @@ impl Sim {
         replica.set_skipped(skipped);
         if self.options.has_profiles {
             let name = format!("start-{}", node.starts / 2);
-            replica.set_profile(Profile { name, client_urls: Vec::new() });
+            replica.step(silent_since, Input::Profile(Profile { name, client_urls: Vec::new() }));
         }
         if self.options.timing.state_check_interval.is_some() {
             for id in 1..=self.options.nodes + self.options.spares {
-                replica.set_supported_version(NodeId(id), CLUSTER_VERSION_MAX);
+                replica
+                    .step(silent_since, Input::SupportedVersion(NodeId(id), CLUSTER_VERSION_MAX));
             }
         }
         let (term, last) = (replica.raft().term(), replica.raft().log().last());
@@ -156,19 +159,23 @@ impl Sim {
         let bytes = if self.is_recovering { u64::MAX } else { quota };
         let nodes: Vec<_> = self.nodes.iter().map(|node| (node.id, node.incarnation())).collect();
         let node = &mut self.nodes[index];
+        let now = node.time(self.now);
         if let Some(replica) = &mut node.replica {
             for (id, incarnation) in nodes {
                 // The quota rises only with a report from every member, even one that is gone.
                 let admitted = replica.raft().configuration().incarnation_of(id);
-                replica.set_quota(
-                    id,
-                    if self.is_recovering { admitted } else { incarnation },
-                    bytes,
+                replica.step(
+                    now,
+                    Input::Quota(
+                        id,
+                        if self.is_recovering { admitted } else { incarnation },
+                        bytes,
+                    ),
                 );
             }
             // Nodes with odd IDs are short of disk space, so the quota changes with the quorum.
             let is_short = node.id.0 % 2 == 1 && !self.is_recovering;
-            replica.set_disk_quota(if is_short { bytes - bytes / 8 } else { bytes });
+            replica.step(now, Input::DiskQuota(if is_short { bytes - bytes / 8 } else { bytes }));
         }
     }
 
@@ -203,10 +210,11 @@ impl Sim {
         if node.is_paused() {
             return Ok(());
         }
+        let now = node.time(self.now);
         if let Some(replica) = node.replica.as_mut().filter(|_| self.options.has_wall_clocks) {
             let period = self.now.0 / WALL_CLOCK_JUMP_US;
             let ahead = mix(self.options.seed ^ mix(node.id.0) ^ period) % (2 * WALL_CLOCK_JUMP_US);
-            replica.set_wall_clock(UnixTime(self.now.0 + ahead));
+            replica.step(now, Input::WallClock(UnixTime(self.now.0 + ahead)));
         }
         let waiting = node.waiting();
         let count = if !wake && self.random.chance(self.options.partial_batch_ppm) {

@@ -11,12 +11,12 @@ use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{NodeId, Process};
-use raft_kv_core::link::{ConnectionId, Failure, Links, Output, Part};
+use raft_kv_core::link::{ConnectionId, Failure, Links, Output};
 use raft_kv_core::raft::event::Event as RaftEvent;
 use raft_kv_core::replica::{Envelope, Input};
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wire::{Frame, PeerId};
+use raft_kv_core::wire::{Frame, Part, PeerId};
 use std::time::Duration;
 
 /// The fraction of the losses that break their connection.

@@ -2,8 +2,7 @@
 
 use super::*;
 use crate::harness::{Port, binary, node_command};
-use raft_kv_client::Monitor;
-use raft_kv_client::{Client, ConnectOptions};
+use raft_kv_client::{Client, ConnectOptions, Monitor};
 use raft_kv_core::request::Request;
 use rcgen::{
     CertificateRevocationListParams, DnType, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,

@@ -1,9 +1,8 @@
 //! Draws the stage and the panels that the current step declares.
 
-use super::catalog;
 use super::lesson::{Panel, Task};
-use super::panels;
 use super::player::{Phase, Player};
+use super::{catalog, panels};
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
 use crate::browser::stage::StageView;

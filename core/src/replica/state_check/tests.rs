@@ -1,8 +1,9 @@
 use super::*;
-use crate::config::{Config, Extensions, Limits, Member, Timing};
+use crate::config::{Config, Member, Timing};
+use crate::error::Error;
 use crate::id::Ticket;
 use crate::raft::disk::Durable;
-use crate::replica::{Effects, Envelope, Input};
+use crate::replica::{Effects, Envelope, Input, PeerBody, Replica};
 use crate::request::{Consistency, Request, Response};
 use crate::store::auth::Caller;
 use crate::store::command::{CLUSTER_VERSION_MAX, Command, Condition, Read, Write};
@@ -30,17 +31,13 @@ impl Cluster {
         };
         let node = |id| {
             let config = Config {
-                id: NodeId(id),
-                incarnation: Incarnation(id),
-                initial_members: (1..=size).map(member).collect(),
-                no_duplicates: true,
-                seed: id,
-                extensions: Extensions::default(),
                 timing: Timing { state_check_interval: Some(INTERVAL), ..Timing::default() },
-                limits: Limits::default(),
+                ..Config::new(NodeId(id), Incarnation(id), (1..=size).map(member).collect(), id)
             };
             let mut node = Replica::restore(config, Durable::default(), Instant(0));
-            (1..=size).for_each(|id| node.set_supported_version(NodeId(id), CLUSTER_VERSION_MAX));
+            (1..=size).for_each(|id| {
+                node.step(Instant(0), Input::SupportedVersion(NodeId(id), CLUSTER_VERSION_MAX))
+            });
             node
         };
         let nodes = (1..=size).map(node).collect();
@@ -70,14 +67,14 @@ impl Cluster {
     }
 
     fn leader(&self) -> usize {
-        let leads = |node: &Replica| node.raft.leader() == Some(node.config.id);
+        let leads = |node: &Replica| node.state.raft.leader() == Some(node.state.config.id);
         self.nodes.iter().position(leads).expect("there is a leader")
     }
 
     /// Changes a node's store behind the log's back.
     fn apply_only_on(&mut self, node: usize, write: Write) {
         let command = Command::new(None, write);
-        self.nodes[node].store.apply(Index(1), ClusterTime(0), &command).1.unwrap();
+        self.nodes[node].state.store.apply(Index(1), ClusterTime(0), &command).1.unwrap();
     }
 
     fn submit(&mut self, node: usize, request: Request) {
@@ -136,7 +133,7 @@ fn follower_or_leader_that_differs_from_the_majority_stops_and_the_others_contin
         assert_eq!(cluster.verdict(leader), (Verified, vec![bad]));
         assert_eq!(cluster.nodes[bad].status().not_ready, [NotReady::Diverged]);
         assert_eq!(cluster.read_locally(bad), Err(Error::Diverged));
-        assert!(!cluster.nodes[bad].raft.can_campaign());
+        assert!(!cluster.nodes[bad].state.raft.can_campaign());
         cluster.submit(leader, request(set("good")));
         cluster.run(INTERVAL);
         assert!(cluster.read_locally(leader).is_ok());
@@ -159,7 +156,7 @@ fn difference_without_a_majority_is_reported_and_stops_no_node() {
 #[test]
 fn idle_cluster_is_checked_once_per_interval_without_log_entries() {
     let mut cluster = Cluster::new(3);
-    let (last, jobs) = (cluster.nodes[0].raft.log().last_index(), cluster.jobs);
+    let (last, jobs) = (cluster.nodes[0].state.raft.log().last_index(), cluster.jobs);
     cluster.run(INTERVAL * 3);
     assert_eq!(cluster.jobs - jobs, 3 * 3);
     let status = cluster.nodes[0].status();

@@ -37,13 +37,13 @@ fn leader_with(access: Access) -> Replica {
 fn call_as(replica: &mut Replica, user: &str, request: impl Into<Request>) -> (Response, u64) {
     let caller = Caller::User { name: user.into(), password_revision: None };
     let (flow, request, before) =
-        (Flow::default(), request.into(), replica.raft.log().last_index());
-    replica.step(replica.now, Input::Client { ticket: Ticket(1), flow, caller, request });
+        (Flow::default(), request.into(), replica.state.raft.log().last_index());
+    replica.step(replica.state.now, Input::Client { ticket: Ticket(1), flow, caller, request });
     let response = run(replica, |_| false).or_else(|| {
-        assert!(replica.deadline() <= replica.now);
+        assert!(replica.deadline() <= replica.state.now);
         run(replica, |_| false)
     });
-    (response.expect("the node responds"), replica.raft.log().last_index().0 - before.0)
+    (response.expect("the node responds"), replica.state.raft.log().last_index().0 - before.0)
 }
 
 #[test]
@@ -81,8 +81,8 @@ fn permission_that_the_node_has_yet_to_apply_is_honoured() {
     let before_grant = log.len() as u64 - 1;
     let mut replica = restored(log, before_grant);
     replica.step(replica.deadline(), Input::Wake);
-    run(&mut replica, |it| it.raft.leader().is_some());
-    assert_eq!(replica.applied.index, Index(before_grant));
+    run(&mut replica, |it| it.state.raft.leader().is_some());
+    assert_eq!(replica.state.applied.index, Index(before_grant));
     call_as(&mut replica, "ann", set("a")).0.unwrap();
 }
 

@@ -161,7 +161,7 @@ fn watch_ends_before_the_first_change_after_a_revocation() {
     );
     change(&mut store, AuthChange::DeleteRole { role: "0".into() });
     apply(&mut store, &user(ROOT), None, set("a", Condition::Any)).unwrap();
-    watchers.dispatch(&store, &limits, &mut crate::fair::Unlimited, &mut out);
+    watchers.dispatch(&store, &limits, &mut crate::store::Unlimited, &mut out);
     let events: Vec<_> = out.into_iter().map(|(_, response)| response.event).collect();
     assert_eq!(events, [WatchEvent::Created { id: 1 }, WatchEvent::Ended { id: 1, error: DENIED }]);
 }

@@ -1,8 +1,9 @@
 //! The work of reads and watches follows the size of their results.
 
 use super::*;
-use crate::fair::{Accounts, Demand, Flow};
+use crate::fair::{Demand, Flow};
 use crate::id::Ticket;
+use crate::store::Accounts;
 use crate::store::auth::Caller;
 use crate::store::range::RangeResult;
 use crate::store::state::SCRUB_ROUNDS;

@@ -5,11 +5,11 @@ use super::{
     KeyChange, Responses, Stream, WatchEvent, WatchId, WatcherId, Watchers, report_progress,
 };
 use crate::config::Limits;
-use crate::fair::{Accounts, Demand, Holder};
+use crate::fair::{Demand, Holder};
 use crate::id::{Revision, Ticket};
-use crate::store::Store;
 use crate::store::mvcc::Position;
 use crate::store::range::Item;
+use crate::store::{Accounts, Store};
 use std::sync::Arc;
 
 /// The work of a turn or a response, apart from its changes.

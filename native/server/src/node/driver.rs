@@ -32,8 +32,7 @@ use raft_kv_core::link::Links;
 use raft_kv_core::raft::event::Event;
 use raft_kv_core::raft::membership::{Configuration, Member};
 use raft_kv_core::replica::{Availability, Effects, Input, Job, Replica};
-use raft_kv_core::request::Reply;
-use raft_kv_core::request::Request;
+use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::auth::{Auth, AuthChange, AuthInfo, ROOT, Secret};
 use raft_kv_core::store::command::Write;
 use raft_kv_core::store::watch::WatchRequest;
@@ -208,7 +207,7 @@ impl Driver {
     ) {
         let now = self.clock.now();
         // Times are shown in milliseconds, and a shown time must select its own revision.
-        self.replica.set_wall_clock(UnixTime(wall_time().0 / 1_000 * 1_000));
+        self.replica.step(now, Input::WallClock(UnixTime(wall_time().0 / 1_000 * 1_000)));
         let DiskState { durable, is_full } = *disk.borrow_and_update();
         if durable > self.reported.durable {
             self.replica.step(now, Input::Persisted(durable));
@@ -223,11 +222,12 @@ impl Driver {
             match input {
                 Inbound::PeerProcess(peer) => {
                     if let Some(bytes) = peer.quota_bytes {
-                        self.replica.set_quota(peer.node, peer.incarnation, bytes);
+                        self.replica.step(now, Input::Quota(peer.node, peer.incarnation, bytes));
                     }
-                    self.replica.set_supported_version(peer.node, peer.cluster_version_max);
+                    self.replica
+                        .step(now, Input::SupportedVersion(peer.node, peer.cluster_version_max));
                 }
-                Inbound::DiskQuota(bytes) => self.replica.set_disk_quota(bytes),
+                Inbound::DiskQuota(bytes) => self.replica.step(now, Input::DiskQuota(bytes)),
                 Inbound::Peer(input) => self.replica.step(now, input),
                 Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
                 Inbound::Room(holder, charge) => {
@@ -250,7 +250,7 @@ impl Driver {
                 }
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::SnapshotLoaded(_, Ok(snapshot)) => {
-                    self.replica.load_snapshot(now, *snapshot);
+                    self.replica.step(now, Input::SnapshotLoaded(snapshot));
                 }
                 Inbound::SnapshotLoaded(last, Err(error))
                     if last == self.replica.raft().snapshot_last() =>

@@ -12,12 +12,11 @@
 
 use raft_kv_server::command_line::{LogFormat, Logging};
 use serde_json::json;
-use std::fmt;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread;
 use std::time::Duration;
+use std::{fmt, thread};
 use tracing::{Event, Level, Subscriber, info, warn};
 use tracing_subscriber::filter::{ParseError, Targets};
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};

@@ -2,10 +2,9 @@
 
 use super::elections::Election;
 use super::events::ClusterEvent;
-use super::format;
 use super::history::History;
-use super::load;
 use super::window::Window;
+use super::{format, load};
 use raft_kv_core::health::{capitalize, list_nodes};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::event::Event;

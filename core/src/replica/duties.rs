@@ -1,0 +1,76 @@
+//! Carries out what the parts decide when no client has asked for anything.
+
+use crate::replica::state::State;
+use crate::replica::state_check::{Action, StateCheckMessage, StateChecks};
+use crate::replica::{Availability, PeerBody, Replica};
+use crate::store::Accounts;
+
+impl Replica {
+    pub(super) fn update_availability(&mut self) {
+        if self.tracker.update(&self.state) {
+            self.state.raft.poll_voters_as_learner();
+        }
+        if self.availability() == Availability::Unavailable {
+            let error = self.tracker.unavailable_error(&self.state);
+            self.watchers.end_all(&error, &self.state.store, &mut self.effects.watch);
+        }
+    }
+
+    pub(super) fn serve_watches(&mut self, accounts: &mut dyn Accounts) {
+        let State { store, config, .. } = &self.state;
+        self.watchers.dispatch(store, &config.limits, accounts, &mut self.effects.watch);
+        if self.watchers.len() > 0 && self.maintenance.poll_subscription(&self.state) {
+            self.send_to_leader(PeerBody::Subscribe);
+        }
+    }
+
+    /// Makes the node's own proposals and reports. A part repeats a proposal that Raft refuses.
+    pub(super) fn maintain(&mut self) {
+        if let Some(write) = self.ticks.poll(&self.state, self.tracker.leaderless_for(&self.state))
+            && let Ok(id) = self.propose_own(write)
+        {
+            self.ticks.on_proposed(id, self.state.now);
+        }
+        if let Some(report) = self.quotas.poll_report(&self.state) {
+            self.send_to_leader(PeerBody::Quota(report));
+        }
+        match self.publisher.poll(&self.state) {
+            Some(profile) if self.state.is_leader() => {
+                let (node, incarnation) = (self.state.config.id, self.state.config.incarnation);
+                self.state.raft.publish_profile(self.state.now, (node, incarnation), profile);
+            }
+            Some(profile) => self.send_to_leader(PeerBody::Profile(profile)),
+            None => {}
+        }
+        for (task, write) in self.maintenance.poll(&self.state, &self.versions, &self.quotas) {
+            if let Ok(id) = self.propose_own(write) {
+                self.maintenance.on_proposed(task, id);
+            }
+        }
+    }
+
+    /// Runs one `step` of the state checks, and takes the actions that it asks for.
+    pub(super) fn check_state(
+        &mut self,
+        step: impl FnOnce(&mut StateChecks, &State, &mut Vec<Action>),
+    ) {
+        let mut actions = Vec::new();
+        step(&mut self.state_checks, &self.state, &mut actions);
+        for action in actions {
+            match action {
+                Action::Request => {
+                    self.send_to_leader(PeerBody::StateCheck(StateCheckMessage::Request));
+                }
+                Action::Broadcast(message) => {
+                    let members = self.state.raft.configuration().members.keys().copied();
+                    for to in Vec::from_iter(members.filter(|to| *to != self.state.config.id)) {
+                        self.send(to, PeerBody::StateCheck(message));
+                    }
+                }
+                Action::Hash(job) => self.effects.jobs.push(job),
+                Action::Report(event) => self.effects.events.push(event),
+                Action::Stop(index) => self.state.raft.stop_as_diverged(self.state.now, index),
+            }
+        }
+    }
+}

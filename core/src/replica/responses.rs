@@ -1,0 +1,233 @@
+//! Completes or fails the requests that are pending.
+
+use crate::error::Error;
+use crate::fair::Flow;
+use crate::id::Ticket;
+use crate::replica::admission::OVERLOADED;
+use crate::replica::jobs::Query;
+use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward};
+use crate::replica::queries::Source;
+use crate::replica::writes::Waiting;
+use crate::replica::{PeerBody, Replica};
+use crate::request::{Applied, Reply, Response};
+use crate::store::command::{Command, Outcome, Write};
+use crate::store::lease::LeaseInfo;
+use crate::store::txn::Txn;
+use crate::store::{Accounts, Store};
+
+impl Replica {
+    /// Serves the confirmed reads whose read index has been applied.
+    pub(super) fn serve_reads(&mut self) {
+        let mut ready = self.pending.take_ready_reads(self.state.applied.index).into_iter();
+        for count in 0.. {
+            if count % Store::PREFETCH_BATCH == 0 {
+                let batch = ready.as_slice().iter().take(Store::PREFETCH_BATCH);
+                self.state
+                    .store
+                    .prefetch(&self.state.config.limits, batch.filter_map(|(_, it)| it.key()));
+            }
+            let Some((origin, read)) = ready.next() else { break };
+            self.serve_read(origin, read);
+        }
+    }
+
+    pub(super) fn serve_read(&mut self, origin: Origin, read: ClientRead) {
+        // Peers forward only writes.
+        let Origin::Client(ticket, flow) = origin else { return };
+        match read {
+            ClientRead::Read(caller, read) => {
+                self.run_query(ticket, flow, Query::Read(caller, read));
+            }
+            ClientRead::Permission { command, count_replicas } => {
+                self.recheck_write(origin, *command, count_replicas);
+            }
+        }
+    }
+
+    /// Decides on a write that was not permitted when it arrived. The store now has every change
+    /// that was acknowledged by then, so a refusal is linearizable without a log entry.
+    fn recheck_write(&mut self, origin: Origin, command: Command, count_replicas: bool) {
+        let Err(reason) = self.state.store.authorize_write(&command.caller, &command.write) else {
+            if self.pending.non_read_count() + self.writes.len()
+                >= self.state.config.limits.requests_max
+            {
+                return self.respond(origin, Err(OVERLOADED));
+            }
+            let write = Waiting::new(&self.state, origin, command, count_replicas);
+            return self.writes.submit_later(write);
+        };
+        // The caller may have lost the permission after an earlier attempt was executed. Such a
+        // retry gets the same response as from `Store::apply`.
+        let Command { session, write, caller, .. } = command;
+        let session = session.filter(|_| self.state.store.auth().require_login(&caller).is_ok());
+        match session.and_then(|session| self.state.store.cached_outcome(&session, &caller, &write))
+        {
+            None => self.respond(origin, Err(reason.into())),
+            Some(_) if write.needs_history() => self.respond(origin, Err(Error::OutcomeUnknown)),
+            Some((index, outcome)) => {
+                let txn = if let Write::Txn(txn) = write { Some(txn) } else { None };
+                self.complete_write(origin, Applied { index, outcome, replicas: None }, txn);
+            }
+        }
+    }
+
+    /// Responds with the result of `query`, at once or from a later state.
+    fn run_query(&mut self, ticket: Ticket, flow: Flow, query: Query) {
+        if self.calls.is_abandoned(ticket) {
+            return self.calls.cancel(ticket, false);
+        }
+        let Self { state, page_ends, state_checks, queries, work, .. } = self;
+        let source = Source { state, page_ends, state_checks };
+        if let Some(response) = queries.submit(source, work, ticket, flow, query) {
+            self.reply(ticket, response);
+        }
+    }
+
+    pub(super) fn serve_queries(&mut self, accounts: &mut dyn Accounts) {
+        let Self { state, page_ends, state_checks, queries, .. } = self;
+        let source = Source { state, page_ends, state_checks };
+        for (ticket, response) in queries.serve(source, accounts) {
+            self.reply(ticket, response);
+        }
+        if !self.garbage.bars_clones {
+            self.effects.jobs.extend(std::iter::from_fn(|| self.queries.start_job(&self.state)));
+        }
+    }
+
+    /// Handles the end of a query's wait for memory.
+    pub(super) fn on_room_for_reply(&mut self, ticket: Ticket, result: Result<(), Error>) {
+        let Err(error) = result else { return self.queries.await_loop(&self.state, ticket) };
+        if let Some(query) = self.queries.remove(ticket) {
+            // The node must not retry: that would keep the memory which is in the way.
+            self.calls.cancel(ticket, false);
+            self.effects.reply.push((ticket, Err(query.omitted(error))));
+        }
+    }
+
+    /// Responds to a write that has been applied. A client gets the full reply.
+    pub(super) fn complete_write(&mut self, origin: Origin, applied: Applied, txn: Option<Txn>) {
+        let ticket = match origin {
+            Origin::Client(ticket, _) => ticket,
+            Origin::Peer { node, ticket, .. } => {
+                return self.send(node, PeerBody::Forwarded { ticket, response: Ok(applied) });
+            }
+        };
+        let response = match (applied.outcome, txn) {
+            (Outcome::Txn(outcome), Some(txn)) => {
+                let receipt = outcome.receipt(applied.index, applied.replicas);
+                return self.run_query(
+                    ticket,
+                    origin.flow(),
+                    Query::TxnResult(txn, outcome, receipt),
+                );
+            }
+            (Outcome::Lease { revision, id, ttl }, None) => {
+                Ok(Reply::Lease(LeaseInfo { revision, id, ttl, remaining: ttl, keys: Vec::new() }))
+            }
+            (Outcome::Done { revision }, None) => Ok(Reply::Done { revision }),
+            // The outcome is the cached one of a different kind of write with the same digest.
+            _ => Err(Error::SequencePassed),
+        };
+        self.reply(ticket, response);
+    }
+
+    /// Responds to the forwarded writes that this node has now applied itself.
+    ///
+    /// If it cannot apply them, it does not keep the clients waiting: a write whose response needs
+    /// none of the missing history is reported as successful, and any other as unknown.
+    pub(super) fn complete_forwards(&mut self) {
+        let has_state = !self.state.raft.is_loading();
+        let (is_blocked, now) =
+            (has_state && self.tracker.is_apply_blocked(&self.state), self.state.now);
+        while !self.work.is_exhausted(&self.state.config.limits) {
+            let is_applied =
+                has_state && self.pending.has_confirmed_forward(self.state.applied.index);
+            let is_due = |it: &PendingForward| is_applied || is_blocked || it.deadline <= now;
+            let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
+            let PendingForward { ticket, flow, txn, .. } = confirmed.forward;
+            if is_applied || is_blocked {
+                self.complete_write(Origin::Client(ticket, flow), confirmed.applied, txn);
+            } else {
+                self.reply(ticket, Err(Error::OutcomeUnknown));
+            }
+        }
+    }
+
+    /// Resolves pending requests that have timed out, or that cannot complete because the leader
+    /// has changed.
+    pub(super) fn expire_requests(&mut self) {
+        for ticket in self.pending.take_released_reads() {
+            self.calls.cancel(ticket, false);
+        }
+        if self.pending.read_count() == 0 && self.pending.non_read_count() == 0 {
+            return;
+        }
+        let hint = self.state.raft.leader();
+        let is_leader = hint == Some(self.state.config.id);
+        let current_leader = hint.map(|leader| (leader, self.state.raft.term()));
+        if !is_leader {
+            for origin in self.pending.take_proposed() {
+                self.respond(origin, Err(Error::OutcomeUnknown));
+            }
+            for PendingCount { origin, applied, txn, .. } in self.pending.take_counts() {
+                // The write succeeded, but only a leader can count its replicas.
+                self.complete_write(origin, applied, Some(txn));
+            }
+        }
+        let read_leader = current_leader.filter(|_| !self.tracker.is_apply_blocked(&self.state));
+        for origin in self.pending.take_expired_reads(read_leader, self.state.now) {
+            let error = if is_leader { Error::NoQuorum } else { Error::NotLeader { hint } };
+            self.respond(origin, Err(error));
+        }
+        for PendingForward { ticket, .. } in
+            self.pending.take_expired_forwards(current_leader, self.state.now)
+        {
+            self.reply(ticket, Err(Error::OutcomeUnknown));
+        }
+        if self.state.now >= self.inquiries.deadline(&self.state, &self.pending) {
+            for inquiry in self.inquiries.inquire(&self.state, &self.pending, false) {
+                self.send_to_leader(inquiry);
+            }
+            // A leader that is working on the writes says nothing, and nor does one that is deaf.
+            self.state.raft.probe_leader();
+        }
+        for (origin, response) in self.pending.finish_transfers(&self.state) {
+            self.respond(origin, response);
+        }
+    }
+
+    /// Fails the requests that wait for the store of a node that has diverged.
+    pub(super) fn abandon_requests(&mut self) {
+        for ticket in self.queries.take_all() {
+            self.reply(ticket, Err(Error::OutcomeUnknown));
+        }
+        while let Some(confirmed) = self.pending.take_confirmed_forward(|_| true) {
+            self.reply(confirmed.forward.ticket, Err(Error::OutcomeUnknown));
+        }
+    }
+
+    /// Refuses all waiting writes, because the node has stopped or has no state.
+    pub(super) fn abandon_writes(&mut self) {
+        while let Some(write) = self.writes.pop() {
+            self.respond(write.origin, Err(Error::NotLeader { hint: None }));
+        }
+    }
+
+    /// Sends `response` to the client or to the forwarding peer.
+    pub(super) fn respond(&mut self, origin: Origin, response: Response) {
+        match origin {
+            Origin::Client(ticket, _) => self.reply(ticket, response),
+            Origin::Peer { node, ticket, .. } => {
+                // Peers forward only writes, whose success `complete_write` reports.
+                let response = response.and(Err(Error::OutcomeUnknown));
+                self.send(node, PeerBody::Forwarded { ticket, response });
+            }
+        }
+    }
+
+    /// Sends `response` to a client of this node, unless its call goes on or has ended.
+    pub(super) fn reply(&mut self, ticket: Ticket, response: Response) {
+        let response = self.calls.on_response(&self.state, &self.tracker, ticket, response);
+        self.effects.reply.extend(response.map(|response| (ticket, response)));
+    }
+}

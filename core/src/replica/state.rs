@@ -1,0 +1,56 @@
+//! What every part of a replica may read, and none may change.
+
+use crate::config::Config;
+use crate::id::{EntryId, Index, NodeId};
+use crate::raft::Raft;
+use crate::store::Store;
+use crate::time::{ClusterTime, Instant};
+
+/// Raft, the store, and how far the one has been applied to the other.
+#[derive(Clone, Debug)]
+pub(super) struct State {
+    pub(super) config: Config,
+    pub(super) now: Instant,
+    pub(super) raft: Raft,
+    pub(super) store: Store,
+    pub(super) applied: EntryId,
+    /// The entry that a job is applying.
+    pub(super) applying: Option<EntryId>,
+    /// The commit index that was on disk at startup.
+    pub(super) restored_commit: Index,
+}
+
+impl State {
+    pub(super) fn is_leader(&self) -> bool {
+        self.raft.leader() == Some(self.config.id)
+    }
+
+    /// Whether this node is the leader, and its store includes all earlier terms.
+    pub(super) fn is_current_leader(&self) -> bool {
+        self.is_leader() && self.applied.term == self.raft.term()
+    }
+
+    /// The leader, if it is known and is another node.
+    pub(super) fn remote_leader(&self) -> Option<NodeId> {
+        self.raft.leader().filter(|leader| *leader != self.config.id)
+    }
+
+    /// See [`Replica::has_complete_state`](super::Replica::has_complete_state).
+    pub(super) fn has_complete_state(&self) -> bool {
+        !self.raft.is_loading()
+            && !self.raft.is_superseded()
+            && !self.raft.is_diverged()
+            && self.applied.index >= self.restored_commit
+            && self.raft.is_admitted_by(self.applied.index)
+    }
+
+    pub(super) fn cluster_version(&self) -> u32 {
+        self.store.settings().cluster_version
+    }
+
+    /// The timestamp of the last applied entry.
+    pub(super) fn applied_time(&self) -> ClusterTime {
+        let entry = self.raft.log().entry(self.applied.index).map(|entry| entry.time);
+        entry.or(self.raft.snapshot().map(|meta| meta.time)).unwrap_or_default()
+    }
+}

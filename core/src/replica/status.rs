@@ -1,0 +1,146 @@
+//! What a driver can read from a replica.
+
+use crate::archive::Lineage;
+use crate::config::Limits;
+use crate::id::{Index, NodeId};
+use crate::raft::Raft;
+use crate::raft::message::SnapshotMeta;
+use crate::raft::progress::Progress;
+use crate::replica::{Availability, Replica};
+use crate::request::{FollowerStatus, Resources, Status, StoreStatus, TxnLimits};
+use crate::store::{Store, write_bytes_max};
+use crate::wal::Snapshot;
+use std::time::Duration;
+
+/// Read-only accessors.
+impl Replica {
+    /// The node's current status, as shown by `raft-cli status`.
+    pub fn status(&self) -> Status {
+        let raft = &self.state.raft;
+        let follower = |(node, progress): (&NodeId, &Progress)| FollowerStatus {
+            node: *node,
+            match_index: progress.match_index,
+            last_contact_ms: progress
+                .heard_at
+                .map(|at| u64::try_from((self.state.now - at).as_millis()).unwrap_or(u64::MAX)),
+        };
+        let (history_evictions, reach) = self.early_evictions();
+        Status {
+            node: raft.id(),
+            role: raft.role_name(),
+            term: raft.term(),
+            leader: raft.leader(),
+            last_index: raft.log().last_index(),
+            durable_index: raft.log().durable(),
+            commit_index: raft.commit_index(),
+            applied_index: if raft.is_loading() { Index(0) } else { self.state.applied.index },
+            snapshot_index: raft.snapshot_last().index,
+            keys: self.state.store.len() as u64,
+            store: StoreStatus {
+                revision: self.state.store.revision(),
+                compact_revision: self.state.store.compact_revision(),
+                bytes: self.state.store.total_bytes(),
+                used_bytes: self.state.store.used_bytes(),
+                quota_bytes: self.state.store.quota(),
+                leases: self.state.store.lease_count() as u64,
+                watches: self.watchers.len() as u64,
+                cluster_version: self.state.cluster_version(),
+                history_evictions,
+                history_cut_to_seconds: reach.map(|reach| reach.as_secs()),
+            },
+            disk: raft.disk_health(),
+            resources: Resources::default(),
+            configuration: raft.configuration().clone(),
+            followers: raft.followers().map(follower).collect(),
+            configuration_index: raft.configuration_index(),
+            not_ready: raft.not_ready(self.state.applied.index),
+            state_check: self.state_checks.status(&self.state),
+            alarms: self.state.store.alarms().collect(),
+            backups: self.state.store.backups(),
+            first_cluster: Lineage::of(raft.configuration(), &self.state.store).first_cluster,
+            wall_time_lead_seconds: self.state.store.wall_time_lead().as_secs(),
+            txn_limits: TxnLimits {
+                operations_max: self.state.config.limits.txn_ops_max as u64,
+                bytes_max: write_bytes_max(self.state.store.quota())
+                    .min(self.state.config.limits.request_bytes_max)
+                    as u64,
+            },
+        }
+    }
+
+    /// Whether the store is a complete, though possibly old, state of the cluster. It is not before
+    /// the node has applied its own admission, or while it replays its log after a restart.
+    pub fn has_complete_state(&self) -> bool {
+        self.state.has_complete_state()
+    }
+
+    /// This node's limits.
+    pub fn limits(&self) -> &Limits {
+        &self.state.config.limits
+    }
+
+    /// The store, with all entries up to [`Replica::applied_index`] applied. It has no keys while
+    /// the node [is loading](Raft::is_loading).
+    pub fn store(&self) -> &Store {
+        &self.state.store
+    }
+
+    /// The applied state with the latest configuration, for a backup. Takes constant time. Returns
+    /// `None` while the state is being loaded.
+    pub fn clone_state(&self) -> Option<Snapshot> {
+        let (time, configuration) = (self.state.applied_time(), self.state.raft.configuration());
+        let meta =
+            SnapshotMeta { last: self.state.applied, time, configuration: configuration.clone() };
+        (!self.state.raft.is_loading()).then(|| Snapshot { meta, store: self.state.store.clone() })
+    }
+
+    /// The Raft state.
+    pub fn raft(&self) -> &Raft {
+        &self.state.raft
+    }
+
+    /// The index of the last entry applied to the store.
+    pub fn applied_index(&self) -> Index {
+        self.state.applied.index
+    }
+
+    /// What the node can do for its clients, as of the last call to [`Replica::effects`].
+    pub fn availability(&self) -> Availability {
+        self.tracker.current()
+    }
+
+    /// Whether the node may still lack what the cluster did before its start, including new users.
+    /// It must not yet refuse anyone's credentials.
+    pub fn is_starting(&self) -> bool {
+        self.tracker.is_starting(&self.state)
+    }
+
+    /// The cluster's quota in bytes, if the leader refuses this node because its own is smaller.
+    /// The driver should then stop the node.
+    pub fn refused_for_quota(&self) -> Option<u64> {
+        self.quotas.refused()
+    }
+
+    /// The cluster version as of the last applied entry, or 0 if no leader has chosen one yet.
+    pub fn cluster_version(&self) -> u32 {
+        self.state.cluster_version()
+    }
+
+    /// Whether the cluster version is higher than this node supports. It then applies no more
+    /// entries, and the driver must stop it.
+    pub fn is_outdated(&self) -> bool {
+        self.versions.is_outdated(&self.state)
+    }
+
+    /// Whether this node has stopped, because its state differs from that of a quorum. It then only
+    /// reports its status. The driver must not restart it on the same data.
+    pub fn is_diverged(&self) -> bool {
+        self.state.raft.is_diverged()
+    }
+
+    /// How often the quota has forced out history that the retention promises to keep. If it did
+    /// so in the last 10 minutes, also how far back the history then reached.
+    pub fn early_evictions(&self) -> (u64, Option<Duration>) {
+        self.garbage.early_evictions(&self.state)
+    }
+}
