@@ -30,8 +30,7 @@ use directory::{Directory, Name, Step};
 #[cfg(feature = "nodes")]
 use native::Outcome;
 use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::raft::{Entry, HardState, Payload};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::Write;
 use rand_core::{Rng as _, SeedableRng as _};

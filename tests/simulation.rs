@@ -9,7 +9,7 @@ mod checker;
 mod histories;
 
 use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::raft::Goal;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::checker::Property;
 use raft_kv_sim::options::{NetworkOptions, TargetedFaults};

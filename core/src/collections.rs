@@ -1,7 +1,6 @@
 //! General-purpose containers that the standard library lacks.
 
 pub(crate) mod bounded;
-pub mod chunked_vec;
-pub mod cow_map;
-pub mod queue;
-pub(crate) mod sorted;
+pub(crate) mod cow_map;
+
+pub use crate::raft::internal::{ChunkedVec, Queue};

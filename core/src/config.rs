@@ -1,6 +1,9 @@
 //! A node's settings: identity, timeouts and limits.
 
+pub use crate::raft::Extensions;
+
 use crate::id::{Incarnation, NodeId, Term};
+use crate::raft::{self, Member};
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -12,12 +15,9 @@ pub struct Config {
     pub id: NodeId,
     /// The incarnation of this node's data directory.
     pub incarnation: Incarnation,
-    /// The members to bootstrap the cluster with, identical on all of them. They apply until the
-    /// log contains a configuration. Empty for a node that joins later or has lost its data; such a
-    /// node waits for a leader to admit it.
+    /// See [`raft::Config::initial_members`].
     pub initial_members: Vec<Member>,
-    /// The longest time that a peer takes to connect. A node that would bootstrap a cluster waits
-    /// that much longer, so that an existing cluster can reach it first.
+    /// See [`raft::Config::bootstrap_delay`].
     pub bootstrap_delay: Option<Duration>,
     /// Whether the transport never duplicates a message, as is true of TCP connections. If it can,
     /// the leader's rejection of a forwarded write proves nothing, because it may have accepted a
@@ -49,63 +49,47 @@ impl Config {
             limits: Limits::default(),
         }
     }
-}
 
-/// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Member {
-    /// The node's id.
-    pub id: NodeId,
-    /// The address at which the other members reach it, as `host:port`.
-    pub address: String,
-    /// The admitted incarnation of its data directory. [`Incarnation::UNKNOWN`] for an initial
-    /// member until a leader has recorded it.
-    pub incarnation: Incarnation,
-}
-
-/// Additions to the rules of Figure 2 that keep a cluster available under partial faults. Safety
-/// depends on neither of them. The default enables both.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Extensions {
-    /// Whether a node polls the voters before it increments its term (thesis §9.6). Otherwise a
-    /// node that returns from a partition deposes the leader.
-    ///
-    /// A node that is about to bootstrap a cluster polls them in any case, because the replies tell
-    /// it whether the cluster already exists.
-    pub pre_vote: bool,
-    /// Whether a leader steps down when no quorum responds (thesis §6.2).
-    ///
-    /// As in etcd, this also enables leader stickiness: a node that hears from a leader rejects
-    /// RequestVote (thesis §4.2.3). That would otherwise protect a leader that cannot commit.
-    pub check_quorum: bool,
-}
-
-impl Extensions {
-    /// Elections as in Figure 2.
-    pub const NONE: Self = Self { pre_vote: false, check_quorum: false };
-}
-
-impl Default for Extensions {
-    fn default() -> Self {
-        Self { pre_vote: true, check_quorum: true }
+    pub(crate) fn for_raft(&self) -> raft::Config {
+        let limits = &self.limits;
+        raft::Config {
+            bootstrap_delay: self.bootstrap_delay,
+            identical_snapshots: true,
+            extensions: self.extensions,
+            timing: self.timing.for_raft(),
+            limits: raft::Limits {
+                members_max: limits.members_max,
+                promotion_lag_max: limits.promotion_lag_max,
+                append_bytes_max: limits.append_bytes_max,
+                append_entries_max: limits.append_entries_max,
+                batch_entries_max: limits.batch_entries_max,
+                held_messages_max: limits.held_messages_max,
+                inflight_messages_max: limits.inflight_messages_max,
+                inflight_bytes_max: limits.inflight_bytes_max,
+                writes_max: limits.writes_max,
+                write_bytes_max: limits.write_bytes_max,
+                log_keep_entries: limits.log_keep_entries,
+                log_keep_bytes: limits.log_keep_bytes,
+                catch_up_entries_max: limits.snapshot_log_entries.saturating_mul(4),
+                catch_up_bytes_max: limits.snapshot_log_bytes.saturating_mul(4),
+                reads_max: limits.requests_max,
+                unwritten_bytes_max: limits.write_window_bytes,
+            },
+            ..raft::Config::new(self.id, self.incarnation, self.initial_members.clone(), self.seed)
+        }
     }
 }
 
 /// Timeouts and intervals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
-    /// How often an idle leader sends heartbeats. Several must fit into an election timeout, so
-    /// that one lost heartbeat does not start an election.
+    /// See [`raft::Timing::heartbeat_interval`].
     pub heartbeat_interval: Duration,
-    /// The minimum time without leader contact before a follower campaigns. For this long after
-    /// hearing from a leader, a node also rejects vote requests; see [`Extensions`].
+    /// See [`raft::Timing::election_timeout_min`].
     pub election_timeout_min: Duration,
-    /// The maximum election timeout. Choosing randomly between the two resolves split votes (§5.2).
-    /// With CheckQuorum, a leader steps down if it hears from no quorum for this long.
+    /// See [`raft::Timing::election_timeout_max`].
     pub election_timeout_max: Duration,
-    /// The longest time a leader batches entries for a follower that is too slow to be part of the
-    /// commit quorum. An fsync costs about the same for one entry as for many, so this saves work,
-    /// especially when nodes share a machine. Zero disables this batching.
+    /// See [`raft::Timing::batch_delay`].
     pub batch_delay: Duration,
     /// How long a read or a forwarded write may stay pending before it fails. A leader holds back
     /// puts while an entry has been uncommitted for half this time. A disk that completes no
@@ -113,11 +97,7 @@ pub struct Timing {
     pub request_timeout: Duration,
     /// How long the response to a write with `count_replicas` waits for slower nodes.
     pub replica_count_timeout: Duration,
-    /// Enables read leases (thesis §6.4.1), with this bound on clock drift in percent (below 100).
-    /// While its read lease lasts, a leader serves reads without contacting a quorum.
-    ///
-    /// This is safe only if every clock stays within the bound. With `None`, a quorum confirms
-    /// every read and no clock is trusted.
+    /// See [`raft::Timing::read_lease_drift_percent`].
     pub read_lease_drift_percent: Option<u32>,
     /// How often a leader has the members compare a hash of their stores. A large store is checked
     /// less often, and a node that has started or installed a snapshot is checked sooner. With
@@ -135,14 +115,13 @@ impl Timing {
     /// Derives all timeouts from the minimum election timeout and the heartbeat interval. Read
     /// leases and state checks are off.
     pub fn new(election_timeout: Duration, heartbeat_interval: Duration) -> Self {
-        let election_timeout_max = election_timeout * 2;
+        let raft = raft::Timing::new(election_timeout, heartbeat_interval);
         Self {
             heartbeat_interval,
             election_timeout_min: election_timeout,
-            election_timeout_max,
-            batch_delay: Duration::from_millis(8).min(heartbeat_interval),
-            // A request should outlast a few elections.
-            request_timeout: Duration::from_secs(5).max(election_timeout_max * 4),
+            election_timeout_max: raft.election_timeout_max,
+            batch_delay: raft.batch_delay,
+            request_timeout: raft.request_timeout,
             // Long enough for a round trip, and short compared with a client's timeout.
             replica_count_timeout: (election_timeout / 4)
                 .clamp(Duration::from_millis(250), Duration::from_secs(1)),
@@ -151,23 +130,27 @@ impl Timing {
         }
     }
 
-    /// How long a node retries a call: enough for one attempt that times out, and for the elections
-    /// that follow.
-    pub fn call_timeout(&self) -> Duration {
-        self.request_timeout + 3 * self.election_timeout_max
+    pub(crate) fn for_raft(&self) -> raft::Timing {
+        raft::Timing {
+            heartbeat_interval: self.heartbeat_interval,
+            election_timeout_min: self.election_timeout_min,
+            election_timeout_max: self.election_timeout_max,
+            batch_delay: self.batch_delay,
+            read_lease_drift_percent: self.read_lease_drift_percent,
+            request_timeout: self.request_timeout,
+        }
     }
 
     /// How long a follower may take to apply a committed entry, or to get an answer from its
     /// leader, before it sends its clients away. An election takes less.
     pub fn lag_limit(&self) -> Duration {
-        (3 * self.election_timeout_max).max(self.request_timeout / 2)
+        self.for_raft().lag_limit()
     }
 
-    /// For how many milliseconds after hearing from a leader this node neither votes nor campaigns.
-    /// Zero without read leases, because the node then makes no such promise.
-    pub fn lease_promise_ms(&self) -> u32 {
-        let promise = self.read_lease_drift_percent.map(|_| self.election_timeout_min.as_millis());
-        u32::try_from(promise.unwrap_or(0)).unwrap_or(u32::MAX)
+    /// How long a node retries a call: enough for one attempt that times out, and for the elections
+    /// that follow.
+    pub fn call_timeout(&self) -> Duration {
+        self.request_timeout + 3 * self.election_timeout_max
     }
 
     /// The time from which a node that starts at `now` should run its first election timeout.
@@ -218,12 +201,11 @@ pub struct Limits {
     /// Maximum number of client sessions. A leader replicates its value as one of the store's
     /// [`Settings`](crate::store::command::Settings), and all nodes apply that.
     pub sessions_max: usize,
-    /// Maximum number of members, including learners. The leader replicates to each of them.
+    /// See [`raft::Limits::members_max`].
     pub members_max: usize,
     /// Maximum length of a member's `host:port` address in bytes.
     pub address_bytes_max: usize,
-    /// A learner counts as caught up if it lags by at most this many entries and they all fit
-    /// within `inflight_bytes_max`. It then gets them within an election timeout (thesis §4.2.1).
+    /// See [`raft::Limits::promotion_lag_max`].
     pub promotion_lag_max: u64,
     /// Maximum number of pending reads per node and, separately, of other pending requests. A
     /// driver that reserves memory for each request sets it above what its budget admits.
@@ -231,26 +213,21 @@ pub struct Limits {
     /// The window for writes that a node has proposed or forwarded, and not yet applied. It counts
     /// their bytes and their work. One tenant gets half of it, and a new write queues behind it.
     pub write_window_bytes: usize,
-    /// Maximum bytes of entries in one AppendEntries. A larger entry is sent on its own.
+    /// See [`raft::Limits::append_bytes_max`].
     pub append_bytes_max: usize,
-    /// Maximum number of entries in one AppendEntries.
+    /// See [`raft::Limits::append_entries_max`].
     pub append_entries_max: usize,
-    /// A batch for a slow follower is sent before [`Timing::batch_delay`] has passed once it has
-    /// this many entries.
+    /// See [`raft::Limits::batch_entries_max`].
     pub batch_entries_max: u64,
-    /// Maximum number of messages that wait for the term and vote to become durable. Further ones
-    /// are dropped, and peers retry. A campaign needs room for one to each voter.
+    /// See [`raft::Limits::held_messages_max`].
     pub held_messages_max: usize,
-    /// Maximum number of AppendEntries in flight to one follower.
+    /// See [`raft::Limits::inflight_messages_max`].
     pub inflight_messages_max: usize,
-    /// Maximum bytes of entries or snapshot data in flight to one follower, not counting the latest
-    /// message.
+    /// See [`raft::Limits::inflight_bytes_max`].
     pub inflight_bytes_max: usize,
-    /// Maximum number of disk writes in flight. At the limit, changes are batched into the next
-    /// write.
+    /// See [`raft::Limits::writes_max`].
     pub writes_max: usize,
-    /// Maximum bytes of entries in one disk write. A larger entry is written on its own. All writes
-    /// in flight must fit into the space that the driver reserves for a full disk.
+    /// See [`raft::Limits::write_bytes_max`].
     pub write_bytes_max: usize,
     /// Maximum number of entries applied per call to `Replica::effects`, so that catching up does
     /// not starve heartbeats.
@@ -261,11 +238,9 @@ pub struct Limits {
     pub snapshot_log_bytes: usize,
     /// A snapshot is also taken after this many entries have been applied since the last one.
     pub snapshot_log_entries: u64,
-    /// How many entries covered by the snapshot survive log compaction, so that a slightly lagging
-    /// follower does not need the snapshot.
+    /// See [`raft::Limits::log_keep_entries`].
     pub log_keep_entries: u64,
-    /// Maximum bytes of those retained entries. The default is about what a fast cluster writes in
-    /// one election timeout.
+    /// See [`raft::Limits::log_keep_bytes`].
     pub log_keep_bytes: usize,
     /// Maximum memory of the entries that a leader retains for a follower in a full store, and of
     /// the committed entries that a follower accepts ahead of applying them.
@@ -325,6 +300,7 @@ impl Default for Retention {
 
 impl Default for Limits {
     fn default() -> Self {
+        let raft = raft::Limits::default();
         Self {
             request_bytes_max: REQUEST_BYTES_DEFAULT,
             txn_ops_max: TXN_OPS_DEFAULT,
@@ -333,22 +309,22 @@ impl Default for Limits {
             sessions_max: 100_000,
             members_max: MEMBERS_MAX,
             address_bytes_max: 300,
-            promotion_lag_max: 32_768,
+            promotion_lag_max: raft.promotion_lag_max,
             requests_max: 16_384,
             write_window_bytes: 8 << 20,
-            append_bytes_max: 256 << 10,
-            append_entries_max: 4_096,
-            batch_entries_max: 512,
-            held_messages_max: 1_024,
-            inflight_messages_max: 64,
-            inflight_bytes_max: 8 << 20,
-            writes_max: 4,
-            write_bytes_max: 2 << 20,
+            append_bytes_max: raft.append_bytes_max,
+            append_entries_max: raft.append_entries_max,
+            batch_entries_max: raft.batch_entries_max,
+            held_messages_max: raft.held_messages_max,
+            inflight_messages_max: raft.inflight_messages_max,
+            inflight_bytes_max: raft.inflight_bytes_max,
+            writes_max: raft.writes_max,
+            write_bytes_max: raft.write_bytes_max,
             apply_entries_max: 4_096,
             snapshot_log_bytes: 128 << 20,
             snapshot_log_entries: 400_000,
-            log_keep_entries: 20_000,
-            log_keep_bytes: 64 << 20,
+            log_keep_entries: raft.log_keep_entries,
+            log_keep_bytes: raft.log_keep_bytes,
             log_bytes_max: 1 << 30,
             snapshot_chunk_bytes: 512 << 10,
             inline_work_max: 2_048,

@@ -8,6 +8,7 @@ pub use alarm::AlarmKind;
 pub use auth::AuthError;
 
 use crate::id::{ClusterId, NodeId, Revision};
+use crate::raft;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -146,6 +147,34 @@ pub enum Error {
 impl From<AuthError> for Error {
     fn from(reason: AuthError) -> Self {
         Self::Auth { reason }
+    }
+}
+
+impl From<raft::Error> for Error {
+    fn from(error: raft::Error) -> Self {
+        use ConfChangeError as Reason;
+        let reason = match error {
+            raft::Error::NotLeader { hint } => return Self::NotLeader { hint },
+            raft::Error::DiskFull => return Self::DiskFull,
+            raft::Error::NoQuorum => return Self::NoQuorum,
+            raft::Error::InProgress => Reason::InProgress,
+            raft::Error::TermNotCommitted => Reason::TermNotCommitted,
+            raft::Error::AlreadyAMember(node) => Reason::AlreadyAMember(node),
+            raft::Error::AddressTaken { by } => Reason::AddressTaken { by },
+            raft::Error::NotAMember(node) => Reason::NotAMember(node),
+            raft::Error::AlreadyAVoter(node) => Reason::AlreadyAVoter(node),
+            raft::Error::NotAVoter(node) => Reason::NotAVoter(node),
+            raft::Error::Silent(node) => Reason::Silent(node),
+            raft::Error::Lagging { node, entries } => Reason::Lagging { node, entries },
+            raft::Error::LosesQuorum { voters, up } => Reason::LosesQuorum { voters, up },
+            raft::Error::LastVoter => Reason::LastVoter,
+            raft::Error::NoOtherVoter => Reason::NoOtherVoter,
+            raft::Error::AlreadyLeader(node) => Reason::AlreadyLeader(node),
+            raft::Error::TransferInProgress => Reason::TransferInProgress,
+            raft::Error::TooManyMembers => Reason::Full,
+            other => return Self::Invalid { reason: other.to_string() },
+        };
+        Self::Refused { reason }
     }
 }
 

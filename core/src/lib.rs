@@ -60,9 +60,7 @@ pub mod error;
 pub mod fair;
 pub mod health;
 pub mod id;
-pub mod injected;
 pub mod link;
-pub mod raft;
 pub mod replica;
 pub mod request;
 pub mod store;
@@ -71,3 +69,7 @@ pub mod text;
 pub mod time;
 pub mod wal;
 pub mod wire;
+
+#[doc(hidden)]
+pub use raft::internal::injected;
+pub use raft_kv_consensus as raft;

@@ -47,16 +47,14 @@ pub use message::{Envelope, Lane, PeerBody};
 pub use quota::QuotaMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 
-use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
 use crate::error::Error;
 use crate::fair::{Flow, Holder};
 use crate::id::{Incarnation, NodeId, Ticket, WriteSeq};
-use crate::raft::disk::{Durable, WriteBatch};
-use crate::raft::event::Event;
-use crate::raft::membership::Profile;
-use crate::raft::message::{Entry, SnapshotMeta};
-use crate::raft::{Output, Raft};
+use crate::raft::{
+    self, Compacted, Durable, Event, Hint, Output, Profile, Raft, SnapshotMeta, SnapshotWrite,
+    WriteBatch,
+};
 use crate::replica::availability::AvailabilityTracker;
 use crate::replica::calls::{Attempt, Calls};
 use crate::replica::garbage::Garbage;
@@ -207,7 +205,7 @@ pub struct Effects {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Dropped {
     /// Entries removed by log compaction.
-    Entries(ChunkedVec<Entry>),
+    Entries(Compacted),
     /// The state of a released snapshot, or a state replaced by the leader's snapshot.
     Store(Box<Store>),
 }
@@ -245,10 +243,7 @@ impl Replica {
     pub fn restore(config: Config, durable: Durable, now: Instant) -> Self {
         let applied = durable.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let mut rng = Pcg32::seed_from_u64(!config.seed);
-        let mut raft = Raft::restore(config.clone(), durable, now);
-        if let Some(delay) = config.bootstrap_delay {
-            raft.delay_bootstrap(delay);
-        }
+        let raft = Raft::restore(config.for_raft(), durable, now);
         let (store, restored_commit) = (Store::default(), raft.commit_index());
         Self {
             ticks: Ticks::new(raft.log().last()),
@@ -283,16 +278,16 @@ impl Replica {
         self.state.now = self.state.now.max(now);
         match input {
             Input::Peer(envelope) => self.on_envelope(envelope),
-            Input::PeerGone(node) => self.state.raft.peer_gone(now, node),
+            Input::PeerGone(node) => self.hint(Hint::PeerGone(node)),
             Input::PeerLinked(node) => {
-                self.state.raft.peer_linked(now, node);
+                self.hint(Hint::PeerLinked(node));
                 if self.state.raft.leader() == Some(node) {
                     for inquiry in self.inquiries.inquire(&self.state, &self.pending, true) {
                         self.send(node, inquiry);
                     }
                 }
             }
-            Input::PeerBusy(node, incarnation) => self.state.raft.peer_busy(now, node, incarnation),
+            Input::PeerBusy(node, incarnation) => self.hint(Hint::PeerBusy(node, incarnation)),
             Input::Client { ticket, flow, caller, request } => {
                 let attempt = Attempt { ticket, flow, caller, request };
                 let attempt = self.calls.once(&self.state, attempt);
@@ -310,9 +305,9 @@ impl Replica {
             Input::Room { holder: Holder::Changes(stream), result } => {
                 self.watchers.on_room(stream, result, &self.state.store, &mut self.effects.watch);
             }
-            Input::Persisted(seq) => self.state.raft.persisted(now, seq),
-            Input::Wake => self.state.raft.wake(now),
-            Input::DiskFull(is_full) => self.state.raft.disk_full(now, is_full),
+            Input::Persisted(seq) => self.state.raft.step(now, raft::Input::Persisted(seq)),
+            Input::Wake => self.state.raft.step(now, raft::Input::Wake),
+            Input::DiskFull(is_full) => self.hint(Hint::DiskFull(is_full)),
             Input::Snapshot => self.snapshots.is_requested = true,
             Input::Watch { stream, flow, caller, request } => {
                 self.on_watch_request(stream, flow, caller, request);
@@ -335,8 +330,7 @@ impl Replica {
     /// The disk and the peers can then work in parallel with the apply step (thesis §10.2.1).
     /// Follow it with [`Replica::effects`].
     pub fn urgent_effects(&mut self) -> Effects {
-        let output = self.state.raft.output();
-        self.handle_output(output);
+        self.take_output();
         std::mem::take(&mut self.effects)
     }
 
@@ -358,7 +352,8 @@ impl Replica {
     pub fn effects_within(&mut self, now: Instant, accounts: &mut dyn Accounts) -> Effects {
         self.state.now = self.state.now.max(now);
         self.work = Work::default();
-        let (is_loading, is_diverged) = (self.state.raft.is_loading(), self.is_diverged());
+        let (is_loading, is_diverged) =
+            (self.state.raft.inspect().is_loading(), self.is_diverged());
         let has_store = !is_loading && !is_diverged;
 
         // 1. Apply. Every later step sees the newest store, and a leader that has just stepped down
@@ -369,8 +364,6 @@ impl Replica {
             self.apply();
             self.limit_unapplied();
         }
-        self.state.raft.step_down_if_removed();
-        self.request_load();
 
         // 2. End the attempts that are over, and then retry their calls. Both depend on the
         //    availability. This frees room in the window for step 4.
@@ -394,23 +387,22 @@ impl Replica {
         self.collect_garbage();
         self.maybe_snapshot();
 
-        // 4. Propose. The node's own commands go first, so that no client delays the lease clock.
+        // 4. Feed Raft. The node's own commands go first, so that no client delays the lease clock.
         self.maintain();
         self.serve_writes();
         self.check_state(StateChecks::poll);
+        self.send_chunk();
 
         // 5. Take Raft's output once, so that all proposals share one write and one message.
-        let output = self.state.raft.output();
-        self.handle_output(output);
+        self.take_output();
 
-        // 6. Use that output: serve the reads that it confirms, and the chunks that it asks for.
-        //    Nothing may be proposed here, because it would wait for the next call.
+        // 6. Serve the reads that this output confirms. Nothing may be passed to Raft any more,
+        //    because it would wait for the next call.
         self.serve_reads();
         for count in self.pending.finish_counts(&self.state) {
             self.complete_write(count.origin, count.applied, Some(count.txn));
         }
         self.serve_queries(accounts);
-        self.send_chunk();
         self.release_snapshot();
         std::mem::take(&mut self.effects)
     }
@@ -423,7 +415,7 @@ impl Replica {
             || self.pending.has_confirmed_forward(self.state.applied.index)
             || !self.snapshots.wanted_chunks.is_empty()
             || self.queries.has_work();
-        if has_work && !self.state.raft.is_loading() && !self.is_diverged() {
+        if has_work && !self.state.raft.inspect().is_loading() && !self.is_diverged() {
             return self.state.now;
         }
         let inquiry = self.inquiries.deadline(&self.state, &self.pending);
@@ -442,12 +434,11 @@ impl Replica {
                     return self.send(from, PeerBody::Quota(refusal));
                 }
                 self.tracker.on_message(self.state.now, &message);
-                self.state.raft.step(self.state.now, from, incarnation, message);
-                self.receive_chunk();
+                self.on_raft_message(raft::Envelope { from, incarnation, to, message });
             }
             PeerBody::Forward { ticket, caller, request, flow } => {
                 // The follower responds to its client once it has applied the write itself.
-                self.state.raft.announce_commits_to(from, self.state.now + SUBSCRIPTION);
+                self.hint(Hint::AnnounceCommits(from, self.state.now + SUBSCRIPTION));
                 self.on_request(Origin::Peer { node: from, ticket, flow }, caller, *request);
             }
             PeerBody::Forwarded { ticket, response } => {
@@ -464,10 +455,10 @@ impl Replica {
                 }
             }
             PeerBody::Subscribe => {
-                self.state.raft.announce_commits_to(from, self.state.now + SUBSCRIPTION);
+                self.hint(Hint::AnnounceCommits(from, self.state.now + SUBSCRIPTION));
             }
             PeerBody::Profile(profile) => {
-                self.state.raft.publish_profile(self.state.now, (from, incarnation), profile);
+                self.hint(Hint::Profile(from, incarnation, profile));
             }
             PeerBody::Quota(message) => self.quotas.on_message(&self.state, from, message),
             PeerBody::StateCheck(message) => self.check_state(|checks, state, actions| {
@@ -477,53 +468,39 @@ impl Replica {
     }
 
     /// Converts Raft's output into effects.
-    fn handle_output(&mut self, output: Output) {
-        let Output { write, reads, chunks, compacted, events } = output;
+    fn take_output(&mut self) {
+        let Some(output) = self.state.raft.output() else { return };
+        // `apply` follows the commit index at its own pace.
+        let Output { messages, write, load, committed: _, reads, chunks, events, compacted } =
+            output;
         if let Some(write) = write {
-            let WriteBatch {
-                seq,
-                hard_state,
-                snapshot,
-                received,
-                replaces_log,
-                first,
-                entries,
-                commit,
-            } = write;
-            let installed =
-                self.state.raft.snapshot().filter(|_| replaces_log).cloned().map(Box::new);
-            let snapshot = self.snapshots.latest.as_ref().filter(|_| snapshot);
-            let snapshot = snapshot.map(|encoder| Box::new(encoder.snapshot().clone()));
-            self.effects.write = Some(Write {
-                seq,
-                hard_state,
-                snapshot,
-                received,
-                installed,
-                first,
-                entries,
-                commit,
-            });
+            let WriteBatch { seq, hard_state, received, snapshot: kind, first, entries, commit } =
+                write;
+            let mut write =
+                Write { seq, hard_state, received, first, entries, commit, ..Write::default() };
+            match kind {
+                Some(SnapshotWrite::Taken(_)) => {
+                    let latest = self.snapshots.latest.as_ref();
+                    write.snapshot = latest.map(|encoder| Box::new(encoder.snapshot().clone()));
+                }
+                Some(SnapshotWrite::Received(meta)) => write.installed = Some(Box::new(meta)),
+                None => {}
+            }
+            self.effects.write = Some(write);
         }
-        self.send_messages();
+        // The driver loads the snapshot that the node was restored with unasked.
+        if load.is_some() && self.snapshots.is_installing {
+            self.effects.load = self.state.raft.snapshot().cloned().map(Box::new);
+        }
+        messages.into_iter().for_each(|it| self.send(it.to, PeerBody::Raft(it.message)));
         self.pending.confirm_reads(reads);
         self.effects.events.extend(events);
-        let compacted = compacted.into_iter().filter(|entries| !entries.is_empty());
-        self.effects.dropped.extend(compacted.map(Dropped::Entries));
+        self.effects.dropped.extend((!compacted.is_empty()).then_some(Dropped::Entries(compacted)));
         self.snapshots.wanted_chunks.extend(chunks.into_iter().map(|wanted| (wanted.to, wanted)));
     }
 
-    /// Moves Raft's outgoing messages into the effects.
-    fn send_messages(&mut self) {
-        let Config { id: from, incarnation, .. } = self.state.config;
-        for (to, message) in self.state.raft.take_messages() {
-            self.effects.send.push(Envelope {
-                from,
-                incarnation,
-                to,
-                body: PeerBody::Raft(message),
-            });
-        }
+    fn hint(&mut self, hint: Hint) {
+        self.state.raft.step(self.state.now, raft::Input::Hint(hint));
     }
 
     fn send_to_leader(&mut self, body: PeerBody) {

@@ -11,9 +11,7 @@ pub mod history;
 pub use clients::ClientUsage;
 
 use crate::id::{Index, NodeId, Term};
-use crate::raft::event::Event;
-use crate::raft::log::Log;
-use crate::raft::message::{AppendResult, Body};
+use crate::raft::{AppendResult, Body, Event, Log};
 use crate::replica::{Effects, Envelope, PeerBody, Replica};
 use crate::request::Status;
 use crate::time::Instant;
@@ -179,7 +177,7 @@ impl MessageKind {
 mod tests {
     use super::*;
     use crate::id::{EntryId, Incarnation};
-    use crate::raft::message::{Entry, Message, Payload};
+    use crate::raft::{Entry, Message, Payload};
     use crate::time::ClusterTime;
 
     fn committed(index: u64) -> Event {

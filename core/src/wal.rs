@@ -40,8 +40,7 @@ pub use writer::Wal;
 
 use crate::bytes::Bytes;
 use crate::id::{EntryId, Index, WriteSeq};
-use crate::raft::HardState;
-use crate::raft::message::{Entry, SnapshotMeta};
+use crate::raft::{Entry, HardState, SnapshotMeta};
 use crate::store::Store;
 use std::fmt;
 

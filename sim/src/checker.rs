@@ -59,15 +59,12 @@ use crate::checker::watches::Watches;
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::collections::chunked_vec::ChunkedVec;
+use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::id::{
     EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Term, Ticket, WriteSeq,
 };
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::event::Event;
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::{Body, Message};
+use raft_kv_core::raft::{Body, Configuration, Durable, Event, Message};
 use raft_kv_core::replica::{Effects, Envelope, PeerBody};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;

@@ -12,12 +12,10 @@ use crate::node::Node;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::event::{Event, RoleName, StepDownReason};
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::VoteRejection;
-use raft_kv_core::raft::progress::Mode;
-use raft_kv_core::raft::{Candidate, HardState, Raft, Role};
+use raft_kv_core::raft::{
+    Candidate, Configuration, Durable, Event, HardState, Mode, Raft, Role, RoleName,
+    StepDownReason, VoteRejection,
+};
 use raft_kv_core::replica::{Effects, Replica};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::Write;
@@ -247,7 +245,7 @@ impl Coverage {
             Event::VoteGranted { candidate, pre_vote: false, .. } => {
                 let again = tracked.term == raft.term() && tracked.vote == Some(*candidate);
                 s.hit_if(again, Point::VoteRepeated);
-                s.hit_if(raft.is_loading(), Point::VotedBeforeLoaded);
+                s.hit_if(raft.inspect().is_loading(), Point::VotedBeforeLoaded);
             }
             Event::VoteRejected { pre_vote, reason, .. } => match (reason, pre_vote) {
                 (VoteRejection::VoterNotAdmitted, _) => s.hit(Point::VoteRejectedNotAdmitted),
@@ -263,7 +261,7 @@ impl Coverage {
             },
             Event::BecameLeader { term } => {
                 (tracked.in_pre_vote, tracked.in_election) = (false, false);
-                s.hit_if(raft.is_loading(), Point::ElectedBeforeLoaded);
+                s.hit_if(raft.inspect().is_loading(), Point::ElectedBeforeLoaded);
                 self.on_elected(nodes, node, raft, *term, has_cuts);
             }
             Event::BecameFollower { reason, .. } => {
@@ -301,7 +299,7 @@ impl Coverage {
                 s.hit_if(own && tracked.last.index >= *from, Point::TruncatedOwn);
             }
             Event::Committed { to } => {
-                s.hit_if(raft.is_loading(), Point::CommittedBeforeLoaded);
+                s.hit_if(raft.inspect().is_loading(), Point::CommittedBeforeLoaded);
                 self.on_committed(node, raft, *to, has_cuts);
             }
             Event::SnapshotTaken { .. } => s.hit(Point::SnapshotTaken),
@@ -415,11 +413,14 @@ impl Coverage {
             Role::Leader(leader) => {
                 let grown = replica.applied_index().0 - raft.snapshot_last().index.0;
                 let postponed = grown >= self.limits.snapshot_log_entries;
-                s.hit_if(postponed && raft.is_sending_snapshot(), Point::SnapshotPostponed);
+                s.hit_if(
+                    postponed && raft.inspect().is_sending_snapshot(),
+                    Point::SnapshotPostponed,
+                );
                 for (follower, progress) in &leader.followers {
                     let waits = progress.mode == Mode::Replicate
                         && progress.next_index <= raft.log().last_index();
-                    s.hit_if(waits && !progress.can_send(&self.limits), Point::WindowFull);
+                    s.hit_if(waits && !progress.can_send(&raft.config().limits), Point::WindowFull);
                     match progress.mode {
                         Mode::Snapshot { last, .. } => {
                             match tracked.sending.insert(*follower, last) {

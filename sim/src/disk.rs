@@ -13,8 +13,7 @@ use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::id::{EntryId, Incarnation, Index, WriteSeq};
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::raft::{Durable, SnapshotMeta};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{
     Op, Owner, Rebuild, ReplayError, Replayed, Snapshot, Tail, Wal, Write, snapshot,

@@ -9,7 +9,7 @@ use crate::clock::TRUE_RATE_PPM;
 use crate::workload::lock_client::{LockAction, LockClientId};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::raft::Goal;
 use raft_kv_core::store::command::Condition;
 use raft_kv_core::text;
 use serde::{Deserialize, Serialize};

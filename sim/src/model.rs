@@ -16,7 +16,7 @@ pub(crate) use keys::contains;
 use crate::model::access::Rules;
 use crate::model::keys::{Claims, Draft, Keys};
 use crate::model::sessions::Sessions;
-use raft_kv_core::collections::chunked_vec::ChunkedVec;
+use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};

@@ -7,7 +7,7 @@ use crate::options::NetworkOptions;
 use crate::random::{Purpose, Random, mix};
 use crate::workload::lock_client::LockClientId;
 use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::raft::message::{Body, Entry, Message};
+use raft_kv_core::raft::{Body, Entry, Message};
 use raft_kv_core::replica::{Envelope, PeerBody};
 use raft_kv_core::request::{Request, Response};
 use raft_kv_core::time::Instant;

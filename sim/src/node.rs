@@ -7,7 +7,7 @@ use crate::memory::Memory;
 use crate::queue::Key;
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Process, StartId, Term};
 use raft_kv_core::link::Links;
-use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::Durable;
 use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::Snapshot;

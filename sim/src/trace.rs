@@ -11,7 +11,7 @@ use crate::faults::Command;
 use crate::network::{Endpoint, Flight, Packet};
 use postcard::ser_flavors::Flavor;
 use raft_kv_core::id::{EntryId, NodeId, Term, WriteSeq};
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_core::replica::{Envelope, PeerBody};
 use raft_kv_core::telemetry::StatusReport;
 use raft_kv_core::time::Instant;

@@ -27,7 +27,7 @@ use crate::workload::lock_client::PREFIX;
 use attempt::Attempt;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client;
-use raft_kv_core::collections::chunked_vec::ChunkedVec;
+use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{NodeId, Revision};
 use raft_kv_core::request::{Reply, Request, Response};

@@ -13,7 +13,7 @@ use raft_kv_client::Client;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::raft::message::Payload;
+use raft_kv_core::raft::Payload;
 use raft_kv_core::request::{Consistency, Reply, Request};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::command::{Command, Read};

@@ -9,7 +9,7 @@ use crate::random::Random;
 use futures_util::future::join_all;
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::raft::RoleName;
 use raft_kv_core::request::Status;
 use raft_kv_launcher::{Port, Process};
 use rustix::process::{Signal, kill_process};

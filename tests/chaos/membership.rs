@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use raft_kv_client::Client;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::{Change, Configuration, Goal, Member};
+use raft_kv_core::raft::{Change, Configuration, Goal, Member};
 use raft_kv_core::request::Request;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,7 +1,7 @@
 //! An in-memory disk that executes [`Wal`] operations. Tests can inspect and corrupt its bytes.
 
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, NodeId};
-use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::Durable;
 use raft_kv_core::wal::{Op, Owner, ReplayError, Replayed, Snapshot, Wal, replay, snapshot};
 use std::collections::BTreeMap;
 

@@ -1,21 +1,16 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
 use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
-use raft_kv_core::error::{AuthError, Error};
+use raft_kv_core::error::{AuthError, ConfChangeError, Error};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
 };
-use raft_kv_core::raft::disk::DiskHealth;
-use raft_kv_core::raft::event::{Event, RoleName, StepDownReason};
-use raft_kv_core::raft::membership::{
-    Change, ConfChangeError, Configuration, Goal, Member, Profile,
+use raft_kv_core::raft::{
+    AppendResult, Body, Change, Configuration, DiskHealth, Entry, Event, Goal, Member, Message,
+    NotReady, Payload, Profile, RoleName, SnapshotMeta, StepDownReason, VoteRejection,
 };
-use raft_kv_core::raft::message::{
-    AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
-};
-use raft_kv_core::raft::readiness::NotReady;
 use raft_kv_core::replica::{Lane, PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
 use raft_kv_core::request::{
     Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,

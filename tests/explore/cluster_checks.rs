@@ -7,8 +7,7 @@ use crate::node::Node;
 use crate::node_checks::{Check, ensure, is_quorum};
 use crate::space::{Commit, Move, NodeState, Space};
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_core::raft::Role;
-use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::{Configuration, Role};
 
 impl Cluster {
     /// Checks the move of the node at `node_index` from state `before`, and records new leaders and

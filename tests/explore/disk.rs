@@ -4,9 +4,7 @@
 use crate::chain::ChainId;
 use crate::node_checks::{Check, violation};
 use raft_kv_core::id::{Index, WriteSeq};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::disk::WriteBatch;
-use raft_kv_core::raft::message::{Entry, SnapshotMeta};
+use raft_kv_core::raft::{Entry, HardState, SnapshotMeta, SnapshotWrite, WriteBatch};
 use std::collections::VecDeque;
 
 /// A snapshot's metadata and state. The state machine's state is modelled as the log prefix itself.
@@ -51,7 +49,7 @@ impl Disk {
         }
         self.commit = self.commit.max(out.commit);
         if let Some(snapshot_data) = snapshot_data {
-            if out.replaces_log {
+            if matches!(out.snapshot, Some(SnapshotWrite::Received(_))) {
                 self.entries.clear();
             }
             self.drop_covered(snapshot_data.0.last.index);

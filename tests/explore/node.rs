@@ -6,15 +6,11 @@ use crate::disk::{Disk, StoredSnapshot, Write};
 use crate::fingerprint::Origin;
 use crate::node_checks::{self, Check, PriorState, violation};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::{Config, Extensions, Limits, Timing};
 use raft_kv_core::id::{Incarnation, Index, NodeId, WriteSeq};
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::event::Event;
-use raft_kv_core::raft::membership::{Change, Goal, Member};
-use raft_kv_core::raft::message::{Message, Payload};
-use raft_kv_core::raft::reads::ConfirmedRead;
-use raft_kv_core::raft::snapshot::Chunk;
-use raft_kv_core::raft::{Raft, Role};
+use raft_kv_core::raft::{
+    self, Change, Chunk, Config, ConfirmedRead, Durable, Envelope, Event, Goal, Hint, Limits,
+    Member, Raft, Role, Timing,
+};
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 
@@ -109,14 +105,7 @@ pub(crate) enum Handling {
 pub(crate) type PacketId = u32;
 
 /// A message in flight.
-#[derive(Clone, Debug)]
-pub(crate) struct Packet {
-    pub(crate) from: NodeId,
-    /// The sender's incarnation.
-    pub(crate) incarnation: Incarnation,
-    pub(crate) to: NodeId,
-    pub(crate) message: Message,
-}
+pub(crate) type Packet = Envelope;
 
 /// The output of a node after an input.
 #[derive(Debug, Default)]
@@ -137,13 +126,6 @@ impl Node {
             Vec::new()
         };
         let config = Config {
-            id,
-            incarnation: Incarnation(1),
-            initial_members: members,
-            bootstrap_delay: None,
-            no_duplicates: false,
-            seed: seed(id, 0),
-            extensions: Extensions::default(),
             timing: Timing {
                 heartbeat_interval: STEP,
                 election_timeout_min: STEP,
@@ -153,6 +135,7 @@ impl Node {
                 ..Timing::default()
             },
             limits: Limits { log_keep_entries: 0, writes_max: 2, ..Limits::default() },
+            ..Config::new(id, Incarnation(1), members, seed(id, 0))
         };
         let disk = Disk::default();
         let now = Instant(0);
@@ -221,20 +204,16 @@ impl Node {
         let mut effects = Effects::default();
         let now = self.now;
         match input {
-            Input::Deliver(id) => {
-                let Packet { from, incarnation, message, .. } = packet(id);
-                self.raft.step(now, *from, *incarnation, message.clone());
-                self.install()?;
-            }
+            Input::Deliver(id) => self.deliver(packet(id).clone())?,
             Input::Timeout => {
                 self.now = now.max(self.raft.deadline());
-                self.raft.wake(self.now);
+                self.raft.step(self.now, raft::Input::Wake);
             }
             Input::LateWake => self.now = now.max(self.raft.deadline()),
             Input::Pass(us) => self.now = now + Duration::from_micros(us),
             Input::Synced => {
                 if let Some(seq) = self.disk.sync()? {
-                    self.raft.persisted(now, seq);
+                    self.raft.step(now, raft::Input::Persisted(seq));
                 }
             }
             Input::Crash { kept } => {
@@ -255,18 +234,14 @@ impl Node {
                 return Ok(effects);
             }
             Input::Write(value) => {
-                let payload = Payload::Command(Bytes::copy_from_slice(&[value]));
                 // A rejected proposal changes nothing.
-                let _ = self.raft.propose(now, payload);
+                let _ = self.raft.propose(now, vec![value]);
             }
             Input::Read(token) => {
                 let _ = self.raft.read(now, u64::from(token));
             }
             Input::Snapshot => {
-                if let Some(meta) =
-                    self.raft.compact(now, self.raft.commit_index(), usize::MAX, false, None)
-                {
-                    self.raft.save_snapshot();
+                if let Some(meta) = self.raft.compact(now, self.raft.commit_index()) {
                     let chain =
                         self.chain_at(meta.last.index).expect("committed entries are in the log");
                     self.snapshot_data = Some((meta, chain));
@@ -286,7 +261,9 @@ impl Node {
             Input::Transfer(to) => {
                 let _ = self.raft.transfer(now, Some(to));
             }
-            Input::DiskFull(is_full) => self.raft.disk_full(now, is_full),
+            Input::DiskFull(is_full) => {
+                self.raft.step(now, raft::Input::Hint(Hint::DiskFull(is_full)));
+            }
             Input::Flush => {}
         }
         self.update_history(chains);
@@ -299,49 +276,43 @@ impl Node {
         Ok(effects)
     }
 
-    /// Collects and executes the core's output, until it issues no write or a write stays in
-    /// flight.
+    /// Collects and executes the core's output.
     fn flush(&mut self, handling: Handling, chains: &mut Chains, effects: &mut Effects) -> Check {
         self.needs_flush = false;
-        loop {
-            let output = self.raft.output();
+        while let Some(output) = self.raft.output() {
             for wanted in output.chunks {
                 if let Some((meta, chain)) = &self.snapshot_data
                     && meta.last == wanted.last
                 {
                     let data = Bytes::copy_from_slice(&chain.to_le_bytes());
-                    self.raft.send_chunk(wanted, data, true);
+                    self.raft
+                        .step(self.now, raft::Input::Chunk { request: wanted, data, done: true });
                 }
             }
-            let sent: Vec<_> = self.raft.take_messages().collect();
-            for (to, message) in sent {
-                node_checks::check_send(self, to, &message)?;
-                effects.sent.push(Packet {
-                    from: self.id(),
-                    incarnation: self.config.incarnation,
-                    to,
-                    message,
-                });
+            for packet in output.messages {
+                node_checks::check_send(self, packet.to, &packet.message)?;
+                effects.sent.push(packet);
             }
             effects.reads.extend(output.reads);
             effects.events.extend(output.events);
-            let Some(out) = output.write else { return Ok(()) };
+            let Some(out) = output.write else { continue };
             effects.wrote = true;
             self.submitted = out.seq;
-            let snapshot_data = if out.snapshot { self.snapshot_data.clone() } else { None };
+            let snapshot_data = self.snapshot_data.clone().filter(|_| out.snapshot.is_some());
             let index = |position| Index(out.first.0 + position as u64);
             let chain =
                 |position| self.chain_at(index(position)).expect("written entries are in the log");
             let prefixes = (0..out.entries.len()).map(chain).collect();
             self.disk.in_flight.push_back(Write { out, snapshot_data, prefixes });
             if handling == Handling::SlowDisk || self.disk.in_flight.len() > 1 {
-                return Ok(());
+                continue;
             }
             if let Some(seq) = self.disk.sync()? {
-                self.raft.persisted(self.now, seq);
+                self.raft.step(self.now, raft::Input::Persisted(seq));
                 self.update_history(chains);
             }
         }
+        Ok(())
     }
 
     fn restart(&mut self, chains: &mut Chains) -> Check {
@@ -352,24 +323,28 @@ impl Node {
         let Disk { hard_state, commit, .. } = self.disk;
         let durable = Durable { hard_state, snapshot: meta, entries: self.disk.read()?, commit };
         self.raft = Raft::restore(self.config.clone(), durable, self.now);
-        self.raft.snapshot_loaded();
+        self.raft.step(self.now, raft::Input::Loaded(self.raft.snapshot_last()));
         self.submitted = WriteSeq(0);
         self.needs_flush = false;
         self.update_history(chains);
         Ok(())
     }
 
-    /// Installs a snapshot received from the leader, as a replica would. It always fits one chunk.
-    fn install(&mut self) -> Check {
-        let Some(Chunk { meta, data, .. }) = self.raft.take_received_chunk() else { return Ok(()) };
+    /// Delivers a message, and loads the snapshot in it at once. That always fits one chunk.
+    fn deliver(&mut self, packet: Packet) -> Check {
+        let mut received = None;
+        self.raft.step_verifying(self.now, raft::Input::Message(packet), |chunk| {
+            received = Some(chunk.clone());
+            true
+        });
+        let Some(Chunk { meta, data, .. }) = received else { return Ok(()) };
         let chain = data.as_ref().try_into().map(ChainId::from_le_bytes).map_err(|_| {
             violation(
                 "Snapshots",
                 format!("the snapshot up to {} has invalid data {data:?}", meta.last),
             )
         })?;
-        self.raft.install_snapshot(self.now, meta.clone());
-        self.raft.snapshot_loaded();
+        self.raft.step(self.now, raft::Input::Loaded(self.raft.snapshot_last()));
         self.snapshot_data = Some((meta, chain));
         Ok(())
     }

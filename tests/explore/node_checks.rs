@@ -5,9 +5,7 @@ use crate::chain::ChainId;
 use crate::cluster::NODES_MAX;
 use crate::node::Node;
 use raft_kv_core::id::{EntryId, Index, NodeId, Term};
-use raft_kv_core::raft::log::Log;
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::{AppendResult, Body, Message};
+use raft_kv_core::raft::{AppendResult, Body, Configuration, Log, Message};
 
 /// A violated property and its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -162,9 +162,8 @@ impl Space {
             return known.clone();
         }
         let outcome = self.execute(state, input, handling).map(|(node, effects)| {
-            let read = |read: &raft_kv_core::raft::reads::ConfirmedRead| {
-                (read.token as u8, read.index.0 as u8)
-            };
+            let read =
+                |read: &raft_kv_core::raft::ConfirmedRead| (read.token as u8, read.index.0 as u8);
             Rc::new(Move {
                 to: self.add_node(node),
                 reads: effects.reads.iter().map(read).collect(),

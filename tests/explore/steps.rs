@@ -112,7 +112,7 @@ impl Cluster {
             others.filter(|other| *other != id).for_each(|other| emit(Input::Transfer(other)));
         }
         if has(Budget::DiskFull) {
-            emit(Input::DiskFull(!node.raft.disk_is_full()));
+            emit(Input::DiskFull(!node.raft.inspect().disk_is_full()));
         }
     }
 

@@ -3,9 +3,7 @@
 use crate::disk::Disk;
 use crate::samples::configuration;
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_kv_core::raft::{Durable, Entry, HardState, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{Op, Snapshot, Wal, Write};

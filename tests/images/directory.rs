@@ -3,7 +3,7 @@
 use crate::cluster::DurableState;
 use crate::recording::SALT;
 use raft_kv_core::id::EntryId;
-use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::raft::SnapshotMeta;
 use raft_kv_core::wal::{Replayed, Tail, replay, snapshot};
 use std::collections::BTreeMap;
 use std::sync::Arc;

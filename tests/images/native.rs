@@ -3,7 +3,7 @@
 use crate::cluster;
 use crate::directory::{Directory, Name};
 use crate::recording::{OWNER, SALT};
-use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::Durable;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use raft_kv_server::testing::{self, Content, Identity, Origin, RecoveryError, StoredSnapshot};
 use std::fs::{self, File};

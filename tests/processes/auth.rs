@@ -8,7 +8,7 @@ use futures_util::{SinkExt as _, stream};
 use raft_kv_client::{Client, ClientError, ConnectOptions, Login};
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::id::{LeaseId, NodeId};
-use raft_kv_core::raft::membership::Change;
+use raft_kv_core::raft::Change;
 use raft_kv_core::request::{Consistency, Request};
 use raft_kv_core::store::auth::{AuthChange, Secret};
 use raft_kv_core::store::command::{Condition, Read, Write};

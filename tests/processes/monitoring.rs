@@ -5,7 +5,7 @@ use crate::http::call;
 use crate::load::block_on;
 use raft_kv_client::{ConnectOptions, Monitor};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::bundle::Bundle;
 use raft_kv_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
 use serde_json::Value;

@@ -7,8 +7,7 @@ use crate::tape::Tape;
 use raft_kv_core::config::{Config, Extensions, Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::membership::Member;
+use raft_kv_core::raft::{Durable, Member};
 use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wire::{Frame, Hello, VERSION};
@@ -248,16 +247,7 @@ async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::UnboundedR
 
 fn replica() -> Replica {
     let (id, incarnation) = (NodeId(1), Incarnation(1));
-    let config = Config {
-        id,
-        incarnation,
-        initial_members: vec![Member { id, address: ADDRESS.to_owned(), incarnation }],
-        bootstrap_delay: None,
-        no_duplicates: true,
-        seed: 1,
-        extensions: Extensions::default(),
-        timing: Timing::default(),
-        limits: Limits::default(),
-    };
+    let members = vec![Member { id, address: ADDRESS.to_owned(), incarnation }];
+    let config = Config::new(id, incarnation, members, 1);
     Replica::restore(config, Durable::default(), Instant(0))
 }

@@ -7,8 +7,7 @@ use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_kv_core::raft::{Entry, HardState, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{

@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::edit::edit;
 use crate::tape::Tape;
 use raft_kv_core::id::{Incarnation, NodeId, Round, StreamId, Term};
-use raft_kv_core::raft::message::{Body, Message, SnapshotMeta};
+use raft_kv_core::raft::{Body, Message, SnapshotMeta};
 use raft_kv_core::replica::{Envelope, PeerBody};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{Snapshot, snapshot};

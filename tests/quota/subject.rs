@@ -4,7 +4,7 @@ use crate::heap::{in_use, peak_of};
 use crate::loads::Load;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::raft::SnapshotMeta;
 use raft_kv_core::store::auth::{Caller, NAME_BYTES_MAX, Name};
 use raft_kv_core::store::command::{CLUSTER_VERSION_MAX, Command, Session, Settings, Write};
 use raft_kv_core::store::{Budget, Store};

@@ -3,7 +3,7 @@
 use crate::cluster::member;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{ClientId, Incarnation, Index, LeaseId, NodeId, Revision, Sequence};
-use raft_kv_core::raft::membership::{Change, Goal};
+use raft_kv_core::raft::{Change, Goal};
 use raft_kv_core::replica::Envelope;
 use raft_kv_core::request::{Consistency, Request};
 use raft_kv_core::store::command::{Condition, Read, Session, Write};

@@ -6,8 +6,7 @@ use crate::show;
 use raft_kv_core::config::{Config, Extensions, Limits, Timing};
 use raft_kv_core::fair::{Demand, Flow, Holder};
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
-use raft_kv_core::raft::membership::Member;
-use raft_kv_core::raft::message::{Body, Message};
+use raft_kv_core::raft::{Body, Member, Message};
 use raft_kv_core::replica::{Dropped, Effects, Envelope, Input, Job, PeerBody, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::Accounts;
@@ -247,7 +246,8 @@ impl Cluster {
                 self.record(format!("n{id} {event}"));
             }
             // A replica emits one snapshot chunk per call to `effects`, so poll it again.
-            if send.iter().any(is_chunk) {
+            let replica = self.replica(id)?;
+            if replica.raft().inspect().is_sending_snapshot() && replica.deadline() <= now {
                 self.stepped.insert(id);
             }
             self.send(id, send);
@@ -472,8 +472,4 @@ impl Node {
 /// Returns the member `id` with its default address and first incarnation.
 pub(crate) fn member(id: NodeId) -> Member {
     Member { id, address: format!("n{id}:8000"), incarnation: Incarnation(id.0) }
-}
-
-fn is_chunk(envelope: &Envelope) -> bool {
-    matches!(&envelope.body, PeerBody::Raft(Message { body: Body::InstallSnapshot { .. }, .. }))
 }

@@ -6,9 +6,7 @@ use crate::show;
 use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::membership::Profile;
-use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::raft::{Entry, HardState, Payload, Profile};
 use raft_kv_core::replica::{Envelope, Input, Replica};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::ClusterTime;
@@ -276,7 +274,7 @@ fn clock(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
     }
     let id = args.node()?;
     let raft = cluster.replica(id)?.raft();
-    let due = match (name, raft.election_deadline()) {
+    let due = match (name, raft.inspect().election_deadline()) {
         ("timeout", Some(due)) => due,
         ("timeout", None) => return Err(format!("node {id} is the leader; use `heartbeat`")),
         ("heartbeat", None) => raft.deadline(),

@@ -2,10 +2,7 @@
 
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{EntryId, Incarnation, Index, Term};
-use raft_kv_core::raft::disk::{DiskHealth, Durable};
-use raft_kv_core::raft::log::Log;
-use raft_kv_core::raft::membership::{Change, Member};
-use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::raft::{Change, DiskHealth, Durable, Entry, Log, Member, Payload};
 use raft_kv_core::replica::{PeerBody, Replica};
 use raft_kv_core::request::{Applied, Consistency, Reply, Request, Response};
 use raft_kv_core::store::command::{Command, Condition, KeyWrite, Outcome, Read, Write, Written};

@@ -4,14 +4,12 @@
 //! The main simulator checks one cluster's log, so it cannot run two clusters side by side. This
 //! one has instant disks and no crashes, and checks only which cluster stops.
 
-use raft_kv_core::config::{Config, Extensions, Limits, Member, Timing};
+use raft_kv_core::config::{Config, Extensions, Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term, Ticket};
-use raft_kv_core::raft::Raft;
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::event::RoleName;
-use raft_kv_core::raft::membership::{Change, Goal};
-use raft_kv_core::raft::message::{Body, Entry, Message, Payload};
+use raft_kv_core::raft::{
+    self, Body, Change, Durable, Entry, Goal, Member, Message, Payload, Raft, RoleName,
+};
 use raft_kv_core::replica::{Envelope, Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::Caller;
@@ -91,7 +89,10 @@ impl World {
                 }
                 let may_stop = self.wiped.contains(incarnation);
                 let seed = self.seed;
-                assert!(may_stop || !replica.raft().is_superseded(), "seed {seed}: {id} stopped");
+                assert!(
+                    may_stop || !replica.raft().inspect().is_superseded(),
+                    "seed {seed}: {id} stopped"
+                );
             }
         }
     }
@@ -177,8 +178,10 @@ fn race(seed: u64) -> bool {
         assert_eq!(world.cluster_of(leader), older, "seed {seed}: the younger cluster still leads");
     }
     let nodes = world.nodes.iter();
-    let stopped: Vec<NodeId> =
-        nodes.filter(|(_, (_, node))| node.raft().is_superseded()).map(|(id, _)| *id).collect();
+    let stopped: Vec<NodeId> = nodes
+        .filter(|(_, (_, node))| node.raft().inspect().is_superseded())
+        .map(|(id, _)| *id)
+        .collect();
     assert!(!is_brief || stopped.is_empty(), "seed {seed}: bootstrapped within the redial delay");
 
     // The operator replaces the stopped nodes one by one, and a cluster with a quorum refills them.
@@ -204,17 +207,8 @@ fn younger_cluster_stops_and_older_cluster_never_does() {
 #[should_panic(expected = "holds committed writes that the other nodes lack")]
 fn node_with_the_only_copy_of_a_write_says_so_when_it_stops() {
     let entry = |term| Entry { term: Term(term), time: ClusterTime(0), payload: Payload::Noop };
-    let config = Config {
-        id: NodeId(1),
-        incarnation: Incarnation(1),
-        initial_members: (1..=3).map(|id| member(NodeId(id), Incarnation(id))).collect(),
-        bootstrap_delay: None,
-        no_duplicates: true,
-        seed: 1,
-        extensions: Extensions::default(),
-        timing: Timing::default(),
-        limits: Limits::default(),
-    };
+    let members = (1..=3).map(|id| member(NodeId(id), Incarnation(id))).collect();
+    let config = raft::Config::new(NodeId(1), Incarnation(1), members, 1);
     let durable = Durable { entries: vec![entry(1)], commit: Index(1), ..Durable::default() };
     let body = Body::AppendEntries {
         stream: StreamId(1),
@@ -225,5 +219,7 @@ fn node_with_the_only_copy_of_a_write_says_so_when_it_stops() {
     };
     let unknown = Incarnation::UNKNOWN;
     let message = Message { term: Term(2), cluster_incarnation: unknown, recipient: unknown, body };
-    Raft::restore(config, durable, Instant(0)).step(Instant(0), NodeId(2), Incarnation(2), message);
+    let envelope =
+        raft::Envelope { from: NodeId(2), incarnation: Incarnation(2), to: NodeId(1), message };
+    Raft::restore(config, durable, Instant(0)).step(Instant(0), raft::Input::Message(envelope));
 }

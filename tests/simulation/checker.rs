@@ -16,10 +16,7 @@ mod store;
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated};
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::message::{AppendResult, Body};
-use raft_kv_core::raft::progress::Progress;
+use raft_kv_core::raft::{AppendResult, Body, Durable, HardState, Progress};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::command::{Command, Condition, Write as StoreWrite};
 use raft_kv_core::time::ClusterTime;

@@ -144,7 +144,8 @@ fn docs() -> Result {
 }
 
 fn packages() -> Result {
-    let libraries = ["core", "sim", "etcd-api", "net", "client", "archive", "server", "cli"];
+    let libraries =
+        ["consensus", "core", "sim", "etcd-api", "net", "client", "archive", "server", "cli"];
     let selection = libraries.map(|name| format!("--package=raft-{name}"));
     run::run(cargo(["package", "--locked", "--allow-dirty"]).args(selection))
 }

@@ -7,7 +7,7 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask injected-bugs [--seeds COUNT] [--only NUMBER]... [--at-least N]
 
 Builds the simulator with bugs that other Raft implementations have shipped
-(core/src/injected.rs), enables them one at a time, and prints which check
+(consensus/src/injected.rs), enables them one at a time, and prints which check
 caught each bug and after how many seeds. Exits 1 if a bug is not caught, or
 with --at-least N if fewer than N are.
 

@@ -12,7 +12,7 @@ use std::process::Command;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask mutants [--again] [--sample N SEED] [--slice | PATH...]
 
-Mutates store, raft, replica, client and wal in core/src and runs the golden
+Mutates consensus, and store, replica, client and wal in core. It runs the golden
 scripts on each mutant. Survivors that tests/mutants.txt does not list then face
 slower tests: unit tests, simulated seeds, and the tests of formats, crash images
 and properties. Exits 1 if an unlisted mutant survives them all, or if less than
@@ -33,7 +33,7 @@ const CAUGHT_PERCENT_MIN: usize = 85;
 const SURVIVORS: &str = "tests/mutants.txt";
 
 /// The files that `--slice` mutates.
-const SLICE: [&str; 1] = ["core/src/raft/quorum.rs"];
+const SLICE: [&str; 1] = ["consensus/src/quorum.rs"];
 
 /// A file in the output directory that accumulates, across `--again` runs, the mutants that do not
 /// compile.
@@ -41,7 +41,7 @@ const UNVIABLE: &str = "unviable.txt";
 
 /// The modules that are mutated by default, with their submodules.
 const MODULES: [&str; 5] =
-    ["core/src/store", "core/src/raft", "core/src/replica", "core/src/client", "core/src/wal"];
+    ["core/src/store", "consensus/src", "core/src/replica", "core/src/client", "core/src/wal"];
 
 /// A set of tests to run against mutants.
 struct Pass {
@@ -65,7 +65,7 @@ const PASSES: [Pass; 4] = [
     },
     Pass {
         profile: "mutants",
-        packages: &["raft-kv-core"],
+        packages: &["raft-kv-consensus", "raft-kv-core"],
         targets: &["--lib"],
         features: "",
         timeout_s: 300,
@@ -100,11 +100,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     let paths: &[&str] = match rest {
         [] => &MODULES,
         ["--slice"] => &SLICE,
-        paths
-            if paths
-                .iter()
-                .all(|path| path.starts_with("core/src/") && Path::new(path).exists()) =>
-        {
+        paths if paths.iter().all(|path| path.contains("/src") && Path::new(path).exists()) => {
             paths
         }
         _ => return Err(run::bad_arguments(arguments)),

@@ -56,7 +56,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
 /// Builds the simulator from a patched copy of the source, and returns its path.
 fn build(patches: &Files) -> Result<PathBuf> {
     let mut files = Files::new();
-    for path in ["Cargo.toml", "core", "sim"] {
+    for path in ["Cargo.toml", "consensus", "core", "sim"] {
         read(Path::new(path), &mut files)?;
     }
     for (path, patch) in patches {
@@ -65,7 +65,7 @@ fn build(patches: &Files) -> Result<PathBuf> {
     let manifest = files.entry("Cargo.toml".into()).or_default();
     let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
     let (members, _) = members.ok_or("Cargo.toml has no list of members")?;
-    *manifest = manifest.replacen(members, r#""core", "sim""#, 1);
+    *manifest = manifest.replacen(members, r#""consensus", "core", "sim""#, 1);
     read(Path::new("Cargo.lock"), &mut files)?;
     let copy = run::target_dir()?.join("store-bugs");
     for (path, text) in &files {

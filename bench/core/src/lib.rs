@@ -7,9 +7,7 @@ use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{
     ClientId, ClusterId, Incarnation, Index, NodeId, Revision, Sequence, Ticket,
 };
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::event::RoleName;
-use raft_kv_core::raft::membership::Member;
+use raft_kv_core::raft::{Durable, Member, RoleName};
 use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
 use raft_kv_core::request::{Consistency, Reply, Request};
 use raft_kv_core::store::auth::Caller;

@@ -18,7 +18,7 @@ const NODE_CAPACITY: usize = 32;
 const NODE_LEN_MIN: usize = 14;
 
 /// Describes a set of values. The default describes the empty set.
-pub trait Summary<V>: Copy + Default {
+pub(crate) trait Summary<V>: Copy + Default {
     /// The summary of one value.
     fn of(value: &V) -> Self;
 
@@ -39,7 +39,7 @@ impl<V> Summary<V> for () {
 
 /// An ordered map whose clones share unmodified nodes.
 #[derive(Clone)]
-pub struct CowMap<K, V, S = ()> {
+pub(crate) struct CowMap<K, V, S = ()> {
     root: Arc<Node<K, V, S>>,
     len: usize,
 }
@@ -66,7 +66,7 @@ type Split<K, V, S> = Option<(K, Node<K, V, S>)>;
 
 impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
     /// The value for `key`.
-    pub fn get(&self, key: &K) -> Option<&V> {
+    pub(crate) fn get(&self, key: &K) -> Option<&V> {
         let mut node = &*self.root;
         loop {
             match node {
@@ -80,7 +80,7 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
 
     /// Looks up several keys together, one level at a time, so that their cache misses overlap.
     /// `load` reads a stored key, which brings it into the CPU cache before it is searched.
-    pub fn get_many(&self, keys: &[K], load: impl Fn(&K)) -> Vec<&V> {
+    pub(crate) fn get_many(&self, keys: &[K], load: impl Fn(&K)) -> Vec<&V> {
         let mut nodes = vec![&*self.root; keys.len()];
         let mut found = Vec::with_capacity(keys.len());
         let mut is_last_level = keys.is_empty();
@@ -105,7 +105,7 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
 
     /// The stored key and the value for `key`, mutably. The caller must not change the key's order
     /// or the value's summary. Copies the shared nodes on its path even if it is absent.
-    pub fn entry_mut(&mut self, key: &K) -> Option<(&mut K, &mut V)> {
+    pub(crate) fn entry_mut(&mut self, key: &K) -> Option<(&mut K, &mut V)> {
         let mut node = &mut self.root;
         loop {
             match Arc::make_mut(node) {
@@ -121,12 +121,16 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
     }
 
     /// Inserts or replaces the value for `key`, and returns the previous value.
-    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.insert_with(key, |_, _| value)
     }
 
     /// Like [`CowMap::insert`], but computes the value from the stored key and the previous value.
-    pub fn insert_with(&mut self, key: K, make: impl FnOnce(&K, Option<&V>) -> V) -> Option<V> {
+    pub(crate) fn insert_with(
+        &mut self,
+        key: K,
+        make: impl FnOnce(&K, Option<&V>) -> V,
+    ) -> Option<V> {
         let (previous, _, split) = Arc::make_mut(&mut self.root).insert(key, make, true);
         if let Some((separator, upper)) = split {
             let summaries = vec![self.root.summary(), upper.summary()];
@@ -138,7 +142,7 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
     }
 
     /// Removes `key` and returns its value.
-    pub fn remove(&mut self, key: &K) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let value = Arc::make_mut(&mut self.root).remove(key)?;
         self.len -= 1;
         while let Node::Branch { children, .. } = &*self.root
@@ -150,7 +154,7 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
     }
 
     /// The summary of the entries whose keys are below `end`, or of all entries if it is `None`.
-    pub fn summary_before(&self, end: Option<&K>) -> S {
+    pub(crate) fn summary_before(&self, end: Option<&K>) -> S {
         let Some(end) = end else { return self.root.summary() };
         let (mut node, mut sum) = (&*self.root, S::default());
         loop {
@@ -170,7 +174,7 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
 
     /// Passes the values from the key `start` up to but excluding `end` to `visit`, until that
     /// breaks. Skips the nodes whose summary `enter` rejects.
-    pub fn walk<'a, B>(
+    pub(crate) fn walk<'a, B>(
         &'a self,
         start: &K,
         end: Option<&K>,
@@ -182,29 +186,29 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> CowMap<K, V, S> {
     }
 
     /// Iterates in order over the entries whose keys are at least `first`.
-    pub fn iter_from(&self, first: &K) -> Iter<'_, K, V, S> {
+    pub(crate) fn iter_from(&self, first: &K) -> Iter<'_, K, V, S> {
         self.seek(|key| key < first)
     }
 
     /// Iterates in order over the entries after `last`, or over all entries if it is `None`.
-    pub fn iter_after(&self, last: Option<&K>) -> Iter<'_, K, V, S> {
+    pub(crate) fn iter_after(&self, last: Option<&K>) -> Iter<'_, K, V, S> {
         self.seek(|key| Some(key) <= last)
     }
 }
 
 impl<K, V, S> CowMap<K, V, S> {
     /// The number of entries.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// Whether the map has no entries.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// The highest key.
-    pub fn last_key(&self) -> Option<&K> {
+    pub(crate) fn last_key(&self) -> Option<&K> {
         let mut node = &*self.root;
         loop {
             match node {
@@ -215,7 +219,7 @@ impl<K, V, S> CowMap<K, V, S> {
     }
 
     /// Iterates over all entries in order.
-    pub fn iter(&self) -> Iter<'_, K, V, S> {
+    pub(crate) fn iter(&self) -> Iter<'_, K, V, S> {
         self.seek(|_| false)
     }
 
@@ -440,7 +444,7 @@ impl<K: Ord + Clone, V: Clone, S: Summary<V>> Node<K, V, S> {
 }
 
 /// An in-order iterator over a [`CowMap`].
-pub struct Iter<'a, K, V, S> {
+pub(crate) struct Iter<'a, K, V, S> {
     /// The unvisited children of each branch above the current leaf.
     path: Vec<std::slice::Iter<'a, Arc<Node<K, V, S>>>>,
     leaf: std::iter::Zip<std::slice::Iter<'a, K>, std::slice::Iter<'a, V>>,

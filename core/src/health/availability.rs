@@ -2,7 +2,7 @@
 
 use super::state::{ClusterState, Fault, Member, Tally};
 use super::{Finding, Level, list_nodes, worst};
-use crate::raft::readiness::NotReady;
+use crate::raft::NotReady;
 
 /// Whether the cluster can commit, and how many more voters it can lose.
 pub(super) fn quorum(state: &ClusterState) -> Finding {

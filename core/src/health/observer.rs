@@ -5,9 +5,7 @@
 
 use super::state::{ClusterState, Fault, Member};
 use crate::id::{Incarnation, Index, NodeId, Term};
-use crate::raft::disk::DiskHealth;
-use crate::raft::event::RoleName;
-use crate::raft::readiness::NotReady;
+use crate::raft::{DiskHealth, NotReady, RoleName};
 use crate::request::{FollowerStatus, Status};
 use crate::telemetry::bundle::{ClockOffset, Diagnostics};
 use crate::time::Instant;

@@ -1,7 +1,7 @@
 //! The present state of a cluster, as plain data.
 
 use crate::id::NodeId;
-use crate::raft::readiness::NotReady;
+use crate::raft::NotReady;
 use crate::request::Status;
 use crate::telemetry::bundle::{ClockOffset, Diagnostics};
 use std::time::Duration;

@@ -1,9 +1,6 @@
 use super::*;
 use crate::id::{Incarnation, Index, Term};
-use crate::raft::disk::DiskHealth;
-use crate::raft::event::RoleName;
-use crate::raft::membership::{Configuration, Member};
-use crate::raft::readiness::NotReady;
+use crate::raft::{Configuration, DiskHealth, Member, NotReady, RoleName};
 use crate::request::{FollowerStatus, Status, StoreStatus};
 use crate::store::backups::{BackupRecord, Backups};
 use crate::telemetry::bundle::{

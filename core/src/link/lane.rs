@@ -5,7 +5,7 @@ use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{EntryId, StreamId};
 use crate::link::violation;
-use crate::raft::message::{Body, Message};
+use crate::raft::{Body, Message};
 use crate::replica::{Lane, PeerBody};
 use crate::time::Instant;
 use crate::wire::{LANE_PARTS_MAX, MESSAGE_BYTES_MAX, Part};

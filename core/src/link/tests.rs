@@ -1,8 +1,7 @@
 use super::channel::Channel;
 use super::*;
 use crate::id::{EntryId, Incarnation, Index, Round, StartId, StreamId};
-use crate::raft::membership::Member;
-use crate::raft::message::{Body, Entry, Message, Payload};
+use crate::raft::{Body, Entry, Member, Message, Payload};
 use crate::replica::PeerBody;
 use crate::time::ClusterTime;
 use crate::wire::Packet;

@@ -3,7 +3,7 @@
 use crate::config::REQUEST_BYTES_CEILING;
 use crate::error::{ConfChangeError, Error};
 use crate::id::Index;
-use crate::raft::message::Payload;
+use crate::raft::Payload;
 use crate::replica::availability::AvailabilityTracker;
 use crate::replica::pending::Origin;
 use crate::replica::state::State;
@@ -35,12 +35,12 @@ pub(super) fn check(
     let redirect = || Err(Error::NotLeader { hint: state.raft.leader() });
     match request {
         Request::Status => Ok(()),
-        _ if state.raft.is_diverged() && matches!(origin, Origin::Client(..)) => {
+        _ if state.raft.inspect().is_diverged() && matches!(origin, Origin::Client(..)) => {
             Err(Error::Diverged)
         }
         // Any other caller needs the users, which are part of the snapshot.
         Request::Transfer { .. } if *caller == Caller::Node => Ok(()),
-        _ if state.raft.is_loading() => Err(Error::Incomplete),
+        _ if state.raft.inspect().is_loading() => Err(Error::Incomplete),
         Request::Read { consistency: Consistency::Local, .. } if !state.has_complete_state() => {
             Err(Error::Incomplete)
         }

@@ -2,8 +2,7 @@
 
 use crate::error::Error;
 use crate::id::{EntryId, Index};
-use crate::raft::log::LogSize;
-use crate::raft::message::Payload;
+use crate::raft::{LogSize, Payload};
 use crate::replica::Replica;
 use crate::replica::jobs::{Done, Job, JobResult};
 use crate::replica::pending::PendingCount;

@@ -7,8 +7,7 @@
 
 use crate::error::Error;
 use crate::id::Index;
-use crate::raft::disk::DiskHealth;
-use crate::raft::message::{Body, Message, VoteRejection};
+use crate::raft::{Body, DiskHealth, Message, VoteRejection};
 use crate::replica::state::State;
 use crate::store::auth::Caller;
 use crate::time::Instant;
@@ -86,7 +85,7 @@ impl AvailabilityTracker {
 
     /// The error that sends a client to another node.
     pub(super) fn unavailable_error(&self, state: &State) -> Error {
-        if state.raft.is_diverged() {
+        if state.raft.inspect().is_diverged() {
             Error::Diverged
         } else if state.has_complete_state() && self.current == Availability::Unavailable {
             Error::Unavailable
@@ -97,7 +96,7 @@ impl AvailabilityTracker {
 
     /// Whether this is a follower that will not apply new entries soon.
     pub(super) fn is_apply_blocked(&self, state: &State) -> bool {
-        !state.is_leader() && (state.raft.is_receiving_snapshot() || self.is_behind)
+        !state.is_leader() && (state.raft.inspect().is_receiving_snapshot() || self.is_behind)
     }
 
     /// Updates the availability. Heartbeats and election timeouts wake a node often enough that
@@ -117,8 +116,9 @@ impl AvailabilityTracker {
         }
         self.peer_has_leader_at.take_if(|(_, last)| now - *last > grace);
         let Self { complete_at, is_behind, peer_has_leader_at, asked_at, .. } = *self;
-        let is_out =
-            state.raft.is_diverged() || state.raft.is_removed() || now - complete_at > grace;
+        let is_out = state.raft.inspect().is_diverged()
+            || state.raft.inspect().is_removed()
+            || now - complete_at > grace;
         let is_leaderless = self.leaderless_for(state) > grace;
         // Only a campaign tells a node that it was removed or is cut off, and a learner has none.
         let should_ask = is_leaderless && !is_out && now - asked_at >= timeout;
@@ -130,10 +130,10 @@ impl AvailabilityTracker {
         let is_cut_off = peer_has_leader_at.is_some_and(|(first, last)| last - first >= timeout);
         // A follower with a hung disk applies from memory for a while, so its calls can finish.
         let is_behind = is_behind
-            || state.raft.is_unanswered()
-            || (state.raft.disk_health() == DiskHealth::Hung
+            || state.raft.inspect().is_unanswered()
+            || (state.raft.inspect().disk_health() == DiskHealth::Hung
                 && !state.is_leader()
-                && state.raft.known_commit() > state.raft.log().durable());
+                && state.raft.inspect().known_commit() > state.raft.log().durable());
         let is_left_behind = if is_leaderless { is_cut_off } else { is_behind };
         self.current = if is_out || is_left_behind {
             Availability::Unavailable
@@ -148,7 +148,7 @@ impl AvailabilityTracker {
     /// Tracks whether the node applies committed entries within `limit`. Measuring the effect
     /// covers every cause: a hung or slow disk, a slow link, a snapshot.
     fn update_lag(&mut self, state: &State, limit: Duration) {
-        let (now, commit) = (state.now, state.raft.known_commit());
+        let (now, commit) = (state.now, state.raft.inspect().known_commit());
         let is_leader = state.is_leader();
         // No other node is ahead of the leader, and a large command delays all nodes alike.
         if is_leader || state.applying.is_some() {
@@ -161,6 +161,7 @@ impl AvailabilityTracker {
         } else {
             self.is_behind |= is_late;
         }
-        self.is_behind |= state.raft.disk_is_full() && commit > state.raft.log().last_index();
+        self.is_behind |=
+            state.raft.inspect().disk_is_full() && commit > state.raft.log().last_index();
     }
 }

@@ -120,7 +120,7 @@ impl Calls {
 
     fn attempt(&mut self, state: &State, ticket: Ticket, mut entry: NodeCall) -> Attempt {
         // This node's own log may lag so far that a session opened at its end counts as evicted.
-        let request = entry.call.attempt(&mut self.sessions, state.raft.known_commit());
+        let request = entry.call.attempt(&mut self.sessions, state.raft.inspect().known_commit());
         let (flow, caller) = (entry.flow, entry.caller.clone());
         self.by_ticket.insert(ticket, Some(NodeCall { retry_at: None, ..entry }));
         Attempt { ticket, flow, caller, request }

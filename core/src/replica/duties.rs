@@ -1,5 +1,6 @@
 //! Carries out what the parts decide when no client has asked for anything.
 
+use crate::raft::Hint;
 use crate::replica::state::State;
 use crate::replica::state_check::{Action, StateCheckMessage, StateChecks};
 use crate::replica::{Availability, PeerBody, Replica};
@@ -8,7 +9,7 @@ use crate::store::Accounts;
 impl Replica {
     pub(super) fn update_availability(&mut self) {
         if self.tracker.update(&self.state) {
-            self.state.raft.poll_voters_as_learner();
+            self.hint(Hint::PollVoters);
         }
         if self.availability() == Availability::Unavailable {
             let error = self.tracker.unavailable_error(&self.state);
@@ -37,7 +38,7 @@ impl Replica {
         match self.publisher.poll(&self.state) {
             Some(profile) if self.state.is_leader() => {
                 let (node, incarnation) = (self.state.config.id, self.state.config.incarnation);
-                self.state.raft.publish_profile(self.state.now, (node, incarnation), profile);
+                self.hint(Hint::Profile(node, incarnation, profile));
             }
             Some(profile) => self.send_to_leader(PeerBody::Profile(profile)),
             None => {}
@@ -69,7 +70,7 @@ impl Replica {
                 }
                 Action::Hash(job) => self.effects.jobs.push(job),
                 Action::Report(event) => self.effects.events.push(event),
-                Action::Stop(index) => self.state.raft.stop_as_diverged(self.state.now, index),
+                Action::Stop(index) => self.hint(Hint::Diverged(index)),
             }
         }
     }

@@ -7,7 +7,7 @@
 use crate::archive::{Lineage, LogPage, Point, Segment, without_token_key};
 use crate::error::Error;
 use crate::id::Index;
-use crate::raft::log::LogSize;
+use crate::raft::LogSize;
 use crate::replica::jobs::Built;
 use crate::replica::state::State;
 use crate::request::Reply;
@@ -51,7 +51,7 @@ impl PageEnds {
         budget: &mut Budget,
     ) -> Result<Built, ReadError> {
         state.store.auth().require_root(caller).map_err(Error::from)?;
-        if state.raft.is_loading() {
+        if state.raft.inspect().is_loading() {
             return Err(Error::Incomplete.into());
         }
         let (log, head, points) = (state.raft.log(), head(state), &self.points);

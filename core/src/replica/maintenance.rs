@@ -81,7 +81,7 @@ fn next_settings(state: &State, cluster_version: u32) -> Option<Write> {
 }
 
 fn next_compaction(state: &State) -> Option<Write> {
-    let time = state.raft.cluster_time(state.now)?;
+    let time = state.raft.inspect().cluster_time(state.now)?;
     let revision = state.store.compaction_target(&state.config.limits, time)?;
     Some(Write::Compact { revision }).filter(|write| state.store.check_alarms(write).is_ok())
 }

@@ -62,7 +62,7 @@ impl Replica {
         }
         let has_worked = !has_clone && self.state.store.defragment(&self.state.config.limits);
         // A hung or full disk can keep a clone for any length of time.
-        let awaits_disk = driver_has_clone || self.state.raft.has_snapshot_to_write();
+        let awaits_disk = driver_has_clone || self.state.raft.inspect().has_snapshot_to_write();
         self.garbage.bars_clones = !awaits_disk && self.state.store.must_defragment();
         has_worked
     }
@@ -80,7 +80,7 @@ impl Replica {
             0
         };
         let log = self.state.raft.log().size().memory() as u64;
-        (!self.state.raft.is_loading())
+        (!self.state.raft.inspect().is_loading())
             .then(|| self.state.store.data_heap_bytes() + in_clones + in_job + log)
     }
 }

@@ -3,8 +3,7 @@
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{Incarnation, Index, NodeId, Ticket};
-use crate::raft::membership::Profile;
-use crate::raft::message::{Body, Message};
+use crate::raft::{Body, Message, Profile};
 use crate::replica::{QuotaMessage, StateCheckMessage};
 use crate::request::{Applied, Request};
 use crate::store::auth::Caller;

@@ -1,12 +1,10 @@
 //! Bookkeeping for client requests that are in flight.
 
-use crate::collections::queue::Queue;
+use crate::collections::Queue;
 use crate::error::{ConfChangeError, Error};
 use crate::fair::Flow;
 use crate::id::{EntryId, Index, NodeId, Revision, Term, Ticket};
-use crate::raft::Role;
-use crate::raft::change::ChangePreview;
-use crate::raft::reads::{ConfirmedRead, ReadToken};
+use crate::raft::{ChangePreview, ConfirmedRead, ReadToken, Role};
 use crate::replica::Lane;
 use crate::replica::state::State;
 use crate::request::{Applied, Reply, Response};
@@ -257,7 +255,10 @@ impl Pending {
             let response = match state.raft.leader() {
                 Some(leader) if leader != state.config.id => Ok(Reply::Transferred { leader }),
                 // Check the deadline too: a leader with a full disk may have started a new attempt.
-                Some(_) if state.raft.transfer_target().is_none() || state.now >= deadline => {
+                Some(_)
+                    if state.raft.inspect().transfer_target().is_none()
+                        || state.now >= deadline =>
+                {
                     Err(Error::Refused { reason: ConfChangeError::TransferTimedOut(to) })
                 }
                 None if state.now >= deadline => Err(Error::OutcomeUnknown),

@@ -4,7 +4,7 @@
 //! sends it to the leader for as long as the configuration has another one.
 
 use crate::id::Index;
-use crate::raft::membership::Profile;
+use crate::raft::Profile;
 use crate::replica::state::State;
 use crate::time::Instant;
 

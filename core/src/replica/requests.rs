@@ -4,7 +4,7 @@
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{EntryId, NodeId, Ticket};
-use crate::raft::message::Payload;
+use crate::raft;
 use crate::replica::admission::{self, OVERLOADED};
 use crate::replica::calls::Attempt;
 use crate::replica::pending::{ClientRead, Origin, PendingForward, PendingTransfer};
@@ -51,7 +51,8 @@ impl Replica {
             }
             Request::Change { change, dry_run: true } => {
                 let preview = self.state.raft.preview_change(self.state.now, &change);
-                self.respond(origin, preview.map(|preview| Reply::changed(preview, None)));
+                let reply = preview.map(|preview| Reply::changed(preview, None));
+                self.respond(origin, reply.map_err(Error::from));
             }
             request => self.route(origin, caller, request),
         }
@@ -111,7 +112,7 @@ impl Replica {
     /// Proposes a write, a membership change or a cluster version, or starts a leadership transfer.
     fn handle_as_leader(&mut self, origin: Origin, caller: Caller, request: Request) {
         #[cfg(injected_bugs)]
-        if self.state.raft.has_committed_by_counting()
+        if self.state.raft.inspect().has_committed_by_counting()
             && let Request::Write { session: Some(session), write, .. } = &request
             && let Write::Txn(txn) = write
             && write.as_key_write().is_some_and(|it| it.value.is_some())
@@ -127,14 +128,15 @@ impl Replica {
             Request::Change { change, .. } => match self.state.raft.change(self.state.now, &change)
             {
                 Ok((id, preview)) => self.pending.add_change(id, origin, Some(preview)),
-                Err(error) => self.respond(origin, Err(error)),
+                Err(error) => self.respond(origin, Err(error.into())),
             },
             Request::Transfer { to } => match self.state.raft.transfer(self.state.now, to) {
                 Ok(to) => {
-                    let deadline = self.state.now + self.state.raft.transfer_timeout() * 2;
+                    let deadline =
+                        self.state.now + self.state.raft.inspect().transfer_timeout() * 2;
                     self.pending.add_transfer(PendingTransfer { origin, to, deadline });
                 }
-                Err(error) => self.respond(origin, Err(error)),
+                Err(error) => self.respond(origin, Err(error.into())),
             },
             Request::Finalize { version } if version <= self.state.cluster_version() => {
                 self.respond(origin, Ok(Reply::Done { revision: self.state.store.revision() }));
@@ -213,7 +215,10 @@ impl Replica {
     /// As leader, appends `command` to the log with the current time.
     fn propose(&mut self, command: Command) -> Result<EntryId, Error> {
         let command = Command { time: self.wall_clock, ..command };
-        self.state.raft.propose(self.state.now, Payload::Command(command.encode()))
+        self.state.raft.propose(self.state.now, command.encode()).map_err(|error| match error {
+            raft::Error::TransferInProgress => Error::Overloaded { retry_after_ms: 100 },
+            error => error.into(),
+        })
     }
 
     /// Proposes a command of the leader itself, which bypasses the window.

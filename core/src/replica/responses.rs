@@ -3,6 +3,7 @@
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::Ticket;
+use crate::raft::Hint;
 use crate::replica::admission::OVERLOADED;
 use crate::replica::jobs::Query;
 use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward};
@@ -136,7 +137,7 @@ impl Replica {
     /// If it cannot apply them, it does not keep the clients waiting: a write whose response needs
     /// none of the missing history is reported as successful, and any other as unknown.
     pub(super) fn complete_forwards(&mut self) {
-        let has_state = !self.state.raft.is_loading();
+        let has_state = !self.state.raft.inspect().is_loading();
         let (is_blocked, now) =
             (has_state && self.tracker.is_apply_blocked(&self.state), self.state.now);
         while !self.work.is_exhausted(&self.state.config.limits) {
@@ -189,7 +190,7 @@ impl Replica {
                 self.send_to_leader(inquiry);
             }
             // A leader that is working on the writes says nothing, and nor does one that is deaf.
-            self.state.raft.probe_leader();
+            self.hint(Hint::ProbeLeader);
         }
         for (origin, response) in self.pending.finish_transfers(&self.state) {
             self.respond(origin, response);

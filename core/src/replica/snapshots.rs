@@ -9,8 +9,7 @@
 
 use crate::id::{Index, NodeId};
 use crate::injected::{Bug, injected};
-use crate::raft::log::LogSize;
-use crate::raft::snapshot::{Chunk, ChunkRequest};
+use crate::raft::{self, ChunkRequest, Compaction, Hint, LogSize};
 use crate::replica::{Dropped, Replica};
 use crate::store::Store;
 use crate::time::Instant;
@@ -51,14 +50,10 @@ pub(super) struct Snapshots {
     pub(super) wanted_chunks: BTreeMap<NodeId, ChunkRequest>,
     /// Verifies the snapshot that is being received.
     incoming: Option<Decoder>,
-    installation: Option<Installation>,
-}
-
-/// The steps after the last chunk of a leader's snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Installation {
-    Writing,
-    Loading,
+    /// Whether a leader's snapshot has replaced the log, and is not loaded yet.
+    pub(super) is_installing: bool,
+    /// Whether Raft has been told to hold its acknowledgements.
+    is_holding: bool,
 }
 
 impl Snapshots {
@@ -69,19 +64,19 @@ impl Snapshots {
 
 impl Replica {
     /// Reports the entries that the driver has
-    /// [skipped](crate::raft::disk::Durable::skip_committed) at startup. They count towards the
+    /// [skipped](crate::raft::Durable::skip_committed) at startup. They count towards the
     /// next saved snapshot.
     pub fn set_skipped(&mut self, entries: LogSize) {
         self.snapshots.unsaved = entries;
     }
 
     pub(super) fn load_snapshot(&mut self, Snapshot { meta, store }: Snapshot) {
-        if !self.state.raft.is_loading() || meta.last != self.state.raft.snapshot_last() {
+        if !self.state.raft.inspect().is_loading() || meta.last != self.state.raft.snapshot_last() {
             return self.drop_store(store);
         }
-        self.state.raft.snapshot_loaded();
+        self.state.raft.step(self.state.now, raft::Input::Loaded(meta.last));
         self.snapshots.saved_bytes = store.bytes();
-        if self.snapshots.installation.take().is_none() || !injected(Bug::KeepsOldState) {
+        if !std::mem::take(&mut self.snapshots.is_installing) || !injected(Bug::KeepsOldState) {
             self.state.store = store;
             self.watchers.on_store_replaced(&self.state.store, &self.state.config.limits);
         }
@@ -94,14 +89,17 @@ impl Replica {
     /// Makes a follower that is far behind in applying stop its acknowledgements, so that the
     /// leader's flow control bounds its log. The same goes for one that installs a snapshot.
     pub(super) fn limit_unapplied(&mut self) {
-        let Snapshots { unapplied, counted, installation, .. } = &mut self.snapshots;
+        let Snapshots { unapplied, counted, is_installing, is_holding, .. } = &mut self.snapshots;
         let new =
             self.state.applied.index.max(*counted).next().0..=self.state.raft.commit_index().0;
         *unapplied =
             *unapplied + LogSize::of(new.filter_map(|it| self.state.raft.log().entry(Index(it))));
         *counted = self.state.raft.commit_index();
         let is_behind = unapplied.memory() > self.state.config.limits.log_bytes_max;
-        self.state.raft.hold_acknowledgements(is_behind || installation.is_some());
+        let must_hold = is_behind || *is_installing;
+        if std::mem::replace(is_holding, must_hold) != must_hold {
+            self.hint(Hint::HoldAcknowledgements(must_hold));
+        }
     }
 
     /// Takes a snapshot if the log has grown enough, the driver requested one, or a follower needs
@@ -121,26 +119,33 @@ impl Replica {
             true
         } else if is_sending
             && !is_too_long
-            && !self.state.raft.exceeds_retention_limit(since.entries, since.bytes)
+            && !self.state.raft.inspect().exceeds_retention_limit(since.entries, since.bytes)
         {
             // A new snapshot would restart the running transfer. Postpone it, unless the log has
             // grown far beyond its limit.
             false
         } else {
             (should_save || is_too_long || self.has_grown(since, 1))
-                && !self.state.raft.disk_is_full()
+                && !self.state.raft.inspect().disk_is_full()
         };
-        if !self.state.raft.followers().any(|(_, progress)| progress.snapshot_bytes.is_some()) {
+        if !self
+            .state
+            .raft
+            .inspect()
+            .followers()
+            .any(|(_, progress)| progress.snapshot_bytes.is_some())
+        {
             self.snapshots.restarts = 0;
         }
         if should_take {
-            self.snapshots.restarts += u32::from(self.state.raft.least_received_bytes().is_some());
+            self.snapshots.restarts +=
+                u32::from(self.state.raft.inspect().least_received_bytes().is_some());
             self.take_snapshot(should_save);
         }
     }
 
     fn is_sending_snapshot(&self) -> bool {
-        self.state.raft.is_sending_snapshot() && !self.garbage.bars_clones
+        self.state.raft.inspect().is_sending_snapshot() && !self.garbage.bars_clones
     }
 
     /// How often writes have overtaken the running transfer of a snapshot, and made it start again.
@@ -173,18 +178,17 @@ impl Replica {
     fn take_snapshot(&mut self, should_save: bool) {
         let meta = if self.snapshots.since_latest.entries == 0 {
             // Nothing was applied since the latest snapshot, so the current state is that snapshot.
+            if should_save {
+                self.hint(Hint::SaveSnapshot);
+            }
             self.state.raft.snapshot().cloned()
         } else {
             let keep_bytes_max = self.retained_bytes_max();
             self.snapshots.sending_since = None;
             let archived = self.state.store.backups().continuous.map(|record| record.index);
-            self.state.raft.compact(
-                self.state.now,
-                self.state.applied.index,
-                keep_bytes_max,
-                !should_save,
-                archived,
-            )
+            let options =
+                Compaction { is_saved: should_save, keep_bytes_max, keep_after: archived };
+            self.state.raft.compact_with(self.state.now, self.state.applied.index, options)
         };
         let Some(meta) = meta else { return };
         self.drop_snapshot();
@@ -196,7 +200,6 @@ impl Replica {
         if should_save {
             (snapshots.unsaved, snapshots.saved_bytes) =
                 (LogSize::default(), self.state.store.bytes());
-            self.state.raft.save_snapshot();
         }
     }
 
@@ -221,7 +224,7 @@ impl Replica {
     /// does each [`TRANSFER_TIME`].
     pub(super) fn is_outrunning_transfer(&self) -> bool {
         let Some(since) = self.snapshots.sending_since else { return false };
-        let Some(received) = self.state.raft.least_received_bytes() else { return false };
+        let Some(received) = self.state.raft.inspect().least_received_bytes() else { return false };
         let (quarter, total) =
             (self.retained_bytes_max() as u128 / 4, self.state.store.bytes() as u64 + 1);
         let time = TRANSFER_TIME + Duration::from_secs(total / TRANSFER_BYTES_PER_SECOND);
@@ -239,46 +242,42 @@ impl Replica {
         if encoder.snapshot().meta.last != wanted.last {
             return;
         }
-        let next = match encoder.chunk(wanted.offset) {
-            Some((data, done)) => self.state.raft.send_chunk(wanted, data.into(), done),
+        match encoder.chunk(wanted.offset) {
+            Some((data, done)) => {
+                let chunk = raft::Input::Chunk { request: wanted, data: data.into(), done };
+                self.state.raft.step(self.state.now, chunk);
+            }
             // The encoder has not reached this offset yet; the next call continues.
-            None => Some(wanted),
-        };
-        self.snapshots.wanted_chunks.extend(next.map(|next| (to, next)));
-        self.send_messages();
+            None => _ = self.snapshots.wanted_chunks.insert(to, wanted),
+        }
     }
 
-    /// Verifies the chunk just received from the leader, if any, and passes it to the disk. After
-    /// the last chunk, the snapshot atomically replaces the log.
-    pub(super) fn receive_chunk(&mut self) {
-        if let Some(Chunk { meta, offset, data, done }) = self.state.raft.take_received_chunk() {
-            let partial = self.snapshots.incoming.take().filter(|_| offset > 0);
-            let decoder =
-                self.snapshots.incoming.insert(partial.unwrap_or_else(Decoder::verifying));
-            let is_complete = |decoder: Decoder| decoder.finish().is_ok_and(|it| it.meta == meta);
-            if decoder.push(&data).is_err() || (done && !is_complete(std::mem::take(decoder))) {
-                self.state.raft.reject_snapshot(&meta);
-            } else {
-                self.state.raft.write_chunk(offset, data);
-                if done {
-                    self.state.raft.install_snapshot(self.state.now, meta);
-                    self.unload();
-                }
-            }
-        }
-        if !self.state.raft.is_receiving_snapshot() && self.snapshots.incoming.take().is_some() {
-            // This frees the space of the abandoned transfer.
-            self.state.raft.write_chunk(0, Default::default());
+    /// Passes a message to Raft, and verifies the chunk in it, if any. After the last chunk, the
+    /// snapshot has replaced the log.
+    pub(super) fn on_raft_message(&mut self, envelope: raft::Envelope) {
+        let (raft, incoming) = (&mut self.state.raft, &mut self.snapshots.incoming);
+        let mut is_installed = false;
+        raft.step_verifying(self.state.now, raft::Input::Message(envelope), |chunk| {
+            let partial = incoming.take().filter(|_| chunk.offset > 0);
+            let decoder = incoming.insert(partial.unwrap_or_else(Decoder::verifying));
+            let is_complete = |it: Decoder| it.finish().is_ok_and(|it| it.meta == chunk.meta);
+            let is_valid = decoder.push(&chunk.data).is_ok()
+                && (!chunk.done || is_complete(std::mem::take(decoder)));
+            is_installed = is_valid && chunk.done;
+            is_valid
+        });
+        incoming.take_if(|_| !raft.inspect().is_receiving_snapshot());
+        if is_installed {
+            self.unload();
         }
     }
 
     /// Drops the state that a leader's snapshot has replaced.
     fn unload(&mut self) {
         self.drop_snapshot();
-        self.snapshots =
-            Snapshots { installation: Some(Installation::Writing), ..Snapshots::default() };
+        self.snapshots = Snapshots { is_installing: true, ..Snapshots::default() };
         (self.state.applied, self.state.applying) = (self.state.raft.snapshot_last(), None);
-        self.state.raft.hold_acknowledgements(true);
+        self.limit_unapplied();
         self.state_checks.on_store_replaced(self.state.config.id);
         if !injected(Bug::KeepsOldState) {
             let old = self.state.store.take_data();
@@ -286,20 +285,10 @@ impl Replica {
         }
     }
 
-    /// Asks the driver to load a leader's snapshot, once its file is durable.
-    pub(super) fn request_load(&mut self) {
-        if self.snapshots.installation == Some(Installation::Writing)
-            && !self.state.raft.is_installing()
-        {
-            self.snapshots.installation = Some(Installation::Loading);
-            self.effects.load = self.state.raft.snapshot().cloned().map(Box::new);
-        }
-    }
-
     /// Drops the snapshot once neither the disk nor a follower needs it. While it is held, every
     /// modified key takes memory twice.
     pub(super) fn release_snapshot(&mut self) {
-        if !self.state.raft.has_snapshot_to_write() && !self.is_sending_snapshot() {
+        if !self.state.raft.inspect().has_snapshot_to_write() && !self.is_sending_snapshot() {
             self.drop_snapshot();
         }
     }

@@ -37,11 +37,11 @@ impl State {
 
     /// See [`Replica::has_complete_state`](super::Replica::has_complete_state).
     pub(super) fn has_complete_state(&self) -> bool {
-        !self.raft.is_loading()
-            && !self.raft.is_superseded()
-            && !self.raft.is_diverged()
+        !self.raft.inspect().is_loading()
+            && !self.raft.inspect().is_superseded()
+            && !self.raft.inspect().is_diverged()
             && self.applied.index >= self.restored_commit
-            && self.raft.is_admitted_by(self.applied.index)
+            && self.raft.inspect().is_admitted_by(self.applied.index)
     }
 
     pub(super) fn cluster_version(&self) -> u32 {

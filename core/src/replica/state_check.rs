@@ -13,8 +13,7 @@
 //! member that misses a message takes part in the next check.
 
 use crate::id::{Incarnation, Index, NodeId, Revision};
-use crate::raft::event::Event;
-use crate::raft::readiness::NotReady;
+use crate::raft::{Event, NotReady};
 use crate::replica::jobs::Job;
 use crate::replica::state::State;
 use crate::request::{StateCheckResult, StateCheckStatus};
@@ -142,7 +141,7 @@ impl StateChecks {
         if state.now < self.poll_at || self.target.is_some() || self.hashing.is_some() {
             return;
         }
-        if state.raft.not_ready(state.applied.index).contains(&NotReady::CatchingUp) {
+        if state.raft.inspect().not_ready(state.applied.index).contains(&NotReady::CatchingUp) {
             return;
         }
         let is_wanted = self.result != StateCheckResult::Verified;
@@ -162,7 +161,7 @@ impl StateChecks {
             }
         } else if is_due
             && state.cluster_version() >= CLUSTER_VERSION
-            && let Some(time) = state.raft.cluster_time(state.now)
+            && let Some(time) = state.raft.inspect().cluster_time(state.now)
         {
             let check = StateCheckId { index: state.raft.commit_index(), time };
             actions.push(Action::Broadcast(StateCheckMessage::Start(check)));
@@ -181,7 +180,7 @@ impl StateChecks {
         // A node of another cluster at a member's address has another state for a good reason.
         if from == state.config.id
             || !is_admitted(state, from, incarnation)
-            || state.raft.is_diverged()
+            || state.raft.inspect().is_diverged()
         {
             return;
         }
@@ -204,7 +203,8 @@ impl StateChecks {
     /// check out if it has passed that entry, or is still hashing for an earlier check.
     pub(super) fn hash_if_at_target(&mut self, state: &State) -> Option<Job> {
         let applied = state.applied.index;
-        let reached = self.target.take_if(|it| it.index <= applied && !state.raft.is_loading())?;
+        let reached =
+            self.target.take_if(|it| it.index <= applied && !state.raft.inspect().is_loading())?;
         (reached.index == applied && self.hashing.is_none()).then(|| {
             self.hashing = Some(reached);
             self.round += 1;
@@ -215,7 +215,7 @@ impl StateChecks {
     pub(super) fn on_hashed(&mut self, state: &State, hash: u32, actions: &mut Vec<Action>) {
         let Some(check) = self.hashing.take() else { return };
         actions.push(Action::Broadcast(StateCheckMessage::Hash { check, hash }));
-        if !state.raft.is_diverged() {
+        if !state.raft.inspect().is_diverged() {
             self.compare(state, (state.config.id, state.config.incarnation), check, hash, actions);
         }
     }

@@ -3,9 +3,7 @@
 use crate::archive::Lineage;
 use crate::config::Limits;
 use crate::id::{Index, NodeId};
-use crate::raft::Raft;
-use crate::raft::message::SnapshotMeta;
-use crate::raft::progress::Progress;
+use crate::raft::{Progress, Raft, SnapshotMeta};
 use crate::replica::{Availability, Replica};
 use crate::request::{FollowerStatus, Resources, Status, StoreStatus, TxnLimits};
 use crate::store::{Store, write_bytes_max};
@@ -33,7 +31,11 @@ impl Replica {
             last_index: raft.log().last_index(),
             durable_index: raft.log().durable(),
             commit_index: raft.commit_index(),
-            applied_index: if raft.is_loading() { Index(0) } else { self.state.applied.index },
+            applied_index: if raft.inspect().is_loading() {
+                Index(0)
+            } else {
+                self.state.applied.index
+            },
             snapshot_index: raft.snapshot_last().index,
             keys: self.state.store.len() as u64,
             store: StoreStatus {
@@ -48,12 +50,12 @@ impl Replica {
                 history_evictions,
                 history_cut_to_seconds: reach.map(|reach| reach.as_secs()),
             },
-            disk: raft.disk_health(),
+            disk: raft.inspect().disk_health(),
             resources: Resources::default(),
             configuration: raft.configuration().clone(),
-            followers: raft.followers().map(follower).collect(),
-            configuration_index: raft.configuration_index(),
-            not_ready: raft.not_ready(self.state.applied.index),
+            followers: raft.inspect().followers().map(follower).collect(),
+            configuration_index: raft.inspect().configuration_index(),
+            not_ready: raft.inspect().not_ready(self.state.applied.index),
             state_check: self.state_checks.status(&self.state),
             alarms: self.state.store.alarms().collect(),
             backups: self.state.store.backups(),
@@ -80,7 +82,7 @@ impl Replica {
     }
 
     /// The store, with all entries up to [`Replica::applied_index`] applied. It has no keys while
-    /// the node [is loading](Raft::is_loading).
+    /// the node [is loading](crate::raft::Inspection::is_loading).
     pub fn store(&self) -> &Store {
         &self.state.store
     }
@@ -91,7 +93,8 @@ impl Replica {
         let (time, configuration) = (self.state.applied_time(), self.state.raft.configuration());
         let meta =
             SnapshotMeta { last: self.state.applied, time, configuration: configuration.clone() };
-        (!self.state.raft.is_loading()).then(|| Snapshot { meta, store: self.state.store.clone() })
+        (!self.state.raft.inspect().is_loading())
+            .then(|| Snapshot { meta, store: self.state.store.clone() })
     }
 
     /// The Raft state.
@@ -135,7 +138,7 @@ impl Replica {
     /// Whether this node has stopped, because its state differs from that of a quorum. It then only
     /// reports its status. The driver must not restart it on the same data.
     pub fn is_diverged(&self) -> bool {
-        self.state.raft.is_diverged()
+        self.state.raft.inspect().is_diverged()
     }
 
     /// How often the quota has forced out history that the retention promises to keep. If it did

@@ -3,11 +3,10 @@
 mod admission;
 
 use super::*;
-use crate::config::{Limits, Member};
+use crate::config::Limits;
 use crate::error::ConfChangeError;
 use crate::id::{Incarnation, Index, LeaseId, Term};
-use crate::raft::HardState;
-use crate::raft::message::{Entry, Payload};
+use crate::raft::{Entry, HardState, Member, Payload};
 use crate::request::Reply;
 use crate::store::auth::AuthChange;
 use crate::store::command::{Command, Condition, Read, Write};
@@ -117,7 +116,7 @@ fn renewal_of_all_leases_is_stamped_with_the_time_of_its_proposal() {
         entry.payload,
         Payload::Command(Command::of(Caller::Node, None, Write::RenewAll).encode())
     );
-    assert_eq!(Some(entry.time), replica.state.raft.cluster_time(later));
+    assert_eq!(Some(entry.time), replica.state.raft.inspect().cluster_time(later));
 }
 
 /// A leader whose disk has not completed a write for most of the request timeout.
@@ -127,7 +126,7 @@ fn congested() -> Replica {
     submit(&mut replica, set("a"));
     replica
         .step(replica.state.now + replica.state.config.timing.request_timeout * 3 / 4, Input::Wake);
-    assert!(replica.state.raft.is_congested(replica.state.now));
+    assert!(replica.state.raft.inspect().is_congested(replica.state.now));
     replica
 }
 

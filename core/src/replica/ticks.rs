@@ -68,7 +68,7 @@ impl Ticks {
             schedule.due = None;
             return None;
         };
-        let time = state.raft.cluster_time(now)?;
+        let time = state.raft.inspect().cluster_time(now)?;
         let is_idle = schedule.in_flight.is_empty();
         let (write, is_due) = if *suspects_outage {
             (Write::RenewAll, is_idle)

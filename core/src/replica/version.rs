@@ -8,7 +8,7 @@
 
 use crate::error::{ConfChangeError, Error};
 use crate::id::{EntryId, NodeId};
-use crate::raft::membership::Change;
+use crate::raft::Change;
 use crate::replica::pending::Origin;
 use crate::replica::state::State;
 use crate::request::Request;
@@ -74,7 +74,7 @@ impl Versions {
     /// one that is down may be returning to its old build.
     fn check_members(&self, state: &State, required: u32) -> Result<(), ConfChangeError> {
         state.raft.configuration().members.keys().try_for_each(|&node| {
-            match self.reported.get(&node).filter(|_| state.raft.is_up(node)) {
+            match self.reported.get(&node).filter(|_| state.raft.inspect().is_up(node)) {
                 None => Err(ConfChangeError::Silent(node)),
                 Some(&supported) if supported < required => {
                     Err(ConfChangeError::NotUpgraded { node, supported, required })

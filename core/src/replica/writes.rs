@@ -152,14 +152,15 @@ impl Writes {
             (limits.write_window_bytes, pending.in_flight(write.slot.lane));
         let is_small = own + write.slot.cost <= (window / GUARANTEE_DIVISOR).max(2 * ELEMENT_COST);
         let is_guaranteed = is_small && total < 3 * window;
-        if state.raft.is_congested(state.now) {
+        if state.raft.inspect().is_congested(state.now) {
             // Deletes go one at a time, or their retries alone could sustain the backlog.
             let is_renewal = write.command.write.is_renewal();
             return is_guaranteed && !write.can_put && (is_renewal || own == 0);
         }
         // A lane's own writes count twice, which leaves room for the other lanes.
         // On a slow link the window shrinks, because renewals queue behind all that is in it.
-        is_guaranteed || total + own <= window / state.raft.commit_slowdown().clamp(1, SLOWDOWN_MAX)
+        is_guaranteed
+            || total + own <= window / state.raft.inspect().commit_slowdown().clamp(1, SLOWDOWN_MAX)
     }
 
     /// Removes the writes that have waited for half of the request timeout, with their errors.

@@ -2,7 +2,7 @@
 
 use crate::binary;
 use crate::error::Error;
-use crate::raft::message::Entry;
+use crate::raft::Entry;
 use crate::request::Reply;
 use crate::store::auth::Name;
 use crate::store::changes::StampedChange;

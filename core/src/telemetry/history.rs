@@ -3,9 +3,7 @@
 //! The history continues across restarts. It contains no keys or values.
 
 use crate::id::{Index, NodeId, Term};
-use crate::raft::disk::DiskHealth;
-use crate::raft::event::Event;
-use crate::raft::readiness::NotReady;
+use crate::raft::{DiskHealth, Event, NotReady};
 use crate::request::Status;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};

@@ -1,12 +1,12 @@
 //! Applies the log on disk to a snapshot, one segment at a time.
 //!
 //! That log can be half as large as the quota, so it does not fit into memory beside a full store.
-//! A starting node [skips](crate::raft::disk::Durable::skip_committed) its committed part, and
+//! A starting node [skips](crate::raft::Durable::skip_committed) its committed part, and
 //! reads it again while it loads its state.
 
 use crate::config::Limits;
 use crate::id::{Index, Revision};
-use crate::raft::message::{Entry, Payload};
+use crate::raft::{Entry, Payload};
 use crate::store::command::Command;
 use crate::wal::record::VERSION;
 use crate::wal::{Replay, ReplayError, Snapshot, Unsupported};

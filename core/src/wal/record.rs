@@ -18,8 +18,7 @@
 use crate::binary;
 use crate::checksum::crc32;
 use crate::id::Index;
-use crate::raft::HardState;
-use crate::raft::message::{Entry, SnapshotMeta};
+use crate::raft::{Entry, HardState, SnapshotMeta};
 use crate::wal::Unsupported;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -143,8 +142,7 @@ fn checksum(salt: u32, record: &[u8]) -> u32 {
 mod tests {
     use super::*;
     use crate::id::{EntryId, Term};
-    use crate::raft::membership::Configuration;
-    use crate::raft::message::Payload;
+    use crate::raft::{Configuration, Payload};
     use crate::time::ClusterTime;
 
     const SALT: u32 = 7;

@@ -2,8 +2,7 @@
 
 use crate::id::{EntryId, Index};
 use crate::injected::{Bug, injected};
-use crate::raft::HardState;
-use crate::raft::message::{Entry, SnapshotMeta};
+use crate::raft::{Entry, HardState, SnapshotMeta};
 use crate::wal::Unsupported;
 use crate::wal::record::{self, ALIGN, Body, Record};
 use crate::wal::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};

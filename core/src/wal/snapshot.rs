@@ -13,7 +13,7 @@ pub use decoder::Decoder;
 pub use encoder::Encoder;
 pub use format_check::FormatCheck;
 
-use crate::raft::message::SnapshotMeta;
+use crate::raft::SnapshotMeta;
 use crate::store::Store;
 use crate::store::state::Header;
 use crate::wal::Snapshot;

@@ -2,8 +2,7 @@
 
 use crate::id::{EntryId, Index};
 use crate::injected::{Bug, injected};
-use crate::raft::HardState;
-use crate::raft::message::SnapshotMeta;
+use crate::raft::{HardState, SnapshotMeta};
 use crate::wal::record::{self, Body};
 use crate::wal::replay::{Replayed, Tail};
 use crate::wal::segment::{Owner, SEGMENT_HEADER_BYTES, SegmentHeader};

@@ -5,7 +5,7 @@ use crate::{Archive, ArchiveError, ErrorKind, Keys};
 use age::secrecy::ExposeSecret as _;
 use raft_kv_core::archive::{BackupHeader, Lineage, Point, Segment};
 use raft_kv_core::id::{Incarnation, Index, Revision, Term};
-use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::store::changes::{Moment, StampedChange};
 use raft_kv_core::store::command::{Command, Condition, Write};
 use raft_kv_core::time::{ClusterTime, UnixTime};

@@ -10,7 +10,7 @@ use clap::Subcommand;
 use raft_kv_client::{Client, ClientError, ConnectOptions, Monitor};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
+use raft_kv_core::raft::{Change, Configuration, Goal, Member, Profile};
 use raft_kv_core::request::{Changed, Reply, Request};
 use raft_kv_net::address::{Address, Addresses};
 use serde_json::json;

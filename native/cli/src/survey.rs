@@ -11,7 +11,7 @@ use raft_kv_client::{ClientError, ConnectOptions, Monitor};
 use raft_kv_core::error::Error;
 use raft_kv_core::health::{Failure, Fault, Health, Level, NODES_MAX, Observer};
 use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::raft::RoleName;
 use raft_kv_core::request::Status;
 use raft_kv_core::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_net::clock::wall_time;

@@ -45,7 +45,7 @@ use futures_util::future::OptionFuture;
 use raft_kv_core::config::{Config, Extensions, Limits};
 use raft_kv_core::id::Incarnation;
 use raft_kv_core::link::{Links, Settings};
-use raft_kv_core::raft::membership::{Configuration, Member};
+use raft_kv_core::raft::{Configuration, Member};
 use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::Caller;

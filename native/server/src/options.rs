@@ -3,7 +3,7 @@
 mod ports;
 
 pub use ports::{Admission, Keepalive, Port, Traffic};
-pub use raft_kv_core::raft::membership::Profile;
+pub use raft_kv_core::raft::Profile;
 
 use crate::api::hosts::HostPattern;
 use crate::error::StartupError;

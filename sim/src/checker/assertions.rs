@@ -3,8 +3,7 @@
 
 use crate::checker::violation::{Check, Property, ensure};
 use raft_kv_core::id::Index;
-use raft_kv_core::raft::Raft;
-use raft_kv_core::raft::message::Body;
+use raft_kv_core::raft::{Body, Raft};
 use raft_kv_core::replica::{Envelope, Input, PeerBody};
 
 /// Fails if `input` comes from a second leader of the node's term, or would overwrite an entry that

@@ -5,8 +5,7 @@ use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::message::{Body, Entry, Message, Payload};
-use raft_kv_core::raft::progress::{Mode, Progress};
+use raft_kv_core::raft::{Body, Entry, Message, Mode, Payload, Progress};
 use raft_kv_core::wal::Write;
 use std::collections::BTreeMap;
 

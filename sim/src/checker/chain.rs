@@ -2,11 +2,9 @@
 
 use crate::checker::fingerprint::fingerprint;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
-use raft_kv_core::collections::chunked_vec::ChunkedVec;
+use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::id::{EntryId, Index, NodeId, Term};
-use raft_kv_core::raft::log::Log;
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::raft::{Configuration, Entry, Log, Payload};
 use raft_kv_core::time::Instant;
 
 /// The hash of an entry and all its predecessors. Equal hashes imply equal logs up to that entry.

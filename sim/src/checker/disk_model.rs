@@ -3,10 +3,9 @@
 
 use crate::checker::exemption::Exemption;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
-use raft_kv_core::collections::queue::Queue;
+use raft_kv_core::collections::Queue;
 use raft_kv_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::{Durable, HardState};
 use raft_kv_core::wal::Write;
 use std::collections::BTreeMap;
 

@@ -2,8 +2,7 @@
 
 use crate::checker::violation::{Check, Property, ensure};
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::{Body, Entry, Message, Payload, SnapshotMeta};
+use raft_kv_core::raft::{Body, Configuration, Entry, Message, Payload, SnapshotMeta};
 use raft_kv_core::replica::{Envelope, Input, PeerBody, Replica};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::{ClusterTime, Instant};

@@ -23,7 +23,7 @@ pub(crate) fn decode_sent(sent: &Envelope, bytes: &[u8]) -> Result<Envelope, Che
 mod tests {
     use super::*;
     use raft_kv_core::id::{Incarnation, NodeId, Term};
-    use raft_kv_core::raft::message::{Body, Message};
+    use raft_kv_core::raft::{Body, Message};
     use raft_kv_core::replica::PeerBody;
 
     #[test]

@@ -14,7 +14,7 @@ use crate::clock::TRUE_RATE_PPM;
 use crate::model::{EXPIRIES_MAX, LEASE_GAP_MAX_US, Model};
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::id::{Index, LeaseId, NodeId, Term};
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_core::request::Reply;
 use raft_kv_core::store::command::Write;
 use raft_kv_core::store::lease::OwnedLeases;

@@ -8,8 +8,7 @@ use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_kv_core::config::Timing;
 use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::Payload;
+use raft_kv_core::raft::{Configuration, Payload};
 use raft_kv_core::time::Instant;
 use std::collections::BTreeSet;
 

@@ -6,8 +6,7 @@ use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::{AppendResult, Body, Message};
+use raft_kv_core::raft::{AppendResult, Body, Configuration, Message};
 use raft_kv_core::request::Response;
 use raft_kv_core::store::txn::Receipt;
 

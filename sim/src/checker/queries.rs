@@ -3,8 +3,7 @@
 
 use crate::checker::{Checker, TrackedNode, membership};
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::{Configuration, HardState};
 
 impl Checker {
     /// The id of the last committed entry.

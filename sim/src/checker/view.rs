@@ -2,10 +2,7 @@
 
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{EntryId, Index, NodeId, Term};
-use raft_kv_core::raft::Role;
-use raft_kv_core::raft::log::Log;
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::progress::Progress;
+use raft_kv_core::raft::{Configuration, Log, Progress, Role};
 use raft_kv_core::replica::{Availability, Replica};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::Instant;
@@ -67,9 +64,9 @@ impl<'a> View<'a> {
             commit: raft.commit_index(),
             applied: replica.applied_index(),
             snapshot: raft.snapshot_last(),
-            disk_is_full: raft.disk_is_full(),
-            is_receiving_snapshot: raft.is_receiving_snapshot(),
-            is_loading: raft.is_loading(),
+            disk_is_full: raft.inspect().disk_is_full(),
+            is_receiving_snapshot: raft.inspect().is_receiving_snapshot(),
+            is_loading: raft.inspect().is_loading(),
             is_unavailable: replica.availability() != Availability::Serving,
             configuration: raft.configuration(),
             limits: replica.limits(),

@@ -13,7 +13,7 @@ use crate::workload::scripted_watcher::ScriptedWatcher;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Extensions;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::Configuration;
 use raft_kv_core::replica::Input;
 use raft_kv_core::store::command::Condition;
 use std::collections::BTreeSet;
@@ -341,7 +341,8 @@ impl Sim {
     /// reacts exactly as it would to a real timeout.
     fn fire_timer(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
-        let deadline = node.replica().and_then(|replica| replica.raft().election_deadline());
+        let deadline =
+            node.replica().and_then(|replica| replica.raft().inspect().election_deadline());
         match deadline.filter(|deadline| *deadline > node.time(self.now)) {
             Some(deadline) => self.set_clock(index, node.clock.restarted(self.now, deadline)),
             None => Ok(()),

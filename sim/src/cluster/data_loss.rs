@@ -10,9 +10,7 @@ use crate::node::Node;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Process};
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::{Body, Message};
+use raft_kv_core::raft::{Body, Configuration, Durable, Message};
 use raft_kv_core::replica::{Envelope, PeerBody};
 
 /// A node's first incarnation equals its ID. Later incarnations are numbered upwards from here.
@@ -209,7 +207,7 @@ impl Sim {
     /// one cluster, that may happen only to a wiped node whose log ends before the bootstrap entry.
     pub(super) fn replace_if_superseded(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
-        if !node.replica().is_some_and(|replica| replica.raft().is_superseded()) {
+        if !node.replica().is_some_and(|replica| replica.raft().inspect().is_superseded()) {
             return Ok(());
         }
         let (id, incarnation) = (node.id, node.incarnation());

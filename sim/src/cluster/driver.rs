@@ -15,9 +15,7 @@ use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::Config;
 use raft_kv_core::fair::{Holder, Share};
 use raft_kv_core::id::{NodeId, Process};
-use raft_kv_core::raft::event::Event as RaftEvent;
-use raft_kv_core::raft::log::LogSize;
-use raft_kv_core::raft::membership::Profile;
+use raft_kv_core::raft::{Event as RaftEvent, LogSize, Profile};
 use raft_kv_core::replica::{Effects, Input, Replica};
 use raft_kv_core::store::Accounts;
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
@@ -279,7 +277,7 @@ impl Sim {
         }
         self.checker.on_true_time(self.now);
         self.checker.on_clock(id, self.nodes[index].time(self.now));
-        let commit = replica.raft().durable_commit();
+        let commit = replica.raft().inspect().durable_commit();
         if self.violation.is_none() {
             let check =
                 effects.events.iter().try_for_each(|event| self.check_event(replica, event));

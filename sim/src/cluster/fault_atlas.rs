@@ -16,8 +16,7 @@ use crate::cluster::Sim;
 use crate::network::Packet;
 use crate::node::Node;
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Process, StartId};
-use raft_kv_core::raft::Role;
-use raft_kv_core::raft::membership::{Change, Configuration, Goal};
+use raft_kv_core::raft::{Change, Configuration, Goal, Role};
 use raft_kv_core::replica::Input;
 use raft_kv_core::request::Request;
 

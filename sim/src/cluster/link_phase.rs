@@ -80,7 +80,9 @@ impl Sim {
         let is_linked = |id: NodeId| {
             let node = &self.nodes[self.index_of(id)];
             node.replica().map(Replica::raft).is_some_and(|it| {
-                it.leader() == Some(leader) && !it.is_receiving_snapshot() && !it.is_loading()
+                it.leader() == Some(leader)
+                    && !it.inspect().is_receiving_snapshot()
+                    && !it.inspect().is_loading()
             }) && node.links.as_ref().is_some_and(|links| links.is_linked(leader))
                 && self.connections.is_intact(id, leader)
         };

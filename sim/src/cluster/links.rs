@@ -12,7 +12,7 @@ use crate::sometimes::Point;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{NodeId, Process};
 use raft_kv_core::link::{ConnectionId, Failure, Links, Output};
-use raft_kv_core::raft::event::Event as RaftEvent;
+use raft_kv_core::raft::Event as RaftEvent;
 use raft_kv_core::replica::{Envelope, Input};
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::time::Instant;

@@ -8,8 +8,7 @@ use crate::linearizability::{self, Operation};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
-use raft_kv_core::raft::log::Log;
-use raft_kv_core::raft::membership::{Goal, Member};
+use raft_kv_core::raft::{Goal, Log, Member};
 use raft_kv_core::replica::Replica;
 use raft_kv_core::request::StateCheckResult;
 use raft_kv_core::time::ClusterTime;
@@ -211,7 +210,9 @@ impl Sim {
         };
         let is_idle = |replica: &Replica| {
             let (raft, last) = (replica.raft(), replica.raft().log().last_index());
-            !raft.is_loading() && raft.log().durable() == last && replica.applied_index() == last
+            !raft.inspect().is_loading()
+                && raft.log().durable() == last
+                && replica.applied_index() == last
         };
         let is_settled = |member: &Member| {
             let node = &self.nodes[member.id.0 as usize - 1];

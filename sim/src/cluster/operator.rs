@@ -6,9 +6,9 @@ use crate::client::{Api, Route};
 use crate::cluster::{Sim, address};
 use crate::faults::Command;
 use crate::network::{Endpoint, Packet};
-use raft_kv_core::error::Error;
+use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::raft::membership::{Change, ConfChangeError, Member};
+use raft_kv_core::raft::{Change, Member};
 use raft_kv_core::request::{Reply, Request, Response};
 
 /// Results of the operator's requests.

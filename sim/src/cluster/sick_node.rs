@@ -12,7 +12,7 @@ use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::workload::visitor::Visitor;
 use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::membership::Change;
+use raft_kv_core::raft::Change;
 use raft_kv_core::replica::Availability;
 use raft_kv_core::request::Request;
 use raft_kv_core::time::Instant;

@@ -5,8 +5,7 @@ use crate::trace::TraceEvent;
 use crate::{Command, Endpoint, Flight, Options, Packet, Property, Sim};
 use raft_kv_core::config::Extensions;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::event::RoleName;
-use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::raft::{Goal, RoleName};
 use raft_kv_core::store::command::Condition;
 use std::time::Duration;
 

@@ -4,8 +4,7 @@ use crate::coverage::{Coverage, node_index};
 use crate::sometimes::Point;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::raft::Raft;
-use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::raft::{Raft, RoleName};
 use raft_kv_core::replica::Effects;
 use raft_kv_core::request::{Consistency, Reply, Request, Response};
 use raft_kv_core::store::txn::{ReplicaCount, TxnResult};
@@ -82,7 +81,10 @@ impl Coverage {
                 }
                 Err(Error::Overloaded { .. }) => {
                     s.hit(Point::Overloaded);
-                    s.hit_if(raft.transfer_target().is_some(), Point::WriteDuringTransfer);
+                    s.hit_if(
+                        raft.inspect().transfer_target().is_some(),
+                        Point::WriteDuringTransfer,
+                    );
                 }
                 Err(Error::NotLeader { hint: None }) => s.hit(Point::NoLeaderKnown),
                 Err(Error::DiskFull) => s.hit(Point::WriteRejectedDiskFull),

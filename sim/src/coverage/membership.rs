@@ -3,10 +3,9 @@
 use crate::coverage::{Coverage, node_index};
 use crate::node::Node;
 use crate::sometimes::Point;
+use raft_kv_core::error::ConfChangeError;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_core::raft::Raft;
-use raft_kv_core::raft::event::{Event, RoleName};
-use raft_kv_core::raft::membership::{ConfChangeError, Configuration};
+use raft_kv_core::raft::{Configuration, Event, Raft, RoleName};
 use std::collections::BTreeSet;
 
 /// The membership history needed to detect points.
@@ -59,7 +58,7 @@ impl Coverage {
             }
             Event::TransferStarted { to } => {
                 s.hit(Point::TransferStarted);
-                s.hit_if(raft.disk_is_full(), Point::FullLeaderTransferred);
+                s.hit_if(raft.inspect().disk_is_full(), Point::FullLeaderTransferred);
                 let target =
                     nodes[node_index(*to)].replica().map(|target| target.raft().log().last());
                 s.hit_if(target != Some(raft.log().last()), Point::TransferWaited);

@@ -5,9 +5,7 @@ use crate::network::{Endpoint, Flight, Packet};
 use crate::node::Node;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::message::{AppendResult, Body, Entry, Message};
-use raft_kv_core::raft::progress::Mode;
-use raft_kv_core::raft::{Raft, Role};
+use raft_kv_core::raft::{AppendResult, Body, Entry, Message, Mode, Raft, Role};
 use raft_kv_core::replica::{Effects, Envelope, PeerBody};
 
 impl Coverage {

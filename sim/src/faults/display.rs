@@ -3,7 +3,7 @@
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::faults::{Command, CorruptionKind, MessageAction};
 use crate::workload::lock_client::LockAction;
-use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::raft::Goal;
 use raft_kv_core::time::micros;
 use std::fmt;
 

@@ -4,7 +4,7 @@ use crate::faults::{Command, CorruptionKind};
 use crate::options::{Fault, Options};
 use crate::random::{Purpose, Random};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::raft::Goal;
 use raft_kv_core::time::Instant;
 use std::collections::BTreeSet;
 use std::time::Duration;

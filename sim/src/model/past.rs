@@ -5,7 +5,7 @@ use raft_kv_core::archive::{LogPage, Point};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::store::auth::AuthChange;
 use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 use raft_kv_core::store::command::{Command, Write};

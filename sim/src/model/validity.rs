@@ -6,7 +6,7 @@
 use crate::model::keys::contains;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
-use raft_kv_core::raft::membership::{Change, Member};
+use raft_kv_core::raft::{Change, Member};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::{AuthChange, AuthQuery};
 use raft_kv_core::store::command::{Read, Write};

@@ -8,7 +8,7 @@ use crate::workload::access;
 use crate::workload::requests::Generator;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{ClientId, LeaseId, Sequence, Ticket};
-use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::raft::RoleName;
 use raft_kv_core::replica::Replica;
 use raft_kv_core::request::{Consistency, Request};
 use raft_kv_core::store::Store;

@@ -4,9 +4,7 @@ use crate::checker::fixture::{Fixture, Node, entry, set, violated};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::{Body, Entry, SnapshotMeta};
-use raft_kv_core::raft::progress::{Mode, Progress};
+use raft_kv_core::raft::{Body, Configuration, Entry, Mode, Progress, SnapshotMeta};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_sim::checker::Property;
 

@@ -5,9 +5,7 @@ use raft_kv_core::config::Timing;
 use raft_kv_core::id::{
     EntryId, Incarnation, Index, NodeId, Revision, Round, StreamId, Term, Ticket,
 };
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::message::{AppendResult, Body};
+use raft_kv_core::raft::{AppendResult, Body, Durable, HardState};
 use raft_kv_core::replica::{Effects, Envelope};
 use raft_kv_core::request::Reply;
 use raft_kv_core::time::Instant;

@@ -2,12 +2,9 @@
 
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, WriteSeq};
-use raft_kv_core::raft::HardState;
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::log::Log;
-use raft_kv_core::raft::membership::{Configuration, Member};
-use raft_kv_core::raft::message::{Body, Entry, Message, Payload};
-use raft_kv_core::raft::progress::Progress;
+use raft_kv_core::raft::{
+    Body, Configuration, Durable, Entry, HardState, Log, Member, Message, Payload, Progress,
+};
 use raft_kv_core::replica::{Effects, Envelope, PeerBody};
 use raft_kv_core::request::Reply;
 use raft_kv_core::store::Store;

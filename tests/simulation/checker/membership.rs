@@ -2,7 +2,7 @@
 
 use crate::checker::fixture::{Fixture, Node, configuration, entry, violated, voters};
 use raft_kv_core::id::{Incarnation, NodeId};
-use raft_kv_core::raft::membership::{Configuration, Goal, Member};
+use raft_kv_core::raft::{Configuration, Goal, Member};
 use raft_kv_sim::checker::Property;
 
 #[test]

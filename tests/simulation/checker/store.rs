@@ -3,7 +3,7 @@
 use crate::checker::fixture::{Fixture, Node, entry, set, violated, written};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, LeaseId, NodeId, Revision, Ticket};
-use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::replica::Effects;
 use raft_kv_core::request::{Consistency, Reply, Request};
 use raft_kv_core::store::Store;

@@ -4,7 +4,7 @@ use super::model::format;
 use super::model::history::{History, TIME_MAX_US};
 use raft_kv_core::health::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
 use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::StatusReport;
 use raft_kv_core::telemetry::bundle::{BUNDLE_FORMAT, Bundle};
 use raft_kv_core::telemetry::history::{HistoryEvent, NodeHistory, Record};

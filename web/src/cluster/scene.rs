@@ -11,8 +11,7 @@ use crate::view::options::ViewOptions;
 use crate::view::scene::{Machine, Membership, Message, Node, Scene};
 use raft_kv_core::health::ClusterState;
 use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::disk::DiskHealth;
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::{DiskHealth, Event};
 use raft_kv_core::telemetry::history::HistoryEvent;
 
 /// The cluster as it is now.

@@ -1,7 +1,7 @@
 //! The entries of the events list, and the conditions on which playback pauses.
 
 use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_core::request::Response;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::trace::TraceEvent;

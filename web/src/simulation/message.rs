@@ -1,8 +1,7 @@
 //! Classifies the simulator's messages for display.
 
 use raft_kv_core::id::{Index, Term};
-use raft_kv_core::raft::Role;
-use raft_kv_core::raft::message::{AppendResult, Body, Message};
+use raft_kv_core::raft::{AppendResult, Body, Message, Role};
 use raft_kv_core::replica::PeerBody;
 use raft_kv_sim::linearizability::Outcome;
 use raft_kv_sim::{Endpoint, Flight, Node, Packet, Sim};

@@ -12,7 +12,7 @@ use crate::simulation::record::{Arrow, Record};
 use crate::simulation::session::Session;
 use checkpoints::{Checkpoints, State};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::Durable;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::{Command, Sim};
 

@@ -260,7 +260,7 @@ fn parse_timed_command(text: &str) -> Option<(Instant, Command)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::raft::membership::Goal;
+    use raft_kv_core::raft::Goal;
     use raft_kv_core::store::command::Condition;
     use raft_kv_sim::MessageAction;
     use raft_kv_sim::workload::lock_client::{LockAction, LockClientId};

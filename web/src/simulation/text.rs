@@ -4,7 +4,7 @@
 //! newcomer would not know, such as `3@t2`, `1->2`, microseconds and rates per million.
 
 use raft_kv_core::id::{EntryId, NodeId};
-use raft_kv_core::raft::message::VoteRejection;
+use raft_kv_core::raft::VoteRejection;
 use raft_kv_core::request::{Reply, Response};
 use raft_kv_core::store::txn::TxnResult;
 use raft_kv_core::time::micros;

@@ -52,6 +52,7 @@ fn count_votes(sim: &Sim, node: NodeId, is_connected: &dyn Fn(NodeId) -> bool) -
         votes: members.all_voters().filter(|voter| votes(*voter)).count(),
         voters: members.all_voters().count(),
         // A node still campaigns while its removal is uncommitted (thesis §4.2.2).
-        wins: (members.is_voter(node) || candidate.can_campaign()) && members.has_quorum(votes),
+        wins: (members.is_voter(node) || candidate.inspect().can_campaign())
+            && members.has_quorum(votes),
     })
 }

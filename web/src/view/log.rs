@@ -3,8 +3,7 @@
 use crate::simulation::run::Run;
 use crate::view::scene::logs::Cell;
 use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::raft::{Durable, Entry, Payload};
 use raft_kv_core::replica::Replica;
 use raft_kv_core::store::command::{Command, Condition, KeyWrite, Write};
 use raft_kv_core::store::txn::{Op, Put, Txn};

@@ -9,10 +9,7 @@ use crate::view::election;
 use crate::view::log::Log;
 use crate::view::scene::Membership;
 use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::{Body, Payload};
-use raft_kv_core::raft::{Raft, quorum};
+use raft_kv_core::raft::{self, Body, Configuration, Durable, Payload, Raft};
 use raft_kv_core::replica::{Envelope, PeerBody, Replica};
 use raft_kv_sim::{Endpoint, Flight, Node, Packet, Sim};
 use std::rc::Rc;
@@ -95,7 +92,7 @@ pub fn membership(sim: &Sim, members: Option<&Configuration>, node: NodeId) -> M
 
 /// The size of a majority. `None` during joint consensus, which needs two majorities.
 pub fn majority(members: &Configuration) -> Option<usize> {
-    (!members.is_joint()).then_some(quorum::majority(members.voters.len()))
+    (!members.is_joint()).then_some(raft::majority(members.voters.len()))
 }
 
 /// The old and the new voters, during joint consensus.

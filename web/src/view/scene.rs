@@ -24,7 +24,7 @@ use logs::Logs;
 use menu::Menu;
 use raft_kv_core::config::Extensions;
 use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::quorum;
+use raft_kv_core::raft::majority;
 use raft_kv_core::time::Instant;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -124,7 +124,7 @@ impl Scene {
 
     /// The size of a majority of the voters.
     pub fn majority(&self) -> usize {
-        quorum::majority(self.voters().count())
+        majority(self.voters().count())
     }
 
     /// Whether a request of a matching kind is in flight, and is neither lost nor held.

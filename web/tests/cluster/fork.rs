@@ -2,7 +2,7 @@
 
 use crate::support::{record, run, statuses};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::raft::RoleName;
 use raft_kv_core::request::Status;
 use raft_web::cluster::fork::Fork;
 use raft_web::simulation::link::Link;

@@ -2,8 +2,7 @@
 
 use crate::support::{NOW, failover_events, follows, node_history, past_of, record, run, sample};
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
-use raft_kv_core::raft::event::{Event, StepDownReason};
-use raft_kv_core::raft::membership::{Configuration, Member};
+use raft_kv_core::raft::{Configuration, Event, Member, StepDownReason};
 use raft_kv_core::telemetry::history::{HistoryEvent, NodeHistory, Sample};
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_web::cluster::model::history::History;

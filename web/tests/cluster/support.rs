@@ -2,7 +2,7 @@
 
 use raft_kv_core::health::Health;
 use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_core::request::Status;
 use raft_kv_core::telemetry::history::{HistoryEvent, Latency, NodeHistory, Record, Sample};
 use raft_kv_core::time::{Instant, UnixTime};

@@ -1,8 +1,7 @@
 //! Seed search and shrinking.
 
 use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::event::{Event, StepDownReason};
-use raft_kv_core::raft::message::VoteRejection;
+use raft_kv_core::raft::{Event, StepDownReason, VoteRejection};
 use raft_kv_core::replica::Replica;
 use raft_kv_sim::trace::Line;
 use raft_kv_sim::{Node, Sim};

@@ -7,9 +7,7 @@
 use crate::fixture::*;
 use crate::random::{RandomUser, location};
 use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::Raft;
-use raft_kv_core::raft::event::{Event, RoleName};
-use raft_kv_core::raft::message::VoteRejection;
+use raft_kv_core::raft::{Event, Raft, RoleName, VoteRejection};
 use raft_kv_core::replica::Replica;
 use raft_kv_sim::{Endpoint, Node, Packet};
 use raft_web::simulation::event::{EventKind, RunEvent};
@@ -264,9 +262,9 @@ fn statement(at: &Moment<'_>, pattern: &str, n: &[u64], subject: u64) -> Option<
         }
         "Node # is a learner" => at.leader().configuration().learners.contains_key(&NodeId(n[0])),
         "Node # is transferring leadership to node #" => {
-            at.raft(n[0]).transfer_target() == Some(NodeId(n[1]))
+            at.raft(n[0]).inspect().transfer_target() == Some(NodeId(n[1]))
         }
-        "Leader # has a read to serve" => at.raft(n[0]).is_confirming_reads(),
+        "Leader # has a read to serve" => at.raft(n[0]).inspect().is_confirming_reads(),
         "The cluster is in joint consensus"
         | "Too few of the old voters are running"
         | "Too few of the new voters are running" => query::configuration(at.run)?.is_joint(),

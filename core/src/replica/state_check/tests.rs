@@ -1,8 +1,8 @@
 use super::*;
-use crate::config::{Config, Member, Timing};
+use crate::config::{Config, Timing};
 use crate::error::Error;
 use crate::id::Ticket;
-use crate::raft::disk::Durable;
+use crate::raft::{Durable, Member};
 use crate::replica::{Effects, Envelope, Input, PeerBody, Replica};
 use crate::request::{Consistency, Request, Response};
 use crate::store::auth::Caller;
@@ -36,7 +36,7 @@ impl Cluster {
             };
             let mut node = Replica::restore(config, Durable::default(), Instant(0));
             (1..=size).for_each(|id| {
-                node.step(Instant(0), Input::SupportedVersion(NodeId(id), CLUSTER_VERSION_MAX))
+                node.step(Instant(0), Input::SupportedVersion(NodeId(id), CLUSTER_VERSION_MAX));
             });
             node
         };
@@ -133,7 +133,7 @@ fn follower_or_leader_that_differs_from_the_majority_stops_and_the_others_contin
         assert_eq!(cluster.verdict(leader), (Verified, vec![bad]));
         assert_eq!(cluster.nodes[bad].status().not_ready, [NotReady::Diverged]);
         assert_eq!(cluster.read_locally(bad), Err(Error::Diverged));
-        assert!(!cluster.nodes[bad].state.raft.can_campaign());
+        assert!(!cluster.nodes[bad].state.raft.inspect().can_campaign());
         cluster.submit(leader, request(set("good")));
         cluster.run(INTERVAL);
         assert!(cluster.read_locally(leader).is_ok());

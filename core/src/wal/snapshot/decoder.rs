@@ -3,8 +3,7 @@
 use crate::checksum::crc32;
 use crate::config::REQUEST_BYTES_CEILING;
 use crate::id::{EntryId, Incarnation, NodeId};
-use crate::raft::membership::{Goal, Member};
-use crate::raft::message::SnapshotMeta;
+use crate::raft::{Goal, Member, SnapshotMeta};
 use crate::store::state::Builder;
 use crate::time::ClusterTime;
 use crate::wal::Snapshot;

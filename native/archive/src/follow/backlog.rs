@@ -7,7 +7,7 @@ use crate::full::Saved;
 use crate::name::Kind;
 use raft_kv_core::archive::{LogPage, Point, Segment};
 use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::raft::log::LogSize;
+use raft_kv_core::raft::LogSize;
 use raft_kv_core::store::backups::BackupRecord;
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;

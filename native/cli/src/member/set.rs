@@ -7,7 +7,7 @@ use crate::output::Output;
 use raft_kv_client::{Client, ClientError, ConnectOptions};
 use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::{Change, Configuration, Goal, Member};
+use raft_kv_core::raft::{Change, Configuration, Goal, Member};
 use raft_kv_core::request::{Request, Status};
 use raft_kv_net::address::Address;
 use serde::Serialize;

@@ -104,9 +104,7 @@ pub(crate) async fn next_report(subscription: &mut Option<Subscription>) -> Stat
 mod tests {
     use super::*;
     use raft_kv_core::id::{Index, NodeId, Term};
-    use raft_kv_core::raft::disk::DiskHealth;
-    use raft_kv_core::raft::event::{Event, RoleName};
-    use raft_kv_core::raft::membership::Configuration;
+    use raft_kv_core::raft::{Configuration, DiskHealth, Event, RoleName};
     use raft_kv_core::request::Status;
 
     fn report(at: Instant) -> StatusReport {

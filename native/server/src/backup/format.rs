@@ -112,7 +112,7 @@ mod tests {
     use super::*;
     use crate::backup::file::{Format, decode};
     use raft_kv_core::id::{ClusterId, EntryId, Index};
-    use raft_kv_core::raft::message::SnapshotMeta;
+    use raft_kv_core::raft::SnapshotMeta;
     use raft_kv_core::store::Store;
     use raft_kv_core::store::command::{Command, Condition, Write};
     use raft_kv_core::time::ClusterTime;

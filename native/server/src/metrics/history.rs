@@ -5,7 +5,7 @@
 //! The samples around those records are kept too.
 
 use raft_kv_core::id::Term;
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::history::{
     Cursor, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, HistoryEvent, Latency, NodeHistory, Recent, Record,
     Sample,

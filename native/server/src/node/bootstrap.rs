@@ -28,7 +28,7 @@ use raft_kv_client::ConnectOptions;
 use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
 use raft_kv_core::link::Settings;
-use raft_kv_core::raft::membership::{Configuration, Member};
+use raft_kv_core::raft::{Configuration, Member};
 use raft_kv_core::wire::{Hello, VERSION, Welcome};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

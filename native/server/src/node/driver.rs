@@ -29,8 +29,7 @@ use clients::Clients;
 use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::Ticket;
 use raft_kv_core::link::Links;
-use raft_kv_core::raft::event::Event;
-use raft_kv_core::raft::membership::{Configuration, Member};
+use raft_kv_core::raft::{Configuration, Event, Member};
 use raft_kv_core::replica::{Availability, Effects, Input, Job, Replica};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::auth::{Auth, AuthChange, AuthInfo, ROOT, Secret};
@@ -157,8 +156,8 @@ impl Driver {
                 );
             }
             let raft = self.replica.raft();
-            self.writer.set_commit(raft.durable_commit());
-            self.node.known_commit.store(raft.known_commit().0, Ordering::Relaxed);
+            self.writer.set_commit(raft.inspect().durable_commit());
+            self.node.known_commit.store(raft.inspect().known_commit().0, Ordering::Relaxed);
             self.warn_of_restarted_transfer();
             let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
             self.publish_memory();

@@ -5,8 +5,7 @@ use crate::metrics::histogram::Counts;
 use crate::metrics::requests::Outcome;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::Raft;
-use raft_kv_core::raft::event::{Event, RoleName};
+use raft_kv_core::raft::{Event, Raft, RoleName};
 use raft_kv_core::request::{Request, Response, Status};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::telemetry::history::{Alarm, HistoryEvent, Sample};
@@ -150,7 +149,7 @@ impl Monitor {
             && raft.leader().is_some()
         {
             if !is_leader {
-                *at = raft.leader_heard_at();
+                *at = raft.inspect().leader_heard_at();
             } else if self.uncommitted.is_empty() {
                 *at = now;
             }
@@ -174,7 +173,7 @@ impl Monitor {
             // Recorded as an alarm.
             Event::DiskFull { .. } => return,
             Event::PreVoteStarted { .. } | Event::VoteGranted { pre_vote: true, .. } => {
-                let heard_at = raft.leader_heard_at();
+                let heard_at = raft.inspect().leader_heard_at();
                 if let Some((leader, term)) = self.following
                     && self.lost_since.replace(heard_at) != Some(heard_at)
                 {

@@ -2,12 +2,12 @@
 //!
 //! `READY=1` ends `systemctl start`. It cannot wait for a quorum, because the other nodes may be
 //! started only after that command has returned. It is therefore sent once the node is
-//! [ready](raft_kv_core::raft::readiness), or once it has been unready for a while without
+//! [ready](raft_kv_core::raft::NotReady), or once it has been unready for a while without
 //! recovering. A restart in a healthy cluster still returns only when the node has caught up, and
 //! the status text tells the two cases apart.
 
 use crate::transport::LocalNode;
-use raft_kv_core::raft::readiness::NotReady;
+use raft_kv_core::raft::NotReady;
 use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::store::auth::Caller;
 use sd_notify::NotifyState;

@@ -4,8 +4,7 @@
 
 use crate::storage::identity::Identity;
 use raft_kv_core::id::{Incarnation, NodeId, Term};
-use raft_kv_core::raft::event::Event;
-use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::{Configuration, Event};
 use tracing::{error, info, warn};
 
 /// The first two lines that a node prints.
@@ -218,8 +217,7 @@ mod tests {
     use super::*;
     use crate::storage::identity::Origin;
     use raft_kv_core::id::{ClusterId, Index};
-    use raft_kv_core::raft::event::StepDownReason;
-    use raft_kv_core::raft::membership::{Change, Goal, Member};
+    use raft_kv_core::raft::{Change, Goal, Member, StepDownReason};
 
     fn member(id: u64, incarnation: u64) -> Member {
         Member {

@@ -103,7 +103,7 @@ mod tests {
     use crate::storage::identity::{Identity, Origin};
     use crate::storage::restore::write_log;
     use raft_kv_core::id::{ClusterId, Incarnation, Index, Term};
-    use raft_kv_core::raft::message::{Entry, Payload};
+    use raft_kv_core::raft::{Entry, Payload};
     use raft_kv_core::store::command::{Command, Condition, Write};
     use raft_kv_core::time::ClusterTime;
     use raft_kv_core::wal;

@@ -17,7 +17,7 @@ use crate::storage::name::{IDENTITY, Name};
 use crate::storage::pacing::{Allowance, Pacer};
 use crate::storage::preallocate::Preallocator;
 use raft_kv_core::id::{EntryId, Index, WriteSeq};
-use raft_kv_core::raft::log::LogSize;
+use raft_kv_core::raft::LogSize;
 use raft_kv_core::wal::{Op, Wal, Write};
 use saves::Saves;
 use std::collections::{BTreeMap, VecDeque};

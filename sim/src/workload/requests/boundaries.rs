@@ -7,7 +7,7 @@ use crate::workload::access;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{Incarnation, NodeId};
-use raft_kv_core::raft::membership::{Change, Goal, Member};
+use raft_kv_core::raft::{Change, Goal, Member};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::command::{Read, Settings, Write};
 use raft_kv_core::store::range::{KeyRange, Range};

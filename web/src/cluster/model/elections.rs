@@ -4,7 +4,7 @@ use super::events::ClusterEvent;
 use super::format;
 use super::history::History;
 use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::event::{Event, StepDownReason};
+use raft_kv_core::raft::{Event, StepDownReason};
 use raft_kv_core::telemetry::history::HistoryEvent;
 use raft_kv_core::time::Instant;
 use std::time::Duration;

@@ -7,7 +7,7 @@
 use super::format;
 use super::history::{History, ProcessHistory};
 use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::event::{Event, StepDownReason};
+use raft_kv_core::raft::{Event, StepDownReason};
 use raft_kv_core::telemetry::history::{HistoryEvent, Record};
 use raft_kv_core::time::Instant;
 use std::time::Duration;

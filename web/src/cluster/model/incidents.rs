@@ -7,7 +7,7 @@ use super::window::Window;
 use super::{format, load};
 use raft_kv_core::health::{capitalize, list_nodes};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::history::HistoryEvent;
 use raft_kv_core::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};

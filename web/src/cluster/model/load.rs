@@ -4,7 +4,7 @@ use super::history::{History, ProcessHistory};
 use super::roles::Lane;
 use super::window::Window;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::history::{HistoryEvent, Latency, Sample};
 use raft_kv_core::time::Instant;
 use std::ops::Range;

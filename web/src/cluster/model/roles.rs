@@ -8,7 +8,7 @@ use super::history::History;
 use crate::simulation::role::Role;
 use raft_kv_core::health::{ClusterState, Fault, Member};
 use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::event::{Event, RoleName};
+use raft_kv_core::raft::{Event, RoleName};
 use raft_kv_core::telemetry::history::HistoryEvent;
 use raft_kv_core::time::Instant;
 

@@ -6,7 +6,7 @@ use crate::render::format::term_class;
 use crate::render::vnode::VNode;
 use raft_kv_core::health::{ClusterState, Fault, Member};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::readiness::NotReady;
+use raft_kv_core::raft::NotReady;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use crate::render::format::short_index;
 use crate::simulation::role::Role;
 use crate::view::scene::{BallotState, Membership, Node, Scene};
 use raft_kv_core::id::{NodeId, Term};
-use raft_kv_core::raft::quorum;
+use raft_kv_core::raft::majority;
 
 /// Everything that the stage shows about a node, for screen readers and as a tooltip.
 pub(super) fn accessible_name(scene: &Scene, node: &Node, options: &StageOptions) -> String {
@@ -92,7 +92,7 @@ fn tally(scene: &Scene, node: &Node) -> String {
     let votes = format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     let among = |voters: &[NodeId]| {
         let count = granted().filter(|ballot| voters.contains(&ballot.voter)).count();
-        format!("{count}/{}", quorum::majority(voters.len()))
+        format!("{count}/{}", majority(voters.len()))
     };
     match (node.majority, &scene.joint) {
         // Real nodes do not report their votes.

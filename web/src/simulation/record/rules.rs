@@ -5,9 +5,7 @@ use crate::simulation::record::retention::{ITEMS_MAX, trim_oldest};
 use crate::simulation::role::Role;
 use crate::simulation::rule::Rule;
 use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::Raft;
-use raft_kv_core::raft::event::{Event, StepDownReason};
-use raft_kv_core::raft::message::{AppendResult, Body, Payload, VoteRejection};
+use raft_kv_core::raft::{AppendResult, Body, Event, Payload, Raft, StepDownReason, VoteRejection};
 use raft_kv_core::replica::{Envelope, PeerBody, Replica};
 use raft_kv_core::time::Instant;
 use raft_kv_sim::trace::{Line, TraceEvent};
@@ -53,9 +51,10 @@ struct State {
 impl State {
     fn of(replica: &Replica) -> Self {
         let raft = replica.raft();
-        let progress = raft.followers().fold((0, 0, 0), |(count, matched, next), (_, it)| {
-            (count + 1, matched + it.match_index.0, next + it.next_index.0)
-        });
+        let progress =
+            raft.inspect().followers().fold((0, 0, 0), |(count, matched, next), (_, it)| {
+                (count + 1, matched + it.match_index.0, next + it.next_index.0)
+            });
         Self {
             role: Role::of(raft),
             term: raft.term(),

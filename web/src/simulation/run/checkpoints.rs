@@ -2,7 +2,7 @@
 
 use crate::simulation::play::Play;
 use raft_kv_core::id::{Incarnation, NodeId};
-use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::Durable;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

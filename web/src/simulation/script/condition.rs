@@ -4,9 +4,7 @@
 use super::messages::MessageFilter;
 use crate::simulation::run::Run;
 use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::event::{Event, RoleName};
-use raft_kv_core::raft::log::Log;
-use raft_kv_core::raft::{HardState, Raft, Role};
+use raft_kv_core::raft::{Event, HardState, Log, Raft, Role, RoleName};
 use raft_kv_core::replica::Replica;
 use raft_kv_sim::linearizability::Outcome;
 use raft_kv_sim::trace::TraceEvent;

@@ -1,7 +1,7 @@
 //! Selects messages in flight by their kind, sender and recipient.
 
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::message::{AppendResult, Body};
+use raft_kv_core::raft::{AppendResult, Body};
 use raft_kv_core::replica::{Envelope, PeerBody};
 use raft_kv_sim::{Endpoint, Flight, Packet, Sim};
 

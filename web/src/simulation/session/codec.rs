@@ -6,7 +6,7 @@
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::raft::Goal;
 use raft_kv_core::store::command::Condition;
 use raft_kv_core::time::micros;
 use raft_kv_sim::faults::{DELAY_MAX, RATE_PPM_MAX, RATE_PPM_MIN};

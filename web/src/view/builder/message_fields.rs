@@ -6,7 +6,7 @@
 use super::message_text;
 use crate::view::scene::MessageDetails;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::message::{AppendResult, Body, Message};
+use raft_kv_core::raft::{AppendResult, Body, Message};
 use raft_kv_core::replica::{Envelope, PeerBody};
 use raft_kv_sim::{Endpoint, Flight, Packet};
 

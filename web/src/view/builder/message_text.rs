@@ -4,7 +4,7 @@ use crate::simulation::text::Readable;
 use crate::view::log::entry_label;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{EntryId, Index, NodeId};
-use raft_kv_core::raft::message::{AppendResult, Body, Entry, VoteRejection};
+use raft_kv_core::raft::{AppendResult, Body, Entry, VoteRejection};
 use raft_kv_core::replica::PeerBody;
 use raft_kv_core::request::{Reply, Response};
 use raft_kv_core::store::command::Outcome;

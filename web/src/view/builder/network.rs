@@ -6,7 +6,7 @@ use crate::view::options::ViewOptions;
 use crate::view::query;
 use crate::view::scene::{Degradation, Link, Side};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::Configuration;
 use raft_kv_sim::{Node, Sim};
 use std::time::Duration;
 

@@ -7,9 +7,7 @@ use crate::view::options::ViewOptions;
 use crate::view::query::{self, HUNG_SYNC};
 use crate::view::scene::{Ballot, BallotState, LeaderWait, Machine, Node};
 use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::membership::{Configuration, Goal};
-use raft_kv_core::raft::message::Body;
-use raft_kv_core::raft::{self, Raft};
+use raft_kv_core::raft::{self, Body, Configuration, Goal, Raft};
 use raft_kv_core::time::{Instant, micros};
 use raft_kv_sim::Sim;
 
@@ -83,10 +81,10 @@ fn machine(node: &raft_kv_sim::Node) -> Machine {
 
 /// The most urgent operation that a leader has in progress.
 fn leader_wait(raft: &Raft) -> Option<LeaderWait> {
-    if let Some(transferee) = raft.transfer_target() {
+    if let Some(transferee) = raft.inspect().transfer_target() {
         return Some(LeaderWait::Transferee(transferee));
     }
-    if raft.is_confirming_reads() {
+    if raft.inspect().is_confirming_reads() {
         return Some(LeaderWait::Confirmation);
     }
     let learners = &raft.configuration().learners;
@@ -97,8 +95,8 @@ fn leader_wait(raft: &Raft) -> Option<LeaderWait> {
 /// When the node starts an election or, as a leader, steps down for lack of a quorum. Both `now`
 /// and the result are by the node's own clock.
 fn timer_deadline(sim: &Sim, raft: &Raft, now: Instant) -> Option<Instant> {
-    if let Some(deadline) = raft.election_deadline() {
-        return raft.can_campaign().then_some(deadline);
+    if let Some(deadline) = raft.inspect().election_deadline() {
+        return raft.inspect().can_campaign().then_some(deadline);
     }
     let raft::Role::Leader(leader) = raft.role() else { return None };
     if !sim.options().extensions.check_quorum {

@@ -4,9 +4,7 @@ use super::{election, replication};
 use crate::simulation::event::EventKind;
 use crate::simulation::role::Role;
 use crate::view::scene::{LeaderWait, Link, Membership, Node, Outlook, Scene};
-use raft_kv_core::raft::event::Event;
-use raft_kv_core::raft::message::VoteRejection;
-use raft_kv_core::raft::quorum;
+use raft_kv_core::raft::{Event, VoteRejection, majority};
 
 /// Returns a headline if its situation applies to the scene and its leader.
 type Situation = fn(&Scene, &Node) -> Option<String>;
@@ -123,7 +121,7 @@ fn too_few_voters(scene: &Scene, leader: &Node) -> Option<String> {
     let (voting, total) = (scene.count_voters(&Node::can_vote), scene.voters().count());
     // Demoting a wiped voter needs only a majority of the remaining ones.
     let (needed, verb) = if voting < scene.count_voters(&Node::is_running) {
-        (quorum::majority(total - 1), "vote")
+        (majority(total - 1), "vote")
     } else {
         (scene.majority(), "reply")
     };

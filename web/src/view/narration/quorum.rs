@@ -3,7 +3,7 @@
 use super::election;
 use crate::view::scene::{Node, Outlook, Scene};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::quorum;
+use raft_kv_core::raft::majority;
 
 pub(super) fn describe(scene: &Scene) -> Option<String> {
     if scene.outlook == Outlook::EntriesInFlight && scene.leader().is_none() {
@@ -19,7 +19,7 @@ fn joint_consensus(scene: &Scene) -> Option<String> {
         scene.joint.as_ref().filter(|_| scene.leader().is_none_or(Node::is_running))?;
     let lacks_majority = |voters: &[NodeId]| {
         let running = voters.iter().filter(|id| scene.node(**id).is_some_and(Node::is_running));
-        running.count() < quorum::majority(voters.len())
+        running.count() < majority(voters.len())
     };
     let text = if lacks_majority(old) {
         "Too few of the old voters are running. Joint consensus needs both majorities (§6)."

@@ -2,7 +2,7 @@ use super::*;
 use crate::name::TimelineId;
 use raft_kv_core::archive::Lineage;
 use raft_kv_core::id::{Incarnation, Term};
-use raft_kv_core::raft::message::{Entry, Payload};
+use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::store::command::{Command, Write};
 use raft_kv_core::time::ClusterTime;
 

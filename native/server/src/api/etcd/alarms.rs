@@ -2,7 +2,7 @@
 
 use super::backend::Backend;
 use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_core::raft::disk::DiskHealth;
+use raft_kv_core::raft::DiskHealth;
 use raft_kv_core::request;
 use raft_kv_core::store::alarm::{Alarm, AlarmKind};
 use raft_kv_core::store::command::Write;

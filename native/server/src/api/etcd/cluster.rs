@@ -5,7 +5,7 @@ use super::errors;
 use raft_kv_core::error::ConfChangeError::{LastVoter, LosesQuorum};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Revision};
-use raft_kv_core::raft::membership::{Change, Configuration, Goal, Member, Profile};
+use raft_kv_core::raft::{Change, Configuration, Goal, Member, Profile};
 use raft_kv_core::request::{self, Changed};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::txn::Txn;

@@ -4,7 +4,7 @@ use super::response::{HttpResponse, error_response, json};
 use crate::api::Api;
 use axum::extract::State;
 use hyper::{StatusCode, Uri};
-use raft_kv_core::raft::readiness::NotReady;
+use raft_kv_core::raft::NotReady;
 use raft_kv_core::request::{Consistency, Request, Status};
 use raft_kv_core::store::alarm::AlarmKind;
 use raft_kv_core::store::auth::Caller;
@@ -30,7 +30,7 @@ pub(super) async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
     }
 }
 
-/// `/readyz`: whether the node is [ready](raft_kv_core::raft::readiness), and can serve a
+/// `/readyz`: whether the node is [ready](raft_kv_core::raft::NotReady), and can serve a
 /// linearizable read. The read comes first, so that the status reflects all that was committed
 /// before the probe.
 ///

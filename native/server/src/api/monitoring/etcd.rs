@@ -8,7 +8,7 @@ use crate::api::{Api, etcd};
 use crate::metrics::Metrics;
 use crate::metrics::rpcs::{CLIENT_VERSIONS, CODES};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::event::RoleName;
+use raft_kv_core::raft::RoleName;
 use raft_kv_core::request::Status;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -17,8 +17,7 @@ use prost::Message;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use raft_kv_core::id::{ClusterId, EntryId, LeaseId, Revision};
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::raft::{Configuration, SnapshotMeta};
 use raft_kv_core::store::auth::{
     AUTH_BYTES_MAX, Access, Auth, AuthTables, NAME_BYTES_MAX, Name, Permission, ROOT, Secret,
     UserRecord,

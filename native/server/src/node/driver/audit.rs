@@ -3,7 +3,7 @@
 use hashbrown::HashMap;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Ticket;
-use raft_kv_core::raft::membership::Change;
+use raft_kv_core::raft::Change;
 use raft_kv_core::request::{Request, Response};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::Write;

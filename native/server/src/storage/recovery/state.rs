@@ -5,9 +5,7 @@ use super::listing::Listing;
 use crate::descriptors;
 use crate::storage::datadir::{DataDir, fill_with_zeros};
 use crate::storage::identity::Identity;
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::membership::Configuration;
-use raft_kv_core::raft::message::{Payload, SnapshotMeta};
+use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_kv_core::wal::{
     Replay, ReplayError, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot,

@@ -7,7 +7,7 @@ use crate::storage::capacity::DiskSpace;
 use crate::storage::datadir::{DataDir, create_private};
 use crate::storage::pacing::{Allowance, Pacer};
 use raft_kv_core::id::EntryId;
-use raft_kv_core::raft::message::SnapshotMeta;
+use raft_kv_core::raft::SnapshotMeta;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
 use std::fs;

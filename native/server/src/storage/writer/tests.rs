@@ -3,7 +3,7 @@ use crate::storage::identity::{Identity, Origin};
 use crate::storage::preallocate::SPARES_KEPT_MAX;
 use crate::storage::recovery;
 use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
-use raft_kv_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_kv_core::raft::{Entry, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot};

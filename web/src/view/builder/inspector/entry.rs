@@ -8,7 +8,7 @@ use crate::view::query;
 use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector};
 use crate::view::scene::logs::Cell;
 use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::event::Event;
+use raft_kv_core::raft::Event;
 use raft_kv_sim::display::DisplayCondition;
 use raft_kv_sim::trace::TraceEvent;
 use raft_kv_sim::{Node, Sim};

@@ -5,7 +5,7 @@ use crate::simulation::selection::Group;
 use crate::view::query;
 use crate::view::scene::inspector::{Fact, Inspector, Related};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::Configuration;
+use raft_kv_core::raft::Configuration;
 use std::collections::BTreeSet;
 
 pub(super) fn inspect(run: &Run, group: Group) -> Inspector {

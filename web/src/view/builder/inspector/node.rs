@@ -9,10 +9,7 @@ use crate::view::scene::Membership;
 use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector, Related};
 use crate::view::{election, query};
 use raft_kv_core::id::{Index, NodeId};
-use raft_kv_core::raft::disk::Durable;
-use raft_kv_core::raft::event::Event;
-use raft_kv_core::raft::progress::{Mode, Progress};
-use raft_kv_core::raft::{self, Raft};
+use raft_kv_core::raft::{self, Durable, Event, Mode, Progress, Raft};
 use raft_kv_core::replica::Replica;
 use raft_kv_core::store::Store;
 use raft_kv_core::time::{Instant, micros};
@@ -155,7 +152,7 @@ fn role_details(sim: &Sim, node: &Node, raft: &Raft) -> Vec<Fact> {
 }
 
 fn lease(raft: &Raft, now: Instant) -> Fact {
-    let value = match micros(raft.read_lease_remaining(now)).div_ceil(1_000) {
+    let value = match micros(raft.inspect().read_lease_remaining(now)).div_ceil(1_000) {
         0 => "none; a majority must confirm each read".to_owned(),
         ms => format!("{ms} ms left by its own clock; reads need no confirmation"),
     };

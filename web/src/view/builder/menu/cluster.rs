@@ -5,7 +5,7 @@ use crate::view::query;
 use crate::view::scene::menu::{Item, Menu};
 use crate::view::scene::{Link, Machine, Node, Scene};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::raft::Goal;
 use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
 use raft_kv_sim::{Command, MessageAction};
 use std::collections::BTreeSet;

@@ -8,7 +8,7 @@ use crate::view::query::{self, HUNG_SYNC};
 use crate::view::scene::menu::{Item, Menu};
 use crate::view::scene::{Membership, Node, Scene};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::raft::membership::Goal;
+use raft_kv_core::raft::Goal;
 use raft_kv_sim::Command;
 
 /// The rate of a fast clock, in millionths: fast enough to be obvious.

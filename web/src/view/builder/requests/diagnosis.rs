@@ -250,7 +250,7 @@ impl Context<'_> {
     /// Diagnoses a write that a leader does not append, because its earlier entries are stuck.
     fn congestion(&self, leader: &Raft) -> Option<Diagnosis> {
         let (id, sim) = (leader.id(), self.run.sim());
-        leader.is_congested(query::node(sim, id)?.time(sim.now())).then(|| {
+        leader.inspect().is_congested(query::node(sim, id)?.time(sim.now())).then(|| {
             let reason = format!(
                 "Leader {id} holds the write back, because its earlier entries are not committed."
             );

@@ -1,0 +1,339 @@
+//! Log compaction, and InstallSnapshot for followers that need compacted entries (§7).
+//!
+//! This module handles only snapshot metadata and decides which chunk goes to which follower. The
+//! caller owns the state machine, and encodes and decodes the chunks.
+
+use crate::bytes::Bytes;
+use crate::event::Event;
+use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
+use crate::injected::{Bug, injected};
+use crate::membership::Configurations;
+use crate::message::{Body, Entry, SnapshotMeta};
+use crate::progress::Progress;
+use crate::raft::disk::DiskHealth;
+use crate::raft::{Inspection, Raft, Role};
+use crate::time::Instant;
+
+/// After this many election timeouts of silence (2 minutes by default), the leader stops retaining
+/// a snapshot and a growing log for a follower, which may be down for days. A shorter silence may
+/// just be a bad link or a busy disk.
+const ABANDON_AFTER_TIMEOUTS: u32 = 200;
+
+/// A request to the caller for a chunk of the latest snapshot; see
+/// [`Input::Chunk`](crate::Input::Chunk).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChunkRequest {
+    /// The follower that needs the chunk.
+    pub to: NodeId,
+    /// The snapshot's last entry, which identifies it.
+    pub last: EntryId,
+    /// The chunk's byte offset in the snapshot.
+    pub offset: u64,
+}
+
+/// A received chunk of a leader's snapshot. Chunks reach the caller in order, from offset 0.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chunk {
+    /// The snapshot's metadata.
+    pub meta: SnapshotMeta,
+    /// The chunk's byte offset in the snapshot.
+    pub offset: u64,
+    /// The chunk's bytes.
+    pub data: Bytes,
+    /// Whether this is the last chunk.
+    pub done: bool,
+}
+
+/// The options of [`Raft::compact_with`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Compaction {
+    /// Whether the snapshot is written. If not, only the log in memory is cut, and it retains what
+    /// any follower lacks, even one that is down.
+    pub is_saved: bool,
+    /// At most this many bytes of the entries that the snapshot covers are retained.
+    pub keep_bytes_max: usize,
+    /// Retains the entries after this one, for a reader of the log that is not a follower.
+    pub keep_after: Option<Index>,
+}
+
+/// The progress of a snapshot being received.
+#[derive(Clone, Debug)]
+pub(super) struct IncomingSnapshot {
+    pub(super) last: EntryId,
+    /// The byte offset of the next expected chunk.
+    pub(super) offset: u64,
+    /// The term of the leader that began the transfer.
+    term: Term,
+}
+
+impl Raft {
+    /// Takes a snapshot (§7). `applied` is the last entry that the caller has applied. The log is
+    /// cut up to there, except for entries that followers may still need.
+    ///
+    /// If this returns the snapshot's metadata, the caller must capture its state before it applies
+    /// another entry. A later write asks for it with
+    /// [`SnapshotWrite::Taken`](crate::SnapshotWrite), and followers may need its chunks. `None`
+    /// means that no snapshot was taken, for example because the latest one covers `applied`
+    /// already.
+    ///
+    /// A new snapshot restarts a transfer of the previous one. With a large state, wait while
+    /// [`Inspection::is_sending_snapshot`].
+    pub fn compact(&mut self, now: Instant, applied: Index) -> Option<SnapshotMeta> {
+        let options = Compaction { is_saved: true, keep_bytes_max: usize::MAX, keep_after: None };
+        self.compact_with(now, applied, options)
+    }
+
+    /// Like [`Raft::compact`], with control over what is written and retained.
+    pub fn compact_with(
+        &mut self,
+        now: Instant,
+        applied: Index,
+        options: Compaction,
+    ) -> Option<SnapshotMeta> {
+        let before = self.begin_step(now);
+        if applied <= self.snapshot_last().index || applied > self.commit {
+            return None;
+        }
+        let Entry { term, time, .. } = self.log.entry(applied)?;
+        // The snapshot gets the configuration as of its last entry, not the latest one (§7).
+        let (_, configuration) = self.configurations.0.iter().rfind(|(at, _)| *at <= applied)?;
+        if configuration.members.is_empty() {
+            // A joining node does not know the members until it receives a configuration entry.
+            return None;
+        }
+        let last = EntryId { term: *term, index: applied };
+        let meta = SnapshotMeta { last, time: *time, configuration: configuration.clone() };
+        self.snapshot = Some(meta.clone());
+        let index = self.compaction_index(applied, options);
+        let compacted = self.log.compact(index);
+        self.output.compacted.add(compacted);
+        self.configurations.0 = self.configurations.since(self.log.base().index).to_vec();
+        if options.is_saved {
+            self.save_snapshot();
+        }
+        before.check(self);
+        Some(meta)
+    }
+
+    pub(super) fn save_snapshot(&mut self) {
+        if let Some(meta) = &self.snapshot {
+            self.disk.snapshot_changed = true;
+            self.output.events.push(Event::SnapshotTaken { last: meta.last });
+        }
+    }
+
+    /// The index up to which the log can be compacted after a snapshot at `applied`.
+    ///
+    /// A tail of recent entries is retained for followers that are slightly behind. More is
+    /// retained for a follower that is catching up after a snapshot: under constant writes it would
+    /// otherwise need one snapshot after another and never finish.
+    fn compaction_index(&self, applied: Index, options: Compaction) -> Index {
+        let limits = &self.config.limits;
+        let is_catching_up = |&(node, p): &(&NodeId, &Progress)| {
+            p.snapshot_bytes.is_some()
+                && !p.is_in_snapshot()
+                && !p.is_full
+                && self.inspect().is_up(*node)
+        };
+        let catching_up = self.inspect().followers().filter(|it| {
+            is_catching_up(it) || (!options.is_saved && it.1.match_index >= self.log.base().index)
+        });
+        let slowest = catching_up.map(|(_, progress)| progress.match_index).min();
+        let read = options.keep_after.filter(|read| *read >= self.log.base().index);
+        let (mut index, mut entries, mut bytes) = (applied, 0, 0);
+        while let Some(entry) = self.log.entry(index) {
+            (entries, bytes) = (entries + 1, bytes + entry.size());
+            let is_recent = entries <= limits.log_keep_entries && bytes <= limits.log_keep_bytes;
+            let is_needed = slowest.is_some_and(|matched| index > matched);
+            let is_unread = read.is_some_and(|read| index > read);
+            let is_kept = is_recent
+                || is_unread
+                || (is_needed && !self.inspect().exceeds_retention_limit(entries, bytes));
+            if !is_kept || bytes > options.keep_bytes_max {
+                break;
+            }
+            index = index.prev();
+        }
+        index
+    }
+
+    /// Sends `data` as the chunk for `request`; `done` marks the last chunk. Returns the next
+    /// request if flow control allows another chunk now.
+    pub(super) fn send_chunk(
+        &mut self,
+        request: ChunkRequest,
+        data: Bytes,
+        done: bool,
+    ) -> Option<ChunkRequest> {
+        let ChunkRequest { to, last, offset } = request;
+        let Role::Leader(leader) = &mut self.role else { return None };
+        let progress = leader.followers.get_mut(&to)?;
+        let meta = self.snapshot.clone().filter(|meta| meta.last == last)?;
+        if !done {
+            progress.on_chunk_sent(offset, offset + data.len() as u64);
+        }
+        let next = progress.next_chunk(self.now, &self.config);
+        let (stream, round) = (progress.stream, leader.reads.round());
+        let meta = Box::new(meta);
+        self.send(to, Body::InstallSnapshot { stream, round, meta, offset, data, done });
+        next.map(|offset| ChunkRequest { offset, ..request })
+    }
+
+    /// Handles InstallSnapshot from the leader of the current term (Figure 13).
+    pub(super) fn on_install_snapshot(
+        &mut self,
+        from: NodeId,
+        stream: StreamId,
+        round: Round,
+        chunk: Chunk,
+    ) {
+        let last = chunk.meta.last;
+        if !self.follow(from, stream, round, last.index) {
+            return;
+        }
+        let local_term = self.log.term_at(last.index);
+        let is_in_log = local_term == Some(last.term)
+            || (injected(Bug::SnapshotByIndexOnly) && local_term.is_some());
+        let is_committed = last.index <= self.commit && !injected(Bug::InstallsOlderSnapshot);
+        if is_committed || is_in_log {
+            // This node already has all that the snapshot covers. Acknowledge to end the transfer.
+            self.incoming_snapshot = None;
+            return self.mark_verified(last.index, true);
+        }
+        // A write has the chunks of only one snapshot.
+        if self.inspect().disk_health() != DiskHealth::Healthy || self.disk.log_replaced {
+            // Drop the chunk. The leader resends it later.
+            return;
+        }
+        let term = self.term();
+        let resumed = self.incoming_snapshot.take().filter(|incoming| {
+            incoming.last == last && (incoming.term == term || self.config.identical_snapshots)
+        });
+        let new = IncomingSnapshot { last, offset: 0, term };
+        let incoming = self.incoming_snapshot.insert(resumed.unwrap_or(new));
+        if chunk.offset == incoming.offset {
+            incoming.offset = chunk.offset.saturating_add(chunk.data.len() as u64);
+            let is_last = chunk.done;
+            self.received_chunk = Some(chunk);
+            if is_last {
+                // The snapshot is acknowledged like entries are, once it is durable.
+                self.incoming_snapshot = None;
+                return;
+            }
+        }
+        let next_offset = incoming.offset;
+        if self.has_chunk_backlog() {
+            return self.defer_chunk_reply();
+        }
+        self.mark_round_replied(round);
+        self.send(from, Body::InstallSnapshotReply { stream, round, last, next_offset });
+    }
+
+    /// Writes the chunk that the last message has brought, if any, provided that it `is_valid`.
+    pub(super) fn store_chunk(&mut self, is_valid: impl FnOnce(&Chunk) -> bool) {
+        match self.received_chunk.take() {
+            Some(chunk) if is_valid(&chunk) => {
+                self.disk.has_partial_snapshot = !chunk.done;
+                self.write_chunk(chunk.offset, chunk.data);
+                if chunk.done {
+                    self.install_snapshot(chunk.meta);
+                }
+            }
+            Some(chunk) => {
+                self.incoming_snapshot = None;
+                self.output.events.push(Event::SnapshotRejected { last: chunk.meta.last });
+            }
+            None => {}
+        }
+        if self.incoming_snapshot.is_none() && std::mem::take(&mut self.disk.has_partial_snapshot) {
+            // This frees the space of the abandoned transfer.
+            self.write_chunk(0, Bytes::new());
+        }
+    }
+
+    /// Replaces the log and the configuration with a fully received and verified snapshot.
+    fn install_snapshot(&mut self, meta: SnapshotMeta) {
+        let last = meta.last;
+        let compacted = self.log.reset(last, self.commit);
+        self.output.compacted.add(compacted);
+        self.commit = last.index;
+        let configuration = self.configuration().clone();
+        if !injected(Bug::SnapshotLeavesConfiguration) {
+            self.configurations = Configurations(vec![(last.index, meta.configuration.clone())]);
+        }
+        if configuration != meta.configuration {
+            self.configuration_changed();
+        }
+        self.snapshot = Some(meta);
+        (self.is_loading, self.must_load, self.delivered) = (true, true, last.index);
+        self.disk.snapshot_changed = true;
+        self.disk.log_replaced = true;
+        self.output.events.push(Event::SnapshotInstalled { last });
+        self.report_if_caught_up();
+        self.mark_verified(last.index, false);
+    }
+
+    /// Handles an InstallSnapshot reply, in which the follower requests the chunk at `next_offset`.
+    pub(super) fn on_snapshot_reply(
+        &mut self,
+        from: NodeId,
+        incarnation: Incarnation,
+        stream: StreamId,
+        round: Round,
+        snapshot: EntryId,
+        next_offset: u64,
+    ) {
+        if !self.record_reply(from, incarnation, stream, round) {
+            return;
+        }
+        let Role::Leader(leader) = &mut self.role else { return };
+        let current_round = leader.reads.round();
+        if let Some(progress) = self.follower(from) {
+            progress.on_chunk_reply(snapshot, next_offset, round, current_round);
+        }
+    }
+}
+
+impl Inspection<'_> {
+    /// Whether a log of this size is too long to retain for a slow follower. The limit is
+    /// [`Limits::catch_up_bytes_max`](crate::Limits::catch_up_bytes_max), but at least as many
+    /// bytes as a follower has received of a snapshot, since resending that would cost more. Always
+    /// `true` unless this node is the leader.
+    pub fn exceeds_retention_limit(self, entries: u64, bytes: usize) -> bool {
+        let Role::Leader(leader) = &self.raft.role else { return true };
+        let limits = &self.raft.config.limits;
+        let is_over_limit =
+            entries >= limits.catch_up_entries_max || bytes >= limits.catch_up_bytes_max;
+        let received = leader.followers.values().filter_map(|progress| progress.snapshot_bytes);
+        is_over_limit && bytes as u64 >= received.max().unwrap_or_default()
+    }
+
+    /// Whether a follower needs the latest snapshot or is receiving it. Followers with a full disk,
+    /// and those that have been silent for long, do not count.
+    pub fn is_sending_snapshot(self) -> bool {
+        let Role::Leader(leader) = &self.raft.role else { return false };
+        let silence_max = || self.raft.config.timing.election_timeout_max * ABANDON_AFTER_TIMEOUTS;
+        let needs_snapshot = |follower: &Progress| {
+            (follower.is_in_snapshot() || follower.next_index <= self.raft.log.base().index)
+                && follower.heard_at.is_some_and(|at| self.raft.now - at <= silence_max())
+                && !follower.is_full
+        };
+        leader.followers.values().any(needs_snapshot)
+    }
+
+    /// The least progress, in bytes, among the responsive followers that have received a part of
+    /// the snapshot.
+    pub fn least_received_bytes(self) -> Option<u64> {
+        let receivers =
+            self.followers().filter(|(node, it)| it.is_in_snapshot() && self.is_up(**node));
+        receivers
+            .filter_map(|(_, progress)| progress.snapshot_bytes)
+            .filter(|bytes| *bytes > 0)
+            .min()
+    }
+
+    /// Whether a leader's snapshot has been partly received.
+    pub fn is_receiving_snapshot(self) -> bool {
+        self.raft.incoming_snapshot.is_some()
+    }
+}

@@ -1,0 +1,109 @@
+//! What a node writes to its disk, and what it reads back at startup.
+
+use crate::bytes::Bytes;
+use crate::id::{Index, NodeId, Term, WriteSeq};
+use crate::log::LogSize;
+use crate::message::{Entry, SnapshotMeta};
+use serde::{Deserialize, Serialize};
+
+/// The persistent state of Figure 2, apart from the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HardState {
+    /// The latest term this node has seen (`currentTerm`).
+    pub term: Term,
+    /// The candidate that received this node's vote in that term (`votedFor`).
+    pub vote: Option<NodeId>,
+}
+
+/// The state that a node recovers from disk at startup, except for the snapshot's data. The default
+/// is that of a new node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Durable {
+    /// The term and vote.
+    pub hard_state: HardState,
+    /// The metadata of the latest snapshot.
+    pub snapshot: Option<SnapshotMeta>,
+    /// The entries after the snapshot, without a gap.
+    pub entries: Vec<Entry>,
+    /// The last persisted commit index. Raft does not require it, but with it a restarted node can
+    /// apply its log without waiting for a leader.
+    pub commit: Index,
+}
+
+impl Durable {
+    /// Applies the next write. This defines what storage must do, so the simplest storage appends
+    /// each write to a file, and applies them all at startup.
+    pub fn apply(&mut self, write: &WriteBatch) {
+        self.hard_state = write.hard_state.unwrap_or(self.hard_state);
+        self.commit = self.commit.max(write.commit);
+        if let Some(SnapshotWrite::Received(meta)) = &write.snapshot {
+            self.entries.clear();
+            self.snapshot = Some(meta.clone());
+        }
+        let base = self.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
+        let count_up_to = |index: Index| index.0.saturating_sub(base) as usize;
+        if !write.entries.is_empty() {
+            self.entries.truncate(count_up_to(write.first.prev()));
+            self.entries.extend_from_slice(&write.entries);
+        }
+        if let Some(SnapshotWrite::Taken(meta)) = &write.snapshot {
+            self.entries.drain(..count_up_to(meta.last.index).min(self.entries.len()));
+            self.snapshot = Some(meta.clone());
+        }
+    }
+
+    /// Drops the committed entries, except for those within the last `keep_bytes` of the log, and
+    /// advances the snapshot's metadata past them. Returns their size. The caller must then compute
+    /// that snapshot's state from the disk.
+    pub fn skip_committed(&mut self, keep_bytes: usize) -> LogSize {
+        let (mut meta, mut skipped) =
+            (self.snapshot.clone().unwrap_or_default(), LogSize::default());
+        let excess = LogSize::of(&self.entries).memory().saturating_sub(keep_bytes);
+        while skipped.memory() < excess && meta.last.index < self.commit {
+            let entry = &self.entries[skipped.entries as usize];
+            meta.advance(entry);
+            skipped = skipped + LogSize::of([entry]);
+        }
+        // A snapshot must name the members.
+        if meta.configuration.members.is_empty() {
+            return LogSize::default();
+        }
+        self.entries.drain(..skipped.entries as usize);
+        self.snapshot = Some(meta);
+        skipped
+    }
+}
+
+/// One disk write: the changes since the previous one. [`Durable::apply`] gives its meaning.
+///
+/// Writes are atomic and ordered: after a crash, the disk must hold all writes up to some point,
+/// including every one that was reported as persisted, and nothing of the later ones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteBatch {
+    /// The number for [`Input::Persisted`](crate::Input::Persisted), once the write is durable.
+    pub seq: WriteSeq,
+    /// The term and vote, if they changed.
+    pub hard_state: Option<HardState>,
+    /// Chunks of a leader's snapshot, each with its byte offset. For each, truncate a temporary
+    /// buffer or file to that offset, and append the chunk. It need not survive a crash.
+    pub received: Vec<(u64, Bytes)>,
+    /// A snapshot that replaces the stored one. Its data must be durable with this write.
+    pub snapshot: Option<SnapshotWrite>,
+    /// The index of the first of `entries`.
+    pub first: Index,
+    /// Entries that replace whatever the log has from `first` on. If empty, the log is unchanged.
+    pub entries: Vec<Entry>,
+    /// The entries up to this index are committed, and were made durable by earlier writes.
+    pub commit: Index,
+}
+
+/// The snapshot in a [`WriteBatch`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SnapshotWrite {
+    /// The data is the state at the latest successful [`Raft::compact`](crate::Raft::compact). The
+    /// entries that it covers are obsolete.
+    Taken(SnapshotMeta),
+    /// The data is the [received](WriteBatch::received) chunks, including those of this write. All
+    /// entries of earlier writes are obsolete.
+    Received(SnapshotMeta),
+}
