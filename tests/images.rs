@@ -72,12 +72,13 @@ fn run(seed: u64, length: usize, segment_bytes: u64) -> Vec<Run> {
     while !tape.is_empty() {
         cluster.random_step(&mut tape);
     }
-    let record = |node: cluster::Node| {
-        let name = format!("run {seed}, node {}", node.replica.raft().id());
+    let record = |(id, node): (_, cluster::Recorder)| {
+        let name = format!("run {seed}, node {id}");
         Run::new(name, node.written, segment_bytes, &random_bytes(!seed, length))
     };
     // Skip a node that has just lost its disk and has written nothing since.
-    cluster.nodes.into_iter().filter(|node| !node.written.is_empty()).map(record).collect()
+    let disks = cluster.testbed.nodes.into_iter().map(|(id, node)| (id, node.storage));
+    disks.filter(|(_, node)| !node.written.is_empty()).map(record).collect()
 }
 
 /// Returns the first run in which a node installs its leader's snapshot. Few do.

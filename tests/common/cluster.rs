@@ -3,17 +3,16 @@
 //! itself. Its purpose is to give other tests nodes in realistic, reachable states.
 
 use crate::tape::Tape;
-use raft_kv_core::config::{Config, Extensions, Limits, Timing};
-use raft_kv_core::fair::Flow;
-use raft_kv_core::id::{Incarnation, Index, NodeId, Ticket};
+use raft_kv_core::config::{Config, Limits};
+use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::{Change, Durable, Entry, Goal, HardState, Member};
 use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::{self, Condition, Read};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{Snapshot, Write, snapshot};
-use std::collections::{BTreeMap, VecDeque};
+use raft_kv_testbed::{Storage, Testbed, config, member};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum number of messages in flight. Beyond it, the oldest are dropped.
@@ -22,243 +21,167 @@ const IN_FLIGHT_MAX: usize = 256;
 /// The maximum number of recently sent messages to keep.
 const RECENT_MAX: usize = 64;
 
+#[derive(Default)]
 pub(crate) struct Cluster {
-    pub(crate) nodes: Vec<Node>,
-    in_flight: VecDeque<Envelope>,
+    pub(crate) testbed: Testbed<Recorder>,
     /// The most recently sent messages, whether or not they were delivered.
-    pub(crate) recently_sent: VecDeque<Envelope>,
-    /// Nodes that are partitioned from all others.
-    cut: Vec<NodeId>,
-    /// The index of the only node that may lose its disk, chosen at the first loss.
-    lossy_node: Option<usize>,
-    now: Instant,
-    /// A counter for unique tickets, seeds and incarnations.
-    next: u64,
+    pub(crate) recently_sent: Vec<Envelope>,
+    /// The only node that may lose its disk, chosen at the first loss.
+    lossy_node: Option<NodeId>,
 }
 
-pub(crate) struct Node {
-    pub(crate) replica: Replica,
-    config: Config,
+/// A disk that remembers its writes.
+#[derive(Default)]
+pub(crate) struct Recorder {
     /// The chunks of a leader's snapshot.
     received: Vec<u8>,
-    /// Writes that are not yet durable.
-    unsynced: VecDeque<Write>,
-    /// The state that survives a crash.
-    disk: DurableState,
-    /// Every write that became durable, in order.
+    state: DurableState,
     pub(crate) written: Vec<Write>,
 }
 
+impl Storage for Recorder {
+    fn write(&mut self, write: Write) {
+        let write = join_chunks(&mut self.received, write);
+        apply(&mut self.state, &write);
+        self.written.push(write);
+    }
+
+    fn read(&self) -> (Durable, Option<Snapshot>) {
+        let DurableState { hard_state, snapshot, entries, commit } = self.state.clone();
+        let meta = snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
+        (Durable { hard_state, snapshot: meta, entries, commit }, snapshot)
+    }
+}
+
 impl Cluster {
-    /// Creates `initial_members` initial members, plus one node that waits to be added. The limits
-    /// are small enough for a short run to reach all of them.
-    pub(crate) fn new(initial_members: u64) -> Self {
-        let members: Vec<Member> =
-            (1..=initial_members).map(|id| member(id, Incarnation::UNKNOWN)).collect();
-        let config = |id| Config {
-            id: NodeId(id),
-            incarnation: Incarnation(id),
-            initial_members: if id > initial_members { Vec::new() } else { members.clone() },
-            bootstrap_delay: None,
-            no_duplicates: false,
-            seed: id,
-            extensions: Extensions::default(),
-            timing: Timing::default(),
-            limits: Limits {
+    /// Creates `size` initial members, plus one node that waits to be added. The limits are small
+    /// enough for a short run to reach all of them.
+    pub(crate) fn new(size: u64) -> Self {
+        let mut cluster = Self::default();
+        for id in (1..=size + 1).map(NodeId) {
+            let limits = Limits {
                 snapshot_log_entries: 8,
                 log_keep_entries: 3,
                 snapshot_chunk_bytes: 64,
                 append_entries_max: 3,
                 sessions_max: 4,
                 ..Limits::default()
-            },
-        };
-        Self {
-            nodes: (1..=initial_members + 1).map(|id| Node::new(config(id))).collect(),
-            in_flight: VecDeque::new(),
-            recently_sent: VecDeque::new(),
-            cut: Vec::new(),
-            lossy_node: None,
-            now: Instant(1),
-            next: 1,
+            };
+            cluster.testbed.add(Config { no_duplicates: false, limits, ..config(id, size, false) });
         }
+        cluster
+    }
+
+    /// The node that `tape` chooses.
+    pub(crate) fn pick(&self, tape: &mut Tape) -> &Replica {
+        self.testbed.replicas().nth(tape.below(self.testbed.nodes.len())).expect("all nodes run")
     }
 
     /// Performs one action, chosen by `tape`.
     pub(crate) fn random_step(&mut self, tape: &mut Tape) {
-        let kind = tape.below(32);
-        let leader =
-            self.nodes.iter().position(|node| node.replica.raft().leader() == Some(node.config.id));
-        let any = tape.below(2 * self.nodes.len());
+        let (kind, count, now) = (tape.below(32), self.testbed.nodes.len(), self.testbed.now);
         // Pick the leader half of the time, if there is one, and otherwise any node.
-        let node = leader.filter(|_| any >= self.nodes.len()).unwrap_or(any % self.nodes.len());
+        let any = tape.below(2 * count);
+        let leader = self.testbed.leaders().next().filter(|_| any >= count);
+        let id = leader.unwrap_or(NodeId((any % count + 1) as u64));
+        let node = self.testbed.nodes.get_mut(&id).expect("the node exists");
         match kind {
             0..=10 => self.settle(),
-            11 => self.deliver_one(tape, false),
-            12 => self.deliver_one(tape, true),
-            13 => {
-                let index = tape.below(self.in_flight.len());
-                self.in_flight.remove(index);
+            11..=13 => {
+                let in_flight = &mut self.testbed.in_flight;
+                let index = tape.below(in_flight.len());
+                let envelope = (index < in_flight.len()).then(|| in_flight.remove(index));
+                let (is_duplicated, is_lost) = (kind == 12, kind == 13);
+                in_flight.extend(envelope.clone().filter(|_| is_duplicated));
+                envelope.filter(|_| !is_lost).map(|envelope| self.testbed.deliver(envelope));
             }
             14..=16 => {
-                let due = self.nodes.iter().map(|node| node.replica.deadline()).min();
-                self.now = self.now.max(due.unwrap_or(self.now));
-                self.wake();
+                self.wake(self.testbed.replicas().map(Replica::deadline).min().unwrap_or(now));
             }
             17 => {
-                self.now = self.now.max(self.nodes[node].replica.deadline());
-                self.wake();
+                let deadline = node.running().deadline();
+                self.wake(deadline);
             }
-            18..=23 => {
-                let request = random_request(tape);
-                self.request(node, request);
-            }
-            24 => self.persist(node),
-            25 | 26 => self.cut = vec![self.nodes[node].config.id],
-            27 => self.cut.clear(),
+            18..=23 => self.testbed.request(id, random_request(tape)),
+            24 => _ = node.persist(now),
+            25 | 26 => self.testbed.isolate(&[id]),
+            27 => self.testbed.cut.clear(),
             28 => {
-                let (target, other) = (tape.below(self.nodes.len()), tape.below(self.nodes.len()));
-                let change = self.change(target, other, tape);
-                self.request(node, Request::Change { change, dry_run: tape.below(8) == 1 });
+                let change = self.random_change(tape);
+                self.testbed.request(id, Request::Change { change, dry_run: tape.below(8) == 1 });
             }
             29 => {
-                let to =
-                    Some(NodeId(tape.below(self.nodes.len() + 1) as u64)).filter(|to| to.0 > 0);
-                self.request(node, Request::Transfer { to });
+                let to = Some(NodeId(tape.below(count + 1) as u64)).filter(|to| to.0 > 0);
+                self.testbed.request(id, Request::Transfer { to });
             }
-            30 => self.step(node, [Input::DiskFull(tape.below(4) == 1)]),
+            30 => node.running().step(now, Input::DiskFull(tape.below(4) == 1)),
             _ => {
                 // One crash in eight loses the disk, and the node restarts as a new incarnation.
                 // Only one node ever loses its disk, because a wiped majority would halt the
                 // cluster.
-                let loses_disk = tape.below(8) == 1 && *self.lossy_node.get_or_insert(node) == node;
-                let new_incarnation = loses_disk.then_some(Incarnation(self.next << 8));
-                self.crash(node, new_incarnation);
+                if tape.below(8) == 1 && *self.lossy_node.get_or_insert(id) == id {
+                    node.config.incarnation.0 += 100;
+                    node.config.initial_members.clear();
+                    node.storage = Recorder::default();
+                }
+                node.config.seed += 100;
+                node.start(now);
+                node.load(now);
             }
         }
-        while self.in_flight.len() > IN_FLIGHT_MAX {
-            self.in_flight.pop_front();
-        }
+        self.take_effects();
     }
 
     /// Delivers a message, which need not have been sent by a node of this cluster.
     pub(crate) fn deliver(&mut self, envelope: Envelope) {
-        if let Some(node) = self.nodes.iter().position(|node| node.config.id == envelope.to) {
-            self.step(node, [Input::Peer(envelope)]);
-        }
+        self.testbed.step(envelope.to, Input::Peer(envelope));
+        self.take_effects();
     }
 
     /// Delivers all messages in flight and syncs all writes.
     fn settle(&mut self) {
-        self.now = self.now + Duration::from_millis(1);
-        let in_flight = std::mem::take(&mut self.in_flight);
-        let (cut, arriving): (Vec<_>, Vec<_>) = in_flight.into_iter().partition(|envelope| {
-            self.cut.contains(&envelope.from) || self.cut.contains(&envelope.to)
+        self.testbed.now = self.testbed.now + Duration::from_millis(1);
+        for envelope in std::mem::take(&mut self.testbed.in_flight) {
+            self.testbed.deliver(envelope);
+        }
+        self.take_effects();
+        self.testbed.nodes.values_mut().for_each(|node| _ = node.persist(self.testbed.now));
+    }
+
+    fn wake(&mut self, at: Instant) {
+        let Testbed { now, nodes, .. } = &mut self.testbed;
+        *now = at.max(*now);
+        nodes.values_mut().for_each(|node| node.running().step(*now, Input::Wake));
+    }
+
+    fn random_change(&self, tape: &mut Tape) -> Change {
+        let [target, other] = [(); 2].map(|()| {
+            let config = self.pick(tape).raft().config();
+            Member { incarnation: config.incarnation, ..member(config.id) }
         });
-        drop(cut);
-        for node in 0..self.nodes.len() {
-            let id = self.nodes[node].config.id;
-            let own = arriving.iter().filter(|envelope| envelope.to == id);
-            self.step(node, own.cloned().map(Input::Peer));
-            self.persist(node);
-        }
-    }
-
-    fn deliver_one(&mut self, tape: &mut Tape, duplicate: bool) {
-        let index = tape.below(self.in_flight.len());
-        let Some(envelope) = self.in_flight.remove(index) else { return };
-        if duplicate {
-            self.in_flight.push_back(envelope.clone());
-        }
-        self.deliver(envelope);
-    }
-
-    fn wake(&mut self) {
-        for node in 0..self.nodes.len() {
-            if self.nodes[node].replica.deadline() <= self.now {
-                self.step(node, [Input::Wake]);
-            }
-        }
-    }
-
-    fn change(&self, target: usize, other: usize, tape: &mut Tape) -> Change {
-        let config = |index: usize| &self.nodes[index].config;
-        let add = |index| member(config(index).id.0, config(index).incarnation);
         match tape.below(5) {
-            0 | 1 => {
-                Change::Add { member: add(target), goal: *tape.pick(&[Goal::Vote, Goal::Stay]) }
+            0 | 1 => Change::Add { member: target, goal: *tape.pick(&[Goal::Vote, Goal::Stay]) },
+            2 => Change::Promote(target.id),
+            3 => Change::Remove(target.id),
+            _ => Change::Replace { node: target.id, by: other },
+        }
+    }
+
+    fn take_effects(&mut self) {
+        let Testbed { now, nodes, in_flight, .. } = &mut self.testbed;
+        for node in nodes.values_mut() {
+            for take in [Replica::urgent_effects, Replica::effects] {
+                let Effects { write, load, send, .. } = take(node.running());
+                node.unsynced.extend(write);
+                if load.is_some() {
+                    node.load(*now);
+                }
+                self.recently_sent.extend(send.iter().cloned());
+                in_flight.extend(send);
             }
-            2 => Change::Promote(config(target).id),
-            3 => Change::Remove(config(target).id),
-            _ => Change::Replace { node: config(target).id, by: add(other) },
         }
-    }
-
-    fn request(&mut self, node: usize, request: Request) {
-        let ticket = Ticket(self.next);
-        self.next += 1;
-        self.step(
-            node,
-            [Input::Client { ticket, flow: Flow::default(), caller: Caller::Anonymous, request }],
-        );
-    }
-
-    fn persist(&mut self, node: usize) {
-        let Node { unsynced, disk, written, .. } = &mut self.nodes[node];
-        let Some(last) = unsynced.back().map(|write| write.seq) else { return };
-        for write in unsynced.drain(..) {
-            apply(disk, &write);
-            written.push(write);
-        }
-        self.step(node, [Input::Persisted(last)]);
-    }
-
-    /// Restarts a node from its durable state or, given a new incarnation, with an empty disk.
-    fn crash(&mut self, node: usize, new_incarnation: Option<Incarnation>) {
-        self.next += 1;
-        let (seed, now) = (self.next << 8, self.now);
-        let node = &mut self.nodes[node];
-        node.unsynced.clear();
-        node.config.seed = seed;
-        if let Some(incarnation) = new_incarnation {
-            node.config.incarnation = incarnation;
-            node.config.initial_members.clear();
-            node.disk = DurableState::default();
-            node.written.clear();
-        }
-        node.replica = node.disk.restore(node.config.clone(), now);
-    }
-
-    fn step(&mut self, node: usize, inputs: impl IntoIterator<Item = Input>) {
-        let node = &mut self.nodes[node];
-        for input in inputs {
-            node.replica.step(self.now, input);
-        }
-        for take in [Replica::urgent_effects, Replica::effects] {
-            let Effects { write, load, send, .. } = take(&mut node.replica);
-            node.unsynced.extend(write.map(|write| join_chunks(&mut node.received, write)));
-            if let Some(snapshot) = load.and_then(|_| node.disk.snapshot.clone()) {
-                node.replica.step(self.now, Input::SnapshotLoaded(Box::new(snapshot)));
-            }
-            self.recently_sent.extend(send.iter().cloned());
-            self.in_flight.extend(send);
-        }
-        while self.recently_sent.len() > RECENT_MAX {
-            self.recently_sent.pop_front();
-        }
-    }
-}
-
-impl Node {
-    fn new(config: Config) -> Self {
-        Self {
-            replica: DurableState::default().restore(config.clone(), Instant(0)),
-            config,
-            received: Vec::new(),
-            unsynced: VecDeque::new(),
-            disk: DurableState::default(),
-            written: Vec::new(),
-        }
+        in_flight.drain(..in_flight.len().saturating_sub(IN_FLIGHT_MAX));
+        self.recently_sent.drain(..self.recently_sent.len().saturating_sub(RECENT_MAX));
     }
 }
 
@@ -270,10 +193,6 @@ fn join_chunks(received: &mut Vec<u8>, mut write: Write) -> Write {
     }
     write.received.extend(write.installed.is_some().then(|| (0, std::mem::take(received).into())));
     write
-}
-
-fn member(id: u64, incarnation: Incarnation) -> Member {
-    Member { id: NodeId(id), address: format!("h{id}:1"), incarnation }
 }
 
 /// Generates a get, delete or set of one of four keys.
@@ -306,18 +225,6 @@ impl DurableState {
         let Durable { hard_state, snapshot: meta, entries, commit } = durable;
         assert_eq!(meta.as_ref(), snapshot.as_ref().map(|snapshot| &snapshot.meta));
         Self { hard_state, snapshot, entries, commit }
-    }
-
-    /// Starts a replica from this state.
-    fn restore(&self, config: Config, now: Instant) -> Replica {
-        let Self { hard_state, snapshot, entries, commit } = self.clone();
-        let meta = snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
-        let durable = Durable { hard_state, snapshot: meta, entries, commit };
-        let mut replica = Replica::restore(config, durable, now);
-        snapshot
-            .into_iter()
-            .for_each(|snapshot| replica.step(now, Input::SnapshotLoaded(Box::new(snapshot))));
-        replica
     }
 }
 

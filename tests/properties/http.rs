@@ -4,7 +4,7 @@
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
-use raft_kv_core::config::{Config, Extensions, Limits, Timing};
+use raft_kv_core::config::{Config, Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_kv_core::raft::{Durable, Member};

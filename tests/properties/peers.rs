@@ -4,7 +4,7 @@
 use crate::cluster::Cluster;
 use crate::edit::edit;
 use crate::tape::Tape;
-use raft_kv_core::id::{Incarnation, NodeId, Round, StreamId, Term};
+use raft_kv_core::id::{Incarnation, Round, StreamId, Term};
 use raft_kv_core::raft::{Body, Message, SnapshotMeta};
 use raft_kv_core::replica::{Envelope, PeerBody};
 use raft_kv_core::time::ClusterTime;
@@ -49,7 +49,7 @@ fn random_step(bytes: &[u8]) {
 
 /// Delivers a forged snapshot with a valid checksum.
 fn forge_snapshot(cluster: &mut Cluster, tape: &mut Tape) {
-    let mut node = || &cluster.nodes[tape.below(cluster.nodes.len())].replica;
+    let mut node = || cluster.pick(tape);
     let (from, to, state) = (node(), node(), node());
     let (last, time) = (state.raft().log().last(), ClusterTime(0));
     let meta = SnapshotMeta { last, time, configuration: state.raft().configuration().clone() };
@@ -92,12 +92,12 @@ fn forge_message(cluster: &mut Cluster, tape: &mut Tape) {
     let Ok(mut envelope) = postcard::from_bytes::<Envelope>(&bytes) else { return };
     (envelope.from, envelope.to) = (from, to);
     if tape.below(4) == 0 {
-        let other = NodeId(1 + tape.below(cluster.nodes.len()) as u64);
+        let other = cluster.pick(tape).raft().id();
         envelope.from = if other == to { from } else { other };
     }
     if let PeerBody::Raft(message) = &mut envelope.body {
-        let receiver = cluster.nodes.iter().find(|node| node.replica.raft().id() == to);
-        let term = receiver.map_or(Term(0), |node| node.replica.raft().term());
+        let receiver = cluster.testbed.replicas().find(|node| node.raft().id() == to);
+        let term = receiver.map_or(Term(0), |node| node.raft().term());
         match tape.below(4) {
             0 => message.term = term,
             1 => message.term = term.next(),

@@ -1,6 +1,5 @@
 //! Parses the arguments of a script command.
 
-use crate::cluster::member;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{ClientId, Incarnation, Index, LeaseId, NodeId, Revision, Sequence};
 use raft_kv_core::raft::{Change, Goal};
@@ -10,6 +9,7 @@ use raft_kv_core::store::command::{Condition, Read, Session, Write};
 use raft_kv_core::store::range::{KeyRange, Range};
 use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use raft_kv_core::store::watch::{Watch, WatchRequest};
+use raft_kv_testbed::member;
 use std::collections::{BTreeMap, VecDeque};
 use std::str::FromStr;
 use std::time::Duration;

@@ -6,14 +6,15 @@ use crate::show;
 use raft_kv_core::config::{Config, Extensions, Limits, Timing};
 use raft_kv_core::fair::{Demand, Flow, Holder};
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
-use raft_kv_core::raft::{Body, Member, Message};
-use raft_kv_core::replica::{Dropped, Effects, Envelope, Input, Job, PeerBody, Replica};
+use raft_kv_core::raft::Durable;
+use raft_kv_core::replica::{Dropped, Effects, Envelope, Input, Job, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::Accounts;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::watch::WatchRequest;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wal::{Wal, Write};
+use raft_kv_core::wal::{Snapshot, Wal, Write};
+use raft_kv_testbed::{Node, Storage, Testbed, config};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The WAL segment size. It is small so that scripts cross segment boundaries.
@@ -23,23 +24,15 @@ const SEGMENT_BYTES: u64 = 1024;
 const ROUNDS_MAX: usize = 100;
 
 pub(crate) struct Cluster {
-    pub(crate) now: Instant,
-    pub(crate) nodes: BTreeMap<NodeId, Node>,
-    /// Messages sent but not yet delivered, oldest first.
-    pub(crate) in_flight: Vec<Envelope>,
+    pub(crate) testbed: Testbed<Host>,
     /// Messages delayed by `hold`, until `release`.
     pub(crate) held: Vec<Envelope>,
-    /// Partitioned links, as (sender, receiver).
-    pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
     /// Nodes that have received input and whose effects have not been collected yet.
     stepped: BTreeSet<NodeId>,
     /// Each client request, for printing with its response.
     requests: BTreeMap<Ticket, Request>,
-    extensions: Extensions,
-    timing: Timing,
-    limits: Limits,
-    /// Whether the nodes may assume that the network never duplicates a message.
-    no_duplicates: bool,
+    /// The settings that all nodes share.
+    template: Config,
     trace: Vec<String>,
     pub(crate) memory: Memory,
 }
@@ -60,24 +53,37 @@ impl Accounts for Memory {
     }
 }
 
-pub(crate) struct Node {
-    pub(crate) config: Config,
-    /// `None` while the node is down.
-    replica: Option<Replica>,
+/// A node's disk, and what its driver holds.
+#[derive(Default)]
+pub(crate) struct Host {
     disk: Disk,
     /// The disk and incarnation saved by `backup`.
     backup: Option<(Disk, Incarnation)>,
-    wal: Wal,
+    wal: Option<Wal>,
     /// Whether writes wait until the script syncs them.
     pub(crate) manual: bool,
-    /// Writes submitted to the disk but not yet synced, oldest first.
-    unsynced: VecDeque<Write>,
     /// The number of entries that the replica has given its driver to free.
     pub(crate) freed: usize,
     /// The jobs that have been started and not yet run, oldest first.
     jobs: VecDeque<Job>,
     /// The bytes of each watch stream that are not yet acknowledged.
     unacknowledged: BTreeMap<Ticket, usize>,
+}
+
+impl Storage for Host {
+    fn open(&mut self, config: &Config) {
+        self.wal = self.disk.wal(config.id, config.incarnation, SEGMENT_BYTES).ok();
+    }
+
+    fn write(&mut self, write: Write) {
+        let wal = self.wal.as_mut().expect("script disks are never corrupt");
+        self.disk.execute(wal.append(&write));
+        wal.on_synced();
+    }
+
+    fn read(&self) -> (Durable, Option<Snapshot>) {
+        self.disk.recover().expect("script disks are never corrupt")
+    }
 }
 
 impl Cluster {
@@ -91,53 +97,27 @@ impl Cluster {
         timing: Timing,
         limits: Limits,
     ) -> Self {
-        let initial_member = |id| {
-            if knows_incarnations {
-                member(NodeId(id))
-            } else {
-                Member { incarnation: Incarnation::UNKNOWN, ..member(NodeId(id)) }
-            }
-        };
-        let members: Vec<Member> = (1..=size).map(initial_member).collect();
-        let mut cluster = Self {
-            now: Instant(0),
-            nodes: BTreeMap::new(),
-            in_flight: Vec::new(),
-            held: Vec::new(),
-            cut: BTreeSet::new(),
-            stepped: BTreeSet::new(),
-            requests: BTreeMap::new(),
-            extensions,
-            timing,
-            limits,
-            no_duplicates,
-            trace: Vec::new(),
-            memory: Memory::default(),
-        };
-        for id in (1..=size).map(NodeId) {
-            cluster.start(id, members.clone(), Instant(0));
-        }
+        let template =
+            Config { no_duplicates, extensions, timing, limits, ..config(NodeId(1), 0, false) };
+        let (testbed, held, stepped, requests, trace, memory) = Default::default();
+        let mut cluster = Self { testbed, held, stepped, requests, template, trace, memory };
+        (1..=size).for_each(|id| cluster.start(config(NodeId(id), size, knows_incarnations)));
         cluster
     }
 
     /// Starts a node that is not an initial member. It waits to be added.
     pub(crate) fn join(&mut self, id: NodeId) {
-        self.start(id, Vec::new(), self.now);
+        self.start(config(id, 0, false));
     }
 
-    fn start(&mut self, id: NodeId, members: Vec<Member>, now: Instant) {
-        let config = Config {
+    fn start(&mut self, Config { id, incarnation, initial_members, seed, .. }: Config) {
+        self.testbed.add(Config {
             id,
-            incarnation: member(id).incarnation,
-            initial_members: members,
-            bootstrap_delay: None,
-            no_duplicates: self.no_duplicates,
-            seed: id.0,
-            extensions: self.extensions,
-            timing: self.timing.clone(),
-            limits: self.limits.clone(),
-        };
-        self.nodes.insert(id, Node::start(config, Disk::default(), now));
+            incarnation,
+            initial_members,
+            seed,
+            ..self.template.clone()
+        });
     }
 
     /// Takes the trace lines recorded since the last call.
@@ -149,8 +129,8 @@ impl Cluster {
         self.trace.push(line);
     }
 
-    pub(crate) fn node(&mut self, id: NodeId) -> Result<&mut Node, String> {
-        self.nodes.get_mut(&id).ok_or_else(|| format!("there is no node {id}"))
+    pub(crate) fn node(&mut self, id: NodeId) -> Result<&mut Node<Host>, String> {
+        self.testbed.nodes.get_mut(&id).ok_or_else(|| format!("there is no node {id}"))
     }
 
     pub(crate) fn replica(&mut self, id: NodeId) -> Result<&mut Replica, String> {
@@ -160,30 +140,30 @@ impl Cluster {
     /// Replaces a freshly created node with one that starts with `write` on its disk.
     pub(crate) fn set_initial_state(&mut self, id: NodeId, write: &Write) -> Result<(), String> {
         let node = self.node(id)?;
-        node.disk.execute(node.wal.append(write));
-        *node = Node::start(node.config.clone(), std::mem::take(&mut node.disk), Instant(0));
+        node.storage.write(write.clone());
+        node.start(Instant(0));
         Ok(())
     }
 
     /// Tells all running nodes the quota of node `id`, as its hello would.
     pub(crate) fn set_quota(&mut self, id: NodeId, bytes: u64) -> Result<(), String> {
         let incarnation = self.node(id)?.config.incarnation;
-        for replica in self.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
-            replica.step(self.now, Input::Quota(id, incarnation, bytes));
+        for replica in self.testbed.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
+            replica.step(self.testbed.now, Input::Quota(id, incarnation, bytes));
         }
         Ok(())
     }
 
     /// Tells every running node the highest cluster version that node `id` supports.
     pub(crate) fn set_supported_version(&mut self, id: NodeId, version: u32) {
-        for replica in self.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
-            replica.step(self.now, Input::SupportedVersion(id, version));
+        for replica in self.testbed.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
+            replica.step(self.testbed.now, Input::SupportedVersion(id, version));
         }
     }
 
     /// Passes an input to a node. [`Cluster::settle`] collects the effects.
     pub(crate) fn step(&mut self, id: NodeId, input: Input) -> Result<(), String> {
-        let now = self.now;
+        let now = self.testbed.now;
         self.replica(id)?.step(now, input);
         self.stepped.insert(id);
         Ok(())
@@ -210,8 +190,12 @@ impl Cluster {
 
     /// Acknowledges everything that a node has sent on a watch stream.
     pub(crate) fn acknowledge(&mut self, id: NodeId, stream: Ticket) -> Result<(), String> {
-        let bytes =
-            self.node(id)?.unacknowledged.remove(&stream).ok_or("nothing to acknowledge")?;
+        let bytes = self
+            .node(id)?
+            .storage
+            .unacknowledged
+            .remove(&stream)
+            .ok_or("nothing to acknowledge")?;
         self.step(
             id,
             Input::Watch {
@@ -225,7 +209,12 @@ impl Cluster {
 
     /// Runs a node's oldest job, and reports the result to the node.
     pub(crate) fn finish_job(&mut self, id: NodeId) -> Result<(), String> {
-        let job = self.node(id)?.jobs.pop_front().ok_or_else(|| format!("node {id} has no job"))?;
+        let job = self
+            .node(id)?
+            .storage
+            .jobs
+            .pop_front()
+            .ok_or_else(|| format!("node {id} has no job"))?;
         self.step(id, Input::JobDone(job.run()))
     }
 
@@ -233,13 +222,13 @@ impl Cluster {
     /// disk in automatic mode complete at once.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         while let Some(id) = self.stepped.pop_first() {
-            let (now, mut memory) = (self.now, std::mem::take(&mut self.memory));
+            let (now, mut memory) = (self.testbed.now, std::mem::take(&mut self.memory));
             let Effects { write, load, send, reply, watch, jobs, events, dropped } =
                 self.replica(id)?.effects_within(now, &mut memory);
             self.memory = memory;
             for dropped in dropped {
                 if let Dropped::Entries(entries) = dropped {
-                    self.node(id)?.freed += entries.len();
+                    self.node(id)?.storage.freed += entries.len();
                 }
             }
             for event in events {
@@ -258,11 +247,12 @@ impl Cluster {
                 self.record(line);
             }
             for (stream, response) in watch {
-                *self.node(id)?.unacknowledged.entry(stream).or_default() += response.size();
+                *self.node(id)?.storage.unacknowledged.entry(stream).or_default() +=
+                    response.size();
                 self.record(format!("n{id} on stream {}: {}", stream.0, show::watched(&response)));
             }
             for job in jobs {
-                self.node(id)?.jobs.push_back(job);
+                self.node(id)?.storage.jobs.push_back(job);
                 self.record(format!("n{id} starts a job"));
             }
             if load.is_some() {
@@ -273,7 +263,7 @@ impl Cluster {
             let (seq, shown) = (write.seq, show::write(&write));
             let node = self.node(id)?;
             node.unsynced.push_back(write);
-            if node.manual {
+            if node.storage.manual {
                 self.record(format!("n{id} writes #{seq}: {shown}"));
             } else {
                 node.sync(1);
@@ -289,9 +279,9 @@ impl Cluster {
         let mut lines: Vec<(String, bool, String)> = Vec::new();
         for envelope in envelopes {
             let (to, text) = (envelope.to, show::body(&envelope.body));
-            let arrives = !self.cut.contains(&(from, to));
+            let arrives = !self.testbed.cut.contains(&(from, to));
             if arrives {
-                self.in_flight.push(envelope);
+                self.testbed.in_flight.push(envelope);
             }
             let to = format!("n{to}");
             match lines.iter_mut().find(|(receivers, line_arrives, line_text)| {
@@ -312,11 +302,8 @@ impl Cluster {
     /// before its effects are collected.
     pub(crate) fn deliver(&mut self, envelopes: Vec<Envelope>) -> Result<(), String> {
         for envelope in envelopes {
-            let (from, to) = (envelope.from, envelope.to);
-            if self.cut.contains(&(from, to)) || self.node(to)?.replica.is_none() {
-                continue;
-            }
-            self.step(to, Input::Peer(envelope))?;
+            let to = envelope.to;
+            self.stepped.extend(self.testbed.deliver(envelope).then_some(to));
         }
         self.settle()
     }
@@ -324,10 +311,10 @@ impl Cluster {
     /// Delivers messages until none is in flight.
     pub(crate) fn stabilize(&mut self) -> Result<(), String> {
         for _ in 0..ROUNDS_MAX {
-            if self.in_flight.is_empty() {
+            if self.testbed.in_flight.is_empty() {
                 return Ok(());
             }
-            let envelopes = std::mem::take(&mut self.in_flight);
+            let envelopes = std::mem::take(&mut self.testbed.in_flight);
             self.deliver(envelopes)?;
         }
         Err(format!("messages are still in flight after {ROUNDS_MAX} rounds"))
@@ -350,8 +337,8 @@ impl Cluster {
     pub(crate) fn crash(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node(id)?;
         let lost: Vec<String> = node.unsynced.drain(..).map(|w| format!("#{}", w.seq)).collect();
-        node.jobs.clear();
-        node.unacknowledged.clear();
+        node.storage.jobs.clear();
+        node.storage.unacknowledged.clear();
         if node.replica.take().is_none() {
             return Err(format!("node {id} is already down"));
         }
@@ -368,7 +355,7 @@ impl Cluster {
         if node.replica.is_some() {
             return Err(format!("node {id} is up"));
         }
-        node.disk = Disk::default();
+        node.storage.disk = Disk::default();
         node.config.incarnation.0 += 100;
         if detected {
             node.config.initial_members.clear();
@@ -379,7 +366,7 @@ impl Cluster {
     /// Saves a copy of a node's disk.
     pub(crate) fn backup(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node(id)?;
-        node.backup = Some((node.disk.clone(), node.config.incarnation));
+        node.storage.backup = Some((node.storage.disk.clone(), node.config.incarnation));
         Ok(())
     }
 
@@ -389,87 +376,36 @@ impl Cluster {
         if node.replica.is_some() {
             return Err(format!("node {id} is up"));
         }
-        (node.disk, node.config.incarnation) = node.backup.take().ok_or("there is no backup")?;
+        (node.storage.disk, node.config.incarnation) =
+            node.storage.backup.take().ok_or("there is no backup")?;
         Ok(())
     }
 
     /// Starts a stopped node from its disk. Unless `is_loaded` is set, loading its snapshot is
     /// deferred until [`Cluster::load`].
     pub(crate) fn restart(&mut self, id: NodeId, is_loaded: bool) -> Result<(), String> {
-        let now = self.now;
+        let now = self.testbed.now;
         let node = self.node(id)?;
         if node.replica.is_some() {
             return Err(format!("node {id} is up"));
         }
-        let (durable, snapshot) = node.disk.recover()?;
-        let shown = show::durable(&durable);
-        let incarnation = node.config.incarnation;
-        node.wal =
-            node.disk.wal(id, incarnation, SEGMENT_BYTES).map_err(|error| error.to_string())?;
+        let shown = show::durable(&node.storage.read().0);
         // Give every start of every node a distinct seed.
         node.config.seed += 1_000;
-        let mut replica = Replica::restore(node.config.clone(), durable, now);
-        snapshot
-            .filter(|_| is_loaded)
-            .into_iter()
-            .for_each(|snapshot| replica.step(now, Input::SnapshotLoaded(Box::new(snapshot))));
-        node.replica = Some(replica);
+        node.start(now);
+        if is_loaded {
+            node.load(now);
+        }
         self.record(format!("n{id} restarts with {shown}"));
         Ok(())
     }
 
     /// Loads a node's snapshot into its state machine, if it has one.
     pub(crate) fn load(&mut self, id: NodeId) -> Result<(), String> {
-        let now = self.now;
-        let node = self.node(id)?;
-        let ((_, snapshot), replica) = (node.disk.recover()?, node.replica.as_mut());
-        if let (Some(snapshot), Some(replica)) = (snapshot, replica) {
-            replica.step(now, Input::SnapshotLoaded(Box::new(snapshot)));
+        let now = self.testbed.now;
+        if self.node(id)?.load(now) {
             self.record(format!("n{id} loaded its snapshot"));
         }
         Ok(())
     }
-}
-
-impl Node {
-    fn start(config: Config, disk: Disk, now: Instant) -> Self {
-        let (durable, _) = disk.recover().expect("script disks are never corrupt");
-        let wal = disk.wal(config.id, config.incarnation, SEGMENT_BYTES);
-        let wal = wal.expect("script disks are never corrupt");
-        let replica = Some(Replica::restore(config.clone(), durable, now));
-        let unsynced = VecDeque::new();
-        Self {
-            config,
-            replica,
-            disk,
-            backup: None,
-            wal,
-            manual: false,
-            unsynced,
-            freed: 0,
-            jobs: VecDeque::new(),
-            unacknowledged: BTreeMap::new(),
-        }
-    }
-
-    /// Returns the replica, or `None` if the node is down.
-    pub(crate) fn up(&self) -> Option<&Replica> {
-        self.replica.as_ref()
-    }
-
-    fn sync(&mut self, writes: usize) -> Option<raft_kv_core::id::WriteSeq> {
-        let count = writes.min(self.unsynced.len());
-        let mut newest = None;
-        for write in self.unsynced.drain(..count) {
-            self.disk.execute(self.wal.append(&write));
-            newest = Some(write.seq);
-        }
-        self.wal.on_synced();
-        newest
-    }
-}
-
-/// Returns the member `id` with its default address and first incarnation.
-pub(crate) fn member(id: NodeId) -> Member {
-    Member { id, address: format!("n{id}:8000"), incarnation: Incarnation(id.0) }
 }

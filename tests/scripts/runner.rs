@@ -95,7 +95,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "watch" | "progress" | "acknowledge" => watch(cluster, name, &mut args)?,
             "name" => {
                 let (id, name) = (args.node()?, args.word("a name")?.to_owned());
-                let now = cluster.now;
+                let now = cluster.testbed.now;
                 cluster
                     .replica(id)?
                     .step(now, Input::Profile(Profile { name, client_urls: Vec::new() }));
@@ -104,7 +104,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let (id, bytes) = (args.node()?, parse(args.word("a number of bytes")?)?);
                 cluster.set_quota(id, bytes)?;
                 if let Some(bytes) = args.named("disk")? {
-                    let now = cluster.now;
+                    let now = cluster.testbed.now;
                     cluster.replica(id)?.step(now, Input::DiskQuota(bytes));
                 }
             }
@@ -180,21 +180,21 @@ fn initial_state(args: &mut Args<'_>) -> Result<Write, String> {
 fn network(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), String> {
     match name {
         "deliver" => {
-            let chosen = args.take(&mut cluster.in_flight)?;
+            let chosen = args.take(&mut cluster.testbed.in_flight)?;
             cluster.deliver(chosen)?;
         }
-        "drop" => drop(args.take(&mut cluster.in_flight)?),
+        "drop" => drop(args.take(&mut cluster.testbed.in_flight)?),
         "hold" => {
-            let chosen = args.take(&mut cluster.in_flight)?;
+            let chosen = args.take(&mut cluster.testbed.in_flight)?;
             cluster.held.extend(chosen);
         }
         "release" => {
             let chosen = args.take(&mut cluster.held)?;
-            cluster.in_flight.extend(chosen);
+            cluster.testbed.in_flight.extend(chosen);
         }
         "duplicate" => {
-            let chosen = args.take(&mut cluster.in_flight)?;
-            cluster.in_flight.extend(chosen.iter().cloned().chain(chosen.clone()));
+            let chosen = args.take(&mut cluster.testbed.in_flight)?;
+            cluster.testbed.in_flight.extend(chosen.iter().cloned().chain(chosen.clone()));
         }
         "stabilize" => cluster.stabilize()?,
         "partition" => {
@@ -202,13 +202,13 @@ fn network(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
             for (position, side) in sides.iter().enumerate() {
                 let others = sides.iter().enumerate().filter(|(other, _)| *other != position);
                 for to in others.flat_map(|(_, other)| other) {
-                    cluster.cut.extend(side.iter().map(|from| (*from, *to)));
+                    cluster.testbed.cut.extend(side.iter().map(|from| (*from, *to)));
                 }
             }
         }
-        "heal" => cluster.cut.clear(),
+        "heal" => cluster.testbed.cut.clear(),
         _ => {
-            for Envelope { from, to, body, .. } in cluster.in_flight.clone() {
+            for Envelope { from, to, body, .. } in cluster.testbed.in_flight.clone() {
                 cluster.record(format!("n{from} -> n{to}: {}", show::body(&body)));
             }
         }
@@ -221,7 +221,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
     let id = args.node()?;
     match name {
         "disk" => {
-            cluster.node(id)?.manual = match args.word("a disk mode")? {
+            cluster.node(id)?.storage.manual = match args.word("a disk mode")? {
                 "manual" => true,
                 "auto" => false,
                 "full" => return cluster.step(id, Input::DiskFull(true)),
@@ -254,7 +254,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         "backup" => cluster.backup(id),
         "restore" => cluster.restore(id),
         "freed" => {
-            let freed = cluster.node(id)?.freed;
+            let freed = cluster.node(id)?.storage.freed;
             cluster.record(format!("n{id} gave its driver {freed} entries to free"));
             Ok(())
         }
@@ -269,7 +269,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
 /// Executes a time command.
 fn clock(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), String> {
     if name == "time" {
-        cluster.now = cluster.now + duration(args.word("a duration")?)?;
+        cluster.testbed.now = cluster.testbed.now + duration(args.word("a duration")?)?;
         return Ok(());
     }
     let id = args.node()?;
@@ -279,20 +279,20 @@ fn clock(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
         ("timeout", None) => return Err(format!("node {id} is the leader; use `heartbeat`")),
         ("heartbeat", None) => raft.deadline(),
         ("heartbeat", Some(_)) => return Err(format!("node {id} is not the leader")),
-        _ => cluster.now,
+        _ => cluster.testbed.now,
     };
-    cluster.now = cluster.now.max(due);
+    cluster.testbed.now = cluster.testbed.now.max(due);
     cluster.step(id, Input::Wake)
 }
 
 /// Lets a leader send its heartbeats for `duration`, and delivers all messages after each.
 fn lead(cluster: &mut Cluster, id: NodeId, duration: Duration) -> Result<(), String> {
-    let end = cluster.now + duration;
+    let end = cluster.testbed.now + duration;
     while cluster.replica(id)?.raft().deadline() <= end {
         execute(cluster, &format!("heartbeat {id}"))?;
         cluster.stabilize()?;
     }
-    cluster.now = end;
+    cluster.testbed.now = end;
     Ok(())
 }
 
@@ -333,14 +333,14 @@ fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
                 configuration.profiles.iter().map(|(id, it)| format!(", n{id} is {}", it.name));
             vec![configuration.to_string() + &names.collect::<String>()]
         }
-        "deadline" => vec![show::deadline(replica, cluster.now)],
+        "deadline" => vec![show::deadline(replica, cluster.testbed.now)],
         "incarnations" => vec![show::incarnations(replica)],
         _ => vec![show::store(replica)],
     };
     let mut output = Vec::new();
-    for (id, node) in &cluster.nodes {
+    for (id, node) in &cluster.testbed.nodes {
         if named.is_empty() || named.contains(id) {
-            let lines = node.up().map_or_else(|| vec!["down".to_owned()], lines_of);
+            let lines = node.replica.as_ref().map_or_else(|| vec!["down".to_owned()], lines_of);
             output.extend(lines.iter().map(|line| format!("n{id} {line}").trim_end().to_owned()));
         }
     }

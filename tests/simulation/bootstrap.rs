@@ -4,19 +4,18 @@
 //! The main simulator checks one cluster's log, so it cannot run two clusters side by side. This
 //! one has instant disks and no crashes, and checks only which cluster stops.
 
-use raft_kv_core::config::{Config, Extensions, Limits, Timing};
-use raft_kv_core::fair::Flow;
-use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term, Ticket};
+use raft_kv_core::config::Config;
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
 use raft_kv_core::raft::{
-    self, Body, Change, Durable, Entry, Goal, Member, Message, Payload, Raft, RoleName,
+    self, Body, Change, Durable, Entry, Goal, Member, Message, Payload, Raft,
 };
-use raft_kv_core::replica::{Envelope, Input, Replica};
+use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::{ClusterTime, Instant};
+use raft_kv_testbed::{Testbed, config, member};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const SEEDS: u64 = 300;
@@ -28,18 +27,10 @@ const REDIAL_DELAY_MS: u64 = 300;
 struct World {
     seed: u64,
     rng: Pcg32,
-    now: Instant,
-    nodes: BTreeMap<NodeId, (Incarnation, Replica)>,
-    in_flight: Vec<Envelope>,
-    /// These nodes reach each other, but not the rest.
-    isolated: BTreeSet<NodeId>,
+    testbed: Testbed<()>,
     /// The incarnations that started empty with the initial members after the first bootstrap. No
     /// others may ever stop.
     wiped: BTreeSet<Incarnation>,
-}
-
-fn member(id: NodeId, incarnation: Incarnation) -> Member {
-    Member { id, address: format!("n{id}:8000"), incarnation }
 }
 
 impl World {
@@ -50,64 +41,40 @@ impl World {
     /// Starts an empty node. It waits to be admitted if there are no `initial_members`.
     fn start(&mut self, id: NodeId, initial_members: u64) -> Incarnation {
         let incarnation = Incarnation(self.rng.next_u64());
-        let unknown = |id| member(NodeId(id), Incarnation::UNKNOWN);
-        let config = Config {
-            id,
-            incarnation,
-            initial_members: (1..=initial_members).map(unknown).collect(),
-            bootstrap_delay: Some(Duration::from_millis(REDIAL_DELAY_MS)),
-            no_duplicates: true,
-            seed: self.rng.next_u64(),
-            extensions: Extensions::default(),
-            timing: Timing::default(),
-            limits: Limits::default(),
-        };
-        let replica = Replica::restore(config, Durable::default(), self.now);
-        self.nodes.insert(id, (incarnation, replica));
+        let bootstrap_delay = Some(Duration::from_millis(REDIAL_DELAY_MS));
+        let (seed, defaults) = (self.rng.next_u64(), config(id, initial_members, false));
+        self.testbed.add(Config { incarnation, seed, bootstrap_delay, ..defaults });
         incarnation
     }
 
     fn run(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
-            self.now = self.now + Duration::from_millis(TICK_MS);
-            for envelope in std::mem::take(&mut self.in_flight) {
+            let now = self.testbed.now + Duration::from_millis(TICK_MS);
+            self.testbed.now = now;
+            for envelope in std::mem::take(&mut self.testbed.in_flight) {
                 if self.below(4) == 0 {
-                    self.in_flight.push(envelope);
-                } else if self.isolated.contains(&envelope.from)
-                    == self.isolated.contains(&envelope.to)
-                    && let Some((_, replica)) = self.nodes.get_mut(&envelope.to)
-                {
-                    replica.step(self.now, Input::Peer(envelope));
+                    self.testbed.in_flight.push(envelope);
+                } else {
+                    self.testbed.deliver(envelope);
                 }
             }
-            for (id, (incarnation, replica)) in &mut self.nodes {
-                replica.step(self.now, Input::Wake);
-                let effects = replica.effects();
-                self.in_flight.extend(effects.send);
-                if let Some(write) = effects.write {
-                    replica.step(self.now, Input::Persisted(write.seq));
-                }
-                let may_stop = self.wiped.contains(incarnation);
-                let seed = self.seed;
-                assert!(
-                    may_stop || !replica.raft().inspect().is_superseded(),
-                    "seed {seed}: {id} stopped"
-                );
+            for (id, node) in &mut self.testbed.nodes {
+                node.running().step(now, Input::Wake);
+                let effects = node.running().effects();
+                self.testbed.in_flight.extend(effects.send);
+                node.unsynced.extend(effects.write);
+                node.persist(now);
+                let (may_stop, seed) = (self.wiped.contains(&node.config.incarnation), self.seed);
+                let has_stopped = node.running().raft().inspect().is_superseded();
+                assert!(may_stop || !has_stopped, "seed {seed}: {id} stopped");
             }
         }
     }
 
-    fn leaders(&self) -> Vec<NodeId> {
-        let nodes = self.nodes.iter();
-        let leaders = nodes.filter(|(_, (_, node))| node.raft().role_name() == RoleName::Leader);
-        leaders.map(|(id, _)| *id).collect()
-    }
-
     fn run_until_ready(&mut self) {
-        let is_ready = |(_, node): &(_, Replica)| node.status().not_ready.is_empty();
         for _ in 0..1_000 {
             self.run(TICK_MS);
-            if self.nodes.values().all(is_ready) {
+            if self.testbed.replicas().all(|node| node.status().not_ready.is_empty()) {
                 return;
             }
         }
@@ -115,25 +82,15 @@ impl World {
     }
 
     fn add(&mut self, id: NodeId) {
-        let member = member(id, self.start(id, 0));
+        let member = Member { incarnation: self.start(id, 0), ..member(id) };
         let change = Change::Add { member, goal: Goal::Vote };
-        let request = Request::Change { change, dry_run: false };
-        let leader = self.leaders()[0];
-        let (_, leader) = self.nodes.get_mut(&leader).unwrap();
-        leader.step(
-            self.now,
-            Input::Client {
-                ticket: Ticket(id.0),
-                flow: Flow::default(),
-                caller: Caller::Anonymous,
-                request,
-            },
-        );
+        let leader = self.testbed.leaders().next().unwrap();
+        self.testbed.request(leader, Request::Change { change, dry_run: false });
         self.run_until_ready();
     }
 
     fn cluster_of(&self, id: NodeId) -> Incarnation {
-        self.nodes[&id].1.raft().configuration().cluster_incarnation
+        self.testbed.nodes[&id].replica.as_ref().unwrap().raft().configuration().cluster_incarnation
     }
 }
 
@@ -142,10 +99,7 @@ fn race(seed: u64) -> bool {
     let mut world = World {
         seed,
         rng: Pcg32::seed_from_u64(seed),
-        now: Instant(0),
-        nodes: BTreeMap::new(),
-        in_flight: Vec::new(),
-        isolated: BTreeSet::new(),
+        testbed: Testbed::default(),
         wiped: BTreeSet::new(),
     };
     let initial = [1, 3, 3, 5][world.below(4) as usize];
@@ -165,23 +119,20 @@ fn race(seed: u64) -> bool {
     for id in (1..=wiped).map(NodeId) {
         let incarnation = world.start(id, initial);
         world.wiped.insert(incarnation);
-        world.isolated.insert(id);
     }
-    world.in_flight.clear();
+    world.testbed.isolate(&Vec::from_iter((1..=wiped).map(NodeId)));
+    world.testbed.in_flight.clear();
     let is_brief = world.below(4) == 0;
     let outage_ms = if is_brief { REDIAL_DELAY_MS / 2 } else { world.below(3_500) };
     world.run(outage_ms);
-    world.isolated.clear();
+    world.testbed.cut.clear();
     world.run(3_000);
 
-    for leader in world.leaders() {
+    for leader in world.testbed.leaders() {
         assert_eq!(world.cluster_of(leader), older, "seed {seed}: the younger cluster still leads");
     }
-    let nodes = world.nodes.iter();
-    let stopped: Vec<NodeId> = nodes
-        .filter(|(_, (_, node))| node.raft().inspect().is_superseded())
-        .map(|(id, _)| *id)
-        .collect();
+    let rafts = world.testbed.replicas().map(Replica::raft);
+    let stopped = Vec::from_iter(rafts.filter(|it| it.inspect().is_superseded()).map(Raft::id));
     assert!(!is_brief || stopped.is_empty(), "seed {seed}: bootstrapped within the redial delay");
 
     // The operator replaces the stopped nodes one by one, and a cluster with a quorum refills them.
@@ -191,7 +142,7 @@ fn race(seed: u64) -> bool {
     }
     if size > 2 * wiped {
         world.run_until_ready();
-        assert!(world.nodes.keys().all(|id| world.cluster_of(*id) == older), "seed {seed}");
+        assert!(world.testbed.nodes.keys().all(|id| world.cluster_of(*id) == older), "seed {seed}");
     }
     !stopped.is_empty()
 }
@@ -207,7 +158,7 @@ fn younger_cluster_stops_and_older_cluster_never_does() {
 #[should_panic(expected = "holds committed writes that the other nodes lack")]
 fn node_with_the_only_copy_of_a_write_says_so_when_it_stops() {
     let entry = |term| Entry { term: Term(term), time: ClusterTime(0), payload: Payload::Noop };
-    let members = (1..=3).map(|id| member(NodeId(id), Incarnation(id))).collect();
+    let members = (1..=3).map(NodeId).map(member).collect();
     let config = raft::Config::new(NodeId(1), Incarnation(1), members, 1);
     let durable = Durable { entries: vec![entry(1)], commit: Index(1), ..Durable::default() };
     let body = Body::AppendEntries {

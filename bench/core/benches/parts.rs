@@ -41,7 +41,7 @@ fn linearizable_gets_from_three_nodes(bencher: Bencher) {
 }
 
 fn filled() -> Cluster {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::elected();
     for round in 0..KEYS.div_ceil(BATCH) {
         cluster.execute(&puts(BATCH, round, KEYS, VALUE_BYTES));
     }

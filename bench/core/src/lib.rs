@@ -2,61 +2,58 @@
 //! codec and WAL encoder, but has no sockets, disks or threads.
 
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::config::{Config, Extensions, Limits, Timing};
-use raft_kv_core::fair::Flow;
+use raft_kv_core::config::Timing;
 use raft_kv_core::id::{
     ClientId, ClusterId, Incarnation, Index, NodeId, Revision, Sequence, Ticket,
 };
-use raft_kv_core::raft::{Durable, Member, RoleName};
-use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
+use raft_kv_core::replica::{Effects, Envelope, Input};
 use raft_kv_core::request::{Consistency, Reply, Request};
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::{Condition, Read, Session, Write};
 use raft_kv_core::store::range::{KeyRange, Range};
 use raft_kv_core::store::txn::{Op, Put, Txn};
-use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{Owner, Replayed, SEGMENT_BYTES, Wal};
 use raft_kv_core::wire::{Frame, Packet, Part};
-use std::collections::VecDeque;
+use raft_kv_testbed::{Storage, Testbed, config};
 use std::time::Duration;
 
-/// How many nodes there are.
-const NODES: u64 = 3;
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const LEADER: NodeId = NODES[0];
 
 /// An in-memory cluster whose leader is node 1.
 #[derive(Debug)]
-pub struct Cluster {
-    nodes: Vec<Node>,
-    now: Instant,
-    next_ticket: u64,
-}
+pub struct Cluster(Testbed<Encoder>);
 
+/// A disk that only encodes its writes.
 #[derive(Debug)]
-struct Node {
-    replica: Replica,
-    wal: Wal,
-    /// Encoded frames from the other nodes.
-    inbox: VecDeque<(NodeId, Incarnation, Vec<u8>)>,
-    /// Whether the replica was stepped since its effects were last taken.
-    has_effects: bool,
+struct Encoder(Wal);
+
+impl Default for Encoder {
+    fn default() -> Self {
+        let owner = Owner { cluster: ClusterId(1), node: LEADER, incarnation: Incarnation(1) };
+        Self(Wal::resume(owner, 0, SEGMENT_BYTES, &Replayed::default()))
+    }
 }
 
-impl Default for Cluster {
-    fn default() -> Self {
-        Self::new()
+impl Storage for Encoder {
+    fn write(&mut self, mut write: raft_kv_core::wal::Write) {
+        // A real node stores snapshots outside the log, on another thread.
+        let stored = write.snapshot.take();
+        std::hint::black_box(self.0.append(&write));
+        std::hint::black_box(stored.map(|snapshot| self.0.append_stored_snapshot(snapshot.meta)));
+        self.0.on_synced();
     }
 }
 
 impl Cluster {
     /// Creates a cluster and elects node 1.
-    pub fn new() -> Self {
-        let mut cluster =
-            Self { nodes: (1..=NODES).map(Node::new).collect(), now: Instant(0), next_ticket: 0 };
-        let leader = &mut cluster.nodes[0];
-        cluster.now = leader.replica.deadline();
-        leader.replica.step(cluster.now, Input::Wake);
-        while cluster.run_round() != 0 || cluster.is_busy() {}
-        assert_eq!(cluster.nodes[0].replica.status().role, RoleName::Leader);
+    pub fn elected() -> Self {
+        let mut testbed = Testbed::default();
+        NODES.into_iter().for_each(|id| testbed.add(config(id, NODES.len() as u64, true)));
+        testbed.now = testbed.now + Timing::default().election_timeout_max;
+        testbed.step(LEADER, Input::Wake);
+        let mut cluster = Self(testbed);
+        cluster.execute(&[]);
+        assert!(cluster.0.leaders().eq([LEADER]));
         cluster
     }
 
@@ -64,112 +61,42 @@ impl Cluster {
     /// the number of successful responses.
     pub fn execute(&mut self, frames: &[Vec<u8>]) -> usize {
         // Batches arrive 1 ms apart, well within a heartbeat interval.
-        self.now = self.now + Duration::from_millis(1);
+        self.0.now = self.0.now + Duration::from_millis(1);
         for frame in frames {
             let Ok(Frame::Request { request, .. }) = Frame::decode(frame) else { continue };
-            let ticket = Ticket(self.next_ticket);
-            self.next_ticket += 1;
-            self.nodes[0].replica.step(
-                self.now,
-                Input::Client { ticket, flow: Flow::default(), caller: Caller::Anonymous, request },
-            );
+            self.0.request(LEADER, request);
         }
         let mut succeeded = 0;
-        loop {
-            succeeded += self.run_round();
-            if !self.is_busy() {
-                return succeeded;
-            }
-        }
-    }
-
-    /// Lets each node process its inbox and execute its effects. Returns the number of successful
-    /// responses.
-    fn run_round(&mut self) -> usize {
-        let mut succeeded = 0;
-        for index in 0..self.nodes.len() {
-            let node = &mut self.nodes[index];
-            for (from, incarnation, frame) in std::mem::take(&mut node.inbox) {
-                let Ok(Frame::Peer(packet)) = Frame::decode(&frame) else { continue };
-                for part in packet.parts {
-                    let Part::Message(body) = part else { continue };
-                    let envelope =
-                        Envelope { from, incarnation, to: node.replica.raft().id(), body };
-                    node.replica.step(self.now, Input::Peer(envelope));
-                }
-            }
-            node.has_effects = false;
-            let Effects { write, send, reply, .. } = node.replica.effects();
-            if let Some(write) = write {
-                node.write(self.now, write);
-            }
-            for (Ticket(id), response) in reply {
-                succeeded += usize::from(match &response {
-                    Ok(Reply::Txn(txn)) => txn.succeeded,
-                    Ok(Reply::Range(range)) => range.count > 0,
-                    _ => false,
-                });
-                std::hint::black_box(Frame::Response { id, response }.encode());
-            }
-            // One frame per peer, as on a real connection.
-            for to in (0..self.nodes.len()).filter(|to| *to != index) {
-                let id = NodeId(to as u64 + 1);
-                let batch = send.iter().filter(|envelope| envelope.to == id);
-                let parts: Vec<_> = batch.map(|it| Part::Message(it.body.clone())).collect();
-                if !parts.is_empty() {
-                    let frame = Frame::Peer(Packet { parts, ..Packet::default() }).encode();
-                    self.nodes[to].inbox.push_back((send[0].from, send[0].incarnation, frame));
-                }
-            }
-        }
+        while NODES.map(|id| self.run(id, &mut succeeded)).contains(&true) {}
         succeeded
     }
 
-    fn is_busy(&self) -> bool {
-        self.nodes.iter().any(|node| node.has_effects || !node.inbox.is_empty())
-    }
-}
-
-impl Node {
-    fn new(id: u64) -> Self {
-        let (cluster, incarnation) = (ClusterId(1), Incarnation(id));
-        let members = (1..=NODES).map(|id| {
-            let address = format!("localhost:{}", 8000 + id);
-            Member { id: NodeId(id), address, incarnation: Incarnation(id) }
-        });
-        let config = Config {
-            id: NodeId(id),
-            incarnation,
-            initial_members: members.collect(),
-            bootstrap_delay: None,
-            no_duplicates: true,
-            seed: id,
-            extensions: Extensions::default(),
-            timing: Timing::default(),
-            limits: Limits::default(),
-        };
-        let owner = Owner { cluster, node: NodeId(id), incarnation };
-        Self {
-            replica: Replica::restore(config, Durable::default(), Instant(0)),
-            wal: Wal::resume(owner, 0, SEGMENT_BYTES, &Replayed::default()),
-            inbox: VecDeque::new(),
-            has_effects: false,
+    /// Executes a node's effects. Returns whether that has given any node more work.
+    fn run(&mut self, from: NodeId, succeeded: &mut usize) -> bool {
+        let node = self.0.nodes.get_mut(&from).expect("the node exists");
+        let Effects { write, send, reply, .. } = node.running().effects();
+        node.unsynced.extend(write);
+        let (has_written, incarnation) = (node.persist(self.0.now), node.config.incarnation);
+        for (Ticket(id), response) in reply {
+            *succeeded += usize::from(match &response {
+                Ok(Reply::Txn(txn)) => txn.succeeded,
+                Ok(Reply::Range(range)) => range.count > 0,
+                _ => false,
+            });
+            std::hint::black_box(Frame::Response { id, response }.encode());
         }
-    }
-
-    /// Encodes a write for the WAL and reports it as persisted.
-    fn write(&mut self, now: Instant, mut write: raft_kv_core::wal::Write) {
-        let seq = write.seq;
-        // A real node stores snapshots outside the log, on another thread.
-        let stored = write.snapshot.take();
-        let mut ops = self.wal.append(&write);
-        ops.extend(
-            stored.into_iter().flat_map(|snapshot| self.wal.append_stored_snapshot(snapshot.meta)),
-        );
-        self.wal.on_synced();
-        std::hint::black_box(ops);
-        self.replica.step(now, Input::Persisted(seq));
-        self.has_effects = true;
+        // One frame per peer, as on a real connection.
+        for to in NODES.into_iter().filter(|to| send.iter().any(|it| it.to == *to)) {
+            let batch = send.iter().filter(|envelope| envelope.to == to);
+            let parts = batch.map(|it| Part::Message(it.body.clone())).collect();
+            let frame = Frame::Peer(Packet { parts, ..Packet::default() }).encode();
+            let Ok(Frame::Peer(packet)) = Frame::decode(&frame) else { continue };
+            for part in packet.parts {
+                let Part::Message(body) = part else { continue };
+                self.0.deliver(Envelope { from, incarnation, to, body });
+            }
+        }
+        has_written || !send.is_empty()
     }
 }
 

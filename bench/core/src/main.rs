@@ -27,7 +27,7 @@ fn main() -> ExitCode {
         eprintln!("usage: raft-kv-core-bench puts|updates|gets COUNT");
         return ExitCode::from(2);
     };
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::elected();
     // Write every key first.
     let fill = KEYS.div_ceil(CLIENTS);
     for round in 0..fill {

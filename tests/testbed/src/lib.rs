@@ -1,0 +1,153 @@
+//! A cluster of replicas in memory. Its user decides when time passes, which messages arrive and
+//! when writes become durable: a golden script, a tape of random choices, or a benchmark.
+//!
+//! Unlike the simulator, it has no schedule of its own and checks nothing.
+
+use raft_kv_core::config::Config;
+use raft_kv_core::id::{Incarnation, NodeId, Ticket, WriteSeq};
+use raft_kv_core::raft::{Durable, Member};
+use raft_kv_core::replica::{Envelope, Input, Replica};
+use raft_kv_core::request::Request;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::time::Instant;
+use raft_kv_core::wal::{Snapshot, Write};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// A node's disk. The default is an empty one, and `()` is one that keeps nothing.
+pub trait Storage: Default {
+    /// Prepares for the writes of a process that is starting.
+    fn open(&mut self, _config: &Config) {}
+
+    /// Makes a write durable.
+    fn write(&mut self, _write: Write) {}
+
+    /// What a node would recover.
+    fn read(&self) -> (Durable, Option<Snapshot>) {
+        Default::default()
+    }
+}
+
+impl Storage for () {}
+
+/// The nodes, the network and the clock.
+#[derive(Debug, Default)]
+pub struct Testbed<S> {
+    /// The time on all nodes.
+    pub now: Instant,
+    /// The nodes, running or not.
+    pub nodes: BTreeMap<NodeId, Node<S>>,
+    /// Messages sent but not yet delivered, oldest first.
+    pub in_flight: Vec<Envelope>,
+    /// Partitioned links, as (sender, receiver).
+    pub cut: BTreeSet<(NodeId, NodeId)>,
+    last_ticket: Ticket,
+}
+
+/// A replica with its disk.
+#[derive(Debug)]
+pub struct Node<S> {
+    /// The settings for the next start.
+    pub config: Config,
+    /// `None` while the node is down.
+    pub replica: Option<Replica>,
+    /// What survives a crash.
+    pub storage: S,
+    /// Writes that are not yet durable, oldest first.
+    pub unsynced: VecDeque<Write>,
+}
+
+/// The member `id`, with its default address and first incarnation.
+pub fn member(id: NodeId) -> Member {
+    Member { id, address: format!("n{id}:8000"), incarnation: Incarnation(id.0) }
+}
+
+/// The default settings of node `id` in a cluster of `size` initial members. A node with a higher
+/// ID waits to be added. In a real bootstrap, no node `knows_incarnations` of the others.
+pub fn config(id: NodeId, size: u64, knows_incarnations: bool) -> Config {
+    let members = (1..=size).filter(|_| id.0 <= size).map(NodeId).map(member);
+    let members =
+        members.map(|it| if knows_incarnations { it } else { Member::new(it.id, it.address) });
+    Config::new(id, Incarnation(id.0), members.collect(), id.0)
+}
+
+impl<S: Storage> Testbed<S> {
+    /// Starts a node with an empty disk. It replaces any node with the same ID.
+    pub fn add(&mut self, config: Config) {
+        let mut node =
+            Node { config, replica: None, storage: S::default(), unsynced: VecDeque::new() };
+        node.start(self.now);
+        self.nodes.insert(node.config.id, node);
+    }
+
+    /// The running replicas.
+    pub fn replicas(&self) -> impl Iterator<Item = &Replica> {
+        self.nodes.values().filter_map(|node| node.replica.as_ref())
+    }
+
+    /// The nodes that believe to be the leader.
+    pub fn leaders(&self) -> impl Iterator<Item = NodeId> {
+        self.replicas().filter_map(|it| it.raft().leader().filter(|id| *id == it.raft().id()))
+    }
+
+    /// Passes an input to a node. Returns whether it is running.
+    pub fn step(&mut self, id: NodeId, input: Input) -> bool {
+        let replica = self.nodes.get_mut(&id).and_then(|node| node.replica.as_mut());
+        replica.map(|replica| replica.step(self.now, input)).is_some()
+    }
+
+    /// Sends the request of an anonymous client to a node.
+    pub fn request(&mut self, id: NodeId, request: Request) {
+        self.last_ticket = self.last_ticket.next();
+        let (ticket, flow, caller) = (self.last_ticket, Default::default(), Caller::Anonymous);
+        self.step(id, Input::Client { ticket, flow, caller, request });
+    }
+
+    /// Delivers a message, unless its link is cut or its receiver is down. Returns whether it did.
+    pub fn deliver(&mut self, envelope: Envelope) -> bool {
+        !self.cut.contains(&(envelope.from, envelope.to))
+            && self.step(envelope.to, Input::Peer(envelope))
+    }
+
+    /// Cuts exactly the links between `group` and the other nodes.
+    pub fn isolate(&mut self, group: &[NodeId]) {
+        let others = self.nodes.keys().filter(|id| !group.contains(id));
+        self.cut = others.flat_map(|a| group.iter().flat_map(|b| [(*a, *b), (*b, *a)])).collect();
+    }
+}
+
+impl<S: Storage> Node<S> {
+    /// Starts a new process from the disk, without [loading](Node::load) the snapshot. The unsynced
+    /// writes of the previous one are lost.
+    pub fn start(&mut self, now: Instant) {
+        self.unsynced.clear();
+        self.storage.open(&self.config);
+        self.replica = Some(Replica::restore(self.config.clone(), self.storage.read().0, now));
+    }
+
+    /// The replica. Panics if the node is down.
+    pub fn running(&mut self) -> &mut Replica {
+        self.replica.as_mut().expect("the node is running")
+    }
+
+    /// Loads the snapshot on disk. Returns whether there is one.
+    pub fn load(&mut self, now: Instant) -> bool {
+        let input = self.storage.read().1.map(Box::new).map(Input::SnapshotLoaded);
+        input.map(|input| self.running().step(now, input)).is_some()
+    }
+
+    /// Makes up to `count` of the oldest writes durable, without telling the replica. Returns the
+    /// last of them.
+    pub fn sync(&mut self, count: usize) -> Option<WriteSeq> {
+        let mut last = None;
+        for write in self.unsynced.drain(..count.min(self.unsynced.len())) {
+            last = Some(write.seq);
+            self.storage.write(write);
+        }
+        last
+    }
+
+    /// Makes all writes durable, and tells the replica. Returns whether there were any.
+    pub fn persist(&mut self, now: Instant) -> bool {
+        self.sync(usize::MAX).map(|seq| self.running().step(now, Input::Persisted(seq))).is_some()
+    }
+}
