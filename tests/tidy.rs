@@ -1,7 +1,12 @@
 //! Repository rules that the compiler and clippy cannot check, one test per rule.
 
+#[path = "tidy/imports.rs"]
+mod imports;
+
+use imports::Import;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Extensions of hand-written files.
 const TEXT: [&str; 9] = ["rs", "js", "css", "html", "toml", "md", "json", "yml", "script"];
@@ -23,6 +28,18 @@ fn the_store_does_not_import_raft_the_replica_or_the_formats() {
         ["raft", "replica", "request", "wire", "wal"].iter().any(|module| imports(line, module))
     });
     assert_none(&named, "core::store is a state machine: it only applies committed commands");
+}
+
+#[test]
+fn top_level_modules_form_no_cycle() {
+    let mut found = Vec::new();
+    for root in crate_roots() {
+        for cycle in imports::cycles(&imports_of(&root)) {
+            found.push(format!("a cycle in {root}:"));
+            found.extend(cycle.iter().map(|import| format!("    {import}")));
+        }
+    }
+    assert_none(&found, "move what the modules share into the lower one, or into a new one");
 }
 
 #[test]
@@ -62,15 +79,7 @@ fn packages_depend_on_each_other_in_one_direction() {
 #[test]
 fn layers_of_the_page_import_only_lower_layers() {
     let layers = ["simulation", "view", "render", "browser", "learn sandbox cluster", "app"];
-    for (level, layer) in layers.iter().enumerate() {
-        for module in layer.split(' ') {
-            let named = code_lines(&format!("web/src/{module}"), |line| {
-                let mut others = layers[level..].iter().flat_map(|layer| layer.split(' '));
-                others.any(|other| other != module && line.contains(&format!("crate::{other}")))
-            });
-            assert_none(&named, "move the shared code to a lower layer; see web/src/lib.rs");
-        }
-    }
+    assert_layers("web/src/lib.rs", &layers);
 }
 
 #[test]
@@ -171,6 +180,38 @@ fn imports(line: &str, module: &str) -> bool {
                 .skip(1)
                 .any(|rest| !rest.starts_with(is_in_word))
         })
+}
+
+/// Checks that each module imports only from earlier layers. A layer is a list of modules.
+fn assert_layers(root: &str, layers: &[&str]) {
+    let level = |module: &str| {
+        let level = layers.iter().position(|layer| words(layer).any(|it| it == module));
+        level.unwrap_or_else(|| panic!("assign the module `{module}` of {root} to a layer"))
+    };
+    let upward = imports_of(root).into_iter().filter(|it| level(&it.to) >= level(&it.from));
+    let found = Vec::from_iter(upward.map(|import| import.to_string()));
+    assert_none(&found, "move the shared code to a lower layer");
+}
+
+fn imports_of(crate_root: &str) -> Vec<Import> {
+    imports::of_crate(Path::new(crate_root), &|path| fs::read_to_string(root().join(path)).ok())
+}
+
+/// The root files of the workspace's libraries, binaries, tests, examples and benchmarks.
+fn crate_roots() -> Vec<String> {
+    let metadata = cargo("metadata --no-deps --format-version 1");
+    let paths = metadata.split(r#""src_path":""#).skip(1).filter_map(|it| it.split('"').next());
+    let roots = Vec::from_iter(paths.map(|path| relative(Path::new(path))));
+    assert!(roots.iter().any(|root| root.ends_with("tidy.rs")), "cargo's output has changed");
+    roots
+}
+
+/// Runs cargo in the workspace, and returns its output.
+fn cargo(arguments: &str) -> String {
+    let mut cargo = Command::new(option_env!("CARGO").unwrap_or("cargo"));
+    let output = cargo.args(arguments.split(' ')).current_dir(root()).output().expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn words(line: &str) -> impl Iterator<Item = &str> {

@@ -1,0 +1,254 @@
+//! Finds the imports between the top-level modules of a crate, and cycles among them.
+//!
+//! A module can reach another top-level module only through the crate root, so it is enough to
+//! follow the paths that begin with `crate`, or with enough `super`s. Unit tests count too.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::path::Path;
+
+/// A path in one top-level module that names another, or an item that the root imports from it.
+#[derive(Debug)]
+pub(crate) struct Import {
+    pub from: String,
+    pub to: String,
+    /// As `file:line`.
+    place: String,
+}
+
+impl fmt::Display for Import {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} imports {}", self.place, self.from, self.to)
+    }
+}
+
+/// Returns the text of a file, if it exists.
+type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
+
+/// Returns the imports of the crate whose root is the file `root`.
+pub(crate) fn of_crate(root: &Path, read: Read) -> Vec<Import> {
+    let mut scan = Scan { read, origins: BTreeMap::new(), imports: Vec::new() };
+    scan.file(root, &root.with_file_name(""), &[]);
+    let Scan { origins, imports, .. } = scan;
+    let resolve = |import: Import| {
+        let to = origins.get(&import.to)?;
+        let is_module = origins.get(to) == Some(to);
+        (is_module && *to != import.from).then(|| Import { to: to.clone(), ..import })
+    };
+    imports.into_iter().filter_map(resolve).collect()
+}
+
+/// Returns cycles that together include every module that is part of one.
+pub(crate) fn cycles(imports: &[Import]) -> Vec<Vec<&Import>> {
+    let mut modules: Vec<&String> = imports.iter().map(|import| &import.from).collect();
+    modules.dedup();
+    let mut cycles: Vec<Vec<&Import>> = Vec::new();
+    for module in modules {
+        if !cycles.iter().flatten().any(|import| import.from == *module) {
+            cycles.extend(shortest_cycle(imports, module));
+        }
+    }
+    cycles
+}
+
+/// Searches breadth-first for a way from `start` back to itself.
+fn shortest_cycle<'a>(imports: &'a [Import], start: &str) -> Option<Vec<&'a Import>> {
+    let (mut queue, mut seen) = (VecDeque::from([(start, Vec::new())]), Vec::new());
+    while let Some((module, way)) = queue.pop_front() {
+        for import in imports.iter().filter(|import| import.from == module) {
+            let way = [&way[..], &[import]].concat();
+            if import.to == start {
+                return Some(way);
+            } else if !seen.contains(&&import.to) {
+                seen.push(&import.to);
+                queue.push_back((&import.to, way));
+            }
+        }
+    }
+    None
+}
+
+struct Scan<'a> {
+    read: Read<'a>,
+    /// The module or crate from which each name in the root comes. A module comes from itself.
+    origins: BTreeMap<String, String>,
+    /// Here, `to` is still any name in the root.
+    imports: Vec<Import>,
+}
+
+impl Scan<'_> {
+    /// Scans the file of `module`, whose submodules are in `dir`.
+    fn file(&mut self, file: &Path, dir: &Path, module: &[&str]) {
+        let text = (self.read)(file).unwrap_or_else(|| panic!("{} is missing", file.display()));
+        let (tokens, lines) = tokenize(&text);
+        self.block(file, dir, module, &tokens, &lines);
+    }
+
+    fn block(&mut self, file: &Path, dir: &Path, module: &[&str], tokens: &[&str], lines: &[u32]) {
+        let (mut at, mut path_attribute) = (0, None);
+        while at < tokens.len() {
+            match tokens[at..] {
+                ["#", "[", "path", "=", path, ..] => path_attribute = Some(path.trim_matches('"')),
+                ["mod", name, next, ..] => {
+                    if module.is_empty() {
+                        self.origins.insert(name.to_owned(), name.to_owned());
+                    }
+                    let (module, dir) = ([module, &[name]].concat(), dir.join(name));
+                    if next == "{" {
+                        let body = at + 2..at + 2 + block_len(&tokens[at + 2..]);
+                        at = body.end;
+                        self.block(file, &dir, &module, &tokens[body.clone()], &lines[body]);
+                    } else if let Some(path) = path_attribute.take() {
+                        let file = file.with_file_name(path);
+                        self.file(&file, &file.with_file_name(""), &module);
+                    } else if (self.read)(&dir.join("mod.rs")).is_some() {
+                        self.file(&dir.join("mod.rs"), &dir, &module);
+                    } else {
+                        self.file(&dir.with_extension("rs"), &dir, &module);
+                    }
+                }
+                ["use", ..] if module.is_empty() => {
+                    at += 1;
+                    for mut path in expand(tokens, &mut at) {
+                        path.retain(|segment| !["crate", "self"].contains(segment));
+                        if let [first, .., last] = path[..] {
+                            self.origins.entry(last.to_owned()).or_insert(first.to_owned());
+                        }
+                    }
+                }
+                ["crate" | "super", "::", ..] if !module.is_empty() => {
+                    let place = format!("{}:{}", file.display(), lines[at]);
+                    for path in expand(tokens, &mut at) {
+                        let names = match name_in_root(&path, module.len()) {
+                            // After a glob, any word may be a name from the root.
+                            Some("*") => tokens.to_vec(),
+                            name => Vec::from_iter(name),
+                        };
+                        self.imports.extend(names.into_iter().map(|to| Import {
+                            from: module[0].to_owned(),
+                            to: to.to_owned(),
+                            place: place.clone(),
+                        }));
+                    }
+                }
+                _ => {}
+            }
+            at += 1;
+        }
+    }
+}
+
+/// The name that `path` looks up in the root, if it gets there from a module at `depth`.
+fn name_in_root<'a>(path: &[&'a str], depth: usize) -> Option<&'a str> {
+    let supers = path.iter().take_while(|segment| **segment == "super").count();
+    path.get(supers.max(1)).copied().filter(|_| supers == 0 || supers == depth)
+}
+
+/// The position of the brace that closes the one at the start of `tokens`.
+fn block_len(tokens: &[&str]) -> usize {
+    let mut depth = 0;
+    let closes = |token: &&str| {
+        depth += i32::from(*token == "{") - i32::from(*token == "}");
+        depth == 0
+    };
+    tokens.iter().position(closes).expect("the braces are balanced")
+}
+
+/// Consumes a path with groups, and returns its plain paths. An alias becomes a last segment.
+fn expand<'a>(tokens: &[&'a str], at: &mut usize) -> Vec<Vec<&'a str>> {
+    let first = tokens[*at];
+    *at += 1;
+    let mut paths = Vec::new();
+    if first == "{" {
+        while tokens[*at] != "}" {
+            paths.extend(expand(tokens, at));
+            *at += usize::from(tokens[*at] == ",");
+        }
+        *at += 1;
+    } else if matches!(tokens[*at..], ["::" | "as", next, ..] if next != "<") {
+        *at += 1;
+        paths.extend(expand(tokens, at).into_iter().map(|rest| [vec![first], rest].concat()));
+    } else {
+        paths.push(vec![first]);
+    }
+    paths
+}
+
+/// Splits source code into words, literals and punctuation, with their lines. Drops comments.
+fn tokenize(mut text: &str) -> (Vec<&str>, Vec<u32>) {
+    let (mut tokens, mut lines, mut line) = (Vec::new(), Vec::new(), 1);
+    while !text.is_empty() {
+        let token;
+        (token, text) = text.split_at(token_len(text));
+        if !matches!(token.as_bytes(), [b' ' | b'\n'] | [b'/', b'/' | b'*', ..]) {
+            tokens.push(token);
+            lines.push(line);
+        }
+        line += token.bytes().filter(|byte| *byte == b'\n').count() as u32;
+    }
+    (tokens, lines)
+}
+
+fn token_len(text: &str) -> usize {
+    let through = |from: usize, end: &str| {
+        text[from..].find(end).map_or(text.len(), |at| from + at + end.len())
+    };
+    match text.as_bytes() {
+        [b' ' | b'\n', ..] => 1,
+        [b':', b':', ..] => 2,
+        [b'/', b'/', ..] => through(2, "\n"),
+        [b'/', b'*', ..] => through(2, "*/"),
+        [b'\'', b'\\', ..] => through(3, "'"),
+        [b'\'', ..] if text.chars().nth(2) == Some('\'') => through(1, "'"),
+        [b'b', b'r', b'"' | b'#', ..] => 1,
+        [b'r', b'"', ..] | [b'r', b'#', b'"' | b'#', ..] => {
+            let open = through(1, "\"");
+            through(open, &format!("\"{}", &text[1..open - 1]))
+        }
+        bytes @ [b'"', ..] => {
+            let mut at = 1;
+            while bytes[at] != b'"' {
+                at += 1 + usize::from(bytes[at] == b'\\');
+            }
+            at + 1
+        }
+        _ => match text.find(|c: char| !c.is_alphanumeric() && c != '_') {
+            Some(0) => text.ceil_char_boundary(1),
+            end => end.unwrap_or(text.len()),
+        },
+    }
+}
+
+#[test]
+fn a_cycle_is_found_however_the_import_is_written() {
+    let cycle = |code: &str| {
+        let files = [
+            ("lib.rs", "mod a; #[path = \"x/b.rs\"] mod b; pub use a::{One, Two as Alias};"),
+            ("a.rs", "use crate::b::B;"),
+            ("x/b.rs", "mod inner;"),
+            ("x/inner.rs", code),
+        ];
+        let read = |path: &Path| Some(files.iter().find(|it| path == it.0)?.1.to_owned());
+        let imports = of_crate(Path::new("lib.rs"), &read);
+        Vec::from_iter(cycles(&imports).concat().iter().map(ToString::to_string))
+    };
+    for code in [
+        "use crate::a;",
+        "use crate::{\n    b::{self, B},\n    a::One,\n};",
+        "use super::{B, super::a};",
+        "use crate::Alias;",
+        "use crate::*; type T = One;",
+        "fn f<'a>() { g('\"', crate::b::h::<crate::One>()) }",
+        "mod tests { use super::super::super::a; }",
+    ] {
+        assert_eq!(cycle(code), ["a.rs:1: a imports b", "x/inner.rs:1: b imports a"], "{code}");
+    }
+    for code in [
+        "/// [`crate::a`]\n/* crate::a */",
+        r##"f("\"crate::a", r#""crate::a"#);"##,
+        "use crate::{ab, b::a}; use super::a;",
+        "mod tests { use super::super::a; }",
+    ] {
+        assert!(cycle(code).is_empty(), "{code}");
+    }
+}
