@@ -1,8 +1,8 @@
 //! An SVG chart of the main comparisons. Each bar points to the system that is ahead.
 
-use crate::measure::Measurement;
-use crate::results::{Metric, Outcome, Row, median, number};
-use crate::scenarios::Scenario;
+use crate::measure::{Measurement, Row};
+use crate::results::{Outcome, median, number};
+use crate::scenarios::{Metric, Scenario};
 use crate::{coordination, mix, recovery};
 use Better::{Higher, Lower};
 use std::fmt::Write as _;

@@ -4,7 +4,7 @@ use crate::calls::TIMEOUT;
 use crate::grpc::WINDOW_BYTES;
 use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_kv_etcd_api::etcdserverpb::{StatusRequest, StatusResponse};
-use raft_kv_launcher::{Port, Process, member_flags};
+use raft_kv_launcher::{LoggedNode, Port, Process, member_flags};
 use raft_kv_net::certificates::{self, CA, CertificatePaths, NODE, certificate_path, key_path};
 use raft_kv_net::tls::issue::Authority;
 use raft_kv_net::tls::{Connector, TlsError};
@@ -64,7 +64,7 @@ pub(crate) struct Cluster {
     ports: [(Port, Port, Port); NODES],
     /// Set if clients and peers use TLS, with certificates on both sides.
     tls: Option<Connector>,
-    nodes: [Option<Process>; NODES],
+    nodes: [LoggedNode; NODES],
 }
 
 impl System {
@@ -103,14 +103,10 @@ impl Cluster {
         let ports = [(); NODES].map(|()| (Port::claim(), Port::claim(), Port::claim()));
         let tls = tls.then(|| issue_certificates(&dir.join("certs")));
         let tls = tls.transpose().map_err(|error| error.0)?;
-        let mut cluster = Self {
-            system,
-            programs: programs.clone(),
-            dir,
-            ports,
-            tls,
-            nodes: [const { None }; NODES],
-        };
+        let nodes = std::array::from_fn(|node| {
+            LoggedNode::new(dir.join(format!("data-{node}")), dir.join(format!("node-{node}.log")))
+        });
+        let mut cluster = Self { system, programs: programs.clone(), dir, ports, tls, nodes };
         for node in 0..NODES {
             cluster.start_node(node)?;
         }
@@ -124,16 +120,7 @@ impl Cluster {
             System::RaftKv => self.raft_kv_command(node),
             System::Etcd => self.etcd_command(node),
         };
-        self.nodes[node] = Some(Process::spawn_logged(&mut command, &self.log(node))?);
-        Ok(())
-    }
-
-    fn log(&self, node: usize) -> PathBuf {
-        self.dir.join(format!("node-{node}.log"))
-    }
-
-    fn data_dir(&self, node: usize) -> PathBuf {
-        self.dir.join(format!("data-{node}"))
+        self.nodes[node].start(&mut command)
     }
 
     fn raft_kv_command(&self, node: usize) -> Command {
@@ -141,7 +128,7 @@ impl Cluster {
         command.args(member_flags(
             node as u64 + 1,
             &self.addresses().join(","),
-            &self.data_dir(node),
+            &self.nodes[node].data_dir,
         ));
         if self.tls.is_some() {
             command.arg("--certs-dir").arg(self.dir.join("certs"));
@@ -162,7 +149,7 @@ impl Cluster {
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             // The benchmarks would exceed the default quota of 2 GiB.
             .args(["--log-level", "error", "--quota-backend-bytes", "8589934592", "--data-dir"])
-            .arg(self.data_dir(node));
+            .arg(&self.nodes[node].data_dir);
         if self.tls.is_some() {
             // If gRPC shares a TLS port with HTTP, etcd serves it through a slower HTTP/2 server.
             command.args(["--listen-client-http-urls", &url(&self.ports[node].2)]);
@@ -275,12 +262,12 @@ impl Cluster {
 
     /// Each node's disk usage, in MiB.
     pub(crate) fn disks_mib(&self) -> Result<Vec<f64>, String> {
-        let mib = |dir: PathBuf| {
-            let bytes = disk_usage(&dir)
+        let mib = |dir: &Path| {
+            let bytes = disk_usage(dir)
                 .map_err(|error| format!("cannot read {} ({error})", dir.display()))?;
             Ok(bytes as f64 / MIB)
         };
-        (0..NODES).map(|node| mib(self.data_dir(node))).collect()
+        self.nodes.iter().map(|node| mib(&node.data_dir)).collect()
     }
 
     /// Each running node's number of open file descriptors.
@@ -296,12 +283,12 @@ impl Cluster {
 
     /// What the nodes have printed, one after another.
     pub(crate) fn output(&self) -> String {
-        (0..NODES).filter_map(|node| fs::read_to_string(self.log(node)).ok()).collect()
+        self.nodes.iter().map(LoggedNode::output).collect()
     }
 
     /// The process IDs of the running nodes.
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().flatten().map(Process::id).collect()
+        self.nodes.iter().flat_map(|node| &node.process).map(Process::id).collect()
     }
 
     /// Total CPU time of the running nodes since they started.
@@ -309,7 +296,7 @@ impl Cluster {
         let per_second = rustix::param::clock_ticks_per_second() as f64;
         let mut ticks = 0.0;
         for pid in self.pids() {
-            let stat = proc(pid, "stat")?;
+            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
             // Skip the command name, which may contain spaces. Then utime and stime are at 11, 12.
             let fields: Vec<&str> =
                 stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
@@ -328,19 +315,14 @@ impl Cluster {
 
     /// Each running node's value for such a `field`, in MiB.
     pub(crate) fn memories_mib(&self, field: &str) -> Result<Vec<f64>, String> {
-        let mib = |pid| {
-            let status = proc(pid, "status")?;
-            let line = status.lines().find_map(|line| line.strip_prefix(field));
-            let kib = line.and_then(|line| line.split_whitespace().nth(1)?.parse::<f64>().ok());
-            let kib = kib.ok_or_else(|| format!("process {pid} has no {field}; has it exited?"))?;
-            Ok(kib / 1_024.0)
-        };
-        self.pids().into_iter().map(mib).collect()
+        let running = self.nodes.iter().filter(|node| node.process.is_some());
+        let mib = running.map(|node| Some(node.memory_kib(field)? as f64 / 1_024.0));
+        mib.collect::<Option<_>>().ok_or_else(|| format!("a node has no {field}; has it exited?"))
     }
 
     /// Kills a node with SIGKILL, and waits for its exit.
     pub(crate) fn kill(&mut self, node: usize) {
-        self.nodes[node] = None;
+        self.nodes[node].kill();
     }
 }
 
@@ -362,11 +344,6 @@ fn issue_certificates(dir: &Path) -> Result<Connector, TlsError> {
         &authority.client("root", 365)?,
     )?;
     Connector::new(&CertificatePaths::in_directory(dir).read_for_client()?)
-}
-
-fn proc(pid: u32, file: &str) -> Result<String, String> {
-    let path = format!("/proc/{pid}/{file}");
-    fs::read_to_string(&path).map_err(|error| format!("cannot read {path} ({error})"))
 }
 
 /// The disk usage of all files below `dir`, in bytes.

@@ -19,10 +19,9 @@ mod targets;
 
 use clap::Parser;
 use cluster::{Cluster, Programs, System};
-use measure::{Protocol, Workload, fill, measure};
+use measure::{Protocol, Row, Workload, fill, measure};
 use raft_kv_cli::load::Operation;
 use report::Machine;
-use results::Row;
 use scenarios::Scenario;
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -238,3 +238,27 @@ impl FsyncCounter {
         Some(counts.collect::<Vec<_>>()).filter(|counts| counts.len() == 2).map(|c| c.iter().sum())
     }
 }
+
+/// A workload and its measurements, one per repetition.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Row {
+    /// The workload.
+    pub(crate) workload: Workload,
+    pub(crate) ours: Vec<Measurement>,
+    pub(crate) etcd: Vec<Measurement>,
+}
+
+impl Row {
+    /// Creates a row without measurements.
+    pub(crate) fn new(workload: Workload) -> Self {
+        Self { workload, ours: Vec::new(), etcd: Vec::new() }
+    }
+
+    /// Adds the measurement of one repetition.
+    pub(crate) fn add(&mut self, system: System, measurement: Measurement) {
+        match system {
+            System::RaftKv => self.ours.push(measurement),
+            System::Etcd => self.etcd.push(measurement),
+        }
+    }
+}

@@ -3,8 +3,9 @@
 use crate::chart;
 use crate::cluster::Programs;
 use crate::fsync_probe::median_fsync_latency;
-use crate::measure::Measurement;
-use crate::results::{Metric, Outcome, Row, Spread, median, number};
+use crate::measure::{Measurement, Row};
+use crate::results::{Outcome, Spread, median, number};
+use crate::scenarios::Metric;
 use crate::targets;
 use serde::Serialize;
 use std::fmt::{self, Write as _};

@@ -1,8 +1,5 @@
-//! The measurements of a run.
+//! Measured values, their statistics and their formatting.
 
-use crate::cluster::System;
-use crate::measure::{Measurement, Workload};
-use crate::scenarios::Scenario;
 use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
@@ -20,50 +17,6 @@ pub(crate) enum Outcome {
     Unfinished { after: f64, percent: usize },
     /// The system returned an error or a wrong answer.
     Failed(String),
-}
-
-/// A workload and its measurements, one per repetition.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Row {
-    /// The workload.
-    pub(crate) workload: Workload,
-    pub(crate) ours: Vec<Measurement>,
-    pub(crate) etcd: Vec<Measurement>,
-}
-
-/// The samples of one scenario metric.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Metric {
-    pub(crate) scenario: Scenario,
-    /// The metric's name, including its unit.
-    pub(crate) name: &'static str,
-    pub(crate) ours: Vec<Outcome>,
-    pub(crate) etcd: Vec<Outcome>,
-}
-
-impl Row {
-    /// Creates a row without measurements.
-    pub(crate) fn new(workload: Workload) -> Self {
-        Self { workload, ours: Vec::new(), etcd: Vec::new() }
-    }
-
-    /// Adds the measurement of one repetition.
-    pub(crate) fn add(&mut self, system: System, measurement: Measurement) {
-        match system {
-            System::RaftKv => self.ours.push(measurement),
-            System::Etcd => self.etcd.push(measurement),
-        }
-    }
-}
-
-impl Metric {
-    /// Adds a sample.
-    pub(crate) fn add(&mut self, system: System, value: Outcome) {
-        match system {
-            System::RaftKv => self.ours.push(value),
-            System::Etcd => self.etcd.push(value),
-        }
-    }
 }
 
 impl Outcome {

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, Programs, System};
 use crate::measure::{Workload, fill, measure};
-use crate::results::{Metric, Samples, number};
+use crate::results::{Outcome, Samples, number};
 use crate::{Arguments, coordination, growth, mix, recovery};
 use serde::Serialize;
 use std::path::Path;
@@ -180,4 +180,24 @@ async fn many_writes(
         ]);
     }
     Ok(values)
+}
+
+/// The samples of one scenario metric.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Metric {
+    pub(crate) scenario: Scenario,
+    /// The metric's name, including its unit.
+    pub(crate) name: &'static str,
+    pub(crate) ours: Vec<Outcome>,
+    pub(crate) etcd: Vec<Outcome>,
+}
+
+impl Metric {
+    /// Adds a sample.
+    pub(crate) fn add(&mut self, system: System, value: Outcome) {
+        match system {
+            System::RaftKv => self.ours.push(value),
+            System::Etcd => self.etcd.push(value),
+        }
+    }
 }

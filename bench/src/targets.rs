@@ -1,8 +1,8 @@
 //! Performance targets for the default sizes, checked against a run's medians.
 
-use crate::measure::Measurement;
-use crate::results::{Metric, Outcome, Row, median, number};
-use crate::scenarios::{self, Scenario};
+use crate::measure::{Measurement, Row};
+use crate::results::{Outcome, median, number};
+use crate::scenarios::{self, Metric, Scenario};
 use crate::{coordination, mix, recovery};
 use Bound::{AtLeast, AtMost};
 use raft_kv_core::config::Timing;

@@ -2,12 +2,12 @@
 //! and in the archive.
 
 use crate::archiver::Archiver;
-use crate::cluster::Cluster;
-use crate::episode::Outcome;
+use crate::cluster::{Cluster, LONG_TIMEOUT};
 use crate::faults::LARGE_KEY;
 use crate::grpc;
 use crate::history::{Expectations, KeyState, check_history};
-use crate::load::{LONG_TIMEOUT, Load};
+use crate::load::Load;
+use crate::outcome::Outcome;
 use crate::random::Random;
 use crate::value;
 use raft_kv_client::Client;

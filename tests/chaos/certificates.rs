@@ -1,7 +1,7 @@
 //! The certificates of a cluster that uses TLS.
 
-use crate::grpc::users::CERTIFIED;
 use raft_kv_client::{CertificatePaths, ConnectOptions};
+use raft_kv_core::store::auth::ROOT;
 use raft_kv_net::address::host_and_port;
 use raft_kv_net::certificates::{self, CA, NODE, certificate_path, client_stem, key_path};
 use raft_kv_net::tls::issue::Authority;
@@ -9,6 +9,15 @@ use raft_kv_net::tls::{Connector, TlsError};
 use std::path::{Path, PathBuf};
 
 const DAYS: u32 = 30;
+
+/// A user with the permission for the clients' keys.
+pub(crate) const BY_CERTIFICATE: &str = "by-certificate";
+
+/// A user with a certificate and a password, whose only permission is for other keys.
+pub(crate) const OUTSIDER: &str = "outsider";
+
+/// The users who have a certificate.
+const CERTIFIED: [&str; 3] = [ROOT, BY_CERTIFICATE, OUTSIDER];
 
 /// The certificate directory of node `id`, or of the clients if `id` is 0.
 pub(crate) fn directory(dir: &Path, id: usize) -> PathBuf {

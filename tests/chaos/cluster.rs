@@ -1,9 +1,10 @@
 //! A cluster of real node processes, each with its own volume and its own host.
 
 use crate::certificates;
+use crate::command::run;
 use crate::hosts::{PORT, names};
 use crate::links::Links;
-use crate::machine::{Machine, run, tracer};
+use crate::machine::{Machine, tracer};
 use crate::node::{EXIT_TIMEOUT, Node, wait_for_exit};
 use crate::random::Random;
 use futures_util::future::join_all;
@@ -22,6 +23,9 @@ use tokio::time::{Instant, sleep};
 
 /// How long the cluster may take to recover after all faults are healed.
 pub(crate) const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The timeout of a client whose requests must survive a leader change.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Nodes in addition to the initial members: one to add, and one to replace a member.
 const SPARES: usize = 2;
@@ -146,13 +150,15 @@ impl Cluster {
 
     /// Sends SIGSTOP. The node resumes when the cluster is healed.
     pub(crate) fn pause(&self, id: usize) {
-        self.node(id).signal(Signal::STOP);
+        self.node(id).program.signal(Signal::STOP);
     }
 
     /// Alternates SIGSTOP and SIGCONT until the cluster is healed, so the node runs 10 % of the
     /// time.
     pub(crate) fn starve(&mut self, id: usize) {
-        let Some(process) = self.node(id).process.as_ref().map(Process::pid) else { return };
+        let Some(process) = self.node(id).program.process.as_ref().map(Process::pid) else {
+            return;
+        };
         self.starvers.push(spawn_local(async move {
             while kill_process(process, Signal::STOP).is_ok() {
                 sleep(STARVE_INTERVAL * 9 / 10).await;
@@ -165,13 +171,13 @@ impl Cluster {
     /// Sends SIGTERM for a graceful shutdown. The node restarts when the cluster is healed.
     pub(crate) fn stop(&mut self, id: usize) {
         self.node_mut(id).may_exit = true;
-        self.node(id).signal(Signal::TERM);
+        self.node(id).program.signal(Signal::TERM);
     }
 
     /// Kills a node and deletes its data directory.
     pub(crate) fn wipe(&mut self, id: usize) -> Result<(), String> {
         self.kill(id);
-        self.node(id).wipe()
+        self.node(id).program.wipe()
     }
 
     /// Kills a node and flips bits in its data directory.
@@ -210,7 +216,7 @@ impl Cluster {
     /// Applies an strace `inject` expression to a node's system calls until the cluster is healed.
     pub(crate) fn inject_syscall_fault(&mut self, id: usize, inject: &str) -> Result<(), String> {
         let node = self.node_mut(id);
-        let Some(process) = &node.process else { return Ok(()) };
+        let Some(process) = &node.program.process else { return Ok(()) };
         node.may_exit = inject.contains("error=");
         let tracer = Process::spawn(&mut tracer(process.id(), inject))?;
         self.tracers.push(tracer);
@@ -219,7 +225,7 @@ impl Cluster {
 
     pub(crate) fn is_running(&mut self, id: usize) -> bool {
         let node = self.node_mut(id);
-        node.exit_status().is_none() && node.process.is_some()
+        node.exit_status().is_none() && node.program.process.is_some()
     }
 
     /// Returns whether a node has exited as it must after a disk failure: code 1 and an error
@@ -233,7 +239,7 @@ impl Cluster {
     /// Returns a message if a node has exited although no fault allows it to.
     pub(crate) fn unexpected_exit(&mut self) -> Option<String> {
         self.nodes.iter_mut().find_map(|node| {
-            let status = node.exit_status().filter(|_| node.process.take().is_some())?;
+            let status = node.exit_status().filter(|_| node.program.process.take().is_some())?;
             let last_line = node.last_output_line();
             (!node.may_exit).then(|| format!("node {} exited ({status}): {last_line}", node.id))
         })
@@ -243,7 +249,7 @@ impl Cluster {
     pub(crate) async fn heal(&mut self, random: &mut Random) -> Result<(), String> {
         self.links.iter().for_each(Links::heal);
         self.starvers.drain(..).for_each(|starver| starver.abort());
-        self.nodes.iter().for_each(|node| node.signal(Signal::CONT));
+        self.nodes.iter().for_each(|node| node.program.signal(Signal::CONT));
         for tracer in std::mem::take(&mut self.tracers) {
             // Use SIGTERM: after SIGKILL, strace would leave the node stuck in a system call.
             tracer.signal(Signal::TERM);
@@ -320,7 +326,7 @@ impl Cluster {
     fn retire_non_members(&mut self) -> Result<(), String> {
         for node in &mut self.nodes {
             node.may_exit = false;
-            if !self.members.contains(&node.id) && node.process.is_some() {
+            if !self.members.contains(&node.id) && node.program.process.is_some() {
                 node.retire()?;
             }
         }
@@ -345,9 +351,9 @@ impl Cluster {
 
     /// Stops all nodes with SIGTERM. Fails if one does not exit cleanly.
     pub(crate) async fn stop_all(&mut self) -> Result<(), String> {
-        self.nodes.iter().for_each(|node| node.signal(Signal::TERM));
+        self.nodes.iter().for_each(|node| node.program.signal(Signal::TERM));
         for node in &mut self.nodes {
-            let Some(process) = node.process.take() else { continue };
+            let Some(process) = node.program.process.take() else { continue };
             match wait_for_exit(process).await {
                 Some(status) if status.success() => {}
                 Some(status) => {
@@ -372,7 +378,7 @@ impl Cluster {
     fn nodes_to_query(&self) -> impl Iterator<Item = usize> {
         let nodes = self.nodes.iter();
         let nodes_to_query =
-            |node: &&Node| self.members.contains(&node.id) || node.process.is_some();
+            |node: &&Node| self.members.contains(&node.id) || node.program.process.is_some();
         nodes.filter(nodes_to_query).map(|node| node.id)
     }
 

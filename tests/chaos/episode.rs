@@ -3,16 +3,14 @@
 use crate::archiver::Archiver;
 use crate::audit;
 use crate::cluster::{Cluster, HEAL_TIMEOUT, Shape};
-use crate::coverage::Coverage;
 use crate::faults::Fault;
 use crate::grpc::{self, users::Users};
-use crate::history::{Counts, Finding, History, Verdicts};
+use crate::history::History;
 use crate::load::Load;
 use crate::machine::Machine;
+use crate::outcome::Outcome;
 use crate::random::Random;
-use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -34,22 +32,6 @@ const SECOND_FAULT_PERCENT: u64 = 25;
 
 /// The archiver is killed before one in this many faults, and restarted before that is healed.
 const ROUNDS_PER_ARCHIVER_KILL: u64 = 4;
-
-/// The result of an episode.
-#[derive(Default)]
-pub(crate) struct Outcome {
-    /// The episode's directory, in which failing histories are saved.
-    dir: PathBuf,
-    pub(crate) counts: Counts,
-    pub(crate) verdicts: Verdicts,
-    pub(crate) coverage: Coverage,
-    /// Per fault: how often it was injected, and the longest unavailability when injected alone.
-    pub(crate) faults: BTreeMap<Fault, (u64, Option<Duration>)>,
-    /// Number of keys that lost an acknowledged write. `None` if the audit did not get that far.
-    pub(crate) lost: Option<u64>,
-    /// Descriptions of the violations found.
-    pub(crate) violations: Vec<String>,
-}
 
 /// Runs an episode until `end`. Faults are taken from `deck`, which is refilled with a shuffled
 /// copy of `faults` when empty, so that every fault gets its turn.
@@ -89,20 +71,6 @@ pub(crate) async fn play(
     let Round { cluster, archiver, load, random, mut outcome, .. } = round;
     audit::run(cluster, archiver, load, grpc, random, &mut outcome).await;
     Ok(outcome)
-}
-
-impl Outcome {
-    /// Records a linearizability violation and saves its history to a file.
-    pub(crate) fn report(&mut self, finding: &Finding) {
-        let file = self.dir.join(format!("history-{}.jsonl", self.violations.len() + 1));
-        let lines = finding.history.iter().map(|operation| {
-            serde_json::to_string(operation).expect("an operation is plain data") + "\n"
-        });
-        let saved = fs::write(&file, lines.collect::<String>());
-        let location =
-            saved.map_or_else(|error| error.to_string(), |()| file.display().to_string());
-        self.violations.push(format!("{} ({location})", finding.violation));
-    }
 }
 
 struct Round<'a> {

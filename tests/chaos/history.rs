@@ -2,7 +2,9 @@
 //! replaced by a new one, so that its history can be checked for linearizability while the run
 //! continues. Our own checker and a [`published`] one each judge every history.
 
-use crate::published::{self, Verdict};
+mod published;
+
+use published::Verdict;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::Revision;
 use raft_kv_sim::linearizability::{self, Call, Operation, Outcome};

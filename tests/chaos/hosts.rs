@@ -3,7 +3,7 @@
 //! Host 0 is this process's own namespace, in which the clients run. This process reads every IP
 //! packet that a host sends, and [`links`](crate::links) decides whether and when it arrives.
 
-use crate::machine::run;
+use crate::command::run;
 use rustix::fs::{Mode, OFlags};
 use rustix::ioctl::{Updater, ioctl, opcode};
 use std::fs::File;

@@ -1,8 +1,8 @@
 //! Generates load through etcd's KV service and through the real client library, and records every
 //! operation in the history.
 
-use crate::cluster::Cluster;
-use crate::grpc::kv::{Failure, Kv};
+use crate::cluster::{Cluster, LONG_TIMEOUT};
+use crate::grpc::kv::{Failure, Kv, PREFIX};
 use crate::grpc::users::Users;
 use crate::history::{Counts, History};
 use crate::random::Random;
@@ -21,17 +21,12 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 
-/// The prefix of the load's keys.
-pub(crate) const PREFIX: &str = "load/";
-
 /// Probability that a client makes a call through gRPC.
 const GRPC_PERCENT: u64 = 75;
 
 /// Number of concurrent clients.
 const CLIENTS: u64 = 16;
-/// Half of the clients use this timeout, so their requests survive a leader change.
-pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(20);
-/// The other half time out quickly, which produces writes of unknown outcome.
+/// Half of the clients time out quickly, which produces writes of unknown outcome.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Number of distinct register values. With so few, values recur and conditions on them often hold.

@@ -1,6 +1,7 @@
 //! Probes which faults this machine supports. The run first moves into its own Linux namespaces, so
 //! that its addresses, mounts and processes disappear with it, and then tests each capability.
 
+use crate::command::run;
 use crate::hosts::Host;
 use crate::volume::{Kind, Volume};
 use std::fmt::Write as _;
@@ -171,19 +172,6 @@ pub(crate) fn tracer(pid: u32, inject: &str) -> Command {
     command.args(["-e", &format!("inject={inject}"), "-p", &pid.to_string()]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
-}
-
-/// Runs a command to completion. On failure, returns the first line of its standard error.
-pub(crate) fn run(command: &mut Command) -> Result<(), String> {
-    let name = command.get_program().to_string_lossy().into_owned();
-    let output = command.stdin(Stdio::null()).output();
-    let output = output.map_err(|error| format!("{name}: {error}"))?;
-    if output.status.success() {
-        Ok(())
-    } else {
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        Err(format!("{name}: {}", stderr.lines().next().unwrap_or("failed")))
-    }
 }
 
 fn succeeds(command: &mut Command) -> bool {

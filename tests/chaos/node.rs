@@ -1,12 +1,12 @@
 //! One real node: its process, volume and console output.
 
+use crate::command::run;
 use crate::hosts::Host;
-use crate::machine::{Machine, clock_offset_prefix, run};
+use crate::machine::{Machine, clock_offset_prefix};
 use crate::random::Random;
 use crate::volume::Volume;
 use raft_kv_core::wal::SEGMENT_HEADER_BYTES;
-use raft_kv_launcher::{Process, binary, join_flags, member_flags};
-use rustix::process::Signal;
+use raft_kv_launcher::{LoggedNode, Process, binary, join_flags, member_flags};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
@@ -35,8 +35,9 @@ const CLOCK_SECONDS_MAX: u64 = 100_000_000;
 
 pub(crate) struct Node {
     pub(crate) id: usize,
+    /// Dropped first, because a volume in use cannot be unmounted.
+    pub(crate) program: LoggedNode,
     pub(crate) volume: Volume,
-    pub(crate) process: Option<Process>,
     /// An injected fault allows the node to exit.
     pub(crate) may_exit: bool,
     /// The command line, without the bootstrap or join flags.
@@ -50,8 +51,6 @@ pub(crate) struct Node {
     join_flags: Vec<OsString>,
     /// The node is not an initial member, or has been removed since, so it must join.
     must_join: bool,
-    /// The file that collects its standard output and standard error.
-    output: PathBuf,
 }
 
 impl Node {
@@ -73,11 +72,11 @@ impl Node {
         }
         let own = addresses[id - 1].clone();
         let others: Vec<String> = addresses.iter().filter(|at| **at != own).cloned().collect();
-        let data = data_dir(&volume);
+        // The root of a new file system is not empty (`lost+found`).
+        let data = volume.path().join("data");
         Ok(Self {
             id,
             volume,
-            process: None,
             may_exit: false,
             command,
             clocks: machine.has_clocks.then(|| random.fork()),
@@ -85,7 +84,7 @@ impl Node {
             bootstrap_flags: member_flags(id as u64, &addresses[..initial_size].join(","), &data),
             join_flags: join_flags(id as u64, &others.join(","), &own, &data),
             must_join: id > initial_size,
-            output: dir.join(format!("node-{id}.txt")),
+            program: LoggedNode::new(data, dir.join(format!("node-{id}.txt"))),
         })
     }
 
@@ -101,7 +100,7 @@ impl Node {
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
-        data_dir(&self.volume)
+        self.program.data_dir.clone()
     }
 
     pub(crate) fn start(&mut self) -> Result<(), String> {
@@ -114,25 +113,18 @@ impl Node {
         let flags = if self.must_join { &self.join_flags[..] } else { &self.bootstrap_flags[..] };
         command.args(&argv[1..]).args(flags);
         // A separate process group keeps Ctrl-C from the node. This program stops the nodes itself.
-        self.process = Some(Process::spawn_logged(command.process_group(0), &self.output)?);
-        Ok(())
+        self.program.start(command.process_group(0))
     }
 
     /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(&mut self) {
         self.exit = None;
-        self.process = None;
-    }
-
-    pub(crate) fn signal(&self, signal: Signal) {
-        if let Some(process) = &self.process {
-            process.signal(signal);
-        }
+        self.program.kill();
     }
 
     /// Returns the exit status if the process has exited without being killed.
     pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
-        if let Some(process) = &mut self.process {
+        if let Some(process) = &mut self.program.process {
             self.exit = process.exit_status();
         }
         self.exit
@@ -140,28 +132,20 @@ impl Node {
 
     /// Returns whether the node has printed `text` since its last start.
     pub(crate) fn has_printed(&self, text: &str) -> bool {
-        let output = fs::read(&self.output).unwrap_or_default();
-        let output = String::from_utf8_lossy(&output);
+        let output = self.program.output();
         let mut last = output.lines().rev().take_while(|line| !line.ends_with(" starting..."));
         last.any(|line| line.contains(text))
     }
 
     pub(crate) fn last_output_line(&self) -> String {
-        let output = fs::read(&self.output).unwrap_or_default();
-        let output = String::from_utf8_lossy(&output);
-        output.lines().last().unwrap_or("no output").to_owned()
+        self.program.output().lines().last().unwrap_or("no output").to_owned()
     }
 
     /// Kills and wipes a removed node, so that it can later join as a new incarnation.
     pub(crate) fn retire(&mut self) -> Result<(), String> {
         self.kill();
         self.must_join = true;
-        self.wipe()
-    }
-
-    /// Deletes the data directory. The node must not be running.
-    pub(crate) fn wipe(&self) -> Result<(), String> {
-        fs::remove_dir_all(self.data_dir()).map_err(|error| format!("wipe: {error}"))
+        self.program.wipe()
     }
 
     /// Backs up the data directory. The node must not be running.
@@ -172,7 +156,7 @@ impl Node {
 
     /// Replaces the data directory with the backup. The node must not be running.
     pub(crate) fn restore_backup(&self) -> Result<(), String> {
-        self.wipe()?;
+        self.program.wipe()?;
         fs::rename(self.backup_dir(), self.data_dir()).map_err(|error| format!("restore: {error}"))
     }
 
@@ -215,18 +199,6 @@ impl Node {
         }
         Ok(())
     }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-/// Returns a subdirectory of the volume, because a new file system's root is not empty
-/// (`lost+found`).
-fn data_dir(volume: &Volume) -> PathBuf {
-    volume.path().join("data")
 }
 
 /// Returns the first word of a file's name, such as `segment`.

@@ -1,7 +1,7 @@
 //! A node's storage. Where the machine allows it, each node has its own file system, which can fill
 //! up or lose power independently of the others.
 
-use crate::machine::run;
+use crate::command::run;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::ioctl;
 use std::fs::{self, File};

@@ -1,12 +1,14 @@
 //! An in-memory model of a data directory, and of the file operations on it.
 
 use crate::cluster::DurableState;
-use crate::recording::SALT;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::message::SnapshotMeta;
 use raft_kv_core::wal::{Replayed, Tail, replay, snapshot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The salt of the WAL checksums.
+pub(crate) const SALT: u32 = 0x5a17;
 
 /// A file name in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

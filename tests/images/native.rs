@@ -1,8 +1,8 @@
 //! Writes images to a real file system, where the node's own code recovers and repairs them.
 
 use crate::cluster;
-use crate::directory::{Directory, Name};
-use crate::recording::{OWNER, SALT};
+use crate::directory::{Directory, Name, SALT};
+use crate::recording::OWNER;
 use raft_kv_core::raft::disk::Durable;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use raft_kv_server::testing::{self, Content, Identity, Origin, RecoveryError, StoredSnapshot};

@@ -6,7 +6,7 @@
 //! files are retired after that fsync.
 
 use crate::cluster::{DurableState, apply};
-use crate::directory::{Directory, FileId, Name, Step};
+use crate::directory::{Directory, FileId, Name, SALT, Step};
 use crate::tape::Tape;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
 use raft_kv_core::wal::{Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal, Write, snapshot};
@@ -15,9 +15,6 @@ use std::collections::BTreeMap;
 /// The owner of the WAL.
 pub(crate) const OWNER: Owner =
     Owner { cluster: ClusterId(0xc1), node: NodeId(1), incarnation: Incarnation(0xa1) };
-
-/// The salt of the WAL checksums.
-pub(crate) const SALT: u32 = 0x5a17;
 
 /// The size of a record header. Its first four bytes hold the length of the body.
 const RECORD_HEADER_BYTES: usize = 32;

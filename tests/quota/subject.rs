@@ -1,7 +1,6 @@
 //! A store that is driven as a node drives it, and the bounds on its measurements.
 
 use crate::heap::{in_use, peak_of};
-use crate::loads::Load;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::message::SnapshotMeta;
@@ -11,6 +10,7 @@ use raft_kv_core::store::{Budget, Store};
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wal::snapshot;
 use std::collections::BTreeSet;
+use std::fmt::Debug;
 
 pub(crate) const QUOTA: u64 = 4 << 20;
 pub(crate) const SESSIONS_MAX: u32 = 1_024;
@@ -55,7 +55,7 @@ pub(crate) struct Subject {
     pub(crate) callers: u64,
     /// The most that there have been.
     pub(crate) callers_max: u64,
-    /// What [`Load::Users`] has added towards the limit on users and roles, in bytes.
+    /// What `Load::Users` has added towards the limit on users and roles, in bytes.
     pub(crate) auth_bytes: u64,
     pub(crate) has_claims: bool,
     heap_before: isize,
@@ -118,7 +118,7 @@ impl Subject {
             + self.auth_bytes * 4
     }
 
-    pub(crate) fn check(&mut self, load: &Load) {
+    pub(crate) fn check(&mut self, load: &impl Debug) {
         let (heap, counted, job) = (self.heap(), self.counted(), std::mem::take(&mut self.job));
         let bytes = snapshot::encode(&SnapshotMeta::default(), &self.store);
         let (restored, restart) = peak_of(|| {

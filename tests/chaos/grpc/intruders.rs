@@ -3,11 +3,11 @@
 //!
 //! The audit of the load's keys finds a forbidden write that took effect without an answer.
 
+use super::kv;
 use super::nodes::{INVALID_TOKEN, Link, Nodes, below, put_op};
 use super::users::{BY_PASSWORD, OUTSIDE, PASSWORD, Users};
 use super::watches;
 use crate::coverage::Coverage;
-use crate::load;
 use futures_util::stream;
 use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
@@ -96,7 +96,7 @@ async fn intrude(number: u32, mut nodes: Nodes, shared: Rc<Shared>) -> Result<()
 
 impl Attempt {
     async fn send(self, link: Link) -> Result<(), Status> {
-        let (mut kv, keys) = (KvClient::new(link.clone()), below(load::PREFIX));
+        let (mut kv, keys) = (KvClient::new(link.clone()), below(kv::PREFIX));
         match self {
             Self::Txn => {
                 let mut txn = forbidden_put();
@@ -152,6 +152,6 @@ async fn use_ended_tokens(
 
 /// A put of a key that the load never writes.
 fn forbidden_put() -> TxnRequest {
-    let put = put_op(format!("{}forbidden", load::PREFIX), String::new());
+    let put = put_op(format!("{}forbidden", kv::PREFIX), String::new());
     TxnRequest { success: vec![put], ..Default::default() }
 }

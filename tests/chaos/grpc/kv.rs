@@ -2,7 +2,7 @@
 
 use super::nodes::{CALL_TIMEOUT, INVALID_TOKEN, Link, Nodes, below, equals, range_op};
 use super::users::Users;
-use crate::{load, value};
+use crate::value;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
@@ -18,6 +18,9 @@ use raft_kv_sim::linearizability::{Call, Outcome};
 use std::error::Error as _;
 use std::time::Duration;
 use tonic::{Code, Response, Status};
+
+/// The prefix of the load's keys.
+pub(crate) const PREFIX: &str = "load/";
 
 /// Probability that a client moves to a random node before a call, so that faulty nodes keep
 /// getting calls.
@@ -49,7 +52,7 @@ impl Kv {
     /// etcd's client, it sends no write on a connection that is not known to work.
     pub(crate) async fn connect(&mut self) -> Option<usize> {
         if self.node.is_none() || self.nodes.random.chance(MOVE_PERCENT) {
-            let (node, key) = (self.nodes.any(), below(load::PREFIX).key);
+            let (node, key) = (self.nodes.any(), below(PREFIX).key);
             let probe = RangeRequest { key, serializable: true, ..Default::default() };
             let probe = async |link| KvClient::new(link).range(probe).await;
             self.node = self.nodes.call_at(node, CALL_TIMEOUT, probe).await.ok().map(|_| node);

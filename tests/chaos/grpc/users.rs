@@ -1,10 +1,10 @@
 //! The users as whom the gRPC clients call. A cluster with TLS has authentication on.
 
+use super::kv;
 use super::nodes::Nodes;
 use super::{PREFIXES, leases};
-use crate::certificates;
-use crate::cluster::Cluster;
-use crate::load::{self, LONG_TIMEOUT};
+use crate::certificates::{self, BY_CERTIFICATE, OUTSIDER};
+use crate::cluster::{Cluster, LONG_TIMEOUT};
 use crate::random::Random;
 use raft_kv_client::{Client, ClientError};
 use raft_kv_core::store::auth::{Access, AuthChange, Permission, ROOT, Secret};
@@ -13,16 +13,11 @@ use raft_kv_net::password::{self, random_bytes};
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// The two users with the permission for the clients' keys.
-const BY_CERTIFICATE: &str = "by-certificate";
+/// The second user with the permission for the clients' keys.
 pub(super) const BY_PASSWORD: &str = "by-password";
 
-/// A user with a certificate and a password, whose only permission is for [`OUTSIDE`].
-const OUTSIDER: &str = "outsider";
+/// The keys of [`OUTSIDER`].
 pub(super) const OUTSIDE: &str = "outside/";
-
-/// The users who have a certificate.
-pub(crate) const CERTIFIED: [&str; 3] = [ROOT, BY_CERTIFICATE, OUTSIDER];
 
 /// The password of every user who has one.
 pub(super) const PASSWORD: &str = "password";
@@ -83,7 +78,7 @@ impl Users {
 }
 
 async fn enable(client: &Client) -> Result<(), ClientError> {
-    let permitted = [&PREFIXES[..], &[load::PREFIX, leases::PREFIX]].concat();
+    let permitted = [&PREFIXES[..], &[kv::PREFIX, leases::PREFIX]].concat();
     let users: [(&str, Option<&Secret>, &[&str]); 4] = [
         (ROOT, None, &[]),
         (BY_CERTIFICATE, None, &permitted),

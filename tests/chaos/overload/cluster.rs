@@ -11,7 +11,7 @@ use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use raft_kv_launcher::{Port, Process, member_flags};
+use raft_kv_launcher::{LoggedNode, Port, Process, member_flags};
 use raft_kv_net::tls::Connector;
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,7 +40,7 @@ pub(super) struct Cluster {
     dir: PathBuf,
     binary: PathBuf,
     addresses: Vec<String>,
-    processes: [Option<Process>; NODES],
+    nodes: [LoggedNode; NODES],
     tokens: BTreeMap<&'static str, String>,
     /// What the nodes are going through, for the message about a dead one.
     phase: &'static str,
@@ -69,7 +69,10 @@ impl Cluster {
             dir: dir.to_owned(),
             binary,
             addresses,
-            processes: Default::default(),
+            nodes: std::array::from_fn(|node| {
+                let data_dir = dir.join(format!("node-{}", node + 1));
+                LoggedNode::new(data_dir.clone(), data_dir.with_extension("txt"))
+            }),
             tokens: BTreeMap::new(),
             phase: "",
             _ports: ports,
@@ -92,18 +95,12 @@ impl Cluster {
         command.args(member_flags(
             node as u64 + 1,
             &self.addresses.join(","),
-            &self.data_dir(node),
+            &self.nodes[node].data_dir,
         ));
         if self.tls.is_some() {
             command.arg("--certs-dir").arg(certificates::directory(&self.dir, node + 1));
         }
-        let output = self.data_dir(node).with_extension("txt");
-        self.processes[node] = Some(Process::spawn_logged(&mut command, &output)?);
-        Ok(())
-    }
-
-    fn data_dir(&self, node: usize) -> PathBuf {
-        self.dir.join(format!("node-{}", node + 1))
+        self.nodes[node].start(&mut command)
     }
 
     async fn add_users(&mut self, mut auth: AuthClient<Channel>) -> Result<(), Status> {
@@ -167,19 +164,13 @@ impl Cluster {
 
     /// The resident memory of the largest node, or 0 on a system without `/proc`.
     pub(super) fn resident_mib(&self) -> u64 {
-        let kib = |process: &Process| {
-            let status = fs::read_to_string(format!("/proc/{}/status", process.id())).ok()?;
-            status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse::<u64>().ok()
-        };
-        self.processes.iter().flatten().filter_map(kib).max().unwrap_or(0) >> 10
+        self.nodes.iter().filter_map(|node| node.memory_kib("VmRSS")).max().unwrap_or(0) >> 10
     }
 
     pub(super) fn check_alive(&mut self) -> Result<(), String> {
         for node in 0..NODES {
-            if let Some(status) = self.processes[node].as_mut().and_then(Process::exit_status) {
-                let output =
-                    fs::read(self.data_dir(node).with_extension("txt")).unwrap_or_default();
-                let output = String::from_utf8_lossy(&output);
+            if let Some(status) = self.nodes[node].process.as_mut().and_then(Process::exit_status) {
+                let output = self.nodes[node].output();
                 let is_cause = |line: &&str| line.contains("allocat") || line.contains("panicked");
                 let line = output.lines().find(is_cause).or(output.lines().last()).unwrap_or("");
                 return Err(format!(
@@ -196,14 +187,16 @@ impl Cluster {
     /// attackers' keys. Then the store must accept a new key.
     pub(super) async fn recover(&mut self) -> Result<(), String> {
         self.check_alive()?;
-        (self.phase, self.processes) = (" after a restart", Default::default());
+        self.phase = " after a restart";
+        self.nodes.iter_mut().for_each(LoggedNode::kill);
         (0..NODES).try_for_each(|node| self.start_node(node))?;
         self.wait_until_all_serve().await?;
 
         let follower = (self.leader().await? + 1) % NODES;
         self.check_alive()?;
-        (self.phase, self.processes[follower]) = (" after a member was wiped", None);
-        fs::remove_dir_all(self.data_dir(follower)).map_err(|error| format!("wipe: {error}"))?;
+        self.phase = " after a member was wiped";
+        self.nodes[follower].kill();
+        self.nodes[follower].wipe()?;
         self.start_node(follower)?;
         self.wait_until_all_serve().await?;
 
