@@ -52,13 +52,14 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("sim", "core"),
         ("etcd-api", ""),
         ("native/net", "core"),
-        ("native/client", "core net"),
-        ("native/archive", "core net client"),
-        ("native/server", "core etcd-api net client archive"),
-        ("native/cli", "core etcd-api net client archive server"),
-        ("native", "core client server cli"),
+        // Only its doctest uses the server.
+        ("native/client", "core net server"),
+        ("native/backup", "core etcd-api net client"),
+        ("native/server", "core etcd-api net client backup"),
+        ("native/cli", "core etcd-api net client backup"),
+        ("native", "core net client backup server cli"),
         ("web", "core sim"),
-        ("tests", "core etcd-api sim net client server cli launcher site"),
+        ("tests", "core etcd-api sim net client backup server cli launcher site"),
         ("tests/launcher", ""),
         ("tests/site", ""),
         ("xtask", ""),
@@ -71,6 +72,23 @@ fn packages_depend_on_each_other_in_one_direction() {
             assert!(
                 key != "xtask" && key.strip_prefix("raft-kv-").is_none_or(is_allowed),
                 "{package} must not depend on {key}; allowed: {allowed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn libraries_build_nothing_that_only_others_need() {
+    for (package, forbidden) in [
+        ("raft-kv-client", "raft-kv-server argon2 bcrypt rcgen tonic"),
+        ("raft-kv-server", "clap toml yaml-rust2 object_store reqwest age zstd rcgen"),
+        ("raft-kv-cli", "raft-kv-server"),
+    ] {
+        let tree = cargo(&format!("tree --locked --edges normal,build --prefix none -p {package}"));
+        for name in tree.lines().filter_map(|line| line.split(' ').next()) {
+            assert!(
+                !forbidden.split(' ').any(|it| it == name),
+                "{package} must not build {name}; see `cargo tree -p {package} -i {name}`"
             );
         }
     }

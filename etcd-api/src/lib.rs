@@ -3,6 +3,15 @@
 //! The code is generated from the files in `proto`. They declare the part of etcd 3.5's API that
 //! raft-kv serves, with the same paths, field numbers, types and field names. The modules are named
 //! after the protobuf packages, which are part of the gRPC paths.
+//!
+//! ```
+//! use prost::Message as _;
+//! use raft_kv_etcd_api::etcdserverpb::PutRequest;
+//!
+//! // `etcdserverpb::kv_client::KvClient::put` sends this to a node.
+//! let put = PutRequest { key: "name".into(), value: "Alice".into(), ..PutRequest::default() };
+//! assert_eq!(put.encode_to_vec(), b"\x0a\x04name\x12\x05Alice");
+//! ```
 
 #![allow(clippy::all, clippy::use_self, unused_qualifications, reason = "generated code")]
 

@@ -3,13 +3,12 @@
 use crate::certificates;
 use crate::cluster::{Cluster, HEAL_TIMEOUT};
 use crate::coverage::Coverage;
+use raft_kv_backup::Progress;
 use raft_kv_core::id::Revision;
 use raft_kv_core::store::range::Item;
 use raft_kv_launcher::{Process, binary, cli_command};
-use raft_kv_server::backup_file::Progress;
-use raft_kv_server::testing::decode_backup;
 use serde_json::Value;
-use std::fs::{self, File};
+use std::fs::{self};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -87,9 +86,8 @@ impl Archiver {
         };
         let file = self.dir.join("latest.backup").display().to_string();
         offline(&["export", "--from", &self.url, &file]).await?;
-        let mut opened = File::open(&file).map_err(|error| format!("{file}: {error}"))?;
-        let decoded = decode_backup(&mut opened, false, &Progress::new(false));
-        let store = decoded.map_err(|error| format!("{file}: {error:?}"))?.0.snapshot.store;
+        let decoded = raft_kv_backup::file::read(file.as_ref(), false, &Progress::new(false));
+        let store = decoded.map_err(|error| error.to_string())?.0.snapshot.store;
         if store.revision() != revision || !store.items().eq(items.iter().cloned()) {
             return Err(format!("the archive's latest state differs from the cluster's ({file})"));
         }

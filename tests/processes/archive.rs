@@ -4,12 +4,11 @@ use crate::auth::{self, PASSWORD, enable, ok};
 use crate::backup::{assert_fails, cli, items, offline, parse, restore_from, text};
 use crate::harness::{Cluster, CommandOutput, Node, WAIT_TIMEOUT, cli_command, wait_until};
 use crate::load::block_on;
+use raft_kv_backup::{Progress, REVISION_BUMP};
 use raft_kv_client::Client;
-use raft_kv_server::backup_file::Progress;
-use raft_kv_server::testing::{REVISION_BUMP, decode_backup};
 use rustix::process::Signal;
 use serde_json::Value;
-use std::fs::{self, File};
+use std::fs::{self};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
@@ -260,7 +259,7 @@ fn backups_need_root_and_lack_the_key_for_tokens() {
     ]));
     for file in [piped, exported] {
         let (backup, _) =
-            decode_backup(&mut File::open(file).unwrap(), false, &Progress::new(false)).unwrap();
+            raft_kv_backup::file::read(file.as_ref(), false, &Progress::new(false)).unwrap();
         assert_eq!(backup.snapshot.store.auth().token_key().unwrap().expose(), b"withheld");
     }
 }

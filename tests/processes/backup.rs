@@ -2,12 +2,12 @@
 
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, wait_until};
 use crate::load::{block_on, set};
+use raft_kv_backup::REVISION_BUMP;
 use raft_kv_client::Client;
 use raft_kv_core::store::auth::Secret;
 use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
 use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_kv_etcd_api::etcdserverpb::{AuthUserAddRequest, HashRequest, SnapshotRequest};
-use raft_kv_server::testing::REVISION_BUMP;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tonic::transport::Channel;
 
 const ETCD_SNAPSHOT: &[u8] =
-    include_bytes!("../../native/server/src/backup/etcd/fixtures/etcd-3.5.db");
+    include_bytes!("../../native/backup/src/format/etcd/fixtures/etcd-3.5.db");
 
 pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()

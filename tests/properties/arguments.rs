@@ -3,8 +3,8 @@
 
 use crate::edit::edit;
 use crate::tape::Tape;
-use raft_kv_server::command_line as args;
-use raft_kv_server::{BootstrapMode, EXIT_USAGE, StartupError};
+use raft_kv_cli::shared::EXIT_USAGE;
+use raft_kv_server::BootstrapMode;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -91,8 +91,8 @@ fn line(program: &str, own: &[&str], tape: &mut Tape) -> Vec<OsString> {
 }
 
 fn node(line: &[OsString]) {
-    match args::parse(line.to_vec()) {
-        Ok(args::Parsed::Run(options, _)) => {
+    match raft_kv::parse(line.to_vec()) {
+        Ok(raft_kv::Parsed::Run(options, _)) => {
             assert!(options.id.0 > 0, "{line:?}");
             if let BootstrapMode::Cluster(addresses) = options.mode {
                 let position = addresses.iter().position(|it| *it == options.address);
@@ -100,9 +100,12 @@ fn node(line: &[OsString]) {
                 assert_eq!(position, index, "{line:?}");
             }
         }
-        Ok(args::Parsed::Task(_)) => {}
-        Ok(args::Parsed::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
-        Err(error) => assert_usage_error(&error, line),
+        Ok(raft_kv::Parsed::Task(_)) => {}
+        Ok(raft_kv::Parsed::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
+        Err(error) => {
+            assert_eq!(error.exit, EXIT_USAGE, "{line:?}: {error:?}");
+            assert_usage_error(&error.message, line);
+        }
     }
 }
 
@@ -116,7 +119,6 @@ fn client(line: &[OsString]) {
     }
 }
 
-fn assert_usage_error(StartupError { exit, message: sentence }: &StartupError, line: &[OsString]) {
-    assert_eq!(*exit, EXIT_USAGE, "{line:?}: {sentence}");
+fn assert_usage_error(sentence: &str, line: &[OsString]) {
     assert!(!sentence.contains('\n') && sentence.contains("; "), "{line:?}: {sentence}");
 }

@@ -4,16 +4,14 @@
 use crate::heap::peak_of;
 use crate::tape::Tape;
 use crate::{samples, snapshots};
+use raft_kv_backup::{Backup, Format, Source, file};
 use raft_kv_core::id::{ClusterId, Revision};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::{AuthTables, Secret};
 use raft_kv_core::wal::Snapshot;
-use raft_kv_server::backup_file::{Backup, Progress, Source};
-use raft_kv_server::testing::{Format, decode_backup};
-use std::io::Cursor;
 
 /// It has a branch, inline buckets, and nodes of several pages.
-const REAL: &[u8] = include_bytes!("../../native/server/src/backup/etcd/fixtures/etcd-3.5.db");
+const REAL: &[u8] = include_bytes!("../../native/backup/src/format/etcd/fixtures/etcd-3.5.db");
 
 const PAGE_BYTES: usize = 4 << 10;
 const CHECKSUM_BYTES: usize = 32;
@@ -49,7 +47,7 @@ pub(crate) fn check(bytes: &[u8]) {
 }
 
 fn read(file: &[u8]) -> Option<Backup> {
-    Some(decode_backup(&mut Cursor::new(file), true, &Progress::new(false)).ok()?.0)
+    file::decode(file, true).ok()
 }
 
 /// Checks that `format` keeps the content of `backup`, and returns the file.

@@ -144,8 +144,8 @@ fn docs() -> Result {
 }
 
 fn packages() -> Result {
-    let libraries = ["core", "sim", "etcd-api", "net", "client", "archive", "server", "cli"];
-    let selection = libraries.map(|name| format!("--package=raft-{name}"));
+    let libraries = ["core", "sim", "etcd-api", "net", "client", "backup", "server", "cli"];
+    let selection = libraries.map(|name| format!("--package=raft-kv-{name}"));
     run::run(cargo(["package", "--locked", "--allow-dirty"]).args(selection))
 }
 

@@ -1,16 +1,18 @@
 //! Command-line definition and help texts of `raft-cli`.
 
+mod etcdctl;
+
 use super::connect::{ConnectArgs, Endpoints};
+use super::shared::usage_message;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
-    alarm, auth, backup, bench, bundle, certs, doctor, etcdctl, events, history, import, init,
-    lease, lock, member, revert, top, txn, ui, upgrade, usage, watch,
+    alarm, auth, backup, bench, bundle, certs, doctor, events, history, import, init, lease, lock,
+    member, revert, top, txn, ui, upgrade, usage, watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_kv_core::id::{LeaseId, NodeId, Revision};
-use raft_kv_server::StartupError;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -365,7 +367,7 @@ pub enum Parsed {
 ///
 /// # Errors
 /// A usage error, condensed from clap's output to one line.
-pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed, StartupError> {
+pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed, String> {
     let command_line: Vec<OsString> = command_line.into_iter().collect();
     match Cli::try_parse_from(&command_line) {
         Ok(cli) => Ok(Parsed::Command(Box::new(cli))),
@@ -375,8 +377,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
             | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Ok(Parsed::Print(error)),
             _ => match (etcdctl::rename(&error, command_line), etcdctl::explain(&error)) {
                 (Some(renamed), _) => parse(renamed),
-                (None, Some(message)) => Err(StartupError::usage(message)),
-                (None, None) => Err(StartupError::from_clap(&error, "raft-cli")),
+                (None, Some(message)) => Err(message),
+                (None, None) => Err(usage_message(&error, "raft-cli")),
             },
         },
     }

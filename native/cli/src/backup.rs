@@ -2,15 +2,16 @@
 
 use super::error::CliError;
 use super::output::{Output, print};
+use super::shared::{EXIT_OTHER, backup_exit_code};
 use clap::Args;
-use raft_kv_archive::{Archive, ErrorKind, Event, FollowOptions, Keys, Recipient, Saved, is_url};
+use raft_kv_backup::archive::{Archive, Event, FollowOptions, Keys, Recipient, Saved, is_url};
+use raft_kv_backup::file::{PartialBackup, Verified};
+use raft_kv_backup::{BackupError, ErrorKind, Progress, Size};
 use raft_kv_client::{Client, ClientError};
 use raft_kv_core::archive::Point;
 use raft_kv_core::error::Error;
 use raft_kv_core::store::backups::BackupRecord;
 use raft_kv_net::clock::{format_time, wall_time};
-use raft_kv_server::backup_file::{PartialBackup, Progress, Size, Verified};
-use raft_kv_server::{EXIT_OTHER, StartupError};
 use serde_json::json;
 use std::future::pending;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -85,8 +86,7 @@ pub(super) async fn run(
     let is_piped = destination.as_os_str() == "-";
     let save = async {
         if let Some(archive) = archive {
-            let saved =
-                archive.save(client, &|step, done, total| progress.bytes(step, done, total)).await;
+            let saved = archive.save(client, &progress).await;
             return saved.map(|saved| (saved, None)).map_err(|error| match error.kind {
                 ErrorKind::Cluster(failure) => not_made(failure, false),
                 _ => error.into(),
@@ -193,8 +193,8 @@ pub(super) async fn until_interrupted<T>(
     Err(CliError::Other { code: "interrupted", message, exit_code: EXIT_OTHER })
 }
 
-pub(super) fn file_error(error: StartupError) -> CliError {
-    CliError::Other { code: "io", message: error.message, exit_code: error.exit }
+pub(super) fn file_error(error: BackupError) -> CliError {
+    CliError::Other { code: "io", message: error.to_string(), exit_code: backup_exit_code(&error) }
 }
 
 /// Words a failed request for a backup. `has_started` is whether a node had been asked for it.

@@ -97,7 +97,9 @@ pub(super) fn run(command: Command, output: &Output) -> Result<(), CliError> {
                 let replaced = certificate_path(options.out.as_ref().unwrap_or(&dir), NODE);
                 if !replaced.exists() {
                     let path = replaced.display();
-                    return Err(TlsError(format!("there is no {path} to renew; give hosts")).into());
+                    return Err(
+                        TlsError::new(format!("there is no {path} to renew; give hosts")).into()
+                    );
                 }
                 hosts = hosts_of(&certificates::read(&replaced)?)?;
             }

@@ -70,7 +70,7 @@ impl ConnectArgs {
     pub(super) fn options(&self, cluster: &Endpoints) -> Result<ConnectOptions, TlsError> {
         if self.cert_file.is_some() != self.key_file.is_some() {
             let message = "--cert-file and --key-file belong together; give both";
-            return Err(TlsError(message.to_owned()));
+            return Err(TlsError::new(message.to_owned()));
         }
         let paths = CertificatePaths {
             dir: self.certs_dir.clone(),
@@ -80,7 +80,7 @@ impl ConnectArgs {
         if paths == CertificatePaths::default() {
             if cluster.requires_tls {
                 let message = "an https URL needs the cluster's CA; add --ca-file or --certs-dir";
-                return Err(TlsError(message.to_owned()));
+                return Err(TlsError::new(message.to_owned()));
             }
             return Ok(ConnectOptions::default());
         }

@@ -1,11 +1,11 @@
 //! Errors and exit codes of `raft-cli`.
 
-use raft_kv_archive::{ArchiveError, ErrorKind};
+use super::shared::{EXIT_USAGE, backup_exit_code};
+use raft_kv_backup::{BackupError, ErrorKind};
 use raft_kv_client::ClientError;
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::request::Reply;
 use raft_kv_net::tls::TlsError;
-use raft_kv_server::{EXIT_USAGE, StartupError};
 use std::io;
 
 /// Why a command failed.
@@ -43,20 +43,22 @@ impl From<ClientError> for CliError {
     }
 }
 
-impl From<ArchiveError> for CliError {
-    fn from(error: ArchiveError) -> Self {
+impl From<BackupError> for CliError {
+    fn from(error: BackupError) -> Self {
         if let ErrorKind::Cluster(failure) = error.kind {
             return Self::Request(failure);
         }
-        let code = error.code();
-        let StartupError { exit, message } = error.into();
-        Self::Other { code, message, exit_code: exit }
+        Self::Other {
+            code: error.code(),
+            message: error.to_string(),
+            exit_code: backup_exit_code(&error),
+        }
     }
 }
 
 impl From<TlsError> for CliError {
-    fn from(TlsError(message): TlsError) -> Self {
-        Self::Other { code: "certificate", message, exit_code: EXIT_USAGE }
+    fn from(error: TlsError) -> Self {
+        Self::Other { code: "certificate", message: error.0, exit_code: EXIT_USAGE }
     }
 }
 

@@ -112,9 +112,7 @@ pub(super) async fn run(
                     ClientError::Unreachable { reason, .. } => {
                         ("unreachable", format!("unreachable: {reason}"))
                     }
-                    ClientError::Api(error) => {
-                        (error.code(), format!("rejected the connection: {error}"))
-                    }
+                    error => (error.code(), format!("rejected the connection: {error}")),
                 };
                 if output.json {
                     output.error(code, &format!("{address} {message}"), 0);

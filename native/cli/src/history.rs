@@ -2,9 +2,11 @@
 
 use super::error::CliError;
 use super::output::{Output, escape, event_name, print};
+use super::shared::{ArchiveArgs, EXIT_IDENTITY, MomentArgs};
 use super::values::bytes;
 use clap::{ArgGroup, Args};
-use raft_kv_archive::check_clock;
+use raft_kv_backup::Progress;
+use raft_kv_backup::archive::check_clock;
 use raft_kv_client::{Author, Client, ClientError, Error, Item, KeyRange, Scan, Stamp};
 use raft_kv_core::archive::Lineage;
 use raft_kv_core::client::revert::{Diff, Difference};
@@ -15,8 +17,6 @@ use raft_kv_core::store::command::Read;
 use raft_kv_core::time::UnixTime;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_net::clock::format_time;
-use raft_kv_server::EXIT_IDENTITY;
-use raft_kv_server::backup_file::{ArchiveArgs, MomentArgs, Progress};
 use serde_json::{Value, json};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -140,9 +140,8 @@ impl Past {
         if let Some(url) = &self.from {
             let (progress, timeline) =
                 (Progress::new(!output.json), self.archive.timeline.as_deref());
-            let show = |step: &str, done, total| progress.bytes(step, done, total);
             let restored =
-                self.archive.open(url)?.restore(timeline, self.moment.moment(), &show).await?;
+                self.archive.open(url)?.restore(timeline, self.moment.moment(), &progress).await?;
             drop(progress);
             restored.warnings.iter().for_each(|it| output.info(&format!("warning: {it}")));
             let (Snapshot { meta, store }, keys) = (restored.snapshot, self.keys());
@@ -239,8 +238,7 @@ async fn from_archive(
         if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     let (archive, timeline) = (past.archive.open(url)?, past.archive.timeline.as_deref());
-    let show_progress = |step: &str, done, total| progress.bytes(step, done, total);
-    let warnings = archive.changes(timeline, since, &show_progress, visit).await?;
+    let warnings = archive.changes(timeline, since, &progress, visit).await?;
     progress.erase();
     for warning in warnings {
         // The list may be incomplete, which a script must see too.

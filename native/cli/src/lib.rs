@@ -1,5 +1,17 @@
 //! The `raft-cli` command. Results go to standard output and everything else to standard error. The
 //! exit code identifies the kind of failure.
+//!
+//! A program passes its arguments to [`main`]:
+//!
+//! ```
+//! let arguments = vec!["raft-cli".into(), "--version".into()];
+//! let code = raft_kv_cli::main(arguments, raft_kv_cli::Page::default());
+//! assert_eq!(code, std::process::ExitCode::SUCCESS);
+//! ```
+//!
+//! [`load`] is the load generator of `raft-cli bench`.
+
+#![warn(missing_docs)]
 
 mod alarm;
 mod args;
@@ -12,7 +24,6 @@ mod child;
 mod connect;
 mod doctor;
 mod error;
-mod etcdctl;
 mod events;
 mod history;
 mod import;
@@ -25,6 +36,7 @@ mod member;
 mod output;
 mod output_file;
 mod revert;
+pub mod shared;
 mod status;
 mod survey;
 mod top;
@@ -46,9 +58,8 @@ use raft_kv_core::request::Consistency;
 use raft_kv_core::store::command::{Condition, Write};
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::txn::Put;
-pub use raft_kv_server::Page;
-use raft_kv_server::command_line::write_manual;
-use raft_kv_server::{EXIT_USAGE, StartupError};
+pub use raft_kv_net::page::Page;
+use shared::{EXIT_OTHER, EXIT_USAGE, write_manual};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -61,9 +72,9 @@ pub mod testing {
     pub use crate::args::{Parsed, parse};
 }
 
-/// Runs `raft-cli` with the process's arguments. `page` is what `raft-cli ui` serves.
-pub fn main(page: Page) -> ExitCode {
-    let command_line: Vec<OsString> = std::env::args_os().collect();
+/// Runs `raft-cli` with a command line that starts with the program name. `page` is what `raft-cli
+/// ui` serves.
+pub fn main(command_line: Vec<OsString>, page: Page) -> ExitCode {
     // Usage errors must honour --json even though parsing failed.
     let json = command_line.iter().any(|argument| argument == "--json");
     let cli = match args::parse(command_line) {
@@ -77,8 +88,8 @@ pub fn main(page: Page) -> ExitCode {
             let _ = text.print();
             return ExitCode::from(if text.use_stderr() { EXIT_USAGE } else { 0 });
         }
-        Err(StartupError { exit, message: sentence }) => {
-            return Output { json, raw: false }.error("invalid", &sentence, exit);
+        Err(message) => {
+            return Output { json, raw: false }.error("invalid", &message, EXIT_USAGE);
         }
     };
     let output = Output { json: cli.json, raw: cli.raw };
@@ -207,7 +218,8 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
             clap_complete::generate(shell, &mut Cli::command(), "raft-cli", &mut script);
             Ok(output::print(|out| out.write_all(&script))?)
         }
-        Command::Man { dir } => write_manual(Cli::command(), &dir).map_err(backup::file_error),
+        Command::Man { dir } => write_manual(Cli::command(), &dir)
+            .map_err(|message| CliError::Other { code: "io", message, exit_code: EXIT_OTHER }),
     }
 }
 

@@ -160,7 +160,7 @@ impl Output {
                 Ok(Value::Object(tagged)) => tagged.into_iter().next().map(|(_, fields)| fields),
                 _ => None,
             },
-            ClientError::Unreachable { .. } => None,
+            _ => None,
         }
         .filter(Value::is_object)
         .unwrap_or_else(|| json!({}));

@@ -3,13 +3,13 @@
 use super::error::CliError;
 use super::history::{Comparison, Past, last_change, required_moment};
 use super::output::{Output, count_keys, escape};
+use crate::shared::EXIT_OTHER;
 use clap::Args;
+use raft_kv_backup::Progress;
 use raft_kv_client::{Client, ClientError, Error, Request};
 use raft_kv_core::client::revert::{Difference, Revert, Skip};
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::Status;
-use raft_kv_server::EXIT_OTHER;
-use raft_kv_server::backup_file::Progress;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 

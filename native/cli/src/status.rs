@@ -75,7 +75,7 @@ fn print_nodes(survey: &Survey) -> io::Result<()> {
                 Err(ClientError::Unreachable { .. }) => {
                     writeln!(out, "  Node {id}: {:<9} (unreachable)", "DOWN")?;
                 }
-                Err(ClientError::Api(error)) => {
+                Err(error) => {
                     writeln!(out, "  Node {id}: {:<9} ({})", "REJECTED", error.code())?;
                 }
             }

@@ -19,8 +19,8 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use raft_kv_client::{CLIENT_PATH, ConnectOptions};
+use raft_kv_net::page::{Page, ServedBy};
 use raft_kv_net::password::random_bytes;
-use raft_kv_server::Page;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -113,7 +113,7 @@ impl Site {
             (Err(reason), _) => refusal(StatusCode::FORBIDDEN, "denied", reason),
             (Ok(()), CLIENT_PATH) => self.upgrade(&mut request),
             (Ok(()), "/livez") => Response::default(),
-            (Ok(()), _) => self.page.serve_for_cli(request).await,
+            (Ok(()), _) => self.page.respond(&request, ServedBy::Cli).map(Body::from),
         };
         let headers = response.headers_mut();
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

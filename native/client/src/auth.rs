@@ -2,23 +2,34 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
-use raft_kv_core::error::Error;
-use raft_kv_core::store::auth::{AuthChange, AuthInfo, AuthQuery, Secret};
+use raft_kv_core::store::auth::{AuthChange, AuthInfo, AuthQuery};
 use raft_kv_core::store::command::{Read, Write};
-use raft_kv_net::password;
-use tokio::task::spawn_blocking;
+#[cfg(feature = "passwords")]
+use {crate::Error, crate::Secret, raft_kv_net::password, tokio::task::spawn_blocking};
 
 impl Client {
-    /// Changes users, roles or permissions. [`Client::add_user`] and [`Client::set_password`] hash
-    /// a password for the changes that need one.
+    /// Changes users, roles or permissions. With the feature `passwords`, `add_user` and
+    /// `set_password` hash a password for the changes that need one.
     ///
     /// # Errors
-    /// [`Error::Auth`] if the change is impossible, or if authentication is on and the client is
-    /// not an administrator.
+    /// [`Error::Auth`](crate::Error::Auth) if the change is impossible, or if authentication is on
+    /// and the client is not an administrator.
     pub async fn change_auth(&self, change: AuthChange) -> Result<(), ClientError> {
         self.request(Write::Auth(change).into()).await.map(drop)
     }
 
+    /// Asks about users or roles.
+    ///
+    /// # Errors
+    /// [`Error::Auth`](crate::Error::Auth) if the user or role does not exist, or the client may
+    /// not see it.
+    pub async fn query_auth(&self, query: AuthQuery) -> Result<AuthInfo, ClientError> {
+        self.call(Read::Auth(query)).await
+    }
+}
+
+#[cfg(feature = "passwords")]
+impl Client {
     /// Adds a user. One without a password can log in only by client certificate.
     ///
     /// # Errors
@@ -40,14 +51,6 @@ impl Client {
     ) -> Result<(), ClientError> {
         let password_hash = self.hash(password).await?;
         self.change_auth(AuthChange::SetPassword { user: user.into(), password_hash }).await
-    }
-
-    /// Asks about users or roles.
-    ///
-    /// # Errors
-    /// [`Error::Auth`] if the user or role does not exist, or the client may not see it.
-    pub async fn query_auth(&self, query: AuthQuery) -> Result<AuthInfo, ClientError> {
-        self.call(Read::Auth(query)).await
     }
 
     /// Hashes a password in the way that the cluster asks for.

@@ -6,6 +6,7 @@ use std::fmt;
 
 /// The error of a client request. `Display` prints `what happened; what to do`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ClientError {
     /// No node was reachable. The request had no effect.
     Unreachable {

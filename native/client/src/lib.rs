@@ -1,15 +1,21 @@
 //! The Rust client of raft-kv.
 //!
-//! ```no_run
+//! ```
 //! use raft_kv_client::{Client, KeyRange, Watch};
 //! use std::time::Duration;
 //!
-//! # async fn example() -> Result<(), raft_kv_client::ClientError> {
-//! let client = Client::new(vec!["localhost:8001".to_owned()], Duration::from_secs(5));
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+//! # let dir = tempfile::tempdir()?;
+//! # let options = raft_kv_server::NodeOptions::initial_member(1, &[&address], dir.path());
+//! # let node = raft_kv_server::Node::start(options).await?;
+//! // The `host:port` of some nodes, and the timeout of each call.
+//! let client = Client::new(vec![address], Duration::from_secs(60));
 //! let mut watcher = client.watch(Watch::new(KeyRange::Prefix("config/".into()))).await?;
 //! client.set("config/name", "Alice").await?;
 //! println!("{:?}", watcher.next().await?);
-//! # Ok(())
+//! # Ok(node.shutdown().await?)
 //! # }
 //! ```
 //!
@@ -17,13 +23,15 @@
 //! its node fails, they move to another: a write takes effect once, and a watch neither loses nor
 //! repeats a change. [`raft_kv_core::client`] makes those decisions; this crate adds sockets and
 //! timers, and needs a tokio runtime. The repository's `examples` directory has complete programs.
+//!
+//! The feature `passwords` adds the methods that set a password. Logging in does not need it.
 
 #![warn(missing_docs)]
 
 mod auth;
-mod backup;
 mod client;
 mod connection;
+mod download;
 mod endpoints;
 mod error;
 mod keys;
@@ -35,9 +43,9 @@ mod monitoring;
 mod options;
 mod watch;
 
-pub use backup::{BackupChunk, Download};
 pub use client::Client;
 pub use connection::{CLIENT_PATH, Connection, open_websocket};
+pub use download::{BackupChunk, Download};
 pub use error::ClientError;
 pub use keys::{Deleted, Scan, Written};
 pub use lease::Lease;
@@ -61,4 +69,5 @@ pub use raft_kv_core::store::txn::{
 };
 pub use raft_kv_core::store::watch::{KeyChange, Watch};
 pub use raft_kv_net::certificates::CertificatePaths;
+pub use raft_kv_net::tls::TlsError;
 pub use watch::Watcher;

@@ -8,11 +8,15 @@
 //! | `client.USER.crt`, `client.USER.key` | A client's certificate |
 //! | `tls.crt`, `tls.key` | Either, under the names of a Kubernetes secret |
 
-use crate::tls::issue::Issued;
+#[cfg(feature = "issue")]
+mod write;
+
+#[cfg(feature = "issue")]
+pub use write::{copy_ca, create_ca, write_pair};
+
 use crate::tls::{KeyPairPem, NodeFiles, Pem, PemFiles, Policy, TlsError};
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 /// The name of the CA's files, without the extension.
@@ -181,73 +185,4 @@ fn unreadable(path: &Path, error: &io::Error) -> TlsError {
          raft-cli certs",
         path.display()
     ))
-}
-
-/// Writes a new CA to `dir`.
-///
-/// # Errors
-/// The directory has a CA already, or is not writable.
-pub fn create_ca(dir: &Path, ca: &Issued) -> Result<(), TlsError> {
-    let (certificate, key) = (certificate_path(dir, CA), key_path(dir, CA));
-    if let Some(existing) = [&certificate, &key].into_iter().find(|path| path.exists()) {
-        return Err(TlsError(format!(
-            "{} exists, and a CA is never overwritten; issue certificates from it with raft-cli \
-             certs node or client, or choose another directory",
-            existing.display()
-        )));
-    }
-    create(&key, ca.key.as_bytes(), KEY_MODE)?;
-    create(&certificate, ca.certificate.as_bytes(), CERTIFICATE_MODE)
-}
-
-/// Copies the trusted CAs, without any key, to `dir` unless it has its own `ca.crt`.
-///
-/// # Errors
-/// The directory is not writable.
-pub fn copy_ca(dir: &Path, ca: &Pem) -> Result<(), TlsError> {
-    if has_certificate(dir, CA) {
-        return Ok(());
-    }
-    create(&certificate_path(dir, CA), &ca.bytes, CERTIFICATE_MODE)
-}
-
-/// Writes or replaces the certificate and the key named `stem` in `dir`. A reader never sees a
-/// partial file.
-///
-/// # Errors
-/// The directory is not writable.
-pub fn write_pair(dir: &Path, stem: &str, issued: &Issued) -> Result<(), TlsError> {
-    let files = [
-        (key_path(dir, stem), &issued.key, KEY_MODE),
-        (certificate_path(dir, stem), &issued.certificate, CERTIFICATE_MODE),
-    ];
-    let temporary = |path: &Path| path.with_added_extension("tmp");
-    for (path, text, mode) in &files {
-        // An interrupted run may have left the file behind.
-        let _ = fs::remove_file(temporary(path));
-        create(&temporary(path), text.as_bytes(), *mode)?;
-    }
-    files.iter().try_for_each(|(path, ..)| {
-        fs::rename(temporary(path), path).map_err(|error| unwritable(path, &error))
-    })
-}
-
-const KEY_MODE: u32 = 0o600;
-const CERTIFICATE_MODE: u32 = 0o644;
-
-/// Creates a file that must not exist, and its directory if necessary.
-fn create(path: &Path, bytes: &[u8], mode: u32) -> Result<(), TlsError> {
-    let write = || {
-        if let Some(dir) = path.parent() {
-            DirBuilder::new().recursive(true).mode(0o755).create(dir)?;
-        }
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-        file.write_all(bytes)?;
-        file.sync_all()
-    };
-    write().map_err(|error| unwritable(path, &error))
-}
-
-fn unwritable(path: &Path, error: &io::Error) -> TlsError {
-    TlsError(format!("cannot write {} ({error}); check the directory", path.display()))
 }

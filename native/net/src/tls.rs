@@ -1,7 +1,7 @@
 //! TLS for clients and nodes, built on rustls.
 //!
 //! A client dials with a [`Connector`]. A node accepts and dials with its [`NodeTls`], whose
-//! certificates can be replaced while it runs. Both yield a [`Stream`]. [`issue`] creates
+//! certificates can be replaced while it runs. Both yield a [`Stream`]. `issue` creates
 //! certificates. This module takes PEM text and reads no files.
 
 mod certificate;
@@ -9,6 +9,7 @@ mod connector;
 mod error;
 #[cfg(feature = "grpc")]
 mod grpc;
+#[cfg(feature = "issue")]
 pub mod issue;
 mod node;
 mod pem;

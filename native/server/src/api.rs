@@ -1,7 +1,7 @@
 //! The client-facing API of a node.
 //!
 //! Every connection starts in the [`server`], which routes requests to [`http`] for keys, health
-//! checks and the web [`page`], or upgrades to the [`websocket`] protocol or the peer transport.
+//! checks and the web page, or upgrades to the [`websocket`] protocol or the peer transport.
 //! It also routes the [`etcd`] API.
 //! [`admission`] checks certificates, [`auth`] identifies users,
 //! [`hosts`] keeps out foreign web pages, and [`observers`]
@@ -10,7 +10,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod auth;
-pub(crate) mod backup;
+pub(crate) mod backup_stream;
 pub(crate) mod etcd;
 pub(crate) mod hosts;
 pub(crate) mod http;
@@ -18,7 +18,6 @@ mod init;
 pub(crate) mod methods;
 pub(crate) mod monitoring;
 pub(crate) mod observers;
-pub(crate) mod page;
 mod relay;
 pub(crate) mod server;
 pub(crate) mod websocket;
@@ -28,21 +27,21 @@ use crate::budget::{Budget, Tenant};
 use crate::inbox::{CallContext, Responder, WatchStream};
 use crate::memory::Memory;
 use crate::net::limits::ConnectionLimits;
-use crate::options::{ETCD_VERSION, WATCH_PROGRESS_INTERVAL};
+use crate::options::{NodeOptions, WATCH_PROGRESS_INTERVAL};
 use crate::transport::LocalNode;
 use auth::Authenticator;
 use axum::Router;
-use backup::Backups;
+use backup_stream::Backups;
 use hosts::AllowedHosts;
 use methods::Methods;
 use observers::Observers;
-use page::Page;
 use raft_kv_core::error::Error;
 use raft_kv_core::request::{Consistency, Request, Resources, Response};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::txn::Txn;
 use raft_kv_core::wire::client_frame_bytes_max;
+use raft_kv_net::page::Page;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,7 +114,7 @@ impl Api {
             hosts,
             memory,
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
-            etcd_version: ETCD_VERSION.to_owned(),
+            etcd_version: NodeOptions::ETCD_VERSION.to_owned(),
             page: Page::default(),
             limits,
             observers: Observers::default(),

@@ -1,6 +1,6 @@
 //! [`Node`]: the handle with which a program starts and stops a node.
 
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::node;
 use crate::node::control::{Control, Hooks};
 use crate::options::NodeOptions;
@@ -30,8 +30,8 @@ impl Node {
     ///
     /// # Errors
     /// The options are invalid, the port or the data directory is unusable, or the cluster rejects
-    /// the node. The message names an option by its flag in `raft-kv`.
-    pub async fn start(options: NodeOptions) -> Result<Self, StartupError> {
+    /// the node.
+    pub async fn start(options: NodeOptions) -> Result<Self, NodeError> {
         let node = Self::spawn(options, Hooks::default())?;
         tokio::select! {
             () = node.control.listening.wait() => Ok(node),
@@ -43,7 +43,7 @@ impl Node {
     ///
     /// # Errors
     /// The options are invalid, or no thread can be started.
-    pub fn spawn(options: NodeOptions, hooks: Hooks) -> Result<Self, StartupError> {
+    pub fn spawn(options: NodeOptions, hooks: Hooks) -> Result<Self, NodeError> {
         options.validate()?;
         let control = Arc::new(Control { hooks, ..Control::default() });
         let (address, shared) = (options.client_address().to_owned(), control.clone());
@@ -54,7 +54,7 @@ impl Node {
             let _ = shared.stopped.set(());
         };
         let thread = thread::Builder::new().name("driver".to_owned()).stack_size(STACK_BYTES);
-        let thread = thread.spawn(run).map_err(StartupError::cannot_start)?;
+        let thread = thread.spawn(run).map_err(NodeError::cannot_start)?;
         Ok(Self { address, control, thread: Some(thread) })
     }
 
@@ -76,7 +76,7 @@ impl Node {
 
     /// Resolves if an error stops the node, such as a failed fsync or a panic. The node then
     /// acknowledges nothing more. Await [`Node::shutdown`] before starting it again. Cancel safe.
-    pub async fn failed(&self) -> StartupError {
+    pub async fn failed(&self) -> NodeError {
         self.control.fatal.wait().await
     }
 
@@ -89,7 +89,7 @@ impl Node {
     ///
     /// # Errors
     /// The node has [failed](Self::failed), before or during the shutdown.
-    pub async fn shutdown(mut self) -> Result<(), StartupError> {
+    pub async fn shutdown(mut self) -> Result<(), NodeError> {
         let _ = self.control.stop.set(());
         self.control.stopped.wait().await;
         // The thread has nothing left to do, so this hardly blocks.

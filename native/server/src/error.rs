@@ -1,66 +1,71 @@
-//! The errors that stop a node or a command, and their exit codes.
+//! The errors that keep a node from starting, or stop it.
 
 use std::{fmt, io};
 
-/// Exit code for errors without a more specific code.
-pub const EXIT_OTHER: u8 = 1;
+/// The flags of `raft-kv` whose field in `NodeOptions` has another name.
+const FIELDS: [(&str, &str); 10] = [
+    ("--bind", "ports"),
+    ("--certs-dir", "tls"),
+    ("--cluster", "mode"),
+    ("--election-timeout", "timing"),
+    ("--initial-cluster", "mode"),
+    ("--join", "mode"),
+    ("--listen", "address"),
+    ("--max-request-bytes", "request_bytes_max"),
+    ("--max-txn-ops", "txn_ops_max"),
+    ("--quota", "quota_bytes"),
+];
 
-/// Exit code for an unknown flag or a bad value.
-pub const EXIT_USAGE: u8 = 2;
-
-/// Exit code for a wrong cluster, node identity or version.
-pub const EXIT_IDENTITY: u8 = 9;
-
-/// An error that keeps a program from starting or ends a node. A rejected start changes nothing
-/// on disk.
+/// Why a node has not started or has stopped, or why its data directory cannot be used. A rejected
+/// start changes nothing on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StartupError {
-    /// The code with which `raft-kv` exits after this error.
-    pub exit: u8,
-    /// One line of the form `what happened; what to do`.
+#[non_exhaustive]
+pub struct NodeError {
+    /// The kind of failure.
+    pub kind: NodeErrorKind,
+    /// One line of the form `what happened; what to do`. It names an option by its flag in
+    /// `raft-kv`. `Display` adds the field of [`NodeOptions`](crate::NodeOptions), if that has
+    /// another name.
     pub message: String,
 }
 
-impl StartupError {
-    /// An error with exit code [`EXIT_OTHER`].
-    pub fn other(message: String) -> Self {
-        Self { exit: EXIT_OTHER, message }
+/// The kinds of [`NodeError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeErrorKind {
+    /// The options are invalid, so starting again with the same ones does not help.
+    InvalidOptions,
+    /// The data directory or the peers belong to another node, cluster or version.
+    Identity,
+    /// Anything else, such as a port in use, a failed disk or a panic.
+    Other,
+}
+
+impl NodeError {
+    pub(crate) fn other(message: String) -> Self {
+        Self { kind: NodeErrorKind::Other, message }
     }
 
     /// The error for a thread or a runtime that cannot be created.
-    pub fn cannot_start(error: io::Error) -> Self {
+    pub(crate) fn cannot_start(error: io::Error) -> Self {
         Self::other(format!("cannot start threads and timers ({error}); free some resources"))
     }
 
-    /// An error with exit code [`EXIT_USAGE`].
-    pub fn usage(message: String) -> Self {
-        Self { exit: EXIT_USAGE, message }
+    pub(crate) fn options(message: String) -> Self {
+        Self { kind: NodeErrorKind::InvalidOptions, message }
     }
 
-    /// Condenses clap's error into one line, with clap's tip or a pointer to `program --help`.
-    pub fn from_clap(error: &clap::Error, program: &str) -> Self {
-        let text = error.to_string();
-        let mut paragraphs = text.split("\n\n").map(str::trim);
-        let problem = paragraphs.next().unwrap_or_default().trim_start_matches("error: ");
-        let problem = problem.split_whitespace().collect::<Vec<&str>>().join(" ");
-        let tip = paragraphs.find_map(|paragraph| paragraph.strip_prefix("tip: "));
-        Self::usage(match tip {
-            _ if problem.contains("; ") => problem,
-            Some(tip) => format!("{problem}; {}", tip.lines().next().unwrap_or_default()),
-            None => format!("{problem}; see {program} --help"),
-        })
-    }
-
-    /// An error with exit code [`EXIT_IDENTITY`].
-    pub fn identity(message: String) -> Self {
-        Self { exit: EXIT_IDENTITY, message }
+    pub(crate) fn identity(message: String) -> Self {
+        Self { kind: NodeErrorKind::Identity, message }
     }
 }
 
-impl fmt::Display for StartupError {
+impl fmt::Display for NodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        f.write_str(&self.message)?;
+        let mut named = FIELDS.iter().filter(|(flag, _)| self.message.contains(flag));
+        named.try_for_each(|(flag, field)| write!(f, " ({flag} is NodeOptions::{field})"))
     }
 }
 
-impl std::error::Error for StartupError {}
+impl std::error::Error for NodeError {}

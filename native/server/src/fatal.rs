@@ -1,6 +1,6 @@
 //! How any thread of a node stops it after an error that it cannot recover from.
 
-use crate::error::StartupError;
+use crate::error::NodeError;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use tokio::sync::SetOnce;
@@ -8,21 +8,21 @@ use tokio::sync::SetOnce;
 /// The first fatal error of a node. Once it is set, the driver executes no further effects, and the
 /// node stops. Clones share the error.
 #[derive(Clone, Debug, Default)]
-pub struct Fatal(Arc<SetOnce<StartupError>>);
+pub struct Fatal(Arc<SetOnce<NodeError>>);
 
 impl Fatal {
     /// Stops the node. A later error is ignored, because it usually follows from the first.
-    pub fn set(&self, error: StartupError) {
+    pub fn set(&self, error: NodeError) {
         let _ = self.0.set(error);
     }
 
     /// Returns the error, if it is set.
-    pub fn check(&self) -> Result<(), StartupError> {
+    pub fn check(&self) -> Result<(), NodeError> {
         self.0.get().cloned().map_or(Ok(()), Err)
     }
 
     /// Resolves once the error is set.
-    pub async fn wait(&self) -> StartupError {
+    pub async fn wait(&self) -> NodeError {
         self.0.wait().await.clone()
     }
 
@@ -33,6 +33,6 @@ impl Fatal {
 
     /// Stops the node after a panic, whose cause the panic hook has reported.
     pub fn set_panicked(&self) {
-        self.set(StartupError::other("the node has stopped; see the lines above".to_owned()));
+        self.set(NodeError::other("the node has stopped; see the lines above".to_owned()));
     }
 }

@@ -1,24 +1,42 @@
 //! A raft-kv node as a library.
 //!
-//! [`Node::start`] runs a node with the given [`NodeOptions`], and [`Node::shutdown`] stops it. One
-//! process can run several nodes:
+//! [`Node::start`] runs a node with the given [`NodeOptions`], and [`Node::shutdown`] stops it.
 //!
-//! ```no_run
-#![doc = include_str!("../embedded_cluster.rs")]
 //! ```
+//! use raft_kv_server::{Node, NodeOptions};
+//! use std::time::Duration;
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+//! # let dir = tempfile::tempdir()?;
+//! // The list has the `host:port` of every initial member, and this node is the first.
+//! let mut options = NodeOptions::initial_member(1, &[address], dir.path().join("node-1"));
+//! options.memory_bytes = Some(512 << 20);
+//! let node = Node::start(options).await?;
+//!
+//! let client = node.client(Duration::from_secs(60));
+//! client.set("color", "blue").await?;
+//! assert_eq!(client.get("color").await?.and_then(|item| item.value), Some("blue".into()));
+//! node.shutdown().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! One process can run several nodes, as the repository's `examples/embedded_cluster.rs` does.
 //!
 //! A node installs no signal handler, `tracing` subscriber or allocator, prints nothing, and never
 //! exits the process. Its one change to the process is to raise the soft limit on open files.
-//! [`Hooks`] and [`command_line`] have what the `raft-kv` binary needs in addition.
+//! [`Hooks`] and [`data_dir`] have what the `raft-kv` binary needs in addition.
+
+#![warn(missing_docs)]
 
 #[cfg(injected_bugs)]
 compile_error!("a real node must not be built with `--cfg injected_bugs`");
 
 mod api;
 mod background;
-mod backup;
 mod budget;
-pub mod command_line;
 mod descriptors;
 mod embed;
 mod error;
@@ -29,30 +47,30 @@ mod metrics;
 mod net;
 mod node;
 mod options;
-mod progress;
 mod storage;
 mod throttle;
 mod transport;
 
 pub use api::hosts::HostPattern;
-pub use api::page::Page;
 pub use embed::Node;
-pub use error::{EXIT_IDENTITY, EXIT_OTHER, EXIT_USAGE, StartupError};
+pub use error::{NodeError, NodeErrorKind};
 pub use memory::{MemoryGauge, MemoryReading};
 pub use node::control::{Console, Hooks};
+pub use node::resources::quota_bytes_max;
 pub use options::{
     Admission, BootstrapMode, InitialCluster, Keepalive, NodeOptions, Port, Profile, Traffic,
+    cluster_id,
 };
 pub use raft_kv_core::config::{Retention, Timing};
 pub use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
+pub use raft_kv_net::page::Page;
 pub use storage::process::ProcessMemory;
 
-/// What `raft-cli` shares with `raft-kv`: writing a backup file, and the flags of an archive.
-pub mod backup_file {
-    pub use crate::backup::{Backup, Source, Summary};
-    pub use crate::command_line::archive::{ArchiveArgs, MomentArgs};
-    pub use crate::progress::{Progress, Size};
-    pub use crate::storage::backup::{PartialBackup, Verified};
+/// Reads and prepares data directories from outside a node. These functions block.
+pub mod data_dir {
+    pub use crate::storage::bootstrap_marker::create as permit_bootstrap;
+    pub use crate::storage::export::read;
+    pub use crate::storage::import::{check_target, create, move_aside};
 }
 
 /// What this repository's tests and fuzz targets need. It may change in any release.
@@ -61,8 +79,6 @@ pub mod testing {
     pub use crate::api::Api;
     pub use crate::api::etcd::calls;
     pub use crate::api::server::{Server, THREAD_NAME};
-    pub use crate::backup::REVISION_BUMP;
-    pub use crate::backup::file::{Format, decode as decode_backup};
     pub use crate::inbox::{Inbound, Inbox, Responder};
     pub use crate::net::listener::Listener;
     pub use crate::storage::identity::{Identity, Origin};

@@ -22,7 +22,7 @@ pub(crate) mod transcript;
 
 use crate::api::Api;
 use crate::api::server::Server;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::inbox::Inbox;
 use crate::metrics::Metrics;
 use crate::net::listener::Listener;
@@ -30,7 +30,7 @@ use crate::options::{BootstrapMode, NodeOptions, Port, Traffic};
 use crate::storage::bootstrap_marker;
 use crate::storage::capacity::memory_bytes;
 use crate::storage::history_file::Recorder;
-use crate::storage::identity::Identity;
+use crate::storage::identity::{Identity, random};
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::storage::{diverged, etcd_directory, superseded};
@@ -38,7 +38,7 @@ use crate::transport::handshake::introduction;
 use crate::transport::links::Transport;
 use crate::transport::{LocalNode, Tls};
 use backstop::Sampler;
-use bootstrap::{Bootstrapped, DataLoss, bootstrap, random};
+use bootstrap::{Bootstrapped, DataLoss, bootstrap};
 use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use driver::Driver;
@@ -87,7 +87,7 @@ struct Threads {
 
 /// Runs a node on this thread until `control` stops it. The port is bound before the disk is
 /// touched, so that a port conflict changes nothing.
-pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), StartupError> {
+pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeError> {
     let clock = Clock::start();
     let mut listener = Listener::bind(&options.ports)?;
     let certificates = secure(options, &listener, control)?;
@@ -95,7 +95,7 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), Startu
     let mut data_loss = None;
     loop {
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(StartupError::cannot_start)?;
+        let runtime = runtime.map_err(NodeError::cannot_start)?;
         let (mut threads, loss) = (Threads::default(), data_loss.as_ref());
         let run = run_incarnation(options, &mut listener, tls, clock, control, loss, &mut threads);
         let exit = control.fatal.catch_panic(|| runtime.block_on(run)).unwrap_or(Ok(Exit::Stopped));
@@ -129,10 +129,10 @@ fn secure(
     options: &NodeOptions,
     listener: &Listener,
     control: &Control,
-) -> Result<Option<Certificates>, StartupError> {
+) -> Result<Option<Certificates>, NodeError> {
     let is_exposed = |port: &&Port| !options.has_tls(port) && !listener.is_loopback_only(port);
     if let Some(port) = data_ports(options).find(is_exposed).filter(|_| !options.insecure) {
-        return Err(StartupError::usage(format!(
+        return Err(NodeError::options(format!(
             "refusing to listen on {} without TLS, since anyone who reaches the port could read \
              and change all data; run raft-cli certs init DIR HOST... and add --certs-dir DIR, or \
              add --insecure",
@@ -160,7 +160,7 @@ async fn run_incarnation(
     control: &Control,
     data_loss: Option<&DataLoss>,
     threads: &mut Threads,
-) -> Result<Exit, StartupError> {
+) -> Result<Exit, NodeError> {
     let memory = options.memory_bytes.unwrap_or_else(|| memory_bytes(options.request_bytes_max));
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
@@ -239,7 +239,7 @@ async fn run_incarnation(
     threads.server = Some(Server::start(&api, listener)?);
     tokio::spawn(quota::measure_disk(options.data_dir.clone(), node.clone()));
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
-    threads.sampler = sampler.transpose().map_err(StartupError::cannot_start)?;
+    threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;
     tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
     if let BootstrapMode::Cluster(listed) = &options.mode
         && !options.is_initial_member()
@@ -414,7 +414,7 @@ fn restore(
     opened: Opened,
     clock: Clock,
     is_marked: bool,
-) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), StartupError> {
+) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), NodeError> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
@@ -422,7 +422,7 @@ fn restore(
     let (limits, fsyncs) = (local.inbox.limits().clone(), local.metrics.fsyncs.clone());
     let (writer, disk_state, thread) =
         writer::start(dir, wal, current, spares, limits.writes_max, fsyncs, local.fatal.clone())
-            .map_err(StartupError::cannot_start)?;
+            .map_err(NodeError::cannot_start)?;
     // An earlier start without --no-bootstrap may have stored the initial members.
     let must_wait = options.no_bootstrap
         && !is_marked

@@ -6,7 +6,7 @@ pub use ports::{Admission, Keepalive, Port, Traffic};
 pub use raft_kv_core::raft::membership::Profile;
 
 use crate::api::hosts::HostPattern;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use raft_kv_core::config::{
     REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT, Retention, TXN_OPS_CEILING, TXN_OPS_DEFAULT,
     Timing,
@@ -19,18 +19,9 @@ use raft_kv_net::password::BCRYPT_COSTS;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The default of [`NodeOptions::slow_request_ms`].
-pub(crate) const SLOW_REQUEST_MS: u64 = 500;
-
-/// The default time between comparisons of the nodes' states.
-pub(crate) const STATE_CHECK_SECONDS: u32 = 300;
-
 /// The default of [`NodeOptions::watch_progress_interval`]. It is much shorter than etcd's, so that
 /// a client can resume an idle watch despite automatic compaction.
 pub(crate) const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The default of [`NodeOptions::etcd_version`].
-pub(crate) const ETCD_VERSION: &str = "3.6.5";
 
 /// The minimum number of heartbeats per election timeout. With fewer, one late heartbeat could
 /// start an election.
@@ -96,7 +87,8 @@ pub struct NodeOptions {
     /// Further names of this node.
     pub allowed_hosts: Vec<HostPattern>,
     /// The highest cluster version that the node supports. Tests lower it to act as an older build.
-    pub(crate) cluster_version_max: u32,
+    #[doc(hidden)]
+    pub cluster_version_max: u32,
 }
 
 /// How a node finds its cluster.
@@ -124,6 +116,15 @@ pub struct InitialCluster {
 }
 
 impl NodeOptions {
+    /// The default of [`NodeOptions::slow_request_ms`].
+    pub const SLOW_REQUEST_MS: u64 = 500;
+
+    /// The default time between comparisons of the nodes' states.
+    pub const STATE_CHECK_SECONDS: u32 = 300;
+
+    /// The default of [`NodeOptions::etcd_version`].
+    pub const ETCD_VERSION: &str = "3.6.5";
+
     /// The default options of an initial member. `cluster` has the `host:port` of all initial
     /// members, in the same order on each, and `id` is this node's 1-based position in it.
     pub fn initial_member(
@@ -149,8 +150,9 @@ impl NodeOptions {
         Self::new(id, normalize(address), mode, data_dir.into())
     }
 
-    pub(crate) fn new(id: u64, address: String, mode: BootstrapMode, data_dir: PathBuf) -> Self {
-        let state_check_interval = Some(Duration::from_secs(STATE_CHECK_SECONDS.into()));
+    /// The default options of a node at `address`, a lowercase `host:port`, with any `mode`.
+    pub fn new(id: u64, address: String, mode: BootstrapMode, data_dir: PathBuf) -> Self {
+        let state_check_interval = Some(Duration::from_secs(Self::STATE_CHECK_SECONDS.into()));
         Self {
             id: NodeId(id),
             ports: vec![Port::new(address.clone(), Traffic::All)],
@@ -168,13 +170,13 @@ impl NodeOptions {
             timing: Timing { state_check_interval, ..Timing::default() },
             history_retention: Retention::default(),
             memory_bytes: None,
-            slow_request_ms: SLOW_REQUEST_MS,
+            slow_request_ms: Self::SLOW_REQUEST_MS,
             quota_bytes: None,
             connections_max: None,
             request_bytes_max: REQUEST_BYTES_DEFAULT,
             txn_ops_max: TXN_OPS_DEFAULT,
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
-            etcd_version: ETCD_VERSION.to_owned(),
+            etcd_version: Self::ETCD_VERSION.to_owned(),
             allowed_hosts: Vec::new(),
             cluster_version_max: CLUSTER_VERSION_MAX,
         }
@@ -206,15 +208,18 @@ impl NodeOptions {
         self.profile.client_addresses().next().unwrap_or(&self.address)
     }
 
-    /// Checks the options against each other.
-    pub(crate) fn validate(&self) -> Result<(), StartupError> {
-        self.validate_api().map_err(StartupError::usage)?;
+    /// Checks the options against each other, as a start does.
+    ///
+    /// # Errors
+    /// A value is out of range, or contradicts another.
+    pub fn validate(&self) -> Result<(), NodeError> {
+        self.validate_api().map_err(NodeError::options)?;
         if let Some(cost) = self.bcrypt_cost.filter(|cost| !BCRYPT_COSTS.contains(cost)) {
             let (min, max) = BCRYPT_COSTS.into_inner();
             let message = format!("--bcrypt-cost {cost} is out of range; give {min} to {max}");
-            return Err(StartupError::usage(message));
+            return Err(NodeError::options(message));
         }
-        validate_timing(&self.timing).and(self.validate_addresses()).map_err(StartupError::usage)
+        validate_timing(&self.timing).and(self.validate_addresses()).map_err(NodeError::options)
     }
 
     fn validate_api(&self) -> Result<(), String> {
@@ -290,7 +295,7 @@ impl NodeOptions {
 }
 
 /// The ID of a cluster that is bootstrapped at `addresses`. Each `token` gives another one.
-pub(crate) fn cluster_id(addresses: &[String], token: Option<&String>) -> ClusterId {
+pub fn cluster_id(addresses: &[String], token: Option<&String>) -> ClusterId {
     ClusterId::of(&Vec::from_iter(token.into_iter().chain(addresses)))
 }
 

@@ -4,20 +4,19 @@
 //! crash. The [`writer`] thread then owns it, with segments supplied by `preallocate`. [`datadir`]
 //! has the durable file operations, `name` the file names, and [`identity`] the identity file.
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
-//! on memory and disk space. [`backup`] reads and writes backup files, and [`export`] and
-//! [`restore`] convert between them and data directories. [`pacing`] bounds the cost of clones.
-//! [`history_file`] keeps the events and samples.
+//! on memory and disk space. [`export`] and [`import`] convert between backups and data
+//! directories. [`pacing`] bounds the cost of clones. [`history_file`] keeps the events and
+//! samples.
 
-pub(crate) mod backup;
 pub(crate) mod bootstrap_marker;
 pub(crate) mod capacity;
-pub(crate) mod config_file;
 pub(crate) mod datadir;
 pub(crate) mod diverged;
 pub(crate) mod etcd_directory;
 pub(crate) mod export;
 pub(crate) mod history_file;
 pub(crate) mod identity;
+pub(crate) mod import;
 pub(crate) mod labels;
 mod live_files;
 mod name;
@@ -25,7 +24,6 @@ pub(crate) mod pacing;
 mod preallocate;
 pub(crate) mod process;
 pub(crate) mod recovery;
-pub(crate) mod restore;
 pub(crate) mod spool;
 pub(crate) mod superseded;
 pub(crate) mod writer;

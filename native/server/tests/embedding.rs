@@ -4,7 +4,7 @@
 
 use raft_kv_net::certificates::{self, NODE};
 use raft_kv_net::tls::issue::Authority;
-use raft_kv_server::{CertificatePaths, Console, EXIT_USAGE, Hooks, Node, NodeOptions};
+use raft_kv_server::{CertificatePaths, Console, Hooks, Node, NodeErrorKind, NodeOptions};
 use std::fs;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -47,7 +47,9 @@ fn node_returns_its_errors_restarts_and_leaves_nothing_behind() {
 
 async fn refused_start(options: &NodeOptions) {
     let outside = NodeOptions::initial_member(2, &[&options.address], &options.data_dir);
-    assert_eq!(Node::start(outside).await.unwrap_err().exit, EXIT_USAGE);
+    let error = Node::start(outside).await.unwrap_err();
+    assert_eq!(error.kind, NodeErrorKind::InvalidOptions);
+    assert!(error.to_string().ends_with("(--listen is NodeOptions::address)"), "{error}");
 
     let node = Node::start(options.clone()).await.unwrap();
     let error = Node::start(options.clone()).await.unwrap_err();

@@ -1,6 +1,7 @@
 //! A read-only client of etcd, which logs in and fails over between endpoints.
 
 use crate::error::CliError;
+use crate::shared::EXIT_OTHER;
 use clap::Args;
 use raft_kv_client::{CertificatePaths, ConnectOptions, Login};
 use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
@@ -8,7 +9,6 @@ use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, RangeRequest, RangeResponse, SnapshotResponse};
 use raft_kv_net::address::Address;
-use raft_kv_server::EXIT_OTHER;
 use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::iter::successors;

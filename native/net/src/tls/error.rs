@@ -5,9 +5,15 @@ use std::{fmt, io};
 
 /// A certificate, key or CA is unusable. Holds one line of the form `what happened; what to do`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct TlsError(pub String);
 
 impl TlsError {
+    /// An error with this line.
+    pub fn new(message: String) -> Self {
+        Self(message)
+    }
+
     pub(crate) fn no_ca() -> Self {
         Self("no CA is given; add --ca-file FILE".to_owned())
     }

@@ -33,8 +33,6 @@ mod measure;
 mod queue;
 mod watch;
 
-pub(crate) use auth::{permission, permission_message};
-pub(crate) use convert::key_value;
 pub(crate) use framing::{PREFIX_BYTES, framed_length};
 pub use gateway::calls;
 pub(crate) use gateway::{method_name, methods};

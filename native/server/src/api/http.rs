@@ -9,20 +9,20 @@ pub(crate) mod response;
 mod watch;
 
 use crate::api::auth::{self, Remote};
-use crate::api::page::Page;
 use crate::api::{Api, monitoring};
 use crate::inbox::CallContext;
 use axum::body::{Body, to_bytes};
 use axum::extract::State;
 use axum::routing::{MethodRouter, any, get};
 use axum::{Extension, Router};
-use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, Uri};
 use query::unescape;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::request::{self, Reply};
+use raft_kv_net::page::{Page, ServedBy};
 use response::{
     HttpResponse, content, error_response, json, not_allowed, or_rejection, unexpected,
 };
@@ -56,11 +56,7 @@ pub(crate) async fn fallback<B>(page: Page, request: Request<B>) -> HttpResponse
         response.headers_mut().insert("grpc-status", GRPC_UNIMPLEMENTED.into());
         return response;
     }
-    let response = page_file(page, request.uri().path(), accepts_gzip(request.headers()));
-    if response.status().is_success() && !matches!(*request.method(), Method::GET | Method::HEAD) {
-        return reject_method().await;
-    }
-    response
+    page.respond(&request, ServedBy::Node).map(Body::from)
 }
 
 /// Whether the request is a gRPC call.
@@ -140,59 +136,4 @@ async fn metrics(
 ) -> HttpResponse {
     let text = monitoring::metrics(api, &context).await;
     or_rejection(text.map(|text| content(monitoring::CONTENT_TYPE, text)))
-}
-
-/// The Content-Security-Policy of the page. It may run its own code and connect to any host, since
-/// nodes can join after it was loaded. It uses HTTP to poll whether a node is back.
-const PAGE_CSP: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; \
-     style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
-     connect-src 'self' ws: wss: http: https:; base-uri 'none'; form-action 'none'; \
-     frame-ancestors 'none'";
-
-fn page_file(page: Page, path: &str, accepts_gzip: bool) -> HttpResponse {
-    let Some(file) = page.file(path, accepts_gzip) else {
-        let message = "no such page; try /, /v1/kv/KEY, /v1/watch/KEY, /v1/status, /metrics, \
-                       /livez or /readyz";
-        return error_response(StatusCode::NOT_FOUND, "no_such_page", message);
-    };
-    let mut response = content(file.content_type, file.bytes);
-    let headers = response.headers_mut();
-    headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
-    if file.is_gzipped {
-        headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    }
-    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(PAGE_CSP));
-    response
-}
-
-/// Whether `Accept-Encoding` lists gzip with a non-zero weight (RFC 9110 §12.5.3).
-fn accepts_gzip(headers: &HeaderMap) -> bool {
-    let values =
-        headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
-    let mut codings = values.flat_map(|value| value.split(','));
-    codings.any(|coding| {
-        let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
-        let weight = weight.trim().strip_prefix("q=").and_then(|weight| weight.parse::<f32>().ok());
-        name.trim().eq_ignore_ascii_case("gzip") && weight.is_some_and(|weight| weight > 0.0)
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn gzip_is_accepted_unless_its_weight_is_zero() {
-        let accepts = |value: &'static str| {
-            let value = HeaderValue::from_static(value);
-            accepts_gzip(&HeaderMap::from_iter([(header::ACCEPT_ENCODING, value)]))
-        };
-        for value in ["gzip", "gzip, deflate, br, zstd", "br;q=1, GZIP ; q=0.5", "br,gzip;q=1.0"] {
-            assert!(accepts(value), "{value}");
-        }
-        for value in ["", "br", "identity", "gzip;q=0", "gzip; q=0.000", "xgzip", "gzip;q=x"] {
-            assert!(!accepts(value), "{value}");
-        }
-        assert!(!accepts_gzip(&HeaderMap::new()));
-    }
 }

@@ -25,7 +25,7 @@ use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
 use crate::api::{Api, http};
 use crate::budget::meter::{self, Meter};
 use crate::budget::{Account, CurrentAccount, REQUEST_BYTES, Tenant, turns};
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::inbox::{CallContext, Format};
 use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit};
 use crate::net::listener::Listener;
@@ -127,10 +127,10 @@ impl Server {
     ///
     /// # Errors
     /// The port cannot be listened on, or no thread can be started.
-    pub fn start(api: &Arc<Api>, listener: &mut Listener) -> Result<Self, StartupError> {
+    pub fn start(api: &Arc<Api>, listener: &mut Listener) -> Result<Self, NodeError> {
         let driver = runtime::Handle::current();
         let runtime = new_runtime().map_err(|error| {
-            StartupError::other(format!("cannot start threads ({error}); free some resources"))
+            NodeError::other(format!("cannot start threads ({error}); free some resources"))
         })?;
         let http = runtime.handle().clone();
         let server = Self { runtime: Some(runtime) };

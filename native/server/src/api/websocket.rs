@@ -12,7 +12,7 @@ use crate::api::auth::Remote;
 use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
-use crate::api::{Api, backup, init, relay};
+use crate::api::{Api, backup_stream, init, relay};
 use crate::budget::meter::{self, SMALL_BYTES_MAX};
 use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
@@ -524,7 +524,7 @@ impl<'a> Connection<'a> {
                 return self.feed(socket, &Frame::BootstrapPermitted(permitted)).await;
             }
             Frame::Backup => {
-                return backup::send(self.api, &self.caller, socket, self.encoding).await;
+                return backup_stream::send(self.api, &self.caller, socket, self.encoding).await;
             }
             Frame::Observe => {
                 let bytes = self.api.budget.capacity() / OBSERVER_DIVISOR;

@@ -1,7 +1,7 @@
 //! The node's TCP ports. By default there is one, shared by clients and peers.
 
 use crate::descriptors;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit};
 use crate::options::Port;
 use std::collections::BTreeSet;
@@ -42,10 +42,10 @@ struct Sockets {
 }
 
 impl Sockets {
-    fn bind(port: &Port) -> Result<Self, StartupError> {
+    fn bind(port: &Port) -> Result<Self, NodeError> {
         let address = &port.address;
         let resolved = address.to_socket_addrs().map_err(|error| {
-            StartupError::other(format!("cannot resolve {address} ({error}); check the host name"))
+            NodeError::other(format!("cannot resolve {address} ({error}); check the host name"))
         })?;
         let (mut bound, mut failure) = (Vec::new(), None);
         // The resolver may return an address twice.
@@ -82,7 +82,7 @@ impl Listener {
     ///
     /// # Errors
     /// A host does not resolve, a port is in use, or none of its addresses can be bound.
-    pub fn bind(ports: &[Port]) -> Result<Self, StartupError> {
+    pub fn bind(ports: &[Port]) -> Result<Self, NodeError> {
         ports.iter().map(Sockets::bind).collect::<Result<_, _>>().map(Self)
     }
 
@@ -99,7 +99,7 @@ impl Listener {
         &mut self,
         limits: &Arc<ConnectionLimits>,
         handler_for: impl Fn(&Port) -> H,
-    ) -> Result<(), StartupError>
+    ) -> Result<(), NodeError>
     where
         H: Fn(TcpStream, ConnectionPermit) -> F + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
@@ -174,14 +174,14 @@ async fn accept_loop<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-fn port_in_use(address: &str) -> StartupError {
-    StartupError::other(format!(
+fn port_in_use(address: &str) -> NodeError {
+    NodeError::other(format!(
         "port in use: {address} is taken by another process; stop it or choose another port"
     ))
 }
 
-fn cannot_listen(address: &str, error: &io::Error) -> StartupError {
-    StartupError::other(format!(
+fn cannot_listen(address: &str, error: &io::Error) -> NodeError {
+    NodeError::other(format!(
         "cannot listen on {address} ({error}); give --bind, or the flag that names it, an address \
          of this machine, such as 0.0.0.0:8001"
     ))

@@ -14,10 +14,10 @@
 //! Nothing is written until all checks have passed, including a [probe](crate::transport::probe) of
 //! the peers.
 
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::node::{by_address, restored};
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
-use crate::storage::identity::{Identity, Origin};
+use crate::storage::identity::{Identity, Origin, random};
 use crate::storage::labels::Labels;
 use crate::storage::recovery::{self, Content, Inspected, Opened};
 use crate::storage::{diverged, superseded};
@@ -87,7 +87,7 @@ pub(crate) async fn bootstrap(
     connect: &ConnectOptions,
     data_loss: Option<&DataLoss>,
     is_marked: bool,
-) -> Result<Bootstrapped, StartupError> {
+) -> Result<Bootstrapped, NodeError> {
     superseded::check(&options.data_dir)?;
     diverged::check(&options.data_dir)?;
     let inspected = recovery::inspect(&options.data_dir)?;
@@ -157,12 +157,12 @@ pub(crate) async fn bootstrap(
             matches!(error, Error::Refused { reason: ConfChangeError::TooOld { .. } })
         };
         if let Some(too_old) = rejections.iter().find(is_too_old) {
-            return Err(StartupError::identity(too_old.to_string()));
+            return Err(NodeError::identity(too_old.to_string()));
         } else if data_loss.is_none() && rejections.iter().any(is_stale) {
             data_loss = Some(Process::OLDER_COPY.to_owned());
         } else if let Some(taken) = rejections.iter().find(is_taken) {
             if Instant::now() >= deadline {
-                return Err(StartupError::identity(taken.to_string()));
+                return Err(NodeError::identity(taken.to_string()));
             }
             sleep(PROBE_RETRY_DELAY).await;
         } else if let (Content::Empty, BootstrapMode::Cluster(_), Some(foreign)) =
@@ -170,7 +170,7 @@ pub(crate) async fn bootstrap(
             // One welcome is enough: another cluster may have taken over a dead member's address.
             && !is_welcome
         {
-            return Err(StartupError::identity(foreign.to_string()));
+            return Err(NodeError::identity(foreign.to_string()));
         } else {
             break (identity, start);
         }
@@ -213,7 +213,7 @@ impl KnownCluster {
         options: &NodeOptions,
         connect: &ConnectOptions,
         inspected: &Inspected,
-    ) -> Result<Self, StartupError> {
+    ) -> Result<Self, NodeError> {
         if let Content::Intact(recovered) = &inspected.content {
             let cluster = recovered.identity.cluster;
             let configuration = recovered.configuration().filter(|last| !last.members.is_empty());
@@ -274,7 +274,7 @@ pub(super) async fn cluster_ids(addresses: &[String], connect: &ConnectOptions) 
 async fn fetch_configuration(
     addresses: &[String],
     connect: &ConnectOptions,
-) -> Result<(ClusterId, Configuration), StartupError> {
+) -> Result<(ClusterId, Configuration), NodeError> {
     let mut reason = "no address is given".to_owned();
     let (mut mismatch, mut denial) = (None, None);
     for address in addresses {
@@ -300,16 +300,16 @@ async fn fetch_configuration(
                     Err(error) => reason = error.to_string(),
                 }
             }
-            Err(raft_kv_client::ClientError::Api(error)) => reason = error.to_string(),
+            Err(error) => reason = error.to_string(),
         }
     }
     if let Some(error) = mismatch {
-        return Err(StartupError::identity(error.to_string()));
+        return Err(NodeError::identity(error.to_string()));
     }
     if let Some(denial) = denial {
-        return Err(StartupError::other(denial));
+        return Err(NodeError::other(denial));
     }
-    Err(StartupError::other(format!(
+    Err(NodeError::other(format!(
         "no node answers at --join {} ({reason}); start one of them or check the addresses",
         addresses.join(",")
     )))
@@ -319,17 +319,17 @@ async fn fetch_configuration(
 fn check_id_and_address(
     options: &NodeOptions,
     configuration: &Configuration,
-) -> Result<(), StartupError> {
+) -> Result<(), NodeError> {
     let NodeOptions { id, address, .. } = options;
     for member in configuration.members.values() {
         if member.id == *id && member.address != *address {
-            return Err(StartupError::identity(format!(
+            return Err(NodeError::identity(format!(
                 "node {id} of this cluster is at {}; choose another --id, or listen there",
                 member.address
             )));
         }
         if member.id != *id && member.address == *address {
-            return Err(StartupError::identity(format!(
+            return Err(NodeError::identity(format!(
                 "{address} is the address of node {} of this cluster; choose another --listen",
                 member.id
             )));
@@ -345,7 +345,7 @@ fn identity(
     inspected: &Inspected,
     data_loss: Option<&str>,
     is_marked: bool,
-) -> Result<Identity, StartupError> {
+) -> Result<Identity, NodeError> {
     let is_listed = options.is_initial_member();
     let origin = match (&inspected.content, &options.mode, data_loss) {
         // The node joins a restored cluster, which it must not bootstrap again.
@@ -393,14 +393,4 @@ fn members_of(configuration: &Configuration) -> Vec<(NodeId, String)> {
 
 fn addresses_of(members: &[(NodeId, String)]) -> Vec<String> {
     members.iter().map(|(_, address)| address.clone()).collect()
-}
-
-/// A random number from the operating system.
-///
-/// # Errors
-/// The operating system provides none.
-pub(crate) fn random() -> Result<u64, StartupError> {
-    getrandom::u64().map_err(|error| {
-        StartupError::other(format!("cannot get random numbers ({error}); see getrandom(2)"))
-    })
 }

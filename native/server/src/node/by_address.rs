@@ -8,7 +8,7 @@
 //! | corrupt | any | the same |
 
 use super::bootstrap::JOIN_TIMEOUT;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::storage::recovery::{Content, Inspected};
 use crate::transport::LocalNode;
@@ -34,7 +34,7 @@ pub(super) async fn resolve(
     options: &NodeOptions,
     connect: &ConnectOptions,
     inspected: &Inspected,
-) -> Result<NodeOptions, StartupError> {
+) -> Result<NodeOptions, NodeError> {
     let BootstrapMode::ByAddress(InitialCluster { addresses, is_new, is_address_given }) =
         &options.mode
     else {
@@ -56,7 +56,7 @@ pub(super) async fn resolve(
         Content::Empty | Content::Intact(_) if *is_new => {
             let position = (1..).zip(addresses).find(|(_, address)| *address == own);
             let (id, _) = position.ok_or_else(|| {
-                StartupError::usage(format!(
+                NodeError::options(format!(
                     "--initial-cluster has no member at {own}; add it, or correct \
                      --initial-advertise-peer-urls"
                 ))
@@ -66,7 +66,7 @@ pub(super) async fn resolve(
         _ => find_member(own, &others, connect).await?,
     };
     if inspected.has_no_log() && inspected.check_owner(id, None).is_err() {
-        return Err(StartupError::identity(format!(
+        return Err(NodeError::identity(format!(
             "data directory {} is left from a start as another member, and has no data; empty it",
             options.data_dir.display()
         )));
@@ -79,20 +79,20 @@ async fn find_member(
     own: &str,
     others: &[&String],
     connect: &ConnectOptions,
-) -> Result<(NodeId, BootstrapMode), StartupError> {
+) -> Result<(NodeId, BootstrapMode), NodeError> {
     let responses =
         join_all(others.iter().map(|at| raft_kv_client::status(at, connect, JOIN_TIMEOUT))).await;
     let statuses = others.iter().zip(&responses);
     let statuses = statuses.filter_map(|(at, response)| Some((*at, &response.as_ref().ok()?.1)));
     let Some((at, status)) = statuses.max_by_key(|(_, it)| (it.commit_index, it.last_index)) else {
         let failure = responses.iter().find_map(|response| response.as_ref().err());
-        return Err(StartupError::other(format!(
+        return Err(NodeError::other(format!(
             "no other member of --initial-cluster answers ({}); start one, or check the list",
             failure.map_or("it lists none".to_owned(), ToString::to_string)
         )));
     };
     let member = status.configuration.member_at(own).ok_or_else(|| {
-        StartupError::identity(format!(
+        NodeError::identity(format!(
             "the cluster has no member at {own}; run etcdctl member add first, or correct \
              --initial-advertise-peer-urls"
         ))
@@ -104,14 +104,14 @@ async fn find_member(
 ///
 /// kubeadm's first member lists only itself, however the cluster has grown or been restored since.
 /// With a lost disk, it would serve an empty store. `options` are the resolved ones.
-pub(super) async fn expected_elsewhere(node: &LocalNode, options: &NodeOptions) -> StartupError {
+pub(super) async fn expected_elsewhere(node: &LocalNode, options: &NodeOptions) -> NodeError {
     if matches!(&options.mode, BootstrapMode::Cluster(all) if all.len() == 1) {
         let is_other = |it: &ClusterId| {
             *it != ClusterId::default() && !it.has_same_addresses(node.identity.cluster)
         };
         let _ = node.rejected_cluster.subscribe().wait_for(is_other).await;
         if node.known_commit.load(Ordering::Relaxed) == 0 {
-            return StartupError::identity(
+            return NodeError::identity(
                 "a running cluster has a member at this address, so no new one was created; to \
                  rejoin it, empty the data directory, list all members in --initial-cluster and \
                  set --initial-cluster-state=existing"
@@ -123,7 +123,7 @@ pub(super) async fn expected_elsewhere(node: &LocalNode, options: &NodeOptions) 
 }
 
 /// Resolves once the cluster has removed this node. Its id is never used again, so it must stop.
-pub(super) async fn removed(node: &LocalNode) -> StartupError {
+pub(super) async fn removed(node: &LocalNode) -> NodeError {
     loop {
         sleep(REMOVAL_POLL_INTERVAL).await;
         if node.leadership.borrow().leader.is_some() {
@@ -140,7 +140,7 @@ pub(super) async fn removed(node: &LocalNode) -> StartupError {
             join_all(others.map(|at| raft_kv_client::status(at, &connect, JOIN_TIMEOUT)));
         let mut responses = responses.await.into_iter().flatten();
         if responses.any(|(it, of)| it.cluster == node.identity.cluster && has_removed(&of, &own)) {
-            return StartupError::identity(
+            return NodeError::identity(
                 "the member has been permanently removed from the cluster; to add it again, \
                  delete its data directory and run etcdctl member add"
                     .to_owned(),

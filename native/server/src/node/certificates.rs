@@ -1,6 +1,6 @@
 //! Loads a node's certificates, reloads them when they change, and warns before they expire.
 
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::node::control::BLOCKING_TIMEOUT;
 use crate::options::{BootstrapMode, NodeOptions};
 use crate::transport::Tls;
@@ -36,13 +36,10 @@ impl Certificates {
     ///
     /// # Errors
     /// The certificates are unusable, or no thread can be started.
-    pub(super) fn start(
-        options: &NodeOptions,
-        requests: Arc<Notify>,
-    ) -> Result<Self, StartupError> {
-        let unusable = |TlsError(message)| StartupError::other(message);
+    pub(super) fn start(options: &NodeOptions, requests: Arc<Notify>) -> Result<Self, NodeError> {
+        let unusable = |error: TlsError| NodeError::other(error.0);
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(StartupError::cannot_start)?;
+        let runtime = runtime.map_err(NodeError::cannot_start)?;
         let mut reloaders = Vec::new();
         let mut load = |options: &Option<TlsOptions>, audience| {
             let Some(options) = options.clone() else { return Ok(None) };
@@ -80,7 +77,7 @@ impl Certificates {
             let _ = runtime.block_on(task);
             runtime.shutdown_timeout(BLOCKING_TIMEOUT);
         });
-        Ok(Self { tls, reloader, thread: Some(thread.map_err(StartupError::cannot_start)?) })
+        Ok(Self { tls, reloader, thread: Some(thread.map_err(NodeError::cannot_start)?) })
     }
 }
 

@@ -1,8 +1,8 @@
 //! What a running node shares with the program that started it.
 
-use crate::api::page::Page;
 use crate::fatal::Fatal;
 use crate::memory::MemoryGauge;
+use raft_kv_net::page::Page;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,7 @@ mod clients;
 use crate::api::Api;
 use crate::api::observers::PendingReport;
 use crate::budget::OVERLOADED;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs};
 use crate::node::backstop::is_new_work;
 use crate::node::control::Console;
@@ -116,7 +116,7 @@ impl Driver {
     pub(crate) fn load(&mut self, state: StoredState) {
         self.replica.set_skipped(state.skipped);
         if let Err(error) = self.loader.load(state, &self.node) {
-            self.node.fatal.set(StartupError::cannot_start(error));
+            self.node.fatal.set(NodeError::cannot_start(error));
         }
     }
 
@@ -402,7 +402,7 @@ impl Driver {
                 required: self.replica.cluster_version(),
             };
             let message = format!("{reason}, and keep its data directory");
-            self.node.fatal.set(StartupError::identity(message));
+            self.node.fatal.set(NodeError::identity(message));
         }
     }
 

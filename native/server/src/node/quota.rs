@@ -1,7 +1,7 @@
 //! Derives the quota from the disk, and reports on it.
 
 use crate::budget::Budget;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::inbox::Inbound;
 use crate::node::resources::MemoryPlan;
 use crate::storage::capacity::DiskSpace;
@@ -66,7 +66,7 @@ pub(super) async fn measure_disk(data_dir: PathBuf, node: Arc<LocalNode>) {
 /// Stops the node if the leader has refused it for the cluster's `quota`.
 pub(super) fn stop_if_too_small(quota: Option<u64>, node: &LocalNode) {
     if let Some((quota, own)) = quota.zip(node.quota_bytes) {
-        node.fatal.set(StartupError::other(format!(
+        node.fatal.set(NodeError::other(format!(
             "this node is too small to join: its quota is {own} bytes, and the cluster's is \
              {quota}; give it more memory, disk or --quota, or lower --quota on the voters first"
         )));

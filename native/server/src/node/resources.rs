@@ -2,8 +2,9 @@
 
 use crate::api::Capacity;
 use crate::budget::{ELEMENT_BYTES, NO_LOGIN_DIVISOR, REQUEST_BYTES, REQUEST_COPIES};
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::net::limits::SLOT_BYTES;
+use crate::storage::capacity::memory_bytes;
 use raft_kv_core::config::{Limits, REQUEST_BYTES_DEFAULT};
 use raft_kv_core::fair::share_max;
 
@@ -33,8 +34,15 @@ const LOG_BYTES_MIN: usize = 12 << 20;
 const BUDGET_BYTES_MAX: usize = u32::MAX as usize;
 
 /// The memory that is set aside for replicating requests of `bytes_max`.
-pub(crate) fn replication_bytes(bytes_max: usize) -> u64 {
+fn replication_bytes(bytes_max: usize) -> u64 {
     REPLICATION_COPIES.saturating_mul(bytes_max.saturating_sub(REQUEST_BYTES_DEFAULT) as u64)
+}
+
+/// The largest quota, in bytes, that fits into the memory of this process if a node admits
+/// requests of `request_bytes_max`.
+pub fn quota_bytes_max(request_bytes_max: usize) -> u64 {
+    let memory = memory_bytes(request_bytes_max);
+    MemoryPlan::new(memory.saturating_sub(replication_bytes(request_bytes_max))).quota_bytes()
 }
 
 /// The memory that a node divides between the store, the log and its connections.
@@ -68,7 +76,7 @@ impl MemoryPlan {
         memory_bytes: u64,
         bytes_max: usize,
         ops_max: usize,
-    ) -> Result<Self, StartupError> {
+    ) -> Result<Self, NodeError> {
         // A transaction has three lists.
         let needed = REQUEST_COPIES * bytes_max + 3 * ops_max * ELEMENT_BYTES;
         let reserved = replication_bytes(bytes_max);
@@ -81,7 +89,7 @@ impl MemoryPlan {
             return Ok(plan(memory_bytes));
         }
         let enough_mib = (0..1 << 16).find(|mib| suffices(mib << 20));
-        Err(StartupError::usage(format!(
+        Err(NodeError::options(format!(
             "requests of {bytes_max} bytes and {ops_max} operations need more than {} MiB of \
              memory; give the node {} MiB, or lower --max-request-bytes or --max-txn-ops",
             memory_bytes >> 20,

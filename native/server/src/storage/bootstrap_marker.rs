@@ -3,7 +3,7 @@
 //! The permission is stored in the directory rather than in the settings, so it is lost together
 //! with the data, and an operator cannot forget to withdraw it.
 
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::storage::datadir::{DataDir, create_private, io_error};
 use crate::storage::identity::Identity;
 use crate::storage::name::IDENTITY;
@@ -19,7 +19,7 @@ const MARKER: &str = "bootstrap";
 ///
 /// # Errors
 /// The directory cannot be read or written.
-pub(crate) fn create(dir: &Path) -> Result<bool, StartupError> {
+pub fn create(dir: &Path) -> Result<bool, NodeError> {
     match fs::read_to_string(dir.join(IDENTITY)) {
         Ok(text) if Identity::decode(&text).is_ok_and(|identity| identity.segment == 0) => {}
         Ok(_) => return Ok(false),

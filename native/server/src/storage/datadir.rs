@@ -13,7 +13,7 @@
 //! The lock is on the directory itself, so that a rejected start leaves no lock file behind.
 
 use crate::descriptors;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::storage::identity::Identity;
 use crate::storage::name::{IDENTITY, Name, own_files};
 use raft_kv_core::id::EntryId;
@@ -149,7 +149,7 @@ impl DataDir {
     }
 
     /// Durably creates a missing directory and its ancestors, and locks it.
-    pub(super) fn create(path: &Path) -> Result<Self, StartupError> {
+    pub(super) fn create(path: &Path) -> Result<Self, NodeError> {
         let missing: Vec<&Path> = path
             .ancestors()
             .take_while(|path| !path.as_os_str().is_empty() && !path.exists())
@@ -164,7 +164,7 @@ impl DataDir {
         let dir = Self::lock(path)?;
         match fs::read_dir(path).map_err(failed)?.next() {
             None => Ok(dir),
-            Some(_) => Err(StartupError::other(format!(
+            Some(_) => Err(NodeError::other(format!(
                 "data directory {} was just created by another process; start the node again",
                 path.display()
             ))),
@@ -172,11 +172,11 @@ impl DataDir {
     }
 
     /// Opens and locks an existing directory.
-    pub(super) fn lock(path: &Path) -> Result<Self, StartupError> {
+    pub(super) fn lock(path: &Path) -> Result<Self, NodeError> {
         // Opening a FIFO would block, so check the type first.
         let failed = |error| io_error("open", path, &error);
         if !fs::metadata(path).map_err(failed)?.is_dir() {
-            return Err(StartupError::other(format!(
+            return Err(NodeError::other(format!(
                 "{} is not a directory; choose another --data-dir",
                 path.display()
             )));
@@ -185,7 +185,7 @@ impl DataDir {
         let inode = handle.metadata().map(|it| (it.dev(), it.ino())).map_err(failed)?;
         match handle.try_lock() {
             Ok(()) => Ok(Self { path: path.to_owned(), handle, inode }),
-            Err(TryLockError::WouldBlock) => Err(StartupError::other(format!(
+            Err(TryLockError::WouldBlock) => Err(NodeError::other(format!(
                 "data directory {} is in use by another process; stop it or choose another \
                  --data-dir",
                 path.display()
@@ -238,14 +238,11 @@ pub(crate) fn fill_with_zeros(file: &mut File, from: u64, to: u64) -> io::Result
 }
 
 /// The error for an I/O failure at startup. `verb` completes "cannot ... data directory".
-pub(super) fn io_error(verb: &str, path: &Path, error: &io::Error) -> StartupError {
+pub(super) fn io_error(verb: &str, path: &Path, error: &io::Error) -> NodeError {
     let advice = if is_full(error) {
         "free some space there, then start the node again"
     } else {
         "make it readable and writable or choose another --data-dir"
     };
-    StartupError::other(format!(
-        "cannot {verb} data directory {} ({error}); {advice}",
-        path.display()
-    ))
+    NodeError::other(format!("cannot {verb} data directory {} ({error}); {advice}", path.display()))
 }

@@ -5,7 +5,7 @@
 //! if a faulty leader has sent its snapshot to a majority.
 
 use super::superseded::create_marker;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use std::path::Path;
 use tracing::error;
 
@@ -24,9 +24,9 @@ pub(crate) fn mark(dir: &Path) {
 ///
 /// # Errors
 /// It is marked.
-pub(crate) fn check(dir: &Path) -> Result<(), StartupError> {
+pub(crate) fn check(dir: &Path) -> Result<(), NodeError> {
     if dir.join(MARKER).is_file() {
-        return Err(StartupError::other(format!(
+        return Err(NodeError::other(format!(
             "an earlier run found that this node's state differs from the majority's; {}",
             remedy(dir)
         )));

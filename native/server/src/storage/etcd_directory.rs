@@ -6,7 +6,7 @@
 //! Procedures written for etcd move `member` in order to move the data. Here it is only a marker,
 //! so it has a random ID, of which a copy stays with the data. A node starts only if the two agree.
 
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::storage::datadir::{create_private, io_error};
 use crate::storage::name::{IDENTITY, own_files};
 use raft_kv_core::id::Incarnation;
@@ -29,13 +29,13 @@ const MEMBER_NEW: &str = "member-new";
 ///
 /// # Errors
 /// One of these is the case, or the marker is unreadable.
-pub(super) fn check(dir: &Path) -> Result<(), StartupError> {
+pub(super) fn check(dir: &Path) -> Result<(), NodeError> {
     let is_etcds = ["snap", "wal"].iter().any(|name| dir.join(MEMBER).join(name).is_dir())
         || dir.join("snap/db").is_file();
     if !is_etcds {
         return check_marker(dir);
     }
-    Err(StartupError::identity(format!(
+    Err(NodeError::identity(format!(
         "{0} is a data directory of etcd, and was left unchanged; to migrate, run `etcdctl \
          snapshot save etcd.db` on the running etcd, stop all its members, and on each run `mv {0} \
          {0}.old` and `raft-kv restore etcd.db --data-dir {0} --name NAME --initial-cluster LIST` \
@@ -44,11 +44,11 @@ pub(super) fn check(dir: &Path) -> Result<(), StartupError> {
     )))
 }
 
-fn check_marker(dir: &Path) -> Result<(), StartupError> {
+fn check_marker(dir: &Path) -> Result<(), NodeError> {
     if !has_foreign_marker(dir).map_err(|error| io_error("read", dir, &error))? {
         return Ok(());
     }
-    Err(StartupError::identity(format!(
+    Err(NodeError::identity(format!(
         "{0}/{MEMBER} comes from another data directory, and raft-kv keeps its data beside \
          `{MEMBER}`, not in it; replace all files in {0} with those of the other directory, or, to \
          start without that data, move {0}/{MEMBER} away",

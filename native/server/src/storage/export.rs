@@ -1,14 +1,13 @@
 //! Reads the state of a stopped node from its data directory, without changing anything there.
 
-use crate::backup::{Backup, Source};
-use crate::error::StartupError;
-use crate::progress::Progress;
-use crate::storage::backup::parent;
+use crate::error::NodeError;
 use crate::storage::datadir::io_error;
 use crate::storage::diverged;
 use crate::storage::recovery::{
     self, Content, READ_CHUNK_BYTES, RecoveryError, StoredSnapshot, unsupported_error,
 };
+use raft_kv_backup::Progress;
+use raft_kv_backup::{Backup, Source};
 use raft_kv_core::id::{EntryId, NodeId};
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::wal::Snapshot;
@@ -22,12 +21,12 @@ use std::path::Path;
 ///
 /// # Errors
 /// The directory is in use, unreadable, corrupt, diverged, of another version, or holds no state.
-pub(crate) fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup), StartupError> {
+pub fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup), NodeError> {
     diverged::check(path).map_err(|_| {
         corrupt(path, "its state differs from the majority's, as its file `diverged` records")
     })?;
     let no_state = || {
-        StartupError::other(format!(
+        NodeError::other(format!(
             "{} holds no data of a node; give the data directory of a node that has run in the \
              cluster",
             path.display()
@@ -61,21 +60,7 @@ pub(crate) fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup),
     Ok((identity.node, Backup { committed_index, committed_revision, ..backup }))
 }
 
-/// Whether `directory` holds an archive instead of a node's data.
-pub(crate) fn is_archive(directory: &Path) -> bool {
-    directory.join(raft_kv_archive::DESCRIPTOR).exists()
-}
-
-/// Whether `file` would be an entry of `directory`.
-pub(crate) fn is_inside(file: &Path, directory: &Path) -> bool {
-    parent(file).canonicalize().is_ok_and(|it| directory.canonicalize().is_ok_and(|dir| dir == it))
-}
-
-fn load(
-    path: &Path,
-    snapshot: StoredSnapshot,
-    progress: &Progress,
-) -> Result<Snapshot, StartupError> {
+fn load(path: &Path, snapshot: StoredSnapshot, progress: &Progress) -> Result<Snapshot, NodeError> {
     let (done, total) = (Cell::new(0), snapshot.size_mib() << 20);
     let loaded = snapshot.read(|| {
         progress.bytes("Loading the snapshot", done.get(), total);
@@ -89,8 +74,8 @@ fn load(
     })
 }
 
-fn corrupt(path: &Path, reason: &str) -> StartupError {
-    StartupError::other(format!(
+fn corrupt(path: &Path, reason: &str) -> NodeError {
+    NodeError::other(format!(
         "data directory {} is corrupt: {reason}; use the directory of another node, or a backup",
         path.display()
     ))
@@ -101,7 +86,7 @@ mod tests {
     use super::*;
     use crate::storage::datadir::DataDir;
     use crate::storage::identity::{Identity, Origin};
-    use crate::storage::restore::write_log;
+    use crate::storage::import::write_log;
     use raft_kv_core::id::{ClusterId, Incarnation, Index, Term};
     use raft_kv_core::raft::message::{Entry, Payload};
     use raft_kv_core::store::command::{Command, Condition, Write};

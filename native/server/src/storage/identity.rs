@@ -1,5 +1,6 @@
 //! The identity file: a short, human-readable record of which node owns a data directory.
 
+use crate::error::NodeError;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_core::wal::{Owner, Unsupported};
 
@@ -124,6 +125,16 @@ const CRC_LINE_BYTES: usize = 15;
 
 fn crc_line(lines: &str) -> String {
     format!("crc32 {:08x}\n", crc32fast::hash(lines.as_bytes()))
+}
+
+/// A random number from the operating system.
+///
+/// # Errors
+/// The operating system provides none.
+pub(crate) fn random() -> Result<u64, NodeError> {
+    getrandom::u64().map_err(|error| {
+        NodeError::other(format!("cannot get random numbers ({error}); see getrandom(2)"))
+    })
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! #11084). Another name or token gives that mistake away. Another address does not, because a
 //! member may move.
 
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::storage::datadir::{DataDir, io_error};
 use crate::storage::recovery::{Content, Inspected};
 use std::fs;
@@ -34,7 +34,7 @@ impl Labels {
     ///
     /// # Errors
     /// The directory has data and records another label, or cannot be read.
-    pub(crate) fn check(mut self, dir: &Path, inspected: &Inspected) -> Result<Self, StartupError> {
+    pub(crate) fn check(mut self, dir: &Path, inspected: &Inspected) -> Result<Self, NodeError> {
         if inspected.has_no_log() {
             return Ok(self);
         }
@@ -81,9 +81,9 @@ fn published_name(inspected: &Inspected) -> Option<String> {
     Some(Labels::new(&profile.name, None).name)
 }
 
-fn mismatch(dir: &Path, key: &str, given: &str, recorded: &str) -> StartupError {
+fn mismatch(dir: &Path, key: &str, given: &str, recorded: &str) -> NodeError {
     let (dir, label) = (dir.display(), if key == "name" { key } else { "cluster token" });
-    StartupError::identity(format!(
+    NodeError::identity(format!(
         "data directory {dir} belongs to a member with the {label} \"{recorded}\", not \
          \"{given}\", and would take that member's place in its cluster; to make a separate \
          cluster of a copy, run raft-kv export --data-dir {dir} FILE, and then raft-kv restore \

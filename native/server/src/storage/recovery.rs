@@ -18,11 +18,11 @@ pub(crate) use state::RecoveredState;
 pub use state::{RecoveryError, StoredSnapshot};
 pub(crate) use stored::StoredState;
 
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::storage::datadir::{DataDir, io_error, retry_if_full};
 use crate::storage::identity::{Identity, IdentityError, VERSION};
 use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
-use crate::storage::{etcd_directory, restore};
+use crate::storage::{etcd_directory, import};
 use listing::Listing;
 use raft_kv_core::error::ConfChangeError;
 use raft_kv_core::id::{ClusterId, NodeId};
@@ -91,7 +91,7 @@ pub struct Opened {
 /// # Errors
 /// The directory is unreadable, locked or of another version, a name is taken by a non-file, or it
 /// is corrupt and its owner cannot be determined. Other corruption is reported as a [`Content`].
-pub fn inspect(path: &Path) -> Result<Inspected, StartupError> {
+pub fn inspect(path: &Path) -> Result<Inspected, NodeError> {
     let is_missing =
         path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
     let (dir, listing) = if is_missing {
@@ -99,7 +99,7 @@ pub fn inspect(path: &Path) -> Result<Inspected, StartupError> {
     } else {
         etcd_directory::check(path)?;
         let dir = DataDir::lock(path)?;
-        restore::check_finished(path)?;
+        import::check_finished(path)?;
         let listing = Listing::read(path).map_err(|error| io_error("read", path, &error))?;
         (Some(dir), listing)
     };
@@ -116,7 +116,7 @@ impl Inspected {
     ///
     /// # Errors
     /// Another version wrote a command that this one does not know.
-    pub fn check_commands(&self) -> Result<(), StartupError> {
+    pub fn check_commands(&self) -> Result<(), NodeError> {
         let Content::Intact(recovered) = &self.content else { return Ok(()) };
         let is_unknown = |entry: &Entry| match &entry.payload {
             Payload::Command(bytes) => Command::decode(bytes).is_none(),
@@ -133,7 +133,7 @@ impl Inspected {
     ///
     /// # Errors
     /// The log or the snapshot has a higher cluster version.
-    pub fn check_cluster_version(&self, supported: u32) -> Result<(), StartupError> {
+    pub fn check_cluster_version(&self, supported: u32) -> Result<(), NodeError> {
         let (Content::Intact(recovered), Some(dir)) = (&self.content, &self.dir) else {
             return Ok(());
         };
@@ -150,7 +150,7 @@ impl Inspected {
             return Ok(());
         };
         let reason = ConfChangeError::TooOld { node: recovered.identity.node, supported, required };
-        Err(StartupError::identity(format!("{reason}, and keep its data directory")))
+        Err(NodeError::identity(format!("{reason}, and keep its data directory")))
     }
 
     /// The cluster that the directory belongs to, unless it is empty.
@@ -175,11 +175,7 @@ impl Inspected {
     ///
     /// # Errors
     /// It belongs to another node or cluster.
-    pub fn check_owner(
-        &self,
-        node: NodeId,
-        cluster: Option<ClusterId>,
-    ) -> Result<(), StartupError> {
+    pub fn check_owner(&self, node: NodeId, cluster: Option<ClusterId>) -> Result<(), NodeError> {
         let owner = match &self.content {
             Content::Empty => return Ok(()),
             Content::Intact(recovered) => (recovered.identity.cluster, recovered.identity.node),
@@ -200,13 +196,13 @@ impl Inspected {
             } else {
                 initial_members.join(",")
             };
-            return Err(StartupError::identity(format!(
+            return Err(NodeError::identity(format!(
                 "data directory {path} belongs to the cluster {cluster}; check --cluster or \
                  --join, or choose another --data-dir"
             )));
         }
         if owner.1 != node {
-            return Err(StartupError::identity(format!(
+            return Err(NodeError::identity(format!(
                 "data directory {path} belongs to node {}, not node {node}; check --id or choose \
                  another --data-dir",
                 owner.1
@@ -220,7 +216,7 @@ impl Inspected {
     ///
     /// # Errors
     /// The directory is corrupt or cannot be written.
-    pub fn open(self, identity: Identity) -> Result<Opened, StartupError> {
+    pub fn open(self, identity: Identity) -> Result<Opened, NodeError> {
         let Self { path, dir, listing, content } = self;
         let failed = |error: io::Error| io_error("write to", &path, &error);
         let dir = match dir {
@@ -269,7 +265,7 @@ impl Inspected {
     ///
     /// # Errors
     /// The directory cannot be written.
-    pub fn quarantine_and_open(self, identity: Identity) -> Result<Opened, StartupError> {
+    pub fn quarantine_and_open(self, identity: Identity) -> Result<Opened, NodeError> {
         let Self { path, dir, listing, .. } = self;
         let failed = |error: io::Error| io_error("write to", &path, &error);
         let dir = match dir {
@@ -301,7 +297,7 @@ impl Inspected {
 
     /// The error for a corrupt or stale directory of a node that was started as a one-node cluster.
     /// The cluster may have grown since, but only the untrusted directory could tell where it is.
-    pub fn sole_member_error(&self, reason: &str) -> StartupError {
+    pub fn sole_member_error(&self, reason: &str) -> NodeError {
         corruption_error(
             &self.path,
             reason,
@@ -312,10 +308,10 @@ impl Inspected {
 }
 
 impl Content {
-    fn read(dir: &DataDir, listing: &Listing) -> Result<Self, StartupError> {
+    fn read(dir: &DataDir, listing: &Listing) -> Result<Self, NodeError> {
         let path = dir.path();
         if let Some(file) = listing.irregular.first() {
-            return Err(StartupError::other(format!(
+            return Err(NodeError::other(format!(
                 "{} is not a regular file, but raft-kv needs that name; move it away or choose \
                  another --data-dir",
                 file.display()
@@ -336,7 +332,7 @@ impl Content {
                 let mut segments = listing.segments.iter().map(|(_, file)| file);
                 if let Some(file) = segments.find(|file| read_header(file).is_some_and(is_foreign))
                 {
-                    return Err(StartupError::identity(format!(
+                    return Err(NodeError::identity(format!(
                         "{} belongs to another data directory; restore the original file",
                         file.display()
                     )));
@@ -358,11 +354,7 @@ impl Content {
 
     /// Classifies a directory whose identity file is lost. The owner is taken from the segment
     /// headers and the quarantined files.
-    fn without_identity(
-        path: &Path,
-        listing: &Listing,
-        reason: &str,
-    ) -> Result<Self, StartupError> {
+    fn without_identity(path: &Path, listing: &Listing, reason: &str) -> Result<Self, NodeError> {
         let quarantined = listing.quarantined.iter();
         let mut owners = Vec::new();
         for file in listing.segments.iter().map(|(_, file)| file).chain(quarantined) {
@@ -391,7 +383,7 @@ impl Content {
 }
 
 /// Reads an identity file. Returns `None` if it is corrupt.
-fn read_identity(file: &Path) -> Result<Option<Identity>, StartupError> {
+fn read_identity(file: &Path) -> Result<Option<Identity>, NodeError> {
     let bytes = match fs::read(file) {
         Err(error) if state::is_data_loss(&error) => return Ok(None),
         read => read.map_err(|error| io_error("read", file, &error))?,
@@ -420,8 +412,8 @@ fn remove(files: &[PathBuf]) -> io::Result<()> {
     files.iter().try_for_each(fs::remove_file)
 }
 
-fn corruption_error(path: &Path, reason: &str, advice: &str) -> StartupError {
-    StartupError::other(format!(
+fn corruption_error(path: &Path, reason: &str, advice: &str) -> NodeError {
+    NodeError::other(format!(
         "data directory {} is corrupt: {reason}; nothing was removed; {advice}",
         path.display()
     ))

@@ -1,9 +1,9 @@
 //! Encodes a backup of a running node, for a client that may read slowly.
 
-use crate::backup::{Backup, Chunk, Format, Source};
 use crate::storage::datadir::create_private;
 use crate::storage::pacing::Allowance;
 use crate::storage::writer::WriterHandle;
+use raft_kv_backup::{Backup, Chunk, Format, Source};
 use raft_kv_core::id::ClusterId;
 use raft_kv_core::wal::Snapshot;
 use std::io::{self, Write as _};

@@ -3,7 +3,7 @@
 //! The node's data is left alone: clients may have written to the younger cluster, and only an
 //! operator can decide what those writes are worth.
 
-use crate::error::StartupError;
+use crate::error::NodeError;
 use raft_kv_core::id::NodeId;
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,7 +16,7 @@ const MARKER: &str = "superseded";
 
 /// Durably marks `dir`, because node `by` belongs to an older cluster. Returns the error to exit
 /// with.
-pub(crate) fn mark(dir: &Path, by: NodeId) -> StartupError {
+pub(crate) fn mark(dir: &Path, by: NodeId) -> NodeError {
     if let Err(error) = create_marker(dir, MARKER) {
         error!(%error, "cannot mark the data directory as superseded; do not restart this node");
     }
@@ -27,7 +27,7 @@ pub(crate) fn mark(dir: &Path, by: NodeId) -> StartupError {
 ///
 /// # Errors
 /// It is marked.
-pub(crate) fn check(dir: &Path) -> Result<(), StartupError> {
+pub(crate) fn check(dir: &Path) -> Result<(), NodeError> {
     if dir.join(MARKER).is_file() {
         return Err(refusal(dir, "an earlier run found an older cluster"));
     }
@@ -42,8 +42,8 @@ pub(super) fn create_marker(dir: &Path, name: &str) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-fn refusal(dir: &Path, evidence: &str) -> StartupError {
-    StartupError::identity(format!(
+fn refusal(dir: &Path, evidence: &str) -> NodeError {
+    NodeError::identity(format!(
         "{evidence} at the same addresses, so {} holds a second cluster that was bootstrapped by \
          accident; move that directory away and start with --no-bootstrap to rejoin the older \
          cluster, or, to keep this one, stop the older cluster's nodes and delete {}",

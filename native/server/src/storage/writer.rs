@@ -8,7 +8,7 @@
 mod saves;
 
 use crate::descriptors;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use crate::fatal::Fatal;
 use crate::metrics::Fsyncs;
 use crate::storage::datadir::{DataDir, is_full};
@@ -202,7 +202,7 @@ impl Writer {
     }
 
     /// Runs until shutdown or the first failure.
-    fn run_batches(&mut self) -> Result<(), StartupError> {
+    fn run_batches(&mut self) -> Result<(), NodeError> {
         loop {
             match self.run_batch() {
                 Ok(true) => {}
@@ -218,11 +218,11 @@ impl Writer {
     }
 
     /// Fails if a restart would not find what the node has written.
-    fn check_files(&self) -> Result<(), StartupError> {
+    fn check_files(&self) -> Result<(), NodeError> {
         let Some(path) = self.live_files.find_lost(&self.dir, self.last_synced) else {
             return Ok(());
         };
-        Err(StartupError::other(format!(
+        Err(NodeError::other(format!(
             "{} was removed, replaced or made unreadable while the node was running; put the \
              original back if it was moved, and start the node again",
             path.display()
@@ -453,7 +453,7 @@ enum Failure {
     /// An I/O error.
     Io { path: PathBuf, error: io::Error },
     /// A file that recovery needs is gone.
-    Lost(StartupError),
+    Lost(NodeError),
     /// The node shut down while a write was waiting for free space.
     Shutdown,
 }
@@ -473,10 +473,10 @@ impl Failure {
 }
 
 /// The error for a failed attempt to `verb` the file at `path`.
-pub(crate) fn disk_error(verb: &str, path: &Path, error: &io::Error) -> StartupError {
+pub(crate) fn disk_error(verb: &str, path: &Path, error: &io::Error) -> NodeError {
     let path = path.display();
     let line = format!("cannot {verb} {path} ({error}); check the disk, then start the node again");
-    StartupError::other(line)
+    NodeError::other(line)
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ pub(super) async fn open_at(
     open_websocket(tcp, address, PEER_PATH, options, socket_config()).await.map_err(|error| {
         match error {
             ClientError::Api(error) => Failure::Rejected(error),
-            ClientError::Unreachable { reason, .. } => Failure::Network(reason),
+            error => Failure::Network(error.reason()),
         }
     })
 }

@@ -10,7 +10,7 @@
 //! `timestamp`, `level`, `message`, `target` and the event's fields. The transcript's lines have
 //! the target `transcript`, and `RUST_LOG` does not filter them.
 
-use raft_kv_server::command_line::{LogFormat, Logging};
+use raft_kv::{LogFormat, Logging};
 use serde_json::json;
 use std::fmt;
 use std::io::{self, Write};
@@ -145,6 +145,8 @@ fn fatal_json(line: &str) -> String {
 
 /// Parses the value of `RUST_LOG`. Modules that it does not cover log at level `info`.
 fn parse_filter(directives: &str) -> Result<Targets, ParseError> {
+    // The name of the server's crate up to version 0.3.
+    let directives = directives.replace("raft_server", "raft_kv_server");
     let filter = if directives.is_empty() { Targets::new() } else { directives.parse()? };
     let default = filter.default_level().unwrap_or(Level::INFO.into());
     Ok(filter.with_default(default))

@@ -9,8 +9,8 @@ mod console;
 mod resolver;
 
 use console::{Console, print_fatal};
-use raft_kv_server::command_line::{self, Parsed};
-use raft_kv_server::{Hooks, Node, NodeOptions, Page, ProcessMemory, StartupError};
+use raft_kv::{ExitError, Parsed};
+use raft_kv_server::{Hooks, Node, NodeOptions, Page, ProcessMemory};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::{env, io};
@@ -22,22 +22,22 @@ include!(concat!(env!("OUT_DIR"), "/page.rs"));
 fn main() -> ExitCode {
     resolver::configure();
     let runtime = runtime::Builder::new_current_thread().enable_io().build();
-    match runtime.map_err(StartupError::cannot_start).and_then(|it| it.block_on(run())) {
+    match runtime.map_err(ExitError::cannot_start).and_then(|it| it.block_on(run())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            print_fatal(format!("error: {error}"));
+            print_fatal(format!("error: {}", error.message));
             ExitCode::from(error.exit)
         }
     }
 }
 
-async fn run() -> Result<(), StartupError> {
+async fn run() -> Result<(), ExitError> {
     // A closed terminal, log rotation or a request to reload must not kill the process. Tokio's
     // handlers stay installed until it exits, and the Rust runtime already ignores SIGPIPE.
     for kind in [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()] {
         let _ = signal(kind);
     }
-    match command_line::parse_with_environment(env::args_os(), env::vars_os())? {
+    match raft_kv::parse_with_environment(env::args_os(), env::vars_os())? {
         Parsed::Print(text) => {
             // The reader may have closed the pipe.
             let _ = text.print();
@@ -45,7 +45,7 @@ async fn run() -> Result<(), StartupError> {
         }
         Parsed::Task(task) => task.run(),
         Parsed::Run(options, logging) => {
-            let console = Console::start(&logging).map_err(StartupError::cannot_start)?;
+            let console = Console::start(&logging).map_err(ExitError::cannot_start)?;
             let result = serve(*options, console.clone()).await;
             console.flush();
             result
@@ -54,9 +54,9 @@ async fn run() -> Result<(), StartupError> {
 }
 
 /// Runs a node until a signal or an error stops it.
-async fn serve(options: NodeOptions, console: Console) -> Result<(), StartupError> {
-    let mut stop = StopSignals::new().map_err(StartupError::cannot_start)?;
-    let mut hangup = signal(SignalKind::hangup()).map_err(StartupError::cannot_start)?;
+async fn serve(options: NodeOptions, console: Console) -> Result<(), ExitError> {
+    let mut stop = StopSignals::new().map_err(ExitError::cannot_start)?;
+    let mut hangup = signal(SignalKind::hangup()).map_err(ExitError::cannot_start)?;
     let hooks = Hooks {
         console: raft_kv_server::Console::new(move |line| console.print(line)),
         notifies_systemd: true,
@@ -69,12 +69,12 @@ async fn serve(options: NodeOptions, console: Console) -> Result<(), StartupErro
             () = stop.received() => break,
             _ = hangup.recv() => node.reload_certificates(),
             // Do not wait for the node's threads, which a failed disk may block.
-            error = node.failed() => return Err(error),
+            error = node.failed() => return Err(error.into()),
         }
     }
     // The writer may be saving a large snapshot. A second signal ends the wait for it.
     tokio::select! {
-        result = node.shutdown() => result,
+        result = node.shutdown() => Ok(result?),
         () = stop.received() => Ok(()),
     }
 }

@@ -3,11 +3,10 @@
 use super::backend::{Answer, Backend};
 use super::{convert, errors};
 use crate::api::auth::Remote;
-use raft_kv_core::bytes::Bytes;
+use raft_kv_backup::etcd_messages::{permission, permission_message};
 use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Permission, Secret};
+use raft_kv_core::store::auth::{AuthChange, AuthInfo, AuthQuery, Secret};
 use raft_kv_core::store::command::{Read, Write};
-use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::wire::Credentials;
 use raft_kv_etcd_api::authpb::{self, permission::Type};
 use raft_kv_etcd_api::etcdserverpb::{self as pb, auth_server::Auth};
@@ -238,33 +237,5 @@ impl Backend {
             Error::Invalid { .. } => Status::unknown("bcrypt: password length exceeds 72 bytes"),
             error => errors::status(error),
         })
-    }
-}
-
-/// Returns `None` for an unknown type. The store checks the range.
-pub(crate) fn permission(message: &authpb::Permission) -> Option<Permission> {
-    let access = match Type::try_from(message.perm_type).ok()? {
-        Type::Read => Access::Read,
-        Type::Write => Access::Write,
-        Type::Readwrite => Access::ReadWrite,
-    };
-    let keys = convert::key_range(convert::copied(&message.key), &message.range_end);
-    Some(Permission { access, keys })
-}
-
-pub(crate) fn permission_message(Permission { access, keys }: Permission) -> authpb::Permission {
-    let perm_type = match access {
-        Access::Read => Type::Read,
-        Access::Write => Type::Write,
-        Access::ReadWrite => Type::Readwrite,
-    };
-    let range_end = match &keys {
-        KeyRange::Key(_) => Bytes::new(),
-        keys => keys.end().unwrap_or_else(|| "\0".into()),
-    };
-    authpb::Permission {
-        perm_type: perm_type.into(),
-        key: convert::shared(keys.start().clone()),
-        range_end: convert::shared(range_end),
     }
 }

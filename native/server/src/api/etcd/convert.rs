@@ -3,6 +3,8 @@
 //! Requests are checked in the order in which etcd checks them, because the first fault decides
 //! the error.
 
+pub(super) use raft_kv_backup::etcd_messages::{copied, key_range, key_value, numbers, shared};
+
 use super::errors::{self, invalid};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
@@ -14,21 +16,7 @@ use raft_kv_core::store::txn::{
 use raft_kv_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_kv_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raft_kv_etcd_api::etcdserverpb::{self as pb, ResponseHeader, request_op, response_op};
-use raft_kv_etcd_api::mvccpb::KeyValue;
 use tonic::Status;
-
-/// Copies bytes out of a request, so that the store does not keep the connection's buffer alive.
-pub(super) fn copied(bytes: &[u8]) -> Bytes {
-    Bytes::copy_from_slice(bytes)
-}
-
-/// Puts the store's bytes into a response. Short ones are copied, which takes less memory.
-pub(super) fn shared(bytes: Bytes) -> prost::bytes::Bytes {
-    if bytes.len() <= size_of::<Bytes>() {
-        return prost::bytes::Bytes::copy_from_slice(&bytes);
-    }
-    prost::bytes::Bytes::from_owner(bytes)
-}
 
 /// A revision, or `None` for 0 and below.
 pub(super) fn revision(revision: i64) -> Option<Revision> {
@@ -50,14 +38,6 @@ pub(super) fn key(key: &[u8]) -> Result<Bytes, Status> {
 
 pub(super) fn keys(start: &[u8], range_end: &[u8]) -> Result<KeyRange, Status> {
     Ok(key_range(key(start)?, range_end))
-}
-
-pub(super) fn key_range(start: Bytes, range_end: &[u8]) -> KeyRange {
-    match range_end {
-        [] => KeyRange::Key(start),
-        [0] => KeyRange::From(start),
-        end => KeyRange::Between { start, end: copied(end) },
-    }
 }
 
 pub(super) fn range(request: &pb::RangeRequest) -> Result<Range, Status> {
@@ -176,22 +156,6 @@ pub(super) fn txn(
         success: request.success.iter().map(operation).collect::<Result<_, _>>()?,
         failure: request.failure.iter().map(operation).collect::<Result<_, _>>()?,
     })
-}
-
-pub(crate) fn key_value(item: Item) -> KeyValue {
-    let numbers = numbers(&item);
-    KeyValue { key: shared(item.key), value: item.value.map(shared).unwrap_or_default(), ..numbers }
-}
-
-/// An item without its key and its value.
-pub(super) fn numbers(item: &Item) -> KeyValue {
-    KeyValue {
-        create_revision: item.create_revision.0.cast_signed(),
-        mod_revision: item.mod_revision.0.cast_signed(),
-        version: item.version.cast_signed(),
-        lease: item.lease.map_or(0, |lease| lease.0.cast_signed()),
-        ..KeyValue::default()
-    }
 }
 
 pub(super) fn range_response(

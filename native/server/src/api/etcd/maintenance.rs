@@ -2,8 +2,8 @@
 
 use super::backend::{Answer, Backend};
 use super::{alarms, convert, errors};
-use crate::api::backup::{BackupStream, STALL_TIMEOUT};
-use crate::backup::Format;
+use crate::api::backup_stream::{BackupStream, STALL_TIMEOUT};
+use raft_kv_backup::Format;
 use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::request::{self, Consistency, Reply};

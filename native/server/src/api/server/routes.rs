@@ -2,13 +2,13 @@
 
 use crate::api::admission::is_probe;
 use crate::api::etcd;
-use crate::api::page::Page;
 use crate::inbox::Format;
 use crate::transport::PEER_PATH;
 use hashbrown::HashMap;
 use hyper::{Method, Request};
 use raft_kv_client::CLIENT_PATH;
 use raft_kv_core::fair::Purpose;
+use raft_kv_net::page::Page;
 
 /// Who may make a request while authentication is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

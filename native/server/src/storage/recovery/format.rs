@@ -2,7 +2,7 @@
 
 use super::listing::Listing;
 use super::read_prefix;
-use crate::error::StartupError;
+use crate::error::NodeError;
 use raft_kv_core::wal::snapshot::{Decoder, FormatCheck};
 use raft_kv_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
 use std::fs::File;
@@ -19,13 +19,13 @@ const MIGRATION: &str = "to move its data, run `raft-cli backup` or `raft-kv exp
     has the steps";
 
 /// The error for a file or directory of another version.
-pub(crate) fn unsupported_error(path: &Path, format: Unsupported) -> StartupError {
+pub(crate) fn unsupported_error(path: &Path, format: Unsupported) -> NodeError {
     let (age, advice) = if format.found < format.supported {
         ("an older", MIGRATION)
     } else {
         ("a newer", "start that version or a later one")
     };
-    StartupError::identity(format!(
+    NodeError::identity(format!(
         "{} was written by {age} version of raft-kv than {} ({format}); the data is intact and was \
          left as it is; {advice}",
         path.display(),
@@ -35,7 +35,7 @@ pub(crate) fn unsupported_error(path: &Path, format: Unsupported) -> StartupErro
 
 /// Checks the start of every segment and snapshot. This precedes all checks for corruption, which
 /// would lead to the quarantine of these files.
-pub(super) fn check_headers(listing: &Listing) -> Result<(), StartupError> {
+pub(super) fn check_headers(listing: &Listing) -> Result<(), NodeError> {
     for (_, file) in &listing.segments {
         SegmentHeader::check_format(&read_prefix(file, SEGMENT_HEADER_BYTES))
             .map_err(|format| unsupported_error(file, format))?;

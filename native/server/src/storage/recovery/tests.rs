@@ -1,5 +1,5 @@
 use super::*;
-use crate::error::{EXIT_IDENTITY, EXIT_OTHER};
+use crate::error::NodeErrorKind as Kind;
 use crate::fatal::Fatal;
 use crate::storage::identity::Origin;
 use crate::storage::writer;
@@ -51,7 +51,7 @@ fn names(path: &Path, prefix: &str) -> Vec<String> {
 }
 
 /// Inspects the directory and checks that it belongs to `wanted`.
-fn inspect_as(path: &Path, wanted: &Identity) -> Result<Inspected, StartupError> {
+fn inspect_as(path: &Path, wanted: &Identity) -> Result<Inspected, NodeError> {
     let inspected = inspect(path)?;
     inspected.check_owner(wanted.node, Some(wanted.cluster))?;
     Ok(inspected)
@@ -68,10 +68,10 @@ fn open(path: &Path, first: &Identity) -> Opened {
 }
 
 /// Asserts that the start is rejected with this exit code and text, and that no file changes.
-fn assert_rejected(path: &Path, wanted: &Identity, exit: u8, text: &str) {
+fn assert_rejected(path: &Path, wanted: &Identity, kind: Kind, text: &str) {
     let before = content(path);
     let error = inspect_as(path, wanted).unwrap_err();
-    assert_eq!(error.exit, exit, "{error}");
+    assert_eq!(error.kind, kind, "{error}");
     assert!(error.message.contains(text), "{error}");
     assert!(error.message.contains("; "), "{error}");
     assert_eq!(content(path), before, "{error}");
@@ -171,22 +171,32 @@ fn log_tail_is_rewritten_in_case_an_fsync_failed() {
 #[test]
 fn directory_of_another_node_or_cluster_is_rejected() {
     let directory = used_directory(false);
-    assert_rejected(directory.path(), &identity(2), EXIT_IDENTITY, "belongs to node 1, not node 2");
+    assert_rejected(
+        directory.path(),
+        &identity(2),
+        Kind::Identity,
+        "belongs to node 1, not node 2",
+    );
     let other = Identity { cluster: ClusterId(1), ..identity(1) };
     let text = "belongs to the cluster localhost:8001,localhost:8002";
-    assert_rejected(directory.path(), &other, EXIT_IDENTITY, text);
+    assert_rejected(directory.path(), &other, Kind::Identity, text);
     // Without the identity file, the segment header names the owner.
     fs::remove_file(directory.path().join(IDENTITY)).unwrap();
-    assert_rejected(directory.path(), &identity(2), EXIT_IDENTITY, "belongs to node 1, not node 2");
+    assert_rejected(
+        directory.path(),
+        &identity(2),
+        Kind::Identity,
+        "belongs to node 1, not node 2",
+    );
     let text = identity(1).cluster.to_string();
-    assert_rejected(directory.path(), &other, EXIT_IDENTITY, &text);
+    assert_rejected(directory.path(), &other, Kind::Identity, &text);
 }
 
 #[test]
 fn locked_directory_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let _opened = open(directory.path(), &identity(1));
-    assert_rejected(directory.path(), &identity(1), EXIT_OTHER, "in use by another process");
+    assert_rejected(directory.path(), &identity(1), Kind::Other, "in use by another process");
 }
 
 #[test]
@@ -204,7 +214,7 @@ fn directory_without_a_known_owner_is_rejected() {
     let file = directory.path().join(IDENTITY);
     fs::write(&file, "").unwrap();
     fs::remove_file(segment(&directory, 1)).unwrap();
-    assert_rejected(directory.path(), &identity(1), EXIT_OTHER, "no other file names its owner");
+    assert_rejected(directory.path(), &identity(1), Kind::Other, "no other file names its owner");
 }
 
 #[test]
@@ -212,7 +222,12 @@ fn segment_of_another_directory_is_rejected() {
     let (directory, other) = (used_directory(false), tempfile::tempdir().unwrap());
     drop(open(other.path(), &Identity { incarnation: Incarnation(9), ..identity(1) }));
     fs::copy(segment(&directory, 1), segment(&other, 1)).unwrap();
-    assert_rejected(other.path(), &identity(1), EXIT_IDENTITY, "belongs to another data directory");
+    assert_rejected(
+        other.path(),
+        &identity(1),
+        Kind::Identity,
+        "belongs to another data directory",
+    );
 }
 
 #[test]
@@ -405,7 +420,7 @@ fn identity_of_another_version_is_rejected() {
         let error = inspect(directory.path()).unwrap_err();
         assert!(error.message.contains(age), "{error}");
         let text = format!("version {found}, but this build supports only version {VERSION}");
-        assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, &text);
+        assert_rejected(directory.path(), &identity(1), Kind::Identity, &text);
     }
 }
 
@@ -422,9 +437,9 @@ fn segment_of_another_version_is_rejected_even_without_an_identity() {
     header[8] = 99;
     seal(&mut header);
     overwrite(&segment(&directory, 1), 0, &header);
-    assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, "version 99");
+    assert_rejected(directory.path(), &identity(1), Kind::Identity, "version 99");
     fs::remove_file(directory.path().join(IDENTITY)).unwrap();
-    assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, "version 99");
+    assert_rejected(directory.path(), &identity(1), Kind::Identity, "version 99");
 }
 
 #[test]
@@ -441,7 +456,7 @@ fn unknown_record_at_or_after_the_end_of_the_log_is_not_a_torn_tail() {
         crc.update(&[&record[..4], &record[8..]].concat());
         record[4..8].copy_from_slice(&crc.finalize().to_le_bytes());
         overwrite(&segment(&directory, 1), tail.offset + gap, &record);
-        assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, "does not know");
+        assert_rejected(directory.path(), &identity(1), Kind::Identity, "does not know");
     }
 }
 
@@ -452,7 +467,7 @@ fn unknown_command_is_rejected() {
     assert_eq!(inspected.check_commands(), Ok(()));
     let Content::Intact(recovered) = &mut inspected.content else { panic!("{inspected:?}") };
     recovered.durable.entries[1].payload = Payload::Command(vec![0, 99].into());
-    assert_eq!(inspected.check_commands().unwrap_err().exit, EXIT_IDENTITY);
+    assert_eq!(inspected.check_commands().unwrap_err().kind, Kind::Identity);
 }
 
 #[test]
@@ -476,7 +491,7 @@ fn unknown_snapshot_is_unsupported_only_with_a_valid_checksum() {
         seal(&mut bytes);
         fs::write(&file, &bytes).unwrap();
         assert!(matches!(opened_earlier.read(|| true), Err(RecoveryError::Unsupported(..))));
-        assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, text);
+        assert_rejected(directory.path(), &identity(1), Kind::Identity, text);
     }
 }
 

@@ -1,0 +1,252 @@
+//! Reads and writes backup files.
+
+use crate::content::Backup;
+use crate::error::{BackupError, ErrorKind};
+use crate::format::{self, Checksum, Format, FormatError};
+use crate::progress::Progress;
+use std::fs::{self, File};
+use std::io::{self, IsTerminal as _, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+/// Only the owner may read a backup, because it holds all keys and values.
+const FILE_MODE: u32 = 0o600;
+
+/// A verified backup file.
+#[derive(Clone, Copy, Debug)]
+pub struct Verified {
+    /// Its length in bytes.
+    pub bytes: u64,
+    /// Its checksum.
+    pub checksum: Checksum,
+}
+
+/// A backup file that is being written under a temporary name. Dropping it deletes that file, and
+/// leaves an earlier backup at the final name as it was.
+#[derive(Debug)]
+pub struct PartialBackup {
+    file: File,
+    temporary: PathBuf,
+    path: PathBuf,
+}
+
+impl PartialBackup {
+    /// Starts a backup that will be stored at `path`. Only its owner can read it.
+    ///
+    /// # Errors
+    /// `path` is something other than a regular file, or its directory cannot be written.
+    pub fn create(path: &Path) -> Result<Self, BackupError> {
+        // The rename would replace a device or a link, such as /dev/stdout.
+        if path.symlink_metadata().is_ok_and(|it| !it.is_file()) || path.file_name().is_none() {
+            return Err(ErrorKind::Storage.because(format!(
+                "{} is not a regular file; give the name of the backup file to write",
+                path.display()
+            )));
+        }
+        let suffix = getrandom::u32()
+            .map_err(|error| write_error(path, &io::Error::other(error.to_string())))?;
+        let temporary = path.with_added_extension(format!("{suffix:08x}.partial"));
+        let mut options = File::options();
+        options.read(true).write(true).create_new(true).mode(FILE_MODE);
+        let file = options.open(&temporary).map_err(|error| write_error(path, &error))?;
+        Ok(Self { file, temporary, path: path.to_owned() })
+    }
+
+    /// Appends bytes.
+    ///
+    /// # Errors
+    /// The write fails.
+    pub fn append(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
+        self.file.write_all(bytes).map_err(|error| write_error(&self.path, &error))
+    }
+
+    /// Writes all of `backup`, then does as [`PartialBackup::finish`].
+    ///
+    /// # Errors
+    /// As for `append` and `finish`.
+    pub fn save(
+        mut self,
+        backup: &Backup,
+        format: Format,
+        progress: &Progress,
+    ) -> Result<Verified, BackupError> {
+        // The size in memory exceeds the encoded size, so the progress shown is a lower bound.
+        let mut measured = 0;
+        let chunks = format.encode(backup, |bytes| {
+            measured += bytes as u64;
+            progress.bytes("Measuring", measured, backup.snapshot.store.total_bytes());
+        });
+        let total = chunks.remaining_bytes();
+        for (bytes, remaining) in chunks {
+            self.append(&bytes)?;
+            progress.bytes("Writing", total - remaining, total);
+        }
+        self.finish(progress)
+    }
+
+    /// Reads the file back to verify it, and durably gives it its final name.
+    ///
+    /// # Errors
+    /// The file is not a whole backup, or the disk fails.
+    pub fn finish(mut self, progress: &Progress) -> Result<Verified, BackupError> {
+        let failed = |error| write_error(&self.path, &error);
+        let checked =
+            format::verify(&mut self.file, false, progress).map_err(|error| {
+                match error {
+            FormatError::Io(error) => failed(error),
+            _ => ErrorKind::Storage.because(format!(
+                "the new backup failed verification, so {} was not written; try again, and check \
+                 the disk if that fails too",
+                self.path.display()
+            )),
+        }
+            })?;
+        self.commit(checked.checksum)
+    }
+
+    /// Does as [`PartialBackup::finish`], but also decodes the file as a restore would.
+    ///
+    /// # Errors
+    /// The file cannot be restored, or the disk fails.
+    pub fn finish_decoded(
+        mut self,
+        progress: &Progress,
+    ) -> Result<(Backup, Verified), BackupError> {
+        let decoded = format::decode(&mut self.file, false, progress);
+        let (backup, checksum) = decoded.map_err(|error| read_error(&self.path, &error))?;
+        Ok((backup, self.commit(checksum)?))
+    }
+
+    fn commit(self, checksum: Checksum) -> Result<Verified, BackupError> {
+        let failed = |error| write_error(&self.path, &error);
+        self.file.sync_all().map_err(failed)?;
+        let bytes = self.file.metadata().map_err(failed)?.len();
+        fs::rename(&self.temporary, &self.path).map_err(failed)?;
+        File::open(parent(&self.path)).and_then(|dir| dir.sync_all()).map_err(failed)?;
+        Ok(Verified { bytes, checksum })
+    }
+}
+
+impl Drop for PartialBackup {
+    fn drop(&mut self) {
+        // Fails after the rename.
+        let _ = fs::remove_file(&self.temporary);
+    }
+}
+
+/// Whether `path` stands for standard input or output.
+pub fn is_standard_stream(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// Writes `backup` to standard output.
+///
+/// # Errors
+/// That is a terminal, or its reader does not take everything.
+pub fn print(backup: &Backup, format: Format) -> Result<(), BackupError> {
+    let mut out = io::stdout().lock();
+    if out.is_terminal() {
+        let message = "standard output is a terminal; redirect it, or give a file";
+        return Err(ErrorKind::Usage.because(message.to_owned()));
+    }
+    let written = format.encode(backup, |_| {}).try_for_each(|(bytes, _)| out.write_all(&bytes));
+    written.and_then(|()| out.flush()).map_err(|error| {
+        let message =
+            format!("cannot write the backup to standard output ({error}); check the reader");
+        ErrorKind::Storage.because(message)
+    })
+}
+
+/// Verifies and decodes a backup file of either format. With `allows_no_checksum`, the database
+/// from etcd's data directory is accepted too. Standard input is copied to a temporary file first,
+/// because it is read twice.
+///
+/// # Errors
+/// The file is unreadable, damaged, of another version, or not a backup.
+pub fn read(
+    path: &Path,
+    allows_no_checksum: bool,
+    progress: &Progress,
+) -> Result<(Backup, Verified), BackupError> {
+    let decode = || {
+        let mut file = if is_standard_stream(path) {
+            let mut file = tempfile::tempfile()?;
+            io::copy(&mut io::stdin(), &mut file)?;
+            file
+        // Opening a FIFO would block, so check the type first.
+        } else if fs::metadata(path)?.is_file() {
+            File::open(path)?
+        } else {
+            return Err(FormatError::NotABackup);
+        };
+        let (backup, checksum) = format::decode(&mut file, allows_no_checksum, progress)?;
+        Ok((backup, Verified { bytes: file.metadata()?.len(), checksum }))
+    };
+    decode().map_err(|error| read_error(path, &error))
+}
+
+/// Does as [`read`] for a file that is in memory.
+///
+/// # Errors
+/// As for [`read`]. No input causes a panic.
+pub fn decode(bytes: &[u8], allows_no_checksum: bool) -> Result<Backup, BackupError> {
+    format::decode(&mut io::Cursor::new(bytes), allows_no_checksum, &Progress::new(false))
+        .map(|(backup, _)| backup)
+        .map_err(|error| read_error(Path::new("input"), &error))
+}
+
+/// The directory that holds `path`.
+pub fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn read_error(path: &Path, error: &FormatError) -> BackupError {
+    let path = path.display();
+    let kind = match error {
+        FormatError::Unsupported => ErrorKind::Unsupported,
+        FormatError::Io(_) => ErrorKind::Storage,
+        _ => ErrorKind::Damaged,
+    };
+    kind.because(match error {
+        FormatError::NotABackup => format!(
+            "{path} is not a raft-kv backup or a snapshot of etcd; give a file from raft-cli \
+             backup, raft-kv export or etcdctl snapshot save"
+        ),
+        FormatError::NoChecksum => format!(
+            "{path} has no checksum, so it is a truncated snapshot or the database from etcd's \
+             data directory, which can lack the last writes in etcd's WAL; use a file from etcdctl \
+             snapshot save, or accept that with --skip-hash-check"
+        ),
+        FormatError::Damaged(reason) => {
+            format!("snapshot {path} is damaged: {reason}; copy it again, or take a new one")
+        }
+        FormatError::Incompatible(reason) => format!("cannot convert snapshot {path}: {reason}"),
+        FormatError::Length { actual, expected } => format!(
+            "backup {path} is {}: it has {actual} bytes instead of {expected}; copy it again, or \
+             use another backup",
+            if actual < expected { "truncated or damaged" } else { "damaged" }
+        ),
+        FormatError::Checksum => format!(
+            "backup {path} is damaged: its SHA-256 checksum does not match; copy it again, or use \
+             another backup"
+        ),
+        FormatError::Unsupported => format!(
+            "backup {path} has a valid checksum, but a format or content that raft-kv {} does not \
+             know; use the version that made it, or a newer one",
+            env!("CARGO_PKG_VERSION")
+        ),
+        FormatError::Io(error) => {
+            format!("cannot read {path} ({error}); check the path and its permissions")
+        }
+    })
+}
+
+fn write_error(path: &Path, error: &io::Error) -> BackupError {
+    let advice =
+        if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+            "free some space there, or choose another disk"
+        } else {
+            "check that its directory exists and is writable"
+        };
+    ErrorKind::Storage.because(format!("cannot write {} ({error}); {advice}", path.display()))
+}

@@ -1,0 +1,224 @@
+//! What both formats of backup files share: a multiple of 512 bytes, followed by its SHA-256.
+
+mod bbolt;
+mod etcd;
+mod raft_kv;
+
+use crate::content::Backup;
+use crate::progress::Progress;
+use ring::digest::{Context, SHA256};
+use std::fmt;
+use std::io::{self, Read, Seek, SeekFrom};
+
+/// The part before the checksum is a multiple of this.
+const BLOCK_BYTES: u64 = 512;
+
+const CHECKSUM_BYTES: usize = 32;
+
+/// How much is encoded or read at a time.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// A part of a backup file, and the number of bytes after it.
+pub type Chunk = (Vec<u8>, u64);
+
+/// The length of a file without its checksum, and those bytes in pieces of any size.
+type Content<'a> = (u64, Box<dyn Iterator<Item = Vec<u8>> + 'a>);
+
+/// The format of a backup file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Our own, which keeps the whole state.
+    RaftKv,
+    /// That of etcd's snapshots, which etcd can restore too.
+    Etcd,
+}
+
+impl Format {
+    /// Encodes the whole state once to measure it, which may take seconds, and passes the length of
+    /// each piece to `on_measured`. The result encodes it again.
+    pub fn encode(self, backup: &Backup, on_measured: impl FnMut(usize)) -> Chunks<'_> {
+        let (length, pieces) = match self {
+            Self::RaftKv => raft_kv::encode(backup, on_measured),
+            Self::Etcd => etcd::encode(&backup.snapshot.store, on_measured),
+        };
+        let (remaining_bytes, hash) = (length + CHECKSUM_BYTES as u64, Context::new(&SHA256));
+        Chunks { pieces, piece: Vec::new(), offset: 0, remaining_bytes, hash }
+    }
+
+    /// What will not work if etcd restores `backup` from a file of this format.
+    pub fn warning(self, backup: &Backup) -> Option<String> {
+        match self {
+            Self::RaftKv => None,
+            Self::Etcd => etcd::warning(&backup.snapshot.store),
+        }
+    }
+}
+
+/// The SHA-256 at the end of a backup file. Displayed in hexadecimal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Checksum(pub [u8; CHECKSUM_BYTES]);
+
+impl fmt::Display for Checksum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+/// Why a file cannot be used as a backup.
+#[derive(Debug)]
+pub(crate) enum FormatError {
+    /// The file does not start like a backup.
+    NotABackup,
+    /// The file is a database of etcd without a checksum, or a truncated snapshot.
+    NoChecksum,
+    /// A page or a record of etcd's database is invalid, as described.
+    Damaged(String),
+    /// The store cannot hold what etcd's database has. The text says why, and what to do.
+    Incompatible(String),
+    /// The file is shorter or longer than its header says.
+    Length {
+        /// The file's length in bytes.
+        actual: u64,
+        /// The length that follows from the header, or the smallest one if that is incomplete.
+        expected: u64,
+    },
+    /// The checksum does not match.
+    Checksum,
+    /// The checksum matches, but the version or the content is unknown.
+    Unsupported,
+    /// Reading has failed.
+    Io(io::Error),
+}
+
+impl From<io::Error> for FormatError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+/// The bytes of a backup file, encoded one chunk at a time. The checksum is the last chunk.
+pub struct Chunks<'a> {
+    pieces: Box<dyn Iterator<Item = Vec<u8>> + 'a>,
+    /// The current piece, which has been yielded up to `offset`.
+    piece: Vec<u8>,
+    offset: usize,
+    remaining_bytes: u64,
+    hash: Context,
+}
+
+impl Chunks<'_> {
+    /// The number of bytes that have not been yielded yet.
+    pub fn remaining_bytes(&self) -> u64 {
+        self.remaining_bytes
+    }
+}
+
+impl Iterator for Chunks<'_> {
+    type Item = Chunk;
+
+    fn next(&mut self) -> Option<Chunk> {
+        let content_bytes = self.remaining_bytes.checked_sub(CHECKSUM_BYTES as u64)?;
+        let length = content_bytes.min(CHUNK_BYTES as u64) as usize;
+        let mut chunk = Vec::with_capacity(length);
+        while chunk.len() < length {
+            if self.offset == self.piece.len() {
+                self.piece = self.pieces.next().expect("the content has the measured length");
+                self.offset = 0;
+            }
+            let end = self.piece.len().min(self.offset + length - chunk.len());
+            chunk.extend_from_slice(&self.piece[self.offset..end]);
+            self.offset = end;
+        }
+        self.hash.update(&chunk);
+        if content_bytes == 0 {
+            chunk.extend_from_slice(self.hash.clone().finish().as_ref());
+        }
+        self.remaining_bytes -= chunk.len() as u64;
+        Some((chunk, self.remaining_bytes))
+    }
+}
+
+/// A file whose length and checksum are right.
+pub(crate) struct Checked {
+    pub(crate) checksum: Checksum,
+    format: Format,
+    /// The length without the checksum.
+    content_bytes: u64,
+}
+
+/// Checks the length and the checksum of a file of any format and version, in constant memory.
+/// With `allows_no_checksum`, the database from etcd's data directory is accepted too.
+///
+/// # Errors
+/// The file is unreadable, damaged, or not a backup.
+pub(crate) fn verify(
+    file: &mut (impl Read + Seek),
+    allows_no_checksum: bool,
+    progress: &Progress,
+) -> Result<Checked, FormatError> {
+    let actual = file.seek(SeekFrom::End(0))?;
+    let header = raft_kv::read_header(file)?;
+    let (format, has_checksum) = match raft_kv::expected_bytes(&header, actual) {
+        Some(expected) if expected == actual => (Format::RaftKv, true),
+        Some(expected) => return Err(FormatError::Length { actual, expected }),
+        None if !bbolt::has_magic(&header) => return Err(FormatError::NotABackup),
+        None if actual % BLOCK_BYTES == CHECKSUM_BYTES as u64 => (Format::Etcd, true),
+        None if actual % BLOCK_BYTES != 0 => {
+            return Err(FormatError::Damaged("it is truncated".to_owned()));
+        }
+        None if allows_no_checksum => (Format::Etcd, false),
+        None => return Err(FormatError::NoChecksum),
+    };
+    let content_bytes = actual - if has_checksum { CHECKSUM_BYTES as u64 } else { 0 };
+    file.rewind()?;
+    let mut hash = Context::new(&SHA256);
+    read_chunks(file, content_bytes, "Verifying", progress, |chunk| {
+        hash.update(chunk);
+        Ok(())
+    })?;
+    let checksum = Checksum(hash.finish().as_ref().try_into().expect("32 bytes"));
+    if has_checksum {
+        let mut stored = [0; CHECKSUM_BYTES];
+        file.read_exact(&mut stored)?;
+        if stored != checksum.0 {
+            return Err(FormatError::Checksum);
+        }
+    }
+    Ok(Checked { checksum, format, content_bytes })
+}
+
+/// Verifies and decodes a file of either format. Memory use is proportional to its state.
+///
+/// # Errors
+/// Any `FormatError`. No input causes a panic.
+pub(crate) fn decode(
+    file: &mut (impl Read + Seek),
+    allows_no_checksum: bool,
+    progress: &Progress,
+) -> Result<(Backup, Checksum), FormatError> {
+    let checked = verify(file, allows_no_checksum, progress)?;
+    let backup = match checked.format {
+        Format::RaftKv => raft_kv::decode(file, progress)?,
+        Format::Etcd => etcd::decode(file, checked.content_bytes, progress)?,
+    };
+    Ok((backup, checked.checksum))
+}
+
+/// Passes the next `length` bytes of `file` to `consume`.
+fn read_chunks(
+    file: &mut impl Read,
+    length: u64,
+    step: &str,
+    progress: &Progress,
+    mut consume: impl FnMut(&[u8]) -> Result<(), FormatError>,
+) -> Result<(), FormatError> {
+    let (mut buffer, mut done) = (vec![0; length.min(CHUNK_BYTES as u64) as usize], 0);
+    while done < length {
+        let chunk = &mut buffer[..(length - done).min(CHUNK_BYTES as u64) as usize];
+        file.read_exact(chunk)?;
+        consume(chunk)?;
+        done += chunk.len() as u64;
+        progress.bytes(step, done, length);
+    }
+    Ok(())
+}

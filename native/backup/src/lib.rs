@@ -1,0 +1,40 @@
+//! Backups of raft-kv: its own files, etcd's snapshots, and continuous archives.
+//!
+//! A [`Backup`] is the state of a cluster at one log entry. [`mod@file`] reads and writes it in
+//! either [`Format`], and [`Backup::restore`] derives the first state of a new cluster from it.
+//!
+//! ```
+//! use raft_kv_backup::file::{self, PartialBackup};
+//! use raft_kv_backup::{Backup, Format, Progress, Source};
+//! use raft_kv_core::{id::ClusterId, wal::Snapshot};
+//!
+//! let (dir, progress) = (tempfile::tempdir()?, Progress::new(false));
+//! let path = dir.path().join("snapshot.db");
+//! let empty = Backup::new(Source::Cluster, ClusterId(1), Snapshot::default());
+//! let written = PartialBackup::create(&path)?.save(&empty, Format::Etcd, &progress)?;
+//!
+//! let (backup, read) = file::read(&path, false, &progress)?;
+//! assert_eq!((backup.summary().keys, read.checksum), (0, written.checksum));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! The feature `archive` adds the module of that name, which stores every change in S3 or a
+//! directory and restores any moment. It needs over 100 more crates.
+
+#![warn(missing_docs)]
+
+#[cfg(feature = "archive")]
+pub mod archive;
+mod content;
+mod error;
+pub mod etcd_messages;
+pub mod file;
+mod format;
+mod progress;
+mod restore;
+
+pub use content::{Backup, Source, Summary, Uncommitted};
+pub use error::{BackupError, ErrorKind};
+pub use format::{Checksum, Chunk, Chunks, Format};
+pub use progress::{Progress, Size};
+pub use restore::REVISION_BUMP;

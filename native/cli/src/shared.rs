@@ -1,0 +1,96 @@
+//! What the command lines of `raft-cli` and `raft-kv` have in common.
+
+use raft_kv_backup::archive::{Archive, Keys};
+use raft_kv_backup::{BackupError, ErrorKind};
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::changes::Moment;
+use raft_kv_core::time::UnixTime;
+use raft_kv_net::clock::parse_time;
+use std::path::{Path, PathBuf};
+
+/// Exit code for errors without a more specific code.
+pub const EXIT_OTHER: u8 = 1;
+
+/// Exit code for an unknown flag or a bad value.
+pub const EXIT_USAGE: u8 = 2;
+
+/// Exit code for a wrong cluster, node identity or version.
+pub const EXIT_IDENTITY: u8 = 9;
+
+/// The exit code for an error of a backup file or an archive.
+pub fn backup_exit_code(error: &BackupError) -> u8 {
+    match error.kind {
+        ErrorKind::Usage => EXIT_USAGE,
+        ErrorKind::Foreign | ErrorKind::Unsupported => EXIT_IDENTITY,
+        _ => EXIT_OTHER,
+    }
+}
+
+/// Condenses clap's error into one line, with clap's tip or a pointer to `program --help`.
+pub fn usage_message(error: &clap::Error, program: &str) -> String {
+    let text = error.to_string();
+    let mut paragraphs = text.split("\n\n").map(str::trim);
+    let problem = paragraphs.next().unwrap_or_default().trim_start_matches("error: ");
+    let problem = problem.split_whitespace().collect::<Vec<&str>>().join(" ");
+    let tip = paragraphs.find_map(|paragraph| paragraph.strip_prefix("tip: "));
+    match tip {
+        _ if problem.contains("; ") => problem,
+        Some(tip) => format!("{problem}; {}", tip.lines().next().unwrap_or_default()),
+        None => format!("{problem}; see {program} --help"),
+    }
+}
+
+/// Writes a manual page for `command` and for each of its subcommands into `dir`.
+///
+/// # Errors
+/// The directory is missing or cannot be written.
+pub fn write_manual(command: clap::Command, dir: &Path) -> Result<(), String> {
+    clap_mangen::generate_to(command, dir).map_err(|error| {
+        let dir = dir.display();
+        format!("cannot write to {dir} ({error}); give an existing directory")
+    })
+}
+
+const HEADING: &str = "Archive options";
+
+/// The flags that say how to read an archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
+pub struct ArchiveArgs {
+    /// Decrypt the archive with the private key in this file from age-keygen
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
+    identity: Option<PathBuf>,
+    /// Use this timeline of the archive, as raft-kv inspect names it
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
+    pub timeline: Option<String>,
+}
+
+/// The flags that select a state in the past.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
+#[group(id = "moment", multiple = false)]
+pub struct MomentArgs {
+    /// The state at this revision
+    #[arg(long, alias = "rev", value_name = "R")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    revision: Option<u64>,
+    /// The state at this time: RFC 3339, such as 2027-03-01T14:05:00Z, or a duration before now,
+    /// such as 10m
+    #[arg(long, value_name = "T", value_parser = parse_time)]
+    time: Option<UnixTime>,
+}
+
+impl MomentArgs {
+    /// The state, if either flag is given.
+    pub fn moment(self) -> Option<Moment> {
+        self.revision.map(Revision).map(Moment::Revision).or(self.time.map(Moment::Time))
+    }
+}
+
+impl ArchiveArgs {
+    /// Opens the archive at `url` for reading.
+    ///
+    /// # Errors
+    /// The URL or the identity is invalid.
+    pub fn open(&self, url: &str) -> Result<Archive, BackupError> {
+        Archive::open(url, Keys::for_reading(self.identity.as_deref())?)
+    }
+}

@@ -1,1 +1,0 @@
-../../examples/embedded_cluster.rs

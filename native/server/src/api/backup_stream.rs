@@ -1,0 +1,163 @@
+//! Streams a backup of the running cluster, for the WebSocket protocol and the etcd API.
+//!
+//! The driver only clones the store, which takes constant time. A low-priority thread encodes the
+//! clone, and stays at most a few chunks ahead of the client, or else writes the rest to a file.
+
+use crate::api::Api;
+use crate::background;
+use crate::inbox::{Inbound, Responder};
+use axum::body::Bytes;
+use futures_util::SinkExt;
+use raft_kv_backup::{Chunk, Format};
+use raft_kv_core::archive::{Lineage, Point};
+use raft_kv_core::error::Error;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::Read;
+use raft_kv_core::store::range::{KeyRange, Range};
+use raft_kv_core::wire::Frame;
+use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket, with_send_timeout};
+use std::io;
+use std::sync::Arc;
+use std::thread::{Thread, park_timeout};
+use std::time::Duration;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::yield_now;
+use tracing::info;
+
+/// How many backups a node streams at once. Each may need a temporary file as large as itself,
+/// so a store that takes more than half of its quota allows only one.
+const BACKUPS_MAX: usize = 2;
+
+/// How many encoded chunks may wait for the client.
+const CHUNKS_AHEAD: usize = 2;
+
+/// How long the encoder waits for the client before it checks what its clone costs.
+const WAIT_MAX: Duration = Duration::from_millis(10);
+
+/// A client gets the file in pieces of this size, as from etcd. A chunk can be as large as a value.
+const PIECE_BYTES: usize = 32 << 10;
+
+/// A backup is abandoned if its client accepts no piece for this long.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The response to a backup beyond [`BACKUPS_MAX`].
+const BUSY: Error = Error::Overloaded { retry_after_ms: 5_000 };
+
+/// Limits the number of concurrent backups.
+#[derive(Debug)]
+pub struct Backups(Arc<Semaphore>);
+
+impl Default for Backups {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(BACKUPS_MAX)))
+    }
+}
+
+/// A running backup. Dropping it stops the encoding and frees the clone of the store.
+#[derive(Debug)]
+pub(crate) struct BackupStream {
+    /// The state in the backup.
+    pub point: Point,
+    lineage: Lineage,
+    chunks: mpsc::Receiver<Result<Chunk, Error>>,
+    /// The rest of the current chunk, and how many bytes follow it.
+    rest: (Bytes, u64),
+    encoder: Thread,
+}
+
+impl BackupStream {
+    /// Starts a backup that includes every write acknowledged before this call.
+    ///
+    /// # Errors
+    /// That of a linearizable read, [`Error::Auth`] unless `caller` is an administrator, or
+    /// [`Error::Overloaded`] if too many backups are running.
+    pub(crate) async fn start(api: &Api, caller: &Caller, format: Format) -> Result<Self, Error> {
+        let range = Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) };
+        let retried = |sender| Responder::Call(sender, None);
+        api.node.inbox.submit(caller.clone(), Read::Range(range).into(), retried).await?;
+        api.auth.users().require_root(caller)?;
+        let (sender, clone) = oneshot::channel();
+        api.node.inbox.send_for_client(Inbound::CloneState(sender));
+        let clone = clone.await.map_err(|_| Error::Incomplete)?;
+        let snapshot = &clone.snapshot;
+        snapshot.store.auth().require_root(caller)?;
+        let is_large =
+            snapshot.store.quota().is_some_and(|it| snapshot.store.total_bytes() > it / 2);
+        let permits = if is_large { BACKUPS_MAX as u32 } else { 1 };
+        let permit = api.backups.0.clone().try_acquire_many_owned(permits).map_err(|_| BUSY)?;
+        let point @ Point { revision, .. } = Point::of(snapshot);
+        let lineage = Lineage::of(&snapshot.meta.configuration, &snapshot.store);
+        info!(%revision, "sending a backup to {caller}");
+        let cluster = api.node.identity.cluster;
+        let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
+        let encode = move || {
+            let send = |chunk| match sender.try_send(Ok(chunk)) {
+                Ok(()) => Ok(None),
+                Err(TrySendError::Full(chunk)) => {
+                    park_timeout(WAIT_MAX);
+                    Ok(chunk.ok())
+                }
+                Err(TrySendError::Closed(_)) => {
+                    Err(io::Error::other("its client has left or stopped reading"))
+                }
+            };
+            if let Err(error) = clone.stream(cluster, format, send) {
+                info!(%revision, "backup abandoned: {error}");
+                let _ = sender.blocking_send(Err(Error::DiskFull));
+            }
+            drop(permit);
+        };
+        let encoder = background::spawn("backup", encode).map_err(|_| BUSY)?.thread().clone();
+        Ok(Self { point, lineage, chunks, rest: Default::default(), encoder })
+    }
+
+    /// The next piece of the file and how many bytes follow it, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<(Bytes, u64)>, Error> {
+        if self.rest.0.is_empty() {
+            let chunk = self.chunks.recv().await;
+            self.encoder.unpark();
+            let Some((data, remaining_bytes)) = chunk.transpose()? else { return Ok(None) };
+            self.rest = (data.into(), remaining_bytes);
+        }
+        let (rest, remaining_bytes) = &mut self.rest;
+        let piece = rest.split_to(rest.len().min(PIECE_BYTES));
+        Ok(Some((piece, *remaining_bytes + rest.len() as u64)))
+    }
+}
+
+/// Responds to [`Frame::Backup`].
+///
+/// # Errors
+/// The backup cannot start, the client stops reading, or the node shuts down.
+pub(super) async fn send(
+    api: &Api,
+    caller: &Caller,
+    socket: &mut Socket,
+    encoding: Encoding,
+) -> Result<(), ConnectionError> {
+    let sending = async {
+        let mut backup = BackupStream::start(api, caller, Format::RaftKv)
+            .await
+            .map_err(ConnectionError::Protocol)?;
+        while let Some((data, remaining_bytes)) =
+            backup.next().await.map_err(ConnectionError::Protocol)?
+        {
+            let (point, lineage, data) =
+                (backup.point, backup.lineage, Arc::<[u8]>::from(&*data).into());
+            let frame = Frame::BackupChunk { point, lineage, remaining_bytes, data };
+            let message = websocket::encode(&frame, encoding);
+            with_send_timeout(STALL_TIMEOUT, socket.send(message)).await?;
+            // WebSocket connections share the driver's thread.
+            yield_now().await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        sent = sending => sent,
+        error = api.auth.ended(caller) => Err(ConnectionError::Protocol(error)),
+        () = api.limits.shutting_down() => {
+            Err(ConnectionError::Closed("node is shutting down".to_owned()))
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! `raft-kv restore`, `export` and `inspect` for the URL of an archive.
+
+use super::offline::Report;
+use crate::error::ExitError;
+use raft_kv_backup::archive::{TimelineSummary, is_url};
+use raft_kv_backup::{Backup, BackupError, Checksum, Progress, Size};
+use raft_kv_cli::shared::{ArchiveArgs, EXIT_IDENTITY};
+use raft_kv_core::archive::Point;
+use raft_kv_core::store::changes::Moment;
+use raft_kv_core::time::UnixTime;
+use raft_kv_net::clock::{format_time, wall_time};
+use serde_json::json;
+use std::path::Path;
+use std::time::Duration;
+use std::{panic, thread};
+
+/// The URL, if `source` is one.
+///
+/// # Errors
+/// It is a path, although `arguments` or a `moment` were given.
+pub(super) fn url<'a>(
+    arguments: &ArchiveArgs,
+    source: &'a Path,
+    moment: Option<Moment>,
+) -> Result<Option<&'a str>, ExitError> {
+    let url = source.to_str().filter(|text| is_url(text));
+    if url.is_none() && (*arguments != ArchiveArgs::default() || moment.is_some()) {
+        return Err(ExitError::usage(format!(
+            "--revision, --time, --timeline and --identity apply to an archive, but {} is a \
+             path; give an s3:// or file:/// URL, or leave them out",
+            source.display()
+        )));
+    }
+    Ok(url)
+}
+
+/// Runs `work` on a runtime of its own, because the caller may be inside another.
+fn block_on<T: Send>(
+    work: impl AsyncFnOnce() -> Result<T, BackupError> + Send,
+) -> Result<T, ExitError> {
+    let run = || {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        Ok(runtime.map_err(ExitError::cannot_start)?.block_on(work())?)
+    };
+    thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|it| panic::resume_unwind(it))
+}
+
+/// A state from an archive.
+pub(super) struct Archived {
+    pub(super) backup: Backup,
+    /// Identifies the state, as a checksum does a file.
+    pub(super) checksum: Checksum,
+    /// The default for `--bump-revision`.
+    pub(super) bump: u64,
+    /// The flags that select this very state again.
+    pub(super) flags: String,
+    /// The time of its revision, and the timeline.
+    pub(super) time: UnixTime,
+    pub(super) timeline: String,
+}
+
+/// Rebuilds the state at `moment`, or the latest one.
+pub(super) fn read(
+    url: &str,
+    arguments: &ArchiveArgs,
+    moment: Option<Moment>,
+    progress: &Progress,
+) -> Result<Archived, ExitError> {
+    let restored = block_on(async || {
+        arguments.open(url)?.restore(arguments.timeline.as_deref(), moment, progress).await
+    })?;
+    let Point { revision, time, .. } = Point::of(&restored.snapshot);
+    let time =
+        Some(restored.snapshot.store.time_of(revision)).filter(|it| it.0 > 0).unwrap_or(time);
+    let timeline = restored.timeline.clone();
+    let mut flags = match (moment, &restored.stop) {
+        // Users have changed after that time, but within the same revision.
+        (Some(Moment::Time(time)), Some(stop)) if stop.is_auth_change => {
+            format!("--time {}", format_time(time))
+        }
+        _ => format!("--revision {revision}"),
+    };
+    flags += &format!(" --timeline {timeline}");
+    let (checksum, bump) = (restored.checksum(), restored.revision_bump());
+    let backup = restored.into_backup().ok_or_else(|| ExitError {
+        exit: EXIT_IDENTITY,
+        message: format!(
+            "{url} has a state that this version cannot restore; use the version that wrote it"
+        ),
+    })?;
+    Ok(Archived { backup, checksum, bump, flags, time, timeline })
+}
+
+/// Formats a time with its age, such as `2027-03-01T14:05:00.000Z, 2m 5s ago`.
+pub(super) fn time_and_age(time: UnixTime) -> String {
+    let age = Duration::from_secs((wall_time() - time).as_secs());
+    format!("{}, {} ago", format_time(time), humantime::format_duration(age))
+}
+
+/// Lists the restorable periods. With `verify`, also replays them.
+pub(super) fn inspect(
+    url: &str,
+    arguments: &ArchiveArgs,
+    verify: bool,
+    progress: &Progress,
+) -> Result<Report, ExitError> {
+    let timelines: Vec<(TimelineSummary, Option<usize>)> = block_on(async || {
+        let (archive, timeline) = (arguments.open(url)?, arguments.timeline.as_deref());
+        if !verify {
+            return Ok(archive.inspect(timeline).await?.into_iter().map(|it| (it, None)).collect());
+        }
+        let verified = archive.verify(timeline, progress).await?;
+        Ok(verified.into_iter().map(|it| (it.summary, Some(it.hashes_compared))).collect())
+    })?;
+    let faults: usize = timelines.iter().map(|(timeline, _)| timeline.faults.len()).sum();
+    let is_empty = timelines.iter().all(|(timeline, _)| timeline.periods.is_empty());
+    let verdict = match (faults, verify) {
+        (1.., _) => "is damaged",
+        _ if is_empty => "has no complete full backup",
+        (0, true) => "is intact",
+        (0, false) => "lacks no object; --verify also reads and replays them",
+    };
+    let (mut lines, mut json) = (vec![format!("Archive {url} {verdict}")], Vec::new());
+    for (timeline, hashes_compared) in timelines {
+        let TimelineSummary { name, periods, full_backups, segments, bytes, faults, .. } =
+            &timeline;
+        lines.push(format!("Timeline {name}"));
+        let mut row = |name: &str, value: String| lines.push(format!("  {name:<13}{value}"));
+        periods.iter().for_each(|period| row("Restorable:", period.to_string()));
+        periods.last().inspect(|period| row("Last state:", time_and_age(period.end.time)));
+        let size = Size(*bytes);
+        row("Objects:", format!("{size}; full backups: {full_backups}, segments: {segments}"));
+        if timeline.gaps > 0 {
+            row("Gaps:", format!("{}, where an archiver had fallen behind", timeline.gaps));
+        }
+        hashes_compared.inspect(|it| row("Replayed:", format!("state hashes compared: {it}")));
+        faults.iter().for_each(|fault| row("Damage:", fault.clone()));
+        json.push(json!(timeline));
+        json.last_mut().expect("it was just added")["hashes_compared"] = json!(hashes_compared);
+    }
+    let error = (faults > 0 || is_empty).then(|| {
+        ExitError::other(format!(
+            "archive {url} {verdict}, and only the listed periods can be restored; add a full \
+             backup with raft-cli backup {url}"
+        ))
+    });
+    Ok(Report { json: json!({ "ok": error.is_none(), "timelines": json }), lines, error })
+}

@@ -1,0 +1,255 @@
+//! Runs a node with etcd's settings, under the name `etcd` or as `raft-kv etcd`.
+//!
+//! The result is ordinary [`NodeOptions`], so no other part of a node knows how it was configured.
+
+mod flags;
+pub(super) mod members;
+mod security;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use super::{LogFormat, Logging, Parsed};
+use crate::error::ExitError;
+use clap::error::{ContextKind, ErrorKind};
+use members::{DEFAULT_TOKEN, Members, PeerUrl};
+use raft_kv_core::config::{Retention, Timing};
+use raft_kv_net::address::Url;
+use raft_kv_server::{
+    BootstrapMode, InitialCluster, NodeOptions, Port, Profile, Traffic, quota_bytes_max,
+};
+use settings::{Settings, flag_of_variable};
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::Duration;
+use tracing::Level;
+
+const NAME: &str = "etcd";
+const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
+/// The beginnings of the flags that describe a member. etcd's clients use some of the other names
+/// for variables of their own.
+const MEMBER_FLAGS: [&str; 9] = [
+    "name",
+    "data-dir",
+    "config-file",
+    "initial-",
+    "listen-",
+    "advertise-",
+    "discovery",
+    "peer-",
+    "client-cert-auth",
+];
+
+/// The arguments for etcd, if `command_line` starts the program as etcd.
+pub(super) fn arguments(command_line: &[OsString]) -> Option<&[OsString]> {
+    match command_line {
+        [program, rest @ ..] if Path::new(program).ends_with(NAME) => Some(rest),
+        [_, subcommand, rest @ ..] if subcommand == NAME => Some(rest),
+        _ => None,
+    }
+}
+
+/// Keeps plain `raft-kv` from creating a cluster of its own where a member of etcd is expected.
+pub(super) fn refuse_variables(environment: &[(OsString, OsString)]) -> Result<(), ExitError> {
+    for (name, _) in environment.iter().filter(|(_, value)| !value.is_empty()) {
+        if let Some(flag) = flag_of_variable(name)
+            && MEMBER_FLAGS.iter().any(|start| flag.name.starts_with(start))
+        {
+            return Err(ExitError::usage(format!(
+                "{} configures a member of etcd, and plain raft-kv would not apply it; run raft-kv \
+                 etcd, or unset the ETCD_* variables",
+                name.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Fails with better advice than clap's if `error` is about a flag that only etcd has.
+pub(super) fn refuse_flag(error: &clap::Error) -> Result<(), ExitError> {
+    let flag = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    if error.kind() == ErrorKind::UnknownArgument
+        && flag.strip_prefix("--").and_then(flags::find).is_some()
+    {
+        return Err(ExitError::usage(format!(
+            "{flag} is a flag of etcd; run raft-kv etcd with etcd's flags, or see raft-kv --help"
+        )));
+    }
+    Ok(())
+}
+
+/// Parses etcd's arguments, variables and file.
+pub(super) fn parse(
+    arguments: &[OsString],
+    environment: &[(OsString, OsString)],
+) -> Result<Parsed, ExitError> {
+    let has = |names: &[&str]| arguments.iter().any(|it| names.iter().any(|name| it == name));
+    if has(&["-h", "-help", "--help"]) {
+        return Ok(print(help()));
+    }
+    if has(&["-version", "--version"]) {
+        // Installers read the first line.
+        let (etcd, own) = (NodeOptions::ETCD_VERSION, env!("CARGO_PKG_VERSION"));
+        return Ok(print(format!("etcd Version: {etcd}\nraft-kv Version: {own}")));
+    }
+    let translated = Settings::collect(arguments, environment).and_then(translate);
+    let (options, logging) = translated.map_err(ExitError::usage)?;
+    options.validate()?;
+    Ok(Parsed::Run(Box::new(options), logging))
+}
+
+/// Wraps `text` like clap's own help.
+fn print(text: String) -> Parsed {
+    let parsed = clap::Command::new(NAME).override_help(text).try_get_matches_from([NAME, "-h"]);
+    Parsed::Print(parsed.expect_err("clap reports help as an error"))
+}
+
+fn help() -> String {
+    let mut text = "A raft-kv node that takes etcd's flags, ETCD_* variables and --config-file.\n\
+                    Each flag may also have the prefix --experimental-.\n"
+        .to_owned();
+    for row in flags::TABLE {
+        text += &format!("\n{:?}. {}.\n", row.treatment, row.note);
+        text.extend(row.flags().map(|flag| format!("  --{}\n", flag.name)));
+    }
+    text
+}
+
+fn translate(mut settings: Settings) -> Result<(NodeOptions, Logging), String> {
+    let mut options = member(&mut settings)?;
+    security::apply(&mut settings, &mut options)?;
+    tune(&mut settings, &mut options)?;
+    let format = settings.take_with("log-format", |text| match text {
+        "json" => Ok(LogFormat::Json),
+        "console" => Ok(LogFormat::Text),
+        _ => Err("unknown format; give json or console"),
+    })?;
+    let level = settings.take_with("log-level", |text| match text {
+        "dpanic" | "panic" | "fatal" => Ok(Level::ERROR),
+        text => text.parse(),
+    })?;
+    let (format, level) = (format.unwrap_or(LogFormat::Json), level.unwrap_or(Level::INFO));
+    Ok((options, Logging { format, level, notices: settings.finish()? }))
+}
+
+/// The default options of the member with the given name, cluster and addresses.
+fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
+    let name = settings.take("name")?.unwrap_or_else(|| "default".to_owned());
+    let data_dir = settings.take("data-dir")?.unwrap_or_else(|| format!("{name}.etcd").into());
+    let ports = ports(settings)?;
+    let has_tls = ports.iter().any(|port| port.traffic == Traffic::Peers && !port.is_plain);
+    let given: Option<PeerUrl> = settings.take("initial-advertise-peer-urls")?;
+    let own = given.clone().unwrap_or(PeerUrl(Url { has_tls, ..DEFAULT_PEER_URL.parse()? }));
+    // As in etcd, the default list stands for this member alone, even if it is spelled out.
+    let default: Members = format!("default={DEFAULT_PEER_URL}").parse()?;
+    let members = settings.take("initial-cluster")?.filter(|members| *members != default);
+    let members = members.unwrap_or_else(|| Members(vec![(name.clone(), own.clone())]));
+    let is_new = settings.take_with("initial-cluster-state", |text| match text {
+        "new" | "existing" => Ok(text == "new"),
+        _ => Err("unknown state; give new or existing"),
+    })?;
+    let PeerUrl(own) = own;
+    if ports.iter().any(|port| port.traffic == Traffic::Peers && port.is_plain == own.has_tls) {
+        return Err("the peer URLs mix http and https; use one scheme in --listen-peer-urls and \
+                    --initial-advertise-peer-urls"
+            .to_owned());
+    }
+    let client_urls = urls(settings, "advertise-client-urls", DEFAULT_CLIENT_URL)?;
+    let cluster = InitialCluster {
+        addresses: members.addresses(),
+        is_new: is_new != Some(false),
+        is_address_given: given.is_some(),
+    };
+    Ok(NodeOptions {
+        profile: Profile { name, client_urls: client_urls.iter().map(Url::to_string).collect() },
+        ports,
+        cluster_token: settings.take("initial-cluster-token")?.filter(|it| it != DEFAULT_TOKEN),
+        ..NodeOptions::new(1, own.address, BootstrapMode::ByAddress(cluster), data_dir)
+    })
+}
+
+fn urls(settings: &mut Settings, name: &str, default: &str) -> Result<Vec<Url>, String> {
+    let urls = settings.list(name)?;
+    Ok(if urls.is_empty() { vec![default.parse()?] } else { urls })
+}
+
+fn ports(settings: &mut Settings) -> Result<Vec<Port>, String> {
+    let http: Vec<Url> = settings.list("listen-client-http-urls")?;
+    let clients = if http.is_empty() { Traffic::Clients } else { Traffic::Grpc };
+    let mut ports = Vec::new();
+    for (traffic, urls) in [
+        (clients, urls(settings, "listen-client-urls", DEFAULT_CLIENT_URL)?),
+        (Traffic::Http, http),
+        (Traffic::Peers, urls(settings, "listen-peer-urls", DEFAULT_PEER_URL)?),
+        (Traffic::Metrics, settings.list("listen-metrics-urls")?),
+    ] {
+        for Url { has_tls, address } in urls {
+            let port = Port { address, traffic, is_plain: !has_tls, is_dual_stack: true };
+            if !ports.contains(&port) {
+                ports.push(port);
+            }
+        }
+    }
+    Ok(ports)
+}
+
+/// Sets the timeouts and the limits.
+fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String> {
+    let millis = |count: u16| Duration::from_millis(count.into());
+    let election = millis(settings.take("election-timeout")?.unwrap_or(1_000));
+    let heartbeat = millis(settings.take("heartbeat-interval")?.unwrap_or(100));
+    let state_check_interval =
+        settings.duration("corrupt-check-time")?.or(options.timing.state_check_interval);
+    options.timing = Timing { state_check_interval, ..Timing::new(election, heartbeat) };
+    options.history_retention =
+        Retention { age: history_age(settings)?, bytes: None, age_min: None };
+    override_with(&mut options.txn_ops_max, settings.take("max-txn-ops")?);
+    override_with(&mut options.request_bytes_max, settings.take("max-request-bytes")?);
+    options.quota_bytes = quota(settings, options.request_bytes_max)?;
+    override_with(&mut options.etcd_version, settings.take("etcd-version")?);
+    let progress = settings.duration("watch-progress-notify-interval")?;
+    override_with(&mut options.watch_progress_interval, progress.map(|it| it.max(millis(100))));
+    let slow = settings.duration("warning-unary-request-duration")?;
+    override_with(&mut options.slow_request_ms, slow.map(|it| it.as_millis() as u64));
+    Ok(())
+}
+
+fn override_with<T>(option: &mut T, value: Option<T>) {
+    if let Some(value) = value {
+        *option = value;
+    }
+}
+
+/// By default, etcd keeps all history until a client compacts it.
+fn history_age(settings: &mut Settings) -> Result<Option<Duration>, String> {
+    let counts_revisions = settings.take_with("auto-compaction-mode", |text| match text {
+        "periodic" | "revision" => Ok(text == "revision"),
+        _ => Err("unknown mode; give periodic or revision"),
+    })?;
+    let age =
+        settings.take_with("auto-compaction-retention", |text| match text.parse::<u32>() {
+            Ok(hours) => Ok(Duration::from_hours(hours.into())),
+            Err(_) => humantime::parse_duration(text),
+        })?;
+    if counts_revisions == Some(true) {
+        let reason = "history is compacted when it no longer fits into the quota";
+        settings.notices.push(format!("ignoring --auto-compaction-mode=revision: {reason}"));
+        return Ok(None);
+    }
+    Ok(age.filter(|age| !age.is_zero()))
+}
+
+/// etcd's quota is for a disk, and ours must fit into memory.
+fn quota(settings: &mut Settings, request_bytes_max: usize) -> Result<Option<u64>, String> {
+    let Some(bytes @ 1..) = settings.take::<i64>("quota-backend-bytes")? else { return Ok(None) };
+    let (bytes, fitting) = (bytes.unsigned_abs(), quota_bytes_max(request_bytes_max));
+    if bytes > fitting {
+        settings.notices.push(format!(
+            "lowering --quota-backend-bytes to {fitting}, because the store is kept in memory; for \
+             more, give the node twice the quota as memory"
+        ));
+    }
+    Ok(Some(bytes.min(fitting)))
+}

@@ -1,0 +1,134 @@
+use super::flags::{Row, TABLE, Treatment};
+use super::*;
+use crate::command_line::config_file::tests::temporary;
+use crate::command_line::parse_with_environment;
+
+const HTTPS: &str = "--listen-client-urls=https://a:1 --cert-file=c --key-file=k";
+
+/// Parses words as a shell would: variables, then a command line.
+fn run(line: &str) -> Result<(NodeOptions, Vec<String>), String> {
+    let (variables, words): (Vec<_>, Vec<_>) =
+        line.split_whitespace().partition(|word| word.starts_with("ETCD_"));
+    let variables = variables.iter().filter_map(|word| word.split_once('='));
+    let variables = variables.map(|(name, value)| (name.into(), value.into()));
+    match parse_with_environment(words.iter().map(OsString::from), variables) {
+        Ok(Parsed::Run(options, logging)) => Ok((*options, logging.notices)),
+        Ok(other) => panic!("{other:?}"),
+        Err(error) => Err(error.message),
+    }
+}
+
+fn options(line: &str) -> NodeOptions {
+    run(line).unwrap().0
+}
+
+#[test]
+fn flags_variables_and_file_give_the_same_options() {
+    let expected = options(&format!(
+        "/usr/bin/etcd -name m {HTTPS} --client-cert-auth --trusted-ca-file ca \
+         --client-cert-allowed-hostname=x,y --watch-progress-notify-interval=1.5s"
+    ));
+    assert_eq!(expected.watch_progress_interval, Duration::from_millis(1_500));
+    let variables = format!(
+        "ETCD_NAME=other ETCD_CLIENT_CERT_AUTH=1 ETCD_TRUSTED_CA_FILE=ca ETCD_PROXY=off \
+         ETCD_CLIENT_CERT_ALLOWED_HOSTNAME=x,y ETCD_WAL_DIR= \
+         ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=1s500ms raft-kv etcd --name=m {HTTPS}"
+    );
+    assert_eq!(options(&variables), expected);
+    let (_dir, file) = temporary(
+        "name: m\nlisten-client-urls: https://a:1\nwal-dir:\nforce-new-cluster: false\n\
+         watch-progress-notify-interval: 1500000000\n\
+         client-transport-security: {cert-file: c, key-file: k, trusted-ca-file: ca,\n  \
+         client-cert-auth: true, auto-tls: false, allowed-hostname: [x, y]}",
+    );
+    let (options, notices) = run(&format!("etcd --data-dir=d --config-file {file}")).unwrap();
+    assert_eq!(options, expected);
+    assert!(matches!(&notices[..], [only] if only.starts_with("ignoring --data-dir")));
+}
+
+#[test]
+fn every_flag_is_treated_as_its_row_says() {
+    for flag in TABLE.iter().flat_map(Row::flags) {
+        let name = format!("--{}", flag.name);
+        let result = run(&format!("etcd {name}={}", if flag.takes_value { "7" } else { "true" }));
+        let is_right = match (flag.row.treatment, &result) {
+            (Treatment::Applied, Err(error)) => !error.contains("has no effect"),
+            (Treatment::Applied, Ok((_, notices))) => !notices.concat().contains("ignoring"),
+            (Treatment::Ignored, Ok((_, notices))) => notices.concat().contains(&name),
+            (Treatment::Refused, Err(error)) => error.contains(&name),
+            _ => false,
+        };
+        assert!(is_right, "{name}: {result:?}");
+    }
+}
+
+#[test]
+fn a_ca_requires_certificates_but_only_the_flag_makes_them_users() {
+    for (flags, expected) in [
+        ("", (false, false)),
+        ("--trusted-ca-file=ca", (true, false)),
+        ("--trusted-ca-file=ca --client-cert-auth", (true, true)),
+    ] {
+        let NodeOptions { tls, admission, .. } = options(&format!("etcd {HTTPS} {flags}"));
+        let found = (tls.unwrap().policy.requires_certificate, admission.certificates_name_users);
+        assert_eq!(found, expected, "{flags}");
+    }
+}
+
+#[test]
+fn a_port_for_http_has_no_data_without_the_gateway() {
+    let options = options("etcd --listen-client-http-urls=http://a:1 --enable-grpc-gateway=false");
+    let traffic: Vec<Traffic> = options.ports.iter().map(|port| port.traffic).collect();
+    assert_eq!(traffic, [Traffic::Grpc, Traffic::Metrics, Traffic::Peers]);
+}
+
+#[test]
+fn a_restriction_that_cannot_take_effect_is_refused() {
+    let (_dir, file) = temporary("peer-transport-security: {ca-file: ca}");
+    for flags in [
+        "--client-cert-auth",
+        "--client-cert-auth false",
+        "--peer-cert-allowed-cn=a",
+        "--peer-trusted-ca-file=ca",
+        "--listen-client-urls=https://a:1",
+        "--listen-client-urls=unix://a:1",
+        "--initial-advertise-peer-urls=https://a:1",
+        "--auth-token=jwt,pub-key=k",
+        &format!("{HTTPS} --client-crl-file=crl"),
+        &format!("{HTTPS} --client-cert-auth="),
+        &format!("--config-file={file}"),
+    ] {
+        let error = run(&format!("etcd {flags}")).expect_err(flags);
+        assert!(error.contains("; ") && !error.contains('\n'), "{error}");
+    }
+}
+
+#[test]
+fn the_token_changes_the_cluster_but_the_order_of_members_does_not() {
+    let id = |flags: &str| {
+        let options = options(&format!("etcd --initial-cluster={flags}"));
+        let BootstrapMode::ByAddress(cluster) = &options.mode else { panic!() };
+        options.cluster_id(&cluster.addresses)
+    };
+    let plain = id("a=http://a:1,b=http://b:1");
+    assert_eq!(id("b=http://b:1,a=http://a:1 --initial-cluster-token=etcd-cluster"), plain);
+    assert!(!id("a=http://a:1,b=http://b:1 --initial-cluster-token=2").has_same_addresses(plain));
+}
+
+#[test]
+fn plain_raft_kv_refuses_the_variables_of_a_member() {
+    assert!(run("ETCD_INITIAL_CLUSTER=a=http://a:1 raft-kv").unwrap_err().contains("raft-kv etcd"));
+    assert!(run("ETCD_ENDPOINTS=a:1 ETCD_CERT_FILE=c ETCD_NAME= raft-kv").is_ok());
+}
+
+#[test]
+fn the_documentation_has_the_table() {
+    let line = |row: &'static Row| {
+        let flags: Vec<String> = row.flags().map(|flag| format!("`--{}`", flag.name)).collect();
+        format!("| {} | {:?} | {}. |\n", flags.join(", "), row.treatment, row.note)
+    };
+    let table: String = TABLE.iter().map(line).collect();
+    let (_, documented) =
+        include_str!("../../../../docs/etcd-flags.md").rsplit_once("-|\n").unwrap();
+    assert!(documented == table, "replace the rows in docs/etcd-flags.md with:\n{table}");
+}
