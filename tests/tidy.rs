@@ -101,6 +101,26 @@ fn layers_of_the_page_import_only_lower_layers() {
 }
 
 #[test]
+fn layers_of_the_server_import_only_lower_layers() {
+    let layers = [
+        "background error memory metrics throttle view",
+        "descriptors fatal identity options",
+        "settings",
+        "net storage",
+        "budget",
+        "inbox",
+        "transport",
+        "driver",
+        "api",
+        "node",
+        "data_dir embed testing",
+    ];
+    assert_layers("native/server/src/lib.rs", &layers);
+    let named = code_lines("native/server/src/transport", |line| line.contains("storage::"));
+    assert_none(&named, "only the driver joins the network to the disk");
+}
+
+#[test]
 fn only_the_storage_module_touches_files() {
     let touching = code_lines("native/server/src", |line| {
         line.contains("std::fs") || line.contains("tokio::fs")
@@ -133,7 +153,7 @@ fn the_server_leaves_the_process_to_its_program() {
 fn only_the_driver_owns_the_replica() {
     let naming = code_lines("native/server/src", |line| words(line).any(|word| word == "Replica"));
     assert_none(
-        &outside(naming, &["node.rs", "node/driver.rs"]),
+        &outside(naming, &["node.rs", "driver.rs", "view.rs"]),
         "only the driver owns the replica; send it an input",
     );
 }

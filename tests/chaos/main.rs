@@ -3,7 +3,7 @@
 //!
 //! In reading order: [`machine`] probes which faults the host supports, and [`episode`] tests one
 //! cluster. [`faults`] are injected through [`cluster`], [`links`] and [`volume`]. [`load`] runs
-//! the clients, [`history`] records and checks their operations, also with a [`published`] checker,
+//! the clients, [`history`] records and checks their operations, also with a published checker,
 //! and [`audit`] compares the acknowledged writes with the final state. [`grpc`] runs and audits
 //! users, transactions, watches, leases and locks, and [`archiver`] the continuous backup.
 //!

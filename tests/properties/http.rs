@@ -13,9 +13,10 @@ use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wire::{Frame, Hello, VERSION};
 use raft_kv_server::testing::{
-    Api, Identity, Inbound, Inbox, Listener, LocalNode, Origin, Responder, Server, THREAD_NAME,
+    Api, Clock, Identity, Inbound, Inbox, Listener, Metrics, Origin, Responder, Server, Settings,
+    THREAD_NAME,
 };
-use raft_kv_server::{Port, Traffic};
+use raft_kv_server::{NodeOptions, Page, Port, Traffic};
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -198,8 +199,19 @@ fn run(started: &mpsc::Sender<u16>) {
             segment: 0,
             origin: Origin::Bootstrapped(vec![ADDRESS.to_owned()]),
         };
-        let node = LocalNode::new(identity, StartId::new(1, 1), ADDRESS.to_owned(), inbox);
-        let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()], Default::default()));
+        let settings = Settings {
+            options: NodeOptions::initial_member(1, &[ADDRESS], "unused"),
+            identity,
+            start: StartId::new(1, 1),
+            tls: Default::default(),
+            quota_bytes: 1 << 30,
+            startup_members: Vec::new(),
+            startup_addresses: vec![ADDRESS.to_owned()],
+            awaits_init: false,
+        };
+        let (metrics, capacity) = (Metrics::new(Default::default()), Default::default());
+        let api =
+            Arc::new(Api::new(settings, inbox, metrics, capacity, Page::default(), Clock::start()));
         let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let port = free.expect("a port is free").port();
         let mut listening = Listener::bind(&[Port::new(format!("127.0.0.1:{port}"), Traffic::All)])

@@ -3,47 +3,45 @@
 //! Every connection starts in the [`server`], which routes requests to [`http`] for keys, health
 //! checks and the web page, or upgrades to the [`websocket`] protocol or the peer transport.
 //! It also routes the [`etcd`] API.
-//! [`admission`] checks certificates, [`auth`] identifies users,
-//! [`hosts`] keeps out foreign web pages, and [`observers`]
-//! streams status reports. [`methods`] times the requests, and [`monitoring`] serves the metrics.
-//! [`relay`] connects a client to another member.
+//! [`admission`] checks certificates, [`auth`] identifies users, [`methods`] times the requests,
+//! and [`monitoring`] serves the metrics. [`relay`] connects a client to another member.
 
 pub(crate) mod admission;
 pub(crate) mod auth;
 pub(crate) mod backup_stream;
 pub(crate) mod etcd;
-pub(crate) mod hosts;
 pub(crate) mod http;
 mod init;
 pub(crate) mod methods;
 pub(crate) mod monitoring;
-pub(crate) mod observers;
 mod relay;
 pub(crate) mod server;
 pub(crate) mod websocket;
 
 use crate::budget::turns::Turns;
-use crate::budget::{Budget, Tenant};
-use crate::inbox::{CallContext, Responder, WatchStream};
+use crate::budget::{MemoryBudget, Tenant};
+use crate::driver::{self, observers::Observers};
+use crate::inbox::{CallContext, Inbox, Responder, WatchStream};
 use crate::memory::Memory;
+use crate::metrics::Metrics;
+use crate::net::hosts::AllowedHosts;
 use crate::net::limits::ConnectionLimits;
-use crate::options::{NodeOptions, WATCH_PROGRESS_INTERVAL};
-use crate::transport::LocalNode;
+use crate::settings::Settings;
+use crate::transport::Transport;
+use crate::view::ReplicaView;
 use auth::Authenticator;
 use axum::Router;
 use backup_stream::Backups;
-use hosts::AllowedHosts;
 use methods::Methods;
-use observers::Observers;
 use raft_kv_core::error::Error;
 use raft_kv_core::request::{Consistency, Request, Resources, Response};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::txn::Txn;
 use raft_kv_core::wire::client_frame_bytes_max;
+use raft_kv_net::clock::Clock;
 use raft_kv_net::page::Page;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// An error may quote the request, so it is cut off after this many characters. The charge of every
 /// call covers that much.
@@ -70,52 +68,62 @@ impl Default for Capacity {
 /// The state that all API connections share.
 #[derive(Debug)]
 pub struct Api {
-    /// The node's identity and its inbox.
-    pub node: Arc<LocalNode>,
-    /// Finds out who a client is.
-    pub auth: Authenticator,
-    /// The accepted values of the `Host` and `Origin` headers.
-    pub hosts: AllowedHosts,
-    /// See [`NodeOptions::watch_progress_interval`](crate::NodeOptions::watch_progress_interval).
-    pub watch_progress_interval: Duration,
-    /// The version that the etcd API reports, as `MAJOR.MINOR.PATCH`.
-    pub etcd_version: String,
-    /// The files of the web page.
-    pub page: Page,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) view: Arc<ReplicaView>,
+    pub(crate) inbox: Inbox,
+    pub(crate) metrics: Arc<Metrics>,
+    /// Takes over the connections of peers.
+    pub(crate) transport: Arc<Transport>,
     /// The connection limits and the shutdown signal.
-    pub limits: Arc<ConnectionLimits>,
-    /// The clients that receive status reports.
-    pub observers: Observers,
-    /// Limits the backups that this node sends at once.
-    pub backups: Backups,
-    /// The request metrics of each method.
-    pub methods: Methods,
+    pub(crate) limits: Arc<ConnectionLimits>,
     /// The memory for clients.
-    pub budget: Arc<Budget>,
+    pub(crate) budget: Arc<MemoryBudget>,
     /// What the process really holds.
-    pub memory: Arc<Memory>,
+    pub(crate) memory: Arc<Memory>,
+    auth: Authenticator,
+    hosts: Arc<AllowedHosts>,
+    page: Page,
+    observers: Observers,
+    backups: Backups,
+    methods: Methods,
     /// The WebSocket clients' share of the driver's thread.
-    pub turns: Turns,
+    turns: Turns,
 }
 
 impl Api {
-    /// Creates the API of `node`, in a cluster whose members are at `addresses`.
-    pub fn new(node: Arc<LocalNode>, addresses: &[String], capacity: Capacity) -> Self {
-        let hosts = AllowedHosts::new(&node.address, addresses);
-        let methods = Methods::new(&node.metrics.requests);
+    /// Creates the API and the transport of a node, whose driver reads from `inbox`.
+    pub fn new(
+        settings: Settings,
+        inbox: Inbox,
+        metrics: Metrics,
+        capacity: Capacity,
+        page: Page,
+        clock: Clock,
+    ) -> Self {
+        let (settings, metrics) = (Arc::new(settings), Arc::new(metrics));
+        let (options, view) = (&settings.options, Arc::<ReplicaView>::default());
+        let transport =
+            Transport::new(settings.clone(), view.clone(), inbox.clone(), metrics.clone(), clock);
+        let hosts = AllowedHosts::new(&options.address, &settings.startup_addresses);
+        let published = options.profile.client_addresses().filter_map(|it| it.parse().ok());
+        let published = published.filter(|_| !options.admission.requires_allowed_host);
+        hosts.set_names(published.chain(options.allowed_hosts.clone()).collect());
+        let methods = Methods::new(options.slow_request_ms);
         let limits =
             Arc::new(ConnectionLimits::new(capacity.clients_max, capacity.connection_bytes));
         let memory = Arc::<Memory>::default();
         Self {
-            auth: Authenticator::new(node.clone(), memory.clone()),
+            auth: Authenticator::new(&settings, view.clone(), inbox.clone(), memory.clone()),
             methods,
-            budget: Budget::new(capacity.budget_bytes, memory.clone()),
-            node,
-            hosts,
+            budget: MemoryBudget::new(capacity.budget_bytes, memory.clone()),
+            transport: Arc::new(transport),
+            hosts: Arc::new(hosts),
+            settings,
+            view,
+            inbox,
+            metrics,
             memory,
-            watch_progress_interval: WATCH_PROGRESS_INTERVAL,
-            etcd_version: NodeOptions::ETCD_VERSION.to_owned(),
-            page: Page::default(),
+            page,
             limits,
             observers: Observers::default(),
             turns: Turns::default(),
@@ -125,17 +133,17 @@ impl Api {
 
     /// The version that etcd would report for its cluster and its storage: `MAJOR.MINOR.0`.
     fn etcd_cluster_version(&self) -> String {
-        format!("{}.0", self.etcd_version.rsplit_once('.').unwrap_or_default().0)
+        format!("{}.0", self.settings.options.etcd_version.rsplit_once('.').unwrap_or_default().0)
     }
 
     /// The largest gRPC message that a client may send, in bytes. The margin is etcd's.
     fn message_bytes_max(&self) -> usize {
-        self.node.inbox.limits().request_bytes_max + (512 << 10)
+        self.inbox.limits().request_bytes_max + (512 << 10)
     }
 
     /// The largest WebSocket message that a client may send, in bytes.
     fn frame_bytes_max(&self) -> usize {
-        client_frame_bytes_max(self.node.inbox.limits().request_bytes_max)
+        client_frame_bytes_max(self.inbox.limits().request_bytes_max)
     }
 
     /// Whose share `caller` takes, and whether it is logged in.
@@ -151,7 +159,7 @@ impl Api {
     async fn call(&self, context: &CallContext, request: Request) -> Response {
         *context.reply() = None;
         let responder = |sender| Responder::Call(sender, Some(context.clone()));
-        self.node.inbox.submit(context.caller.clone(), request, responder).await
+        self.inbox.submit(context.caller.clone(), request, responder).await
     }
 
     /// Opens a watch stream. Like a call, it waits for a node that is starting.
@@ -161,16 +169,28 @@ impl Api {
         let (read, consistency) = (Read::Txn(Txn::default()), Consistency::Local);
         let _ = self.call(context, Request::Read { read, consistency }).await;
         let (caller, account) = (context.caller.clone(), context.account().clone());
-        WatchStream::open(&self.node.inbox, caller, account, context.format)
+        WatchStream::open(&self.inbox, caller, account, context.format)
     }
 
     /// The node's connections, buffers and free disk space.
-    pub fn resources(&self) -> Resources {
-        Resources {
-            disk_free_bytes: *self.node.disk_free_bytes.borrow(),
-            buffer_bytes: self.budget.used() as u64,
-            buffer_bytes_max: self.budget.capacity() as u64,
-            ..self.limits.resources()
+    fn resources(&self) -> Resources {
+        driver::resources(&self.limits, &self.budget, &self.metrics)
+    }
+
+    /// The parts that the driver shares with the connections.
+    pub(crate) fn for_driver(&self) -> driver::Shared {
+        driver::Shared {
+            settings: self.settings.clone(),
+            view: self.view.clone(),
+            inbox: self.inbox.clone(),
+            metrics: self.metrics.clone(),
+            transport: self.transport.clone(),
+            limits: self.limits.clone(),
+            budget: self.budget.clone(),
+            memory: self.memory.clone(),
+            hosts: self.hosts.clone(),
+            observers: self.observers.clone(),
+            event_bytes: etcd::event_bytes,
         }
     }
 

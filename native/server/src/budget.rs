@@ -62,7 +62,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The accounts of all clients.
 #[derive(Debug)]
-pub struct Budget {
+pub(crate) struct MemoryBudget {
     capacity: usize,
     memory: Arc<Memory>,
     clock: Clock,
@@ -100,8 +100,9 @@ struct Owner {
 /// The progress of each connection that is transferring, and when that last changed.
 type Transfers = HashMap<Flow, (u64, Instant)>;
 
-impl Budget {
-    /// Creates a budget of `capacity` bytes. [`Budget::run`] must run for as long as it is used.
+impl MemoryBudget {
+    /// Creates a budget of `capacity` bytes. [`MemoryBudget::run`] must run for as long as it is
+    /// used.
     pub(crate) fn new(capacity: usize, memory: Arc<Memory>) -> Arc<Self> {
         let state = State {
             ledger: Ledger::new(capacity),
@@ -305,7 +306,7 @@ pub(crate) mod tests {
     /// Opens accounts on different connections, in a budget of 2,400,000 bytes.
     pub(crate) fn accounts<const N: usize>(tenant: Tenant) -> [Account; N] {
         let (budget, limits) =
-            (Budget::new(2_400_000, Arc::default()), Arc::new(ConnectionLimits::new(8, 0)));
+            (MemoryBudget::new(2_400_000, Arc::default()), Arc::new(ConnectionLimits::new(8, 0)));
         [(); N].map(|()| Account::open(&budget, connect(&limits, 1).usage(), tenant.clone()))
     }
 

@@ -38,28 +38,32 @@ mod api;
 mod background;
 mod budget;
 mod descriptors;
+mod driver;
 mod embed;
 mod error;
 mod fatal;
+mod identity;
 mod inbox;
 mod memory;
 mod metrics;
 mod net;
 mod node;
 mod options;
+mod settings;
 mod storage;
 mod throttle;
 mod transport;
+mod view;
 
-pub use api::hosts::HostPattern;
+pub use driver::Console;
 pub use embed::Node;
 pub use error::{NodeError, NodeErrorKind};
 pub use memory::{MemoryGauge, MemoryReading};
-pub use node::control::{Console, Hooks};
+pub use node::control::Hooks;
 pub use node::resources::quota_bytes_max;
 pub use options::{
-    Admission, BootstrapMode, InitialCluster, Keepalive, NodeOptions, Port, Profile, Traffic,
-    cluster_id,
+    Admission, BootstrapMode, HostPattern, InitialCluster, Keepalive, NodeOptions, Port, Profile,
+    Traffic, cluster_id,
 };
 pub use raft_kv_core::config::{Retention, Timing};
 pub use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
@@ -79,9 +83,12 @@ pub mod testing {
     pub use crate::api::Api;
     pub use crate::api::etcd::calls;
     pub use crate::api::server::{Server, THREAD_NAME};
+    pub use crate::identity::{Identity, Origin};
     pub use crate::inbox::{Inbound, Inbox, Responder};
+    pub use crate::metrics::Metrics;
     pub use crate::net::listener::Listener;
-    pub use crate::storage::identity::{Identity, Origin};
+    pub use crate::settings::Settings;
     pub use crate::storage::recovery::{Content, RecoveryError, StoredSnapshot, inspect};
-    pub use crate::transport::{LocalNode, PEER_PATH};
+    pub use crate::transport::PEER_PATH;
+    pub use raft_kv_net::clock::Clock;
 }

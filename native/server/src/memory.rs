@@ -57,7 +57,7 @@ impl MemoryReading {
 
 /// What the parts of a node share about its memory.
 #[derive(Debug, Default)]
-pub struct Memory {
+pub(crate) struct Memory {
     pub(crate) gauge: OnceLock<Arc<dyn MemoryGauge>>,
     /// The latest reading, with a limit of 0 if there is none, and the size of the heap before it.
     held_bytes: AtomicU64,

@@ -7,24 +7,20 @@ pub(crate) mod histogram;
 pub(crate) mod history;
 pub(crate) mod peers;
 pub(crate) mod requests;
-pub(crate) mod rpcs;
 
 use histogram::Histogram;
 use history::SharedHistory;
 use peers::Peers;
 use raft_kv_core::telemetry::bundle::NodeSettings;
-use requests::Requests;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
+use tokio::sync::watch;
 
 /// The measurements of one node since it started.
 #[derive(Debug)]
 pub struct Metrics {
     /// The node's settings.
     pub settings: NodeSettings,
-    /// Client requests, by API and method.
-    pub requests: Requests,
     /// The time from appending an entry to committing it, while this node is the leader.
     pub commits: Histogram,
     /// The duration of fsyncs. Shared with the writer thread.
@@ -43,6 +39,8 @@ pub struct Metrics {
     pub snapshots_taken: AtomicU64,
     /// The snapshots that it has received from a leader.
     pub snapshots_installed: AtomicU64,
+    /// The free space for the data directory in bytes, as last measured.
+    pub disk_free_bytes: watch::Sender<Option<u64>>,
     /// The contact with the other members.
     pub peers: Peers,
     /// Recent events and samples.
@@ -61,10 +59,8 @@ pub struct Fsyncs {
 impl Metrics {
     /// Creates the measurements of a node that starts now.
     pub fn new(settings: NodeSettings) -> Self {
-        let slow = (settings.slow_request_ms > 0).then_some(settings.slow_request_ms);
         Self {
             settings,
-            requests: Requests::new(slow.map_or(Duration::MAX, Duration::from_millis)),
             commits: Histogram::default(),
             fsyncs: Arc::default(),
             writes_pending: AtomicU64::new(0),
@@ -74,6 +70,7 @@ impl Metrics {
             leader_changes: AtomicU64::new(0),
             snapshots_taken: AtomicU64::new(0),
             snapshots_installed: AtomicU64::new(0),
+            disk_free_bytes: watch::Sender::default(),
             peers: Peers::default(),
             history: SharedHistory::default(),
         }

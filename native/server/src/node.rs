@@ -1,51 +1,47 @@
 //! Wires up the parts of a node, and shuts them down.
 //!
-//! Startup binds the port and runs the [`mod@bootstrap`]. The [`driver`]
+//! Startup binds the port and runs the [`mod@bootstrap`]. The [`Driver`]
 //! task then owns the replica, the [writer] thread owns the files, and every connection is a task
 //! that talks to the driver through the [inbox](crate::inbox). Peer and WebSocket connections
 //! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
 
 mod backstop;
-pub(crate) mod bootstrap;
+mod bootstrap;
 mod by_address;
 mod certificates;
 pub(crate) mod control;
-pub(crate) mod driver;
 mod init;
-pub(crate) mod loader;
-mod monitor;
 mod quota;
 pub(crate) mod resources;
 mod restored;
 mod systemd;
-pub(crate) mod transcript;
 
 use crate::api::Api;
 use crate::api::server::Server;
+use crate::driver::{Driver, transcript};
 use crate::error::NodeError;
+use crate::fatal::Fatal;
+use crate::identity::{Identity, random};
 use crate::inbox::Inbox;
 use crate::metrics::Metrics;
 use crate::net::listener::Listener;
 use crate::options::{BootstrapMode, NodeOptions, Port, Traffic};
+use crate::settings::{Settings, Tls};
 use crate::storage::bootstrap_marker;
 use crate::storage::capacity::memory_bytes;
 use crate::storage::history_file::Recorder;
-use crate::storage::identity::{Identity, random};
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::storage::{diverged, etcd_directory, superseded};
-use crate::transport::handshake::introduction;
-use crate::transport::links::Transport;
-use crate::transport::{LocalNode, Tls};
+use crate::view::ReplicaView;
 use backstop::Sampler;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
 use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
-use driver::Driver;
 use futures_util::future::OptionFuture;
 use raft_kv_core::config::{Config, Extensions, Limits};
-use raft_kv_core::id::Incarnation;
-use raft_kv_core::link::{Links, Settings};
+use raft_kv_core::id::{Incarnation, Process};
+use raft_kv_core::link;
 use raft_kv_core::raft::membership::{Configuration, Member};
 use raft_kv_core::replica::Replica;
 use raft_kv_core::request::Request;
@@ -53,7 +49,6 @@ use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::write_bytes_max;
 use raft_kv_core::telemetry::bundle::NodeSettings;
 use raft_kv_core::wal::{SEGMENT_BYTES, Wal};
-use raft_kv_core::wire::PeerId;
 use raft_kv_net::address::{host_and_port, is_loopback};
 use raft_kv_net::clock::Clock;
 use resources::MemoryPlan;
@@ -182,40 +177,32 @@ async fn run_incarnation(
     let identity = opened.identity.clone();
     let awaits_init =
         options.no_bootstrap && options.is_initial_member() && identity.segment == 0 && !is_marked;
-    let process = PeerId {
-        requires_tls: tls.is_required_of_peers(),
-        quota_bytes: Some(quota_bytes),
-        ..introduction(&identity, start, &options.address, options.cluster_version_max)
-    };
-    let links = Links::new(Settings::new(&options.timing), identity.cluster, process);
-    let node = Arc::new(LocalNode {
-        transport: Transport::new(links, clock),
-        metrics: Arc::new(Metrics::new(settings(options, listener, quota_bytes))),
-        bcrypt_cost: options.bcrypt_cost,
-        quota_bytes: Some(quota_bytes),
-        cluster_version_max: options.cluster_version_max,
-        has_peer_port: options.has_peer_port(),
+    let settings = Settings {
+        options: options.clone(),
+        identity,
+        start,
         tls: tls.clone(),
-        admission: options.admission.clone(),
-        fatal: control.fatal.clone(),
+        quota_bytes,
         startup_members: peers,
         startup_addresses: addresses.clone(),
-        awaits_init: awaits_init.then(|| options.data_dir.clone()),
-        ..LocalNode::new(identity, start, options.address.clone(), inbox)
-    });
-    let mut api = Api::new(node.clone(), &addresses, plan.capacity(options.connections_max));
-    api.watch_progress_interval = options.watch_progress_interval;
-    api.etcd_version.clone_from(&options.etcd_version);
-    api.page = control.hooks.page;
-    let published = options.profile.client_addresses().filter_map(|address| address.parse().ok());
-    let published = published.filter(|_| !options.admission.requires_allowed_host);
-    api.hosts.set_names(published.chain(options.allowed_hosts.clone()).collect());
-    let api = Arc::new(api);
+        awaits_init,
+    };
+    let metrics = Metrics::new(reported_settings(options, listener, quota_bytes));
+    let capacity = plan.capacity(options.connections_max);
+    let api = Arc::new(Api::new(settings, inbox, metrics, capacity, control.hooks.page, clock));
+    let Api { settings, view, inbox, metrics, transport, .. } = &*api;
     let has_quarantined_files = opened.has_quarantined_files;
-    let state = opened.take_state(node.inbox.limits().log_keep_bytes);
-    let (mut replica, writer, disk_state, thread) =
-        restore(options, &node, opened, clock, is_marked)?;
-    replica.set_quota(options.id, node.identity.incarnation, quota_bytes);
+    let state = opened.take_state(inbox.limits().log_keep_bytes);
+    let (mut replica, writer, disk_state, thread) = restore(
+        options,
+        inbox.limits().clone(),
+        metrics,
+        &control.fatal,
+        opened,
+        clock,
+        is_marked,
+    )?;
+    replica.set_quota(options.id, settings.identity.incarnation, quota_bytes);
     replica.set_profile(options.profile.clone());
     threads.writer = Some(thread);
 
@@ -226,7 +213,7 @@ async fn run_incarnation(
         warn!("{warning}");
     }
     if data_loss.is_none() {
-        if !api.page.0.is_empty() {
+        if !control.hooks.page.0.is_empty() {
             let scheme = if options.tls.is_some() { "https" } else { "http" };
             info!("the web page is at {scheme}://{}/", options.client_address());
         }
@@ -235,19 +222,22 @@ async fn run_incarnation(
     }
     warn_if_moved(options, replica.raft().configuration());
 
-    threads.recorder = Recorder::start(&options.data_dir, node.clone());
+    threads.recorder = Recorder::start(&options.data_dir, metrics.clone());
     threads.server = Some(Server::start(&api, listener)?);
-    tokio::spawn(quota::measure_disk(options.data_dir.clone(), node.clone()));
+    tokio::spawn(quota::measure_disk(settings.clone(), metrics.clone(), inbox.clone()));
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
     threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;
-    tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
+    tokio::spawn(mark_if_diverged(view.clone(), options.data_dir.clone()));
     if let BootstrapMode::Cluster(listed) = &options.mode
         && !options.is_initial_member()
     {
-        tokio::spawn(restored::ask_members(node.clone(), listed.clone()));
+        let (settings, view, transport) = (settings.clone(), view.clone(), transport.clone());
+        tokio::spawn(restored::ask_members(settings, view, transport, listed.clone()));
     }
+    let (shared, fatal) = (api.for_driver(), control.fatal.clone());
     let mut driver =
-        Driver::new(api.clone(), replica, clock, writer, console.clone(), has_quarantined_files);
+        Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
+    let corruption = driver.corruption.clone();
     if let Some(state) = state {
         driver.load(state);
     }
@@ -264,26 +254,30 @@ async fn run_incarnation(
     let notifies_systemd = control.hooks.notifies_systemd && systemd::is_enabled();
     tokio::select! {
         () = control.stop.wait() => {}
-        reason = node.data_loss.wait() => {
+        () = transport.stale_directory.wait() => {
+            let reason = Process::OLDER_COPY.to_owned();
+            return Ok(Exit::DataLoss(DataLoss { reason, restored: None }));
+        }
+        reason = corruption.wait() => {
             return Ok(Exit::DataLoss(DataLoss { reason: reason.clone(), restored: None }));
         }
-        cluster = restored::dialed_by(&node, options) => {
+        cluster = restored::dialed_by(settings, transport, inbox) => {
             let reason = restored::REASON.to_owned();
             return Ok(Exit::DataLoss(DataLoss { reason, restored: Some(cluster) }));
         }
-        by = node.superseded_by.wait() => return Err(superseded::mark(&options.data_dir, *by)),
-        error = by_address::removed(&node), if is_by_address => return Err(error),
-        error = by_address::expected_elsewhere(&node, options), if is_by_address => {
+        by = view.superseded() => return Err(superseded::mark(&options.data_dir, by)),
+        error = by_address::removed(settings, view, inbox), if is_by_address => return Err(error),
+        error = by_address::expected_elsewhere(settings, view, transport), if is_by_address => {
             return Err(error);
         }
-        () = init::requested(options, &node, is_marked) => return Ok(Exit::Init),
-        never = systemd::report(&node), if notifies_systemd => match never {},
+        () = init::requested(settings, view, is_marked) => return Ok(Exit::Init),
+        never = systemd::report(inbox), if notifies_systemd => match never {},
         _ = control.fatal.wait() => return Ok(Exit::Stopped),
     }
 
     let report_stopping = OptionFuture::from(notifies_systemd.then(systemd::report_stopping));
     let shut_down = async {
-        tokio::join!(report_stopping, transfer_leadership(&node));
+        tokio::join!(report_stopping, transfer_leadership(inbox));
         listener.close(&api.limits).await;
     };
     tokio::select! {
@@ -294,7 +288,7 @@ async fn run_incarnation(
 }
 
 /// The settings that the node reports to clients. They must not include secrets.
-fn settings(options: &NodeOptions, listener: &Listener, quota_bytes: u64) -> NodeSettings {
+fn reported_settings(options: &NodeOptions, listener: &Listener, quota_bytes: u64) -> NodeSettings {
     let NodeOptions { timing, history_retention, .. } = options;
     let protection = |port: &&Port| (listener.is_loopback_only(port), options.has_tls(port));
     let port = data_ports(options).min_by_key(protection).expect("there is a port for peers");
@@ -319,8 +313,8 @@ fn settings(options: &NodeOptions, listener: &Listener, quota_bytes: u64) -> Nod
 }
 
 /// Marks the data directory once the node has diverged. The process stays up to report its status.
-async fn mark_if_diverged(node: Arc<LocalNode>, dir: PathBuf) {
-    node.diverged.wait().await;
+async fn mark_if_diverged(view: Arc<ReplicaView>, dir: PathBuf) {
+    view.diverged().await;
     spawn_blocking(move || diverged::mark(&dir));
 }
 
@@ -347,7 +341,7 @@ fn warn_if_overcommitted(options: &NodeOptions, plan: MemoryPlan, api: &Api) {
             quota >> 20
         );
     }
-    let write_bytes = write_bytes_max(api.node.quota_bytes);
+    let write_bytes = write_bytes_max(Some(api.settings.quota_bytes));
     if options.request_bytes_max > write_bytes {
         warn!(
             "the quota allows writes of only {write_bytes} bytes; raise --quota, or lower \
@@ -378,9 +372,9 @@ fn warn_if_moved(options: &NodeOptions, configuration: &Configuration) {
 
 /// Transfers leadership before shutdown (thesis §3.10), which spares the cluster an election
 /// timeout.
-async fn transfer_leadership(node: &LocalNode) {
-    let transfer = node.inbox.call(Caller::Node, Request::Transfer { to: None });
-    let _ = timeout(node.inbox.timing().election_timeout_max, transfer).await;
+async fn transfer_leadership(inbox: &Inbox) {
+    let transfer = inbox.call(Caller::Node, Request::Transfer { to: None });
+    let _ = timeout(inbox.timing().election_timeout_max, transfer).await;
 }
 
 /// The number of distinct snapshot thresholds in a cluster. With 5 consecutive node ids, two nodes
@@ -410,7 +404,9 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
 #[allow(clippy::type_complexity)]
 fn restore(
     options: &NodeOptions,
-    local: &LocalNode,
+    limits: Limits,
+    metrics: &Metrics,
+    fatal: &Fatal,
     opened: Opened,
     clock: Clock,
     is_marked: bool,
@@ -419,9 +415,9 @@ fn restore(
     let Identity { node, incarnation, .. } = identity;
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
-    let (limits, fsyncs) = (local.inbox.limits().clone(), local.metrics.fsyncs.clone());
+    let fsyncs = metrics.fsyncs.clone();
     let (writer, disk_state, thread) =
-        writer::start(dir, wal, current, spares, limits.writes_max, fsyncs, local.fatal.clone())
+        writer::start(dir, wal, current, spares, limits.writes_max, fsyncs, fatal.clone())
             .map_err(NodeError::cannot_start)?;
     // An earlier start without --no-bootstrap may have stored the initial members.
     let must_wait = options.no_bootstrap
@@ -444,6 +440,6 @@ fn restore(
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
     let mut replica = Replica::restore(config, durable, timer_start);
     replica.set_supported_version(node, options.cluster_version_max);
-    replica.delay_bootstrap(Settings::new(&options.timing).redial_delay_max());
+    replica.delay_bootstrap(link::Settings::new(&options.timing).redial_delay_max());
     Ok((replica, writer, disk_state, thread))
 }

@@ -1,11 +1,12 @@
 //! The settings of a node, with their defaults and their validation.
 
+pub(crate) mod host_pattern;
 mod ports;
 
+pub use host_pattern::HostPattern;
 pub use ports::{Admission, Keepalive, Port, Traffic};
 pub use raft_kv_core::raft::membership::Profile;
 
-use crate::api::hosts::HostPattern;
 use crate::error::NodeError;
 use raft_kv_core::config::{
     REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT, Retention, TXN_OPS_CEILING, TXN_OPS_DEFAULT,
@@ -21,7 +22,7 @@ use std::time::Duration;
 
 /// The default of [`NodeOptions::watch_progress_interval`]. It is much shorter than etcd's, so that
 /// a client can resume an idle watch despite automatic compaction.
-pub(crate) const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The minimum number of heartbeats per election timeout. With fewer, one late heartbeat could
 /// start an election.
@@ -193,7 +194,7 @@ impl NodeOptions {
     }
 
     /// Whether peers have ports of their own.
-    pub(crate) fn has_peer_port(&self) -> bool {
+    pub fn has_peer_port(&self) -> bool {
         self.ports.iter().any(|port| port.traffic == Traffic::Peers)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! At startup, [`recovery`] reads the directory, detects corruption and repairs the effects of a
 //! crash. The [`writer`] thread then owns it, with segments supplied by `preallocate`. [`datadir`]
-//! has the durable file operations, `name` the file names, and [`identity`] the identity file.
+//! has the durable file operations, and `name` the file names.
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
 //! on memory and disk space. [`export`] and [`import`] convert between backups and data
 //! directories. [`pacing`] bounds the cost of clones. [`history_file`] keeps the events and
@@ -15,7 +15,6 @@ pub(crate) mod diverged;
 pub(crate) mod etcd_directory;
 pub(crate) mod export;
 pub(crate) mod history_file;
-pub(crate) mod identity;
 pub(crate) mod import;
 pub(crate) mod labels;
 mod live_files;

@@ -1,8 +1,7 @@
 //! The users as whom the gRPC clients call. A cluster with TLS has authentication on.
 
-use super::kv;
 use super::nodes::Nodes;
-use super::{PREFIXES, leases};
+use super::{PREFIXES, kv, leases};
 use crate::certificates::{self, BY_CERTIFICATE, OUTSIDER};
 use crate::cluster::{Cluster, LONG_TIMEOUT};
 use crate::random::Random;

@@ -4,7 +4,8 @@ use crate::api::Api;
 use crate::api::auth::Remote;
 use crate::net::presence::Presence;
 use crate::options::{Port, Traffic};
-use crate::transport::{PEER_PATH, Tls};
+use crate::settings::Tls;
+use crate::transport::PEER_PATH;
 use raft_kv_client::CLIENT_PATH;
 use raft_kv_core::error::Error;
 use raft_kv_net::tls::{NodeTls, RemoteCertificate, Stream};
@@ -58,7 +59,7 @@ impl Channel {
 
     /// Describes the client at `ip` for authentication.
     pub(crate) fn remote(&self, api: &Api, ip: IpAddr, presence: Presence) -> Remote {
-        let (admission, certificate) = (&api.node.admission, self.certificate.as_ref());
+        let (admission, certificate) = (&api.settings.options.admission, self.certificate.as_ref());
         // The CA of the peers has no say in who the users are.
         let is_at_peer_port = self.traffic == Traffic::Peers;
         let of_user = certificate.filter(|_| admission.certificates_name_users && !is_at_peer_port);
@@ -79,7 +80,7 @@ impl Channel {
     /// the certificate that it requires. [`Error::Incomplete`] if a starting node cannot tell yet.
     pub(crate) fn check(&self, api: &Api, path: &str, is_grpc: bool) -> Result<(), Error> {
         // This is read before the users, which the driver publishes first.
-        let is_starting = *api.node.is_starting.borrow();
+        let is_starting = api.view.is_starting();
         let is_for_peers = path == PEER_PATH || self.traffic == Traffic::Peers;
         let reason = match &self.certificate {
             _ if !serves(self.traffic, path, is_grpc) => return Err(wrong_port(self.traffic)),
@@ -134,7 +135,7 @@ pub(crate) fn wrong_port(traffic: Traffic) -> Error {
 /// Whether a TLS client that presents no certificate may make requests. While authentication is
 /// on, it can log in instead.
 fn serves_clients_without_certificate(api: &Api) -> bool {
-    api.node.admission.allow_anonymous || api.node.auth.borrow().is_enabled()
+    api.settings.options.admission.allow_anonymous || api.view.auth().is_enabled()
 }
 
 /// Whether `path` is a health probe or the version.

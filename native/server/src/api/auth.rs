@@ -8,10 +8,11 @@ mod passwords;
 mod rounds;
 mod token;
 
-use crate::inbox::Responder;
+use crate::inbox::{Inbox, Responder};
 use crate::memory::Memory;
 use crate::net::presence::Presence;
-use crate::transport::LocalNode;
+use crate::settings::Settings;
+use crate::view::ReplicaView;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hyper::HeaderMap;
@@ -53,7 +54,7 @@ enum Probe {
 
 /// The other end of a connection. The server adds it to the extensions of each request.
 #[derive(Clone, Debug)]
-pub struct Remote {
+pub(crate) struct Remote {
     /// The client's address.
     pub ip: IpAddr,
     /// Whether it is still connected.
@@ -71,7 +72,7 @@ pub struct Remote {
 
 impl Remote {
     /// The sender of a request with these extensions.
-    pub fn of(extensions: &Extensions) -> &Self {
+    pub(crate) fn of(extensions: &Extensions) -> &Self {
         static UNKNOWN: Remote = Remote {
             ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             presence: Presence::ALWAYS,
@@ -84,7 +85,7 @@ impl Remote {
     }
 
     /// The caller until it logs in: the user whom its certificate names, if any.
-    pub fn caller(&self) -> Caller {
+    pub(crate) fn caller(&self) -> Caller {
         match self.certificate_name.clone().filter(|name| name.len() <= NAME_BYTES_MAX) {
             Some(name) => Caller::User { name, password_revision: None },
             None if self.must_log_in => Caller::Untrusted { has_token: false },
@@ -93,15 +94,17 @@ impl Remote {
     }
 
     /// The caller after its credentials have proved nothing.
-    pub fn unverified(&self) -> Caller {
+    pub(crate) fn unverified(&self) -> Caller {
         if self.must_log_in { Caller::Untrusted { has_token: true } } else { Caller::Unverified }
     }
 }
 
 /// Verifies credentials against this node's copy of the users.
 #[derive(Debug)]
-pub struct Authenticator {
-    node: Arc<LocalNode>,
+pub(crate) struct Authenticator {
+    view: Arc<ReplicaView>,
+    inbox: Inbox,
+    token_lifetime_seconds: u64,
     passwords: Passwords,
     tokens: Tokens,
     /// One for each kind of [`Probe`].
@@ -109,12 +112,19 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// Creates the authenticator of `node`.
-    pub fn new(node: Arc<LocalNode>, memory: Arc<Memory>) -> Self {
-        let tokens = Tokens::new(node.identity.cluster, node.admission.token_idle_time.as_secs());
+    pub(super) fn new(
+        settings: &Settings,
+        view: Arc<ReplicaView>,
+        inbox: Inbox,
+        memory: Arc<Memory>,
+    ) -> Self {
+        let admission = &settings.options.admission;
+        let tokens = Tokens::new(settings.identity.cluster, admission.token_idle_time.as_secs());
         Self {
-            passwords: Passwords::new(node.bcrypt_cost, memory),
-            node,
+            passwords: Passwords::new(settings.options.bcrypt_cost, memory),
+            view,
+            inbox,
+            token_lifetime_seconds: admission.token_lifetime.as_secs(),
             tokens,
             probes: Default::default(),
         }
@@ -125,7 +135,11 @@ impl Authenticator {
     /// # Errors
     /// As [`Authenticator::log_in`], if the request has Basic credentials (RFC 7617). That
     /// of a linearizable read, if its token is newer than this node's state.
-    pub async fn identify(&self, headers: &HeaderMap, remote: &Remote) -> Result<Caller, Error> {
+    pub(crate) async fn identify(
+        &self,
+        headers: &HeaderMap,
+        remote: &Remote,
+    ) -> Result<Caller, Error> {
         let (user, password) = match credentials(headers) {
             None => return Ok(self.identify_connection(remote).await),
             Some(Credentials::Token(token)) => {
@@ -149,7 +163,7 @@ impl Authenticator {
     }
 
     /// The caller on a connection that has not logged in.
-    pub async fn identify_connection(&self, remote: &Remote) -> Caller {
+    pub(crate) async fn identify_connection(&self, remote: &Remote) -> Caller {
         let caller = remote.caller();
         // The user may just have been added, or authentication turned off.
         if self.require_login(&caller).is_err() {
@@ -160,7 +174,7 @@ impl Authenticator {
 
     /// Also returns whether the token is newer than this node's state, which could not catch up.
     async fn identify_token(&self, token: &Secret) -> (Caller, bool) {
-        let verify = || self.tokens.verify(&self.node.auth.borrow(), token, now());
+        let verify = || self.tokens.verify(&self.view.auth(), token, now());
         let (caller, is_behind) = verify();
         if !is_behind && self.require_login(&caller).is_ok() {
             return (caller, false);
@@ -177,7 +191,7 @@ impl Authenticator {
     /// [`AuthError::NotEnabled`], [`AuthError::LoginFailed`], [`AuthError::InvalidToken`],
     /// [`Error::Incomplete`] if this node does not have the users yet, or [`Error::Overloaded`]
     /// after too many failures or while too many log-ins are waiting.
-    pub async fn log_in(
+    pub(crate) async fn log_in(
         &self,
         credentials: &Credentials,
         remote: &Remote,
@@ -208,7 +222,7 @@ impl Authenticator {
     ) -> Result<Caller, Error> {
         let (users, is_current) = self.latest_users().await?;
         if !users.is_enabled() {
-            return Err(unless_starting(&self.node, AuthError::NotEnabled));
+            return Err(unless_starting(&self.view, AuthError::NotEnabled));
         }
         match self.passwords.verify(&users, ip, user, password).await {
             // The user or the password may be newer than this node's state.
@@ -222,12 +236,12 @@ impl Authenticator {
     ///
     /// # Errors
     /// [`Error::NoQuorum`] if a restored cluster cannot commit its first key.
-    pub async fn token_for(&self, caller: &Caller) -> Result<Secret, Error> {
+    pub(crate) async fn token_for(&self, caller: &Caller) -> Result<Secret, Error> {
         if self.users().lacks_key() {
             let token_key = Secret::new(raft_kv_net::password::random_bytes::<32>());
             let write = Write::Auth(AuthChange::SupplyTokenKey { token_key });
             let retried = |sender| Responder::Call(sender, None);
-            let _ = self.node.inbox.submit(Caller::Node, write.into(), retried).await;
+            let _ = self.inbox.submit(Caller::Node, write.into(), retried).await;
         }
         if self.users().lacks_key() { Err(Error::NoQuorum) } else { Ok(self.sign(caller)) }
     }
@@ -241,7 +255,7 @@ impl Authenticator {
         // The token for a certificate ends like any other.
         let current = users.user(name).map(|user| user.password_revision);
         let Some(revision) = password_revision.or(current) else { return Secret::default() };
-        let expires_at = now() + self.node.admission.token_lifetime.as_secs();
+        let expires_at = now() + self.token_lifetime_seconds;
         let claims = Claims::new(name.clone(), revision, users.generation(), expires_at);
         self.tokens.sign(key, &claims)
     }
@@ -251,7 +265,11 @@ impl Authenticator {
     /// # Errors
     /// [`Error::Overloaded`] if too many passwords are waiting, or [`Error::Invalid`] if the
     /// password is too long for bcrypt.
-    pub async fn hash_password(&self, ip: IpAddr, password: Secret) -> Result<Secret, Error> {
+    pub(crate) async fn hash_password(
+        &self,
+        ip: IpAddr,
+        password: Secret,
+    ) -> Result<Secret, Error> {
         self.passwords.hash(&self.users(), ip, password).await
     }
 
@@ -259,8 +277,8 @@ impl Authenticator {
     ///
     /// # Errors
     /// As [`Auth::require_login`].
-    pub fn require_login(&self, caller: &Caller) -> Result<(), Error> {
-        self.node.auth.borrow().require_login(caller).map_err(|it| unless_starting(&self.node, it))
+    pub(crate) fn require_login(&self, caller: &Caller) -> Result<(), Error> {
+        self.view.auth().require_login(caller).map_err(|it| unless_starting(&self.view, it))
     }
 
     /// Resolves with the error of [`Authenticator::require_login`] as soon as there is one: when
@@ -268,15 +286,15 @@ impl Authenticator {
     /// The credential of an anonymous caller ends when authentication is turned on.
     ///
     /// The caller may have made that change itself, and still be waiting for the response.
-    pub fn ended(&self, caller: &Caller) -> impl Future<Output = Error> + Send + use<> {
-        let (node, caller) = (self.node.clone(), caller.clone());
+    pub(crate) fn ended(&self, caller: &Caller) -> impl Future<Output = Error> + Send + use<> {
+        let (view, caller) = (self.view.clone(), caller.clone());
         async move {
-            let mut users = node.auth.subscribe();
+            let mut users = view.watch_auth();
             loop {
                 if let Err(reason) = users.borrow_and_update().require_login(&caller) {
-                    return unless_starting(&node, reason);
+                    return unless_starting(&view, reason);
                 }
-                users.changed().await.expect("the node holds the sender");
+                users.changed().await.expect("the view holds the sender");
             }
         }
     }
@@ -285,17 +303,17 @@ impl Authenticator {
     ///
     /// # Errors
     /// As [`Auth::require_root`], or that of a read if the node gets no state in time.
-    pub async fn require_root(&self, caller: &Caller) -> Result<(), Error> {
+    pub(crate) async fn require_root(&self, caller: &Caller) -> Result<(), Error> {
         if self.latest_users().await.is_err() {
             // A node that has no state yet makes the call wait, like any other.
             self.probe(Probe::Retried).await?;
         }
-        self.users().require_root(caller).map_err(|it| unless_starting(&self.node, it))
+        self.users().require_root(caller).map_err(|it| unless_starting(&self.view, it))
     }
 
     /// This node's copy of the users and roles.
-    pub fn users(&self) -> Auth {
-        self.node.auth.borrow().clone()
+    pub(crate) fn users(&self) -> Auth {
+        self.view.auth().clone()
     }
 
     /// The current users and `true`, or without a quorum those that this node knows and `false`.
@@ -318,18 +336,18 @@ impl Authenticator {
             Probe::Linearizable => (Consistency::Linearizable, Responder::Attempt),
             Probe::Retried => (Consistency::Linearizable, |to| Responder::Call(to, None)),
         };
-        let node = self.node.clone();
+        let inbox = self.inbox.clone();
         let read = move || {
-            let (node, request) = (node.clone(), Request::Read { read: PROBE, consistency });
-            async move { node.inbox.submit(Caller::Node, request, responder).await.map(drop) }
+            let (inbox, request) = (inbox.clone(), Request::Read { read: PROBE, consistency });
+            async move { inbox.submit(Caller::Node, request, responder).await.map(drop) }
         };
         self.probes[probe as usize].join(read).await
     }
 }
 
 /// A starting node may not have the latest users, so its refusals are not final.
-fn unless_starting(node: &LocalNode, reason: AuthError) -> Error {
-    if *node.is_starting.borrow() { Error::Incomplete } else { reason.into() }
+fn unless_starting(view: &ReplicaView, reason: AuthError) -> Error {
+    if view.is_starting() { Error::Incomplete } else { reason.into() }
 }
 
 /// The credentials in a request's headers. Malformed ones count as a token, which is invalid.

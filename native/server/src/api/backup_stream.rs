@@ -46,7 +46,7 @@ const BUSY: Error = Error::Overloaded { retry_after_ms: 5_000 };
 
 /// Limits the number of concurrent backups.
 #[derive(Debug)]
-pub struct Backups(Arc<Semaphore>);
+pub(crate) struct Backups(Arc<Semaphore>);
 
 impl Default for Backups {
     fn default() -> Self {
@@ -75,10 +75,10 @@ impl BackupStream {
     pub(crate) async fn start(api: &Api, caller: &Caller, format: Format) -> Result<Self, Error> {
         let range = Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) };
         let retried = |sender| Responder::Call(sender, None);
-        api.node.inbox.submit(caller.clone(), Read::Range(range).into(), retried).await?;
+        api.inbox.submit(caller.clone(), Read::Range(range).into(), retried).await?;
         api.auth.users().require_root(caller)?;
         let (sender, clone) = oneshot::channel();
-        api.node.inbox.send_for_client(Inbound::CloneState(sender));
+        api.inbox.send_for_client(Inbound::CloneState(sender));
         let clone = clone.await.map_err(|_| Error::Incomplete)?;
         let snapshot = &clone.snapshot;
         snapshot.store.auth().require_root(caller)?;
@@ -89,7 +89,7 @@ impl BackupStream {
         let point @ Point { revision, .. } = Point::of(snapshot);
         let lineage = Lineage::of(&snapshot.meta.configuration, &snapshot.store);
         info!(%revision, "sending a backup to {caller}");
-        let cluster = api.node.identity.cluster;
+        let cluster = api.settings.identity.cluster;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let encode = move || {
             let send = |chunk| match sender.try_send(Ok(chunk)) {

@@ -152,7 +152,7 @@ where
         // Operators can still log in and get the status, through the gateway.
         let is_for_operators =
             [MaintenanceServer::<Backend>::NAME, AuthServer::<Backend>::NAME].contains(&S::NAME);
-        if backend.api.node.is_unavailable() && !is_for_operators {
+        if backend.api.view.is_unavailable() && !is_for_operators {
             return errors::status(Error::Unavailable).into_http();
         }
         if requires_leader(request.headers()) && backend.leader().is_none() {

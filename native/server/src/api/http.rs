@@ -23,9 +23,7 @@ use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::request::{self, Reply};
 use raft_kv_net::page::{Page, ServedBy};
-use response::{
-    HttpResponse, content, error_response, json, not_allowed, or_rejection, unexpected,
-};
+use response::{HttpResponse, content, json, not_allowed, or_rejection, unexpected};
 use std::sync::Arc;
 
 /// gRPC's status code for an unknown method.
@@ -122,7 +120,7 @@ async fn status(
     Extension(context): Extension<CallContext>,
 ) -> HttpResponse {
     let response = async {
-        match api.node.inbox.call(context.caller, request::Request::Status).await? {
+        match api.inbox.call(context.caller, request::Request::Status).await? {
             Reply::Status(status) => Ok(json(StatusCode::OK, &status)),
             reply => Err(unexpected(&reply)),
         }

@@ -1,8 +1,8 @@
 //! The node's half of `raft-cli init`.
 
 use crate::api::auth::Remote;
+use crate::settings::Settings;
 use crate::storage::bootstrap_marker;
-use crate::transport::LocalNode;
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::try_join_all;
 use raft_kv_core::error::Error;
@@ -30,10 +30,13 @@ pub(super) fn authorize(remote: &Remote) -> Result<(), Error> {
 /// # Errors
 /// A clause that says why not. Every other initial member must respond and be empty, because the
 /// client may have left out the one that has the cluster's data.
-pub(super) async fn permit(node: &LocalNode) -> Result<(), String> {
-    let Some(dir) = node.awaits_init.clone() else { return Ok(()) };
-    let options = &node.tls.connect_options();
-    let checks = node.startup_members.clone().into_iter().map(|(id, address)| async move {
+pub(super) async fn permit(settings: &Settings) -> Result<(), String> {
+    if !settings.awaits_init {
+        return Ok(());
+    }
+    let dir = settings.options.data_dir.clone();
+    let options = &settings.tls.connect_options();
+    let checks = settings.startup_members.clone().into_iter().map(|(id, address)| async move {
         match raft_kv_client::status(&address, options, PROBE_TIMEOUT).await {
             Ok((_, status)) if status.last_index == Index(0) => Ok(()),
             Ok(_) => Err(format!("node {id} at {address} has data")),

@@ -12,9 +12,9 @@ use crate::memory::Memory;
 use crate::memory::steps::Step;
 use crate::metrics::Metrics;
 use crate::metrics::histogram::Histogram;
-use crate::metrics::requests::Outcome;
+use crate::metrics::requests::{Outcome, Requests};
+use crate::settings::Tls;
 use crate::storage::process;
-use crate::transport::Tls;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeGaugeValue, MetricEncoder, NoLabelSet, text,
@@ -95,9 +95,7 @@ pub(crate) async fn answer(
     let api = api.clone();
     let report = move || {
         let frame = match query {
-            Query::History(since) => {
-                Frame::History(Box::new(api.node.metrics.history.since(since)))
-            }
+            Query::History(since) => Frame::History(Box::new(api.metrics.history.since(since))),
             Query::Clients => Frame::Clients(Ok(api.budget.clients())),
             Query::Diagnostics => Frame::Diagnostics(Box::new(diagnostics(&api))),
             Query::Metrics => Frame::Metrics(render(api, status)),
@@ -109,22 +107,22 @@ pub(crate) async fn answer(
 
 /// The node's status, or `None` if the driver does not respond in time.
 async fn status(api: &Api) -> Option<Box<Status>> {
-    match timeout(STATUS_TIMEOUT, api.node.inbox.call(Caller::Node, Request::Status)).await {
+    match timeout(STATUS_TIMEOUT, api.inbox.call(Caller::Node, Request::Status)).await {
         Ok(Ok(Reply::Status(status))) => Some(status),
         _ => None,
     }
 }
 
 fn diagnostics(api: &Api) -> Diagnostics {
-    let Metrics { settings, peers, history, requests, .. } = &*api.node.metrics;
-    let (now, series) = (wall_time(), requests.used());
+    let Metrics { settings, peers, history, .. } = &*api.metrics;
+    let (now, series) = (wall_time(), api.methods.requests.used());
     let count = |outcome| series.iter().map(|series| series.count(outcome)).sum();
     Diagnostics {
         now,
         settings: settings.clone(),
         peers: peers.statuses(),
         certificates: certificates(api),
-        is_auth_enabled: api.node.auth.borrow().is_enabled(),
+        is_auth_enabled: api.view.auth().is_enabled(),
         started_at: history.started_at(),
         resident_bytes: process::resident_bytes(),
         requests: Outcome::ALL.into_iter().map(count).sum(),
@@ -139,8 +137,8 @@ fn certificates(api: &Api) -> Vec<CertificateStatus> {
         expires_at: UnixTime(u64::try_from(validity.not_after).unwrap_or(0) * 1_000_000),
         is_due_for_renewal: validity.is_due_for_renewal(),
     };
-    let Tls { clients, peers, .. } = &api.node.tls;
-    let peers = peers.as_deref().filter(|_| api.node.has_peer_port);
+    let Tls { clients, peers, .. } = &api.settings.tls;
+    let peers = peers.as_deref().filter(|_| api.settings.options.has_peer_port());
     let mut all = Vec::new();
     for (tls, names) in [(clients.as_deref(), ["node", "ca"]), (peers, ["peer", "peer-ca"])] {
         if let Some(Expiry { certificate, ca }) = tls.map(NodeTls::expiry) {
@@ -175,8 +173,8 @@ impl Collector for Scrape {
             consensus(out, status)?;
             store(out, status)?;
         }
-        activity(out, &self.api.node.metrics)?;
-        requests(out, &self.api.node.metrics)?;
+        activity(out, &self.api.metrics)?;
+        requests(out, &self.api.methods.requests)?;
         resources(out, &self.api)?;
         memory(out, &self.api.memory)?;
         etcd::encode(out, &self.api, self.status.as_deref())
@@ -184,7 +182,7 @@ impl Collector for Scrape {
 }
 
 fn node(out: &mut Output<'_>, api: &Api) -> fmt::Result {
-    let (identity, settings) = (&api.node.identity, &api.node.metrics.settings);
+    let (identity, settings) = (&api.settings.identity, &api.metrics.settings);
     let version = vec![("version", settings.version.clone())];
     out.gauges("raft_kv_build_info", "The version of raft-kv.", [(version, 1)])?;
     let ids =
@@ -283,9 +281,9 @@ fn activity(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.gauges("raft_kv_peer_round_trip_seconds", help, round_trips)
 }
 
-fn requests(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+fn requests(out: &mut Output<'_>, requests: &Requests) -> fmt::Result {
     let (mut counts, mut durations) = (Vec::new(), Vec::new());
-    let used = metrics.requests.used();
+    let used = requests.used();
     for series in &used {
         let labels = vec![("api", series.api.to_owned()), ("method", series.method.clone())];
         for outcome in Outcome::ALL {
@@ -298,7 +296,7 @@ fn requests(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.counters("raft_kv_requests_total", "Client requests that have ended.", counts)?;
     let help = "The time from reading a request to the start of its response.";
     out.histograms("raft_kv_request_duration_seconds", help, durations)?;
-    let slow = [(Vec::new(), metrics.requests.slow_count())];
+    let slow = [(Vec::new(), requests.slow_count())];
     out.counters("raft_kv_slow_requests_total", "Requests slower than --slow-request.", slow)
 }
 
@@ -316,7 +314,7 @@ fn resources(out: &mut Output<'_>, api: &Api) -> fmt::Result {
     }
     let cpu = [(Vec::new(), cpu_time().as_secs_f64())];
     out.counters("process_cpu_seconds_total", "User and system CPU time.", cpu)?;
-    let started = api.node.metrics.history.started_at().0 as f64 / 1e6;
+    let started = api.metrics.history.started_at().0 as f64 / 1e6;
     out.gauge("process_start_time_seconds", "The time of the start, since 1970.", started)?;
     for (name, help, value) in [
         ("raft_kv_disk_free_bytes", "Free space for the data directory.", used.disk_free_bytes),

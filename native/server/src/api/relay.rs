@@ -40,10 +40,11 @@ pub(super) async fn open(
         address: String::new(),
         reason: reason.to_owned(),
     };
-    let members = known_members(&api.node).await;
+    let members = known_members(&api.transport).await;
     let address = members.get(&to).ok_or_else(|| unreachable("no such member is known"))?;
     let options = as_caller(api, caller).await?;
-    let (cluster, deadline) = (Some(api.node.identity.cluster), Instant::now() + CONNECT_TIMEOUT);
+    let (cluster, deadline) =
+        (Some(api.settings.identity.cluster), Instant::now() + CONNECT_TIMEOUT);
     let connection =
         Connection::open(address, &options, cluster, encoding, deadline, CONNECT_TIMEOUT).await?;
     if connection.welcome.node != to {
@@ -61,7 +62,7 @@ pub(super) async fn open(
 pub(super) async fn as_caller(api: &Api, caller: &Caller) -> Result<ConnectOptions, Error> {
     // Without a log-in, the other node would take this node's certificate for the caller's.
     let login = Some(Login::with_token(api.auth.token_for(caller).await?));
-    Ok(ConnectOptions { login, ..api.node.tls.connect_options() })
+    Ok(ConnectOptions { login, ..api.settings.tls.connect_options() })
 }
 
 /// Copies bytes in both directions, until either side closes or both fall silent.

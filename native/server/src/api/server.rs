@@ -20,13 +20,13 @@ mod upload;
 use crate::api::admission::{Channel, Entrance};
 use crate::api::auth::Remote;
 use crate::api::http::response::{HttpResponse, rejection};
-use crate::api::methods::Timer;
 use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
 use crate::api::{Api, http};
 use crate::budget::meter::{self, Meter};
 use crate::budget::{Account, CurrentAccount, REQUEST_BYTES, Tenant, turns};
 use crate::error::NodeError;
 use crate::inbox::{CallContext, Format};
+use crate::metrics::requests::Timer;
 use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit};
 use crate::net::listener::Listener;
 use crate::transport::{PEER_PATH, accept, links};
@@ -146,7 +146,7 @@ impl Server {
         let _context = http.enter();
         http.spawn(api.budget.clone().run());
         listener.serve(&api.limits, |port| {
-            let (shared, entrance) = (shared.clone(), Entrance::new(port, &api.node.tls));
+            let (shared, entrance) = (shared.clone(), Entrance::new(port, &api.settings.tls));
             move |stream, permit| {
                 let (shared, entrance, permit) =
                     (shared.clone(), entrance.clone(), Arc::new(permit));
@@ -200,7 +200,7 @@ fn http1_builder() -> conn::http1::Builder {
     builder
 }
 
-fn http2_builder(Api { budget, node, .. }: &Api) -> conn::http2::Builder<TokioExecutor> {
+fn http2_builder(Api { budget, settings, .. }: &Api) -> conn::http2::Builder<TokioExecutor> {
     // A client would wait forever for a stream beyond this limit, so the budget refuses it sooner.
     let streams_max = budget.capacity() / REQUEST_BYTES;
     let window = (budget.capacity() / 512).min(STREAM_WINDOW_BYTES_MAX) as u32;
@@ -209,14 +209,16 @@ fn http2_builder(Api { budget, node, .. }: &Api) -> conn::http2::Builder<TokioEx
         .auto_date_header(false)
         .max_frame_size(frame::PAYLOAD_BYTES_MAX as u32)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
-        .max_concurrent_streams(streams_max.min(node.admission.streams_max as usize) as u32)
+        .max_concurrent_streams(
+            streams_max.min(settings.options.admission.streams_max as usize) as u32
+        )
         .max_send_buf_size(SEND_BUFFER_BYTES)
         // The defaults would close the connection of a client that cancels many calls at once.
         .max_pending_accept_reset_streams(streams_max)
         .max_local_error_reset_streams(streams_max)
         .initial_stream_window_size(window)
         .initial_connection_window_size(window * WINDOWS_PER_CONNECTION);
-    if let Some(keepalive) = node.admission.keepalive {
+    if let Some(keepalive) = settings.options.admission.keepalive {
         // A ping can wait behind a large response, so the connection has a timeout of its own.
         builder
             .timer(TokioTimer::new())
@@ -277,7 +279,7 @@ async fn negotiate(
     // Nagle's algorithm would delay the handshake.
     tcp.set_nodelay(true)?;
     // A node that does not serve HTTP/2 must stay reachable for probes and browsers.
-    let prefers_http1 = api.node.is_unavailable() || *api.node.is_starting.borrow();
+    let prefers_http1 = api.view.is_unavailable() || api.view.is_starting();
     let stream = tls.accept(tcp, prefers_http1).await.inspect_err(|error| {
         log.warn(Refusal::Handshake, format_args!("{error}; check both sides' certificates"));
     })?;
@@ -307,10 +309,10 @@ async fn serve_connection(
     if is_http2 {
         tokio::select! {
             biased;
-            () = shared.api.node.has_started() => {}
+            () = shared.api.view.has_started(shared.api.inbox.timing().call_timeout()) => {}
             () = limits.shutting_down() => return,
         }
-        if shared.api.node.is_unavailable() {
+        if shared.api.view.is_unavailable() {
             return;
         }
     }
@@ -327,7 +329,7 @@ async fn serve_connection(
     if is_grpc_client {
         permit.admit_as_client();
     }
-    let keepalive = shared.api.node.admission.keepalive.filter(|_| is_http2);
+    let keepalive = shared.api.settings.options.admission.keepalive.filter(|_| is_http2);
     let vanished = keepalive.map(|it| stream.silent_for(it.interval.saturating_add(it.timeout)));
     let (client_closed, turns) = (stream.closed(), stream.turn_keeper());
     let connection = Arc::new(Connection {
@@ -379,7 +381,7 @@ async fn serve_connection(
         Some(()) = OptionFuture::from(vanished) => return,
         () = never_logged_in => {}
         () = too_old => {}
-        () = shared.api.node.becomes(Availability::Unavailable), if is_http2 => {}
+        () = shared.api.view.becomes(Availability::Unavailable), if is_http2 => {}
         () = async { limits.shutting_down().await; sleep(SHUTDOWN_GRACE).await } => {}
     }
     match serving.as_mut().as_pin_mut() {
@@ -417,15 +419,15 @@ impl Connection {
             (self.shared.routes.of(&request, is_grpc), self.permit.usage().start());
         let mut request = request.map(Body::new);
         let mut upload = Upload::new(std::mem::take(request.body_mut()))
-            .counted_in(timer.as_ref().and_then(Timer::rpc));
-        let finish = |response: &HttpResponse| timer?.finish(response);
+            .counted_in(timer.as_ref().and_then(Timer::rpc).cloned());
+        let finish = |response: &HttpResponse| Some(timer?.on_response(response));
         let mut response = match self.admit(&mut request, route, &mut upload).await {
             Ok(context) => {
                 let response = self.dispatch(request, &context).await?;
                 let keeps_frames = route.format == Format::Gateway && !is_http2;
-                let rpc = finish(&response);
+                let timer = finish(&response);
                 response.map(|body| {
-                    let body = ChargedBody::new(body, context, in_use).counted_in(rpc);
+                    let body = ChargedBody::new(body, context, in_use).counted_in(timer);
                     Body::new(body.keeping_frames(keeps_frames))
                 })
             }
@@ -489,8 +491,8 @@ impl Connection {
                 let config = links::socket_config();
                 let connection = self.clone();
                 self.switch_protocols(request, config, move |socket| {
-                    let node = connection.shared.api.node.clone();
-                    accept::serve_peer(node, socket, move || connection.permit.admit_as_peer())
+                    let transport = connection.shared.api.transport.clone();
+                    accept::serve_peer(transport, socket, move || connection.permit.admit_as_peer())
                 })
             }
             CLIENT_PATH => {

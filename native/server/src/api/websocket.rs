@@ -9,15 +9,14 @@ mod codec;
 
 use crate::api::admission::wrong_port;
 use crate::api::auth::Remote;
-use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
-use crate::api::observers::{Subscription, next_report};
 use crate::api::{Api, backup_stream, init, relay};
 use crate::budget::meter::{self, SMALL_BYTES_MAX};
 use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
+use crate::driver::observers::{Subscription, next_report};
 use crate::inbox::{Format, Inbound, Ready, Responder, WatchStream, Watched};
-use crate::metrics::requests::{Outcome, Series};
+use crate::metrics::requests::{Batch, Outcome, Series};
 use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit, InUse};
 use crate::options::Traffic;
 use crate::transport::PEER_PATH;
@@ -99,7 +98,7 @@ pub(crate) async fn serve_client(
 ) {
     let (error, encoding) = match handshake(api, &mut socket).await {
         Ok((welcome, encoding)) => {
-            let _waiting = api.node.inbox.start_waiting();
+            let _waiting = api.inbox.start_waiting();
             let mut connection = Connection::new(api, permit, remote, account, welcome, encoding);
             connection.renew_read_limit(&mut socket);
             loop {
@@ -122,12 +121,13 @@ pub(crate) async fn serve_client(
 
 async fn handshake(api: &Api, socket: &mut Socket) -> Result<(Welcome, Encoding), ConnectionError> {
     let (hello, encoding) = receive_hello(socket).await?;
-    let version = api.node.check_client(&hello, encoding).map_err(ConnectionError::Protocol)?;
+    let version =
+        api.transport.check_client(&hello, encoding).map_err(ConnectionError::Protocol)?;
     if hello.peer.is_some() {
         let reason = format!("this endpoint is for clients; peers connect to {PEER_PATH}");
         return Err(ConnectionError::Protocol(Error::Denied { reason }));
     }
-    api.node.send_welcome(socket, version, encoding).await.map(|welcome| (welcome, encoding))
+    api.transport.send_welcome(socket, version, encoding).await.map(|welcome| (welcome, encoding))
 }
 
 /// A client connection after the handshake.
@@ -340,7 +340,7 @@ impl<'a> Connection<'a> {
     fn submit(&self, requests: &mut Requests) {
         if !requests.is_empty() {
             let batch = Inbound::Client(self.caller.clone(), std::mem::take(requests));
-            self.api.node.inbox.send_for_client(batch);
+            self.api.inbox.send_for_client(batch);
         }
     }
 
@@ -374,7 +374,7 @@ impl<'a> Connection<'a> {
             Frame::Request { id, request: request @ Request::Status }
                 if self.remote.may_be_peer =>
             {
-                let response = Box::pin(self.api.node.inbox.call(Caller::Node, request)).await;
+                let response = Box::pin(self.api.inbox.call(Caller::Node, request)).await;
                 return self.feed(socket, &Frame::Response { id, response }).await;
             }
             // A node sends these on behalf of its own client, with that client's token.
@@ -491,7 +491,7 @@ impl<'a> Connection<'a> {
                 "the node does the flow control of watches; send create, cancel or progress",
             ));
         }
-        let (inbox, format) = (&self.api.node.inbox, self.format());
+        let (inbox, format) = (&self.api.inbox, self.format());
         let open = || WatchStream::open(inbox, self.caller.clone(), self.account.clone(), format);
         self.watch.get_or_insert_with(open).send(request).await
     }
@@ -520,7 +520,7 @@ impl<'a> Connection<'a> {
             Frame::Relay { to } => return self.relay(socket, to).await,
             Frame::PermitBootstrap => {
                 init::authorize(self.remote).map_err(ConnectionError::Protocol)?;
-                let permitted = init::permit(&self.api.node).await;
+                let permitted = init::permit(&self.api.settings).await;
                 return self.feed(socket, &Frame::BootstrapPermitted(permitted)).await;
             }
             Frame::Backup => {
@@ -533,7 +533,7 @@ impl<'a> Connection<'a> {
                 self.subscription = Some(self.api.observers.subscribe());
                 self.renew_read_limit(socket);
                 // An empty batch wakes the driver, so that it publishes the first report.
-                self.api.node.inbox.send_for_client(Inbound::Client(Caller::Node, Vec::new()));
+                self.api.inbox.send_for_client(Inbound::Client(Caller::Node, Vec::new()));
                 return Ok(());
             }
             _ => Err(invalid("unexpected frame; send a request, a watch or an observe frame")),

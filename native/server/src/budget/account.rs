@@ -1,7 +1,7 @@
 //! What one user may take on one connection: memory, and turns on the node's threads.
 
 use super::consumers::{Consumer, Tenant};
-use super::{Budget, OVERLOADED, Owner};
+use super::{MemoryBudget, OVERLOADED, Owner};
 use crate::net::limits::{ConnectionPermit, Usage};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::{Flow, Purpose, Share, share_max};
@@ -23,7 +23,7 @@ const INLINE_BYTES_MAX: usize = 256 << 10;
 pub(crate) struct Account(Arc<Inner>);
 
 struct Inner {
-    budget: Arc<Budget>,
+    budget: Arc<MemoryBudget>,
     flow: Flow,
     connection: Usage,
     consumer: Arc<Consumer>,
@@ -32,7 +32,7 @@ struct Inner {
 }
 
 impl Account {
-    pub(crate) fn open(budget: &Arc<Budget>, connection: &Usage, tenant: Tenant) -> Self {
+    pub(crate) fn open(budget: &Arc<MemoryBudget>, connection: &Usage, tenant: Tenant) -> Self {
         let flow = Flow { tenant: tenant.id(connection.source()), connection: connection.id() };
         let mut state = budget.state();
         let consumer = state.consumers.get(tenant, connection.source());
@@ -51,7 +51,7 @@ impl Account {
         self.0.flow
     }
 
-    pub(crate) fn budget(&self) -> &Arc<Budget> {
+    pub(crate) fn budget(&self) -> &Arc<MemoryBudget> {
         &self.0.budget
     }
 
@@ -174,7 +174,7 @@ impl Drop for Inner {
 }
 
 /// Withdraws a waiter when it is dropped.
-struct Waiting<'a>(&'a Budget, u64);
+struct Waiting<'a>(&'a MemoryBudget, u64);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {

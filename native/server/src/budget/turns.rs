@@ -30,7 +30,7 @@ thread_local! {
 
 /// A group's share of a thread.
 #[derive(Debug, Default)]
-pub struct Turns {
+pub(crate) struct Turns {
     spent_nanoseconds: AtomicU64,
     /// First come, first served.
     line: Mutex<()>,

@@ -2,13 +2,9 @@
 //! [memory](crate::memory) that it really holds nears the limit.
 
 use crate::api::Api;
-use crate::inbox::Responder;
 use crate::memory::steps::{Step, Steps};
 use crate::memory::{MemoryGauge, MemoryReading};
 use crate::throttle::Throttle;
-use raft_kv_core::fair::Purpose;
-use raft_kv_core::request::Request;
-use raft_kv_core::store::command::{Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -37,22 +33,6 @@ const TRUST_DIVISOR: u64 = 16;
 
 /// The time between two collections while memory is not short.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Whether [`Step::RefuseWork`] applies to a request: a client's put, grant, or read of keys. The
-/// requests that a running lock or a health check makes on the way are exempt.
-pub(super) fn is_new_work(request: &Request, responder: &Responder) -> bool {
-    let Some((charge, _)) = responder.payer() else { return false };
-    match request {
-        Request::Write { write: Write::Grant { .. }, .. } => true,
-        Request::Read {
-            read: Read::Range(_) | Read::Txn(_) | Read::History { .. } | Read::Changes(_),
-            ..
-        } => {
-            matches!(charge.purpose(), Purpose::Read | Purpose::Write)
-        }
-        _ => request.purpose() == Purpose::Write && charge.purpose() == Purpose::Write,
-    }
-}
 
 /// The thread that takes the readings. It is not a task, because the runtimes are busiest just when
 /// a reading matters.

@@ -15,9 +15,9 @@
 //! the peers.
 
 use crate::error::NodeError;
+use crate::identity::{Identity, Origin, random};
 use crate::node::{by_address, restored};
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
-use crate::storage::identity::{Identity, Origin, random};
 use crate::storage::labels::Labels;
 use crate::storage::recovery::{self, Content, Inspected, Opened};
 use crate::storage::{diverged, superseded};

@@ -9,9 +9,12 @@
 
 use super::bootstrap::JOIN_TIMEOUT;
 use crate::error::NodeError;
+use crate::inbox::Inbox;
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
+use crate::settings::Settings;
 use crate::storage::recovery::{Content, Inspected};
-use crate::transport::LocalNode;
+use crate::transport::Transport;
+use crate::view::ReplicaView;
 use futures_util::future::join_all;
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{ClusterId, NodeId};
@@ -19,7 +22,6 @@ use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::store::auth::Caller;
 use std::collections::BTreeSet;
 use std::future::pending;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -104,13 +106,18 @@ async fn find_member(
 ///
 /// kubeadm's first member lists only itself, however the cluster has grown or been restored since.
 /// With a lost disk, it would serve an empty store. `options` are the resolved ones.
-pub(super) async fn expected_elsewhere(node: &LocalNode, options: &NodeOptions) -> NodeError {
+pub(super) async fn expected_elsewhere(
+    settings: &Settings,
+    view: &ReplicaView,
+    transport: &Transport,
+) -> NodeError {
+    let options = &settings.options;
     if matches!(&options.mode, BootstrapMode::Cluster(all) if all.len() == 1) {
         let is_other = |it: &ClusterId| {
-            *it != ClusterId::default() && !it.has_same_addresses(node.identity.cluster)
+            *it != ClusterId::default() && !it.has_same_addresses(settings.identity.cluster)
         };
-        let _ = node.rejected_cluster.subscribe().wait_for(is_other).await;
-        if node.known_commit.load(Ordering::Relaxed) == 0 {
+        let _ = transport.rejected_cluster.subscribe().wait_for(is_other).await;
+        if view.known_commit().0 == 0 {
             return NodeError::identity(
                 "a running cluster has a member at this address, so no new one was created; to \
                  rejoin it, empty the data directory, list all members in --initial-cluster and \
@@ -123,23 +130,25 @@ pub(super) async fn expected_elsewhere(node: &LocalNode, options: &NodeOptions) 
 }
 
 /// Resolves once the cluster has removed this node. Its id is never used again, so it must stop.
-pub(super) async fn removed(node: &LocalNode) -> NodeError {
+pub(super) async fn removed(settings: &Settings, view: &ReplicaView, inbox: &Inbox) -> NodeError {
     loop {
         sleep(REMOVAL_POLL_INTERVAL).await;
-        if node.leadership.borrow().leader.is_some() {
+        if view.leader().is_some() {
             continue;
         }
-        let Ok(Reply::Status(own)) = node.inbox.call(Caller::Node, Request::Status).await else {
+        let Ok(Reply::Status(own)) = inbox.call(Caller::Node, Request::Status).await else {
             continue;
         };
         let members = own.configuration.members.values().map(|member| &member.address);
-        let addresses: BTreeSet<&String> = members.chain(&node.startup_addresses).collect();
-        let connect = node.tls.connect_options();
-        let others = addresses.into_iter().filter(|address| **address != node.address);
+        let addresses: BTreeSet<&String> = members.chain(&settings.startup_addresses).collect();
+        let connect = settings.tls.connect_options();
+        let others = addresses.into_iter().filter(|address| **address != settings.options.address);
         let responses =
             join_all(others.map(|at| raft_kv_client::status(at, &connect, JOIN_TIMEOUT)));
         let mut responses = responses.await.into_iter().flatten();
-        if responses.any(|(it, of)| it.cluster == node.identity.cluster && has_removed(&of, &own)) {
+        if responses
+            .any(|(it, of)| it.cluster == settings.identity.cluster && has_removed(&of, &own))
+        {
             return NodeError::identity(
                 "the member has been permanently removed from the cluster; to add it again, \
                  delete its data directory and run etcdctl member add"

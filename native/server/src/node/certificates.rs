@@ -3,7 +3,7 @@
 use crate::error::NodeError;
 use crate::node::control::BLOCKING_TIMEOUT;
 use crate::options::{BootstrapMode, NodeOptions};
-use crate::transport::Tls;
+use crate::settings::Tls;
 use futures_util::future::join_all;
 use raft_kv_net::certificates::TlsOptions;
 use raft_kv_net::tls::{Audience, Expiry, NodeFiles, NodeTls, TlsError};

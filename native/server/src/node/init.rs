@@ -5,11 +5,10 @@
 //! node restarts when the marker appears. The node removes it as soon as the cluster has committed
 //! an entry.
 
-use crate::options::NodeOptions;
+use crate::settings::Settings;
 use crate::storage::bootstrap_marker;
-use crate::transport::LocalNode;
+use crate::view::ReplicaView;
 use std::future::pending;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -20,8 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Resolves if the marker appears while the node waits for a cluster. `was_marked` is whether the
 /// node started with the marker.
-pub(super) async fn requested(options: &NodeOptions, node: &LocalNode, was_marked: bool) {
-    let is_waiting = node.awaits_init.is_some();
+pub(super) async fn requested(settings: &Settings, view: &ReplicaView, was_marked: bool) {
+    let (options, is_waiting) = (&settings.options, settings.awaits_init);
     if is_waiting {
         info!(
             "the data directory is empty, so this node waits for an existing cluster; to create a \
@@ -30,7 +29,7 @@ pub(super) async fn requested(options: &NodeOptions, node: &LocalNode, was_marke
         );
     }
     if is_waiting || was_marked {
-        while node.known_commit.load(Ordering::Relaxed) == 0 {
+        while view.known_commit().0 == 0 {
             if is_waiting && bootstrap_marker::exists(&options.data_dir) {
                 info!("restarting as an initial member, as init requested");
                 return;

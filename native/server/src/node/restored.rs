@@ -4,16 +4,18 @@
 //! data, or was not restored, learns the ID from its peers. It then waits to be admitted like any
 //! other new incarnation, and neither votes nor bootstraps a cluster of its own.
 
+use crate::inbox::Inbox;
 use crate::node::bootstrap::cluster_ids;
 use crate::options::{BootstrapMode, NodeOptions};
-use crate::transport::LocalNode;
+use crate::settings::Settings;
+use crate::transport::Transport;
+use crate::view::ReplicaView;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{ClusterId, Index};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::auth::Caller;
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -49,11 +51,16 @@ pub(super) fn among_peers(
 
 /// No member dials a node that `--cluster` does not list until it is added, and that needs the
 /// right cluster. Such a node therefore keeps asking, and treats each answer as a dial.
-pub(super) async fn ask_members(node: Arc<LocalNode>, addresses: Vec<String>) {
-    while node.known_commit.load(Ordering::Relaxed) == 0 {
-        let clusters = cluster_ids(&addresses, &node.tls.connect_options()).await;
-        if let Some(other) = clusters.into_iter().find(|it| *it != node.identity.cluster) {
-            node.cluster_of_peer.send_replace(other);
+pub(super) async fn ask_members(
+    settings: Arc<Settings>,
+    view: Arc<ReplicaView>,
+    transport: Arc<Transport>,
+    addresses: Vec<String>,
+) {
+    while view.known_commit().0 == 0 {
+        let clusters = cluster_ids(&addresses, &settings.tls.connect_options()).await;
+        if let Some(other) = clusters.into_iter().find(|it| *it != settings.identity.cluster) {
+            transport.cluster_of_peer.send_replace(other);
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -61,12 +68,17 @@ pub(super) async fn ask_members(node: Arc<LocalNode>, addresses: Vec<String>) {
 
 /// Resolves when a member of a restored cluster dials this node while its log is empty. That
 /// happens if the node started first.
-pub(super) async fn dialed_by(node: &LocalNode, options: &NodeOptions) -> ClusterId {
-    let mut rejected = node.cluster_of_peer.subscribe();
-    while !is_restored(node.identity.cluster, options) && rejected.changed().await.is_ok() {
+pub(super) async fn dialed_by(
+    settings: &Settings,
+    transport: &Transport,
+    inbox: &Inbox,
+) -> ClusterId {
+    let options = &settings.options;
+    let mut rejected = transport.cluster_of_peer.subscribe();
+    while !is_restored(settings.identity.cluster, options) && rejected.changed().await.is_ok() {
         let cluster = *rejected.borrow_and_update();
         if is_restored(cluster, options) {
-            match node.inbox.call(Caller::Node, Request::Status).await {
+            match inbox.call(Caller::Node, Request::Status).await {
                 Ok(Reply::Status(status)) if status.last_index == Index(0) => return cluster,
                 _ => break,
             }

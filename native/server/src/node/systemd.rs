@@ -6,7 +6,7 @@
 //! recovering. A restart in a healthy cluster still returns only when the node has caught up, and
 //! the status text tells the two cases apart.
 
-use crate::transport::LocalNode;
+use crate::inbox::Inbox;
 use raft_kv_core::raft::readiness::NotReady;
 use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::store::auth::Caller;
@@ -27,14 +27,14 @@ const STARTUP_TIMEOUTS: u32 = 8;
 const EXTENSION_US: u32 = 60_000_000;
 
 /// Reports on `node` for as long as it is polled. Never resolves.
-pub(super) async fn report(node: &LocalNode) -> Infallible {
+pub(super) async fn report(inbox: &Inbox) -> Infallible {
     let watchdog = sd_notify::watchdog_enabled();
     let interval = watchdog.map_or(REPORT_INTERVAL, |timeout| REPORT_INTERVAL.min(timeout / 2));
-    let grace = STARTUP_TIMEOUTS * node.inbox.timing().election_timeout_max;
+    let grace = STARTUP_TIMEOUTS * inbox.timing().election_timeout_max;
     let mut reporter = Reporter { grace, waiting_since: Some(Instant::now()), text: String::new() };
     loop {
         // The driver's loop answers this request, so the watchdog fires if that loop is stuck.
-        let response = node.inbox.call(Caller::Node, Request::Status).await;
+        let response = inbox.call(Caller::Node, Request::Status).await;
         let mut lines = Vec::from_iter(watchdog.map(|_| NotifyState::Watchdog.to_string()));
         if let Ok(Reply::Status(status)) = response {
             lines.extend(reporter.lines(Instant::now(), &status.not_ready, describe(&status)));

@@ -4,8 +4,8 @@
 //! with the data, and an operator cannot forget to withdraw it.
 
 use crate::error::NodeError;
+use crate::identity::Identity;
 use crate::storage::datadir::{DataDir, create_private, io_error};
-use crate::storage::identity::Identity;
 use crate::storage::name::IDENTITY;
 use std::fs::{self, File};
 use std::io;
@@ -14,8 +14,9 @@ use std::path::Path;
 /// The name of the marker, an empty file in the data directory.
 const MARKER: &str = "bootstrap";
 
-/// Durably marks `dir`, which is created if it is missing. A node may be running in it. Returns
-/// `false`, and changes nothing, if the directory already has a log.
+/// Permits a node with `no_bootstrap` to create a cluster, by durably marking `dir`. That is
+/// created if it is missing, and a node may be running in it. Returns `false`, and changes nothing,
+/// if the directory already has a log.
 ///
 /// # Errors
 /// The directory cannot be read or written.

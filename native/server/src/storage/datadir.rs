@@ -14,7 +14,7 @@
 
 use crate::descriptors;
 use crate::error::NodeError;
-use crate::storage::identity::Identity;
+use crate::identity::Identity;
 use crate::storage::name::{IDENTITY, Name, own_files};
 use raft_kv_core::id::EntryId;
 use rustix::fs::OFlags;

@@ -84,8 +84,8 @@ fn corrupt(path: &Path, reason: &str) -> NodeError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::identity::{Identity, Origin};
     use crate::storage::datadir::DataDir;
-    use crate::storage::identity::{Identity, Origin};
     use crate::storage::import::write_log;
     use raft_kv_core::id::{ClusterId, Incarnation, Index, Term};
     use raft_kv_core::raft::message::{Entry, Payload};

@@ -10,8 +10,8 @@
 use super::datadir::{FILE_MODE, create_private};
 use super::name::IDENTITY;
 use crate::background;
+use crate::metrics::Metrics;
 use crate::metrics::history::SharedHistory;
-use crate::transport::LocalNode;
 use raft_kv_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;
@@ -51,15 +51,15 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Restores the history of `node` from its data directory `dir`, and starts to record it there.
-    /// On failure, logs a warning and returns `None`.
-    pub(crate) fn start(dir: &Path, node: Arc<LocalNode>) -> Option<Self> {
+    /// Restores the history in `metrics` from the data directory `dir`, and starts to record it
+    /// there. On failure, logs a warning and returns `None`.
+    pub(crate) fn start(dir: &Path, metrics: Arc<Metrics>) -> Option<Self> {
         let path = dir.join(NAME);
         let ((stop, stopped), (running, ended)) = (channel(), channel());
-        let started = HistoryFile::open(&path, &node.metrics.history).and_then(|file| {
+        let started = HistoryFile::open(&path, &metrics.history).and_then(|file| {
             background::spawn("history", move || {
                 let _running: Sender<()> = running;
-                record(file, &node, &stopped);
+                record(file, &metrics, &stopped);
             })
         });
         started.inspect_err(|error| warn_of(&path, error)).ok().map(|_| Self { stop, ended })
@@ -72,14 +72,14 @@ impl Recorder {
     }
 }
 
-fn record(mut file: HistoryFile, node: &LocalNode, stop: &Receiver<bool>) {
-    let (history, mut has_warned) = (&node.metrics.history, false);
+fn record(mut file: HistoryFile, metrics: &Metrics, stop: &Receiver<bool>) {
+    let (history, mut has_warned) = (&metrics.history, false);
     loop {
         let stop = stop.recv_timeout(WRITE_INTERVAL);
         if stop == Ok(true) {
             history.add_event(wall_time(), HistoryEvent::Stopped { is_clean: true });
         }
-        let has_room = node.disk_free_bytes.borrow().is_none_or(|free| free >= FREE_BYTES_MIN);
+        let has_room = metrics.disk_free_bytes.borrow().is_none_or(|free| free >= FREE_BYTES_MIN);
         let written = if has_room || stop.is_ok() { file.write(history) } else { file.pause() };
         if let Err(error) = written
             && !std::mem::replace(&mut has_warned, true)

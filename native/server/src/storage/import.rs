@@ -4,9 +4,9 @@
 //! on a marked directory, so an interrupted restore is never taken for an empty or a whole one.
 
 use crate::error::NodeError;
+use crate::identity::{Identity, Origin, random};
 use crate::storage::datadir::{DataDir, create_private, fill_with_zeros, io_error};
 use crate::storage::etcd_directory::keep_etcd_out;
-use crate::storage::identity::{Identity, Origin, random};
 use crate::storage::name::own_files;
 use raft_kv_backup::Progress;
 use raft_kv_backup::file::parent;

@@ -419,7 +419,7 @@ fn thread_died() -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::identity::{Identity, Origin};
+    use crate::identity::{Identity, Origin};
     use crate::storage::recovery;
     use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 

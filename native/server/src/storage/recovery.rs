@@ -19,8 +19,8 @@ pub use state::{RecoveryError, StoredSnapshot};
 pub(crate) use stored::StoredState;
 
 use crate::error::NodeError;
+use crate::identity::{Identity, IdentityError, VERSION};
 use crate::storage::datadir::{DataDir, io_error, retry_if_full};
-use crate::storage::identity::{Identity, IdentityError, VERSION};
 use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
 use crate::storage::{etcd_directory, import};
 use listing::Listing;

@@ -2,7 +2,7 @@
 
 use crate::budget::meter;
 use crate::inbox::Inbound;
-use crate::transport::LocalNode;
+use crate::transport::Transport;
 use crate::transport::authenticate::check_peer;
 use crate::transport::handshake::receive_hello;
 use crate::transport::links::{Connection, json_error};
@@ -17,7 +17,7 @@ use tracing::debug;
 /// Serves an inbound peer connection, from the handshake until it closes. Calls `on_admitted` once
 /// the remote side has been accepted as a peer.
 pub(crate) async fn serve_peer(
-    node: Arc<LocalNode>,
+    transport: Arc<Transport>,
     mut socket: Socket,
     on_admitted: impl FnOnce(),
 ) {
@@ -26,7 +26,7 @@ pub(crate) async fn serve_peer(
     let claimed = received.as_ref().ok().and_then(|(hello, _)| hello.peer.clone());
     let error = match received {
         Ok((hello @ Hello { version, .. }, Encoding::Binary)) => {
-            match admit(&node, hello, certificate.clone()).await {
+            match admit(&transport, hello, certificate.clone()).await {
                 Ok(Some(connection)) => {
                     on_admitted();
                     meter::remove(&mut socket);
@@ -34,7 +34,7 @@ pub(crate) async fn serve_peer(
                 }
                 Ok(None) => {
                     let version = version.clamp(VERSION_MIN, VERSION);
-                    let _ = node.send_welcome(&mut socket, version, Encoding::Binary).await;
+                    let _ = transport.send_welcome(&mut socket, version, Encoding::Binary).await;
                     return;
                 }
                 Err(error) => ConnectionError::Protocol(error),
@@ -48,38 +48,38 @@ pub(crate) async fn serve_peer(
     if let ConnectionError::Protocol(error) = error {
         let other = if let Error::ClusterMismatch { want, .. } = error { Some(want) } else { None };
         if let Some(cluster) = other {
-            node.rejected_cluster.send_replace(cluster);
+            transport.rejected_cluster.send_replace(cluster);
         }
         websocket::close_with_error(socket, Encoding::Binary, error).await;
         // An empty node may join that cluster, so a client must not be able to name one.
         if let Some((cluster, peer)) = other.zip(claimed)
-            && check_peer(&node, &peer, certificate).await.is_ok()
+            && check_peer(&transport, &peer, certificate).await.is_ok()
         {
-            node.cluster_of_peer.send_replace(cluster);
+            transport.cluster_of_peer.send_replace(cluster);
         }
     }
 }
 
 /// Validates a peer's hello and certificate. Returns `None` for a probe, which ends here.
 async fn admit(
-    node: &Arc<LocalNode>,
+    transport: &Arc<Transport>,
     hello: Hello,
     certificate: Option<RemoteCertificate>,
 ) -> Result<Option<Connection>, Error> {
-    let peer = node.transport.inspect(|links| links.check_hello(hello))?;
+    let peer = transport.inspect(|links| links.check_hello(hello))?;
     if peer.address.parse::<Address>().is_err() {
         let reason = "the hello has no valid address; a peer must send one".to_owned();
         return Err(Error::Denied { reason });
     }
-    check_peer(node, &peer, certificate).await?;
-    node.transport.proofs.add(&peer);
+    check_peer(transport, &peer, certificate).await?;
+    transport.proofs.add(&peer);
     if peer.is_probe() {
-        node.update_links(|links, now| links.check_process(now, &peer))?;
+        transport.update_links(|links, now| links.check_process(now, &peer))?;
         // A node that waits to be added dials nobody, and the leader must know its version.
-        node.inbox.send(Inbound::PeerProcess(peer)).await;
+        transport.inbox.send(Inbound::PeerProcess(peer)).await;
         return Ok(None);
     }
     // The peer may have moved, and this node may have to dial it while the name server is down.
-    node.transport.resolver.refresh(peer.node);
-    Connection::accept(node, peer).map(Some)
+    transport.resolver.refresh(peer.node);
+    Connection::accept(transport, peer).map(Some)
 }

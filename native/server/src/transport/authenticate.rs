@@ -8,7 +8,7 @@
 //! not know yet. It then asks the members that it knows. Those may all be down, so an unknown node
 //! is also accepted if the CA has marked its certificate with the organizational unit of nodes.
 
-use crate::transport::LocalNode;
+use crate::transport::Transport;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_core::error::Error;
@@ -34,13 +34,13 @@ const PROOFS_MAX: usize = 64;
 /// # Errors
 /// [`Error::Denied`] if the certificate does not prove that the remote side is `peer`.
 pub(crate) async fn check_peer(
-    node: &LocalNode,
+    transport: &Transport,
     peer: &PeerId,
     certificate: Option<RemoteCertificate>,
 ) -> Result<(), Error> {
-    let Some(tls) = &node.tls.peers else { return Ok(()) };
-    if !node.tls.is_required_of_peers()
-        || !node.admission.checks_peer_hosts
+    let Some(tls) = &transport.settings.tls.peers else { return Ok(()) };
+    if !transport.settings.tls.is_required_of_peers()
+        || !transport.settings.options.admission.checks_peer_hosts
         || certificate.as_ref().is_some_and(|it| tls.is_peer_without_host(it))
     {
         return Ok(());
@@ -52,12 +52,12 @@ pub(crate) async fn check_peer(
             "the certificate is not that of a node at {address}; issue one with raft-cli certs node"
         ));
     };
-    let members = known_members(node).await;
+    let members = known_members(transport).await;
     let is_accepted = match members.get(id) {
         Some(listed) => certificate.is_valid_at(listed),
         None => certificate.has_node_unit(),
     };
-    if is_accepted || is_listed_elsewhere(node, &members, *id, &certificate).await {
+    if is_accepted || is_listed_elsewhere(transport, &members, *id, &certificate).await {
         return Ok(());
     }
     denied(format!(
@@ -94,11 +94,17 @@ impl Proofs {
 /// # Errors
 /// The remote side has not proved that it is a peer. Nothing that it has sent reaches the links.
 pub(super) async fn check_dialed(
-    node: &Arc<LocalNode>,
+    transport: &Arc<Transport>,
     id: ConnectionId,
     socket: &mut Socket,
 ) -> Result<(), Failure> {
-    let Some(tls) = node.tls.peers.as_ref().filter(|_| node.tls.is_required_of_peers()) else {
+    let Some(tls) = transport
+        .settings
+        .tls
+        .peers
+        .as_ref()
+        .filter(|_| transport.settings.tls.is_required_of_peers())
+    else {
         return Ok(());
     };
     let certificate = socket.get_ref().connection().remote_certificate();
@@ -106,14 +112,13 @@ pub(super) async fn check_dialed(
         return Ok(());
     }
     let closed = || Failure::Network("connection closed".to_owned());
-    let hello = node.update_links(|links, now| links.next_frame(now, id)).ok_or_else(closed)?;
+    let hello =
+        transport.update_links(|links, now| links.next_frame(now, id)).ok_or_else(closed)?;
     socket.send(websocket::encode(&hello, Encoding::Binary)).await.map_err(|_| closed())?;
     let response = websocket::receive_hello_response(socket).await.map_err(|_| closed())?;
     match response {
-        Frame::Hello(Hello { peer: Some(ref peer), .. })
-            if node.transport.proofs.contains(peer) =>
-        {
-            node.update_links(|links, now| links.receive(now, id, response));
+        Frame::Hello(Hello { peer: Some(ref peer), .. }) if transport.proofs.contains(peer) => {
+            transport.update_links(|links, now| links.receive(now, id, response));
             Ok(())
         }
         Frame::Goodbye(error) => Err(Failure::Rejected(error)),
@@ -126,34 +131,34 @@ pub(super) async fn check_dialed(
 }
 
 /// The members of this node's configuration or, while it has none, those known at startup.
-pub(crate) async fn known_members(node: &LocalNode) -> BTreeMap<NodeId, String> {
-    match node.inbox.call(Caller::Node, Request::Status).await {
+pub(crate) async fn known_members(transport: &Transport) -> BTreeMap<NodeId, String> {
+    match transport.inbox.call(Caller::Node, Request::Status).await {
         Ok(Reply::Status(status)) if !status.configuration.members.is_empty() => {
             let members = status.configuration.members.into_values();
             members.map(|member| (member.id, member.address)).collect()
         }
-        _ => node.startup_members.iter().cloned().collect(),
+        _ => transport.settings.startup_members.iter().cloned().collect(),
     }
 }
 
 /// Whether another member's configuration lists node `id` at a host of `certificate`.
 async fn is_listed_elsewhere(
-    node: &LocalNode,
+    transport: &Transport,
     members: &BTreeMap<NodeId, String>,
     id: NodeId,
     certificate: &RemoteCertificate,
 ) -> bool {
-    let options = node.tls.connect_options();
+    let options = transport.settings.tls.connect_options();
     let mut addresses: BTreeSet<&String> =
-        members.values().chain(&node.startup_addresses).collect();
-    addresses.remove(&node.address);
+        members.values().chain(&transport.settings.startup_addresses).collect();
+    addresses.remove(&transport.settings.options.address);
     let mut lookups = FuturesUnordered::new();
     for address in addresses {
         lookups.push(raft_kv_client::status(address, &options, LOOKUP_TIMEOUT));
     }
     while let Some(lookup) = lookups.next().await {
         if let Ok((welcome, status)) = lookup
-            && welcome.cluster == node.identity.cluster
+            && welcome.cluster == transport.settings.identity.cluster
             && let Some(member) = status.configuration.members.get(&id)
             && certificate.is_valid_at(&member.address)
         {

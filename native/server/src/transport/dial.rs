@@ -2,7 +2,7 @@
 
 use crate::transport::authenticate::check_dialed;
 use crate::transport::links::{Connection, socket_config};
-use crate::transport::{LocalNode, PEER_PATH};
+use crate::transport::{PEER_PATH, Transport};
 use raft_kv_client::{ClientError, ConnectOptions, open_websocket};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::link::Failure;
@@ -22,8 +22,8 @@ pub(super) async fn run(mut connection: Connection, address: String) {
         biased;
         _ = &mut connection.closed => return,
         opened = async {
-            let mut socket = open(&connection.node, connection.id.peer, &address).await?;
-            check_dialed(&connection.node, connection.id, &mut socket).await.map(|()| socket)
+            let mut socket = open(&connection.transport, connection.id.peer, &address).await?;
+            check_dialed(&connection.transport, connection.id, &mut socket).await.map(|()| socket)
         } => opened,
     };
     match opened {
@@ -33,9 +33,9 @@ pub(super) async fn run(mut connection: Connection, address: String) {
 }
 
 /// Tries each of the peer's socket addresses. If all fail, returns the most telling failure.
-async fn open(node: &LocalNode, peer: NodeId, address: &str) -> Result<Socket, Failure> {
-    let (options, mut failures) = (node.tls.connect_options(), Vec::new());
-    for target in node.transport.resolver.resolve(peer).await.map_err(Failure::Network)? {
+async fn open(transport: &Transport, peer: NodeId, address: &str) -> Result<Socket, Failure> {
+    let (options, mut failures) = (transport.settings.tls.connect_options(), Vec::new());
+    for target in transport.resolver.resolve(peer).await.map_err(Failure::Network)? {
         match open_at(target, address, &options).await {
             Ok(socket) => return Ok(socket),
             Err(failure) => failures.push(failure),

@@ -1,18 +1,17 @@
 //! The start of every WebSocket connection: the dialing side sends a [`Hello`]. A client or a probe
 //! gets a [`Welcome`], and the [links](raft_kv_core::link) take over the connection of a peer.
 
-use crate::storage::identity::Identity;
-use crate::transport::LocalNode;
+use crate::identity::Identity;
+use crate::transport::Transport;
 use futures_util::SinkExt;
 use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, StartId};
+use raft_kv_core::id::StartId;
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::wire::{
     Frame, HANDSHAKE_VERSION, Hello, PeerId, VERSION, VERSION_MIN, Welcome, negotiate,
 };
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
-use std::sync::atomic::Ordering;
 use tokio::time::timeout;
 
 /// The read limit until the hello is complete. A hello takes a few hundred bytes.
@@ -56,7 +55,7 @@ pub(crate) async fn receive_hello(
     Err(ConnectionError::Protocol(invalid(reason)))
 }
 
-impl LocalNode {
+impl Transport {
     /// Checks a client's hello, and returns the protocol version of its connection.
     ///
     /// # Errors
@@ -67,7 +66,7 @@ impl LocalNode {
         let version = negotiate(hello.version).or(is_understood.then_some(VERSION_MIN));
         let version =
             version.ok_or(Error::VersionMismatch { have: VERSION, want: hello.version })?;
-        let have = self.identity.cluster;
+        let have = self.settings.identity.cluster;
         let other = hello.cluster.filter(|want| *want != have);
         other.map_or(Ok(version), |want| Err(Error::ClusterMismatch { have, want }))
     }
@@ -77,7 +76,7 @@ impl LocalNode {
     ///
     /// # Errors
     /// The replica reports no status, or the send fails.
-    pub async fn send_welcome(
+    pub(crate) async fn send_welcome(
         &self,
         socket: &mut Socket,
         version: u8,
@@ -90,12 +89,12 @@ impl LocalNode {
         };
         let welcome = Welcome {
             version,
-            cluster: self.identity.cluster,
-            node: self.identity.node,
-            incarnation: self.identity.incarnation,
+            cluster: self.settings.identity.cluster,
+            node: self.settings.identity.node,
+            incarnation: self.settings.identity.incarnation,
             term: status.term,
             leader: status.leader,
-            commit_index: Index(self.known_commit.load(Ordering::Relaxed)).max(status.commit_index),
+            commit_index: self.view.known_commit().max(status.commit_index),
         };
         let message = websocket::encode(&Frame::Welcome(welcome.clone()), encoding);
         websocket::with_send_timeout(HANDSHAKE_TIMEOUT, socket.send(message)).await?;

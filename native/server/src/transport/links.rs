@@ -4,14 +4,18 @@
 //! queues messages, runs the timers and takes the inputs. All of them are on one thread, so the
 //! lock is uncontended.
 
-use crate::inbox::Inbound;
+use crate::inbox::{Inbound, Inbox};
+use crate::metrics::Metrics;
+use crate::settings::Settings;
 use crate::transport::authenticate::Proofs;
+use crate::transport::dial;
+use crate::transport::handshake::introduction;
 use crate::transport::resolver::Resolver;
-use crate::transport::{LocalNode, dial};
+use crate::view::ReplicaView;
 use futures_util::{SinkExt as _, StreamExt as _};
 use raft_kv_core::error::Error;
-use raft_kv_core::id::{NodeId, Process};
-use raft_kv_core::link::{ConnectionId, Failure, Links, Output, PACKET_BYTES_MAX};
+use raft_kv_core::id::{ClusterId, NodeId};
+use raft_kv_core::link::{self, ConnectionId, Failure, Links, Output, PACKET_BYTES_MAX};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wire::{Frame, PeerId};
 use raft_kv_net::clock::Clock;
@@ -21,7 +25,7 @@ use std::future::poll_fn;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, SetOnce, oneshot, watch};
 use tokio::task::yield_now;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, Message};
@@ -40,13 +44,23 @@ pub(crate) fn socket_config() -> WebSocketConfig {
 
 /// A node's links, and the tasks of their connections.
 #[derive(Debug)]
-pub struct Transport {
+pub(crate) struct Transport {
     state: Mutex<State>,
     clock: Clock,
     /// Notified when there are inputs for the driver, or the deadline may have moved up.
     changed: Notify,
     pub(crate) resolver: Resolver,
     pub(super) proofs: Proofs,
+    pub(super) settings: Arc<Settings>,
+    pub(super) view: Arc<ReplicaView>,
+    pub(super) inbox: Inbox,
+    metrics: Arc<Metrics>,
+    /// Set if a peer knows a later start of this node, so that its data directory is an older copy.
+    pub(crate) stale_directory: SetOnce<()>,
+    /// The last other cluster that a hello for peers has named, even without a proof of its sender.
+    pub(crate) rejected_cluster: watch::Sender<ClusterId>,
+    /// The last other cluster that an authenticated peer has named.
+    pub(crate) cluster_of_peer: watch::Sender<ClusterId>,
 }
 
 #[derive(Debug)]
@@ -65,14 +79,27 @@ struct Task {
 
 /// What the task of a connection holds.
 pub(super) struct Connection {
-    pub(super) node: Arc<LocalNode>,
+    pub(super) transport: Arc<Transport>,
     pub(super) id: ConnectionId,
     /// Resolves when the links have ended the connection, with the error for a goodbye.
     pub(super) closed: oneshot::Receiver<Option<Error>>,
 }
 
 impl Transport {
-    pub(crate) fn new(links: Links, clock: Clock) -> Self {
+    pub(crate) fn new(
+        settings: Arc<Settings>,
+        view: Arc<ReplicaView>,
+        inbox: Inbox,
+        metrics: Arc<Metrics>,
+        clock: Clock,
+    ) -> Self {
+        let Settings { options, identity, start, .. } = &*settings;
+        let process = PeerId {
+            requires_tls: settings.tls.is_required_of_peers(),
+            quota_bytes: Some(settings.quota_bytes),
+            ..introduction(identity, *start, &options.address, options.cluster_version_max)
+        };
+        let links = Links::new(link::Settings::new(&options.timing), identity.cluster, process);
         let state = Mutex::new(State { links, tasks: BTreeMap::new(), inputs: Vec::new() });
         Self {
             state,
@@ -80,6 +107,13 @@ impl Transport {
             changed: Notify::new(),
             resolver: Resolver::default(),
             proofs: Proofs::default(),
+            settings,
+            view,
+            inbox,
+            metrics,
+            stale_directory: SetOnce::new(),
+            rejected_cluster: watch::Sender::default(),
+            cluster_of_peer: watch::Sender::default(),
         }
     }
 
@@ -101,17 +135,15 @@ impl Transport {
     pub(crate) fn take_inputs(&self, batch: &mut Vec<Inbound>) {
         batch.append(&mut self.lock().inputs);
     }
-}
 
-impl LocalNode {
     /// Calls `change` with the links and the time, and executes what they decide. It must run on
     /// the driver's thread.
     pub(crate) fn update_links<T>(
         self: &Arc<Self>,
         change: impl FnOnce(&mut Links, Instant) -> T,
     ) -> T {
-        let State { links, tasks, inputs } = &mut *self.transport.lock();
-        let result = change(links, self.transport.clock.now());
+        let State { links, tasks, inputs } = &mut *self.lock();
+        let result = change(links, self.clock.now());
         let mut has_changed = false;
         for output in links.take_outputs() {
             has_changed = true;
@@ -130,7 +162,7 @@ impl LocalNode {
                 }
                 Output::Unlinked(node, failure) => self.report_failure(node, failure),
                 Output::RoundTrip(node, time) => self.metrics.peers.on_round_trip(node, time),
-                Output::StaleDirectory => drop(self.data_loss.set(Process::OLDER_COPY.to_owned())),
+                Output::StaleDirectory => _ = self.stale_directory.set(()),
             }
         }
         for id in links.ready() {
@@ -139,7 +171,7 @@ impl LocalNode {
             }
         }
         if has_changed {
-            self.transport.changed.notify_one();
+            self.changed.notify_one();
         }
         result
     }
@@ -147,7 +179,7 @@ impl LocalNode {
     /// Logs each outage once, rather than every failed dial.
     fn report_failure(&self, node: NodeId, failure: Failure) {
         if self.metrics.peers.on_unlinked(node, &failure) {
-            let address = self.transport.resolver.address_of(node);
+            let address = self.resolver.address_of(node);
             warn!(%node, address, reason = failure.to_string(), "no connection to peer; retrying");
         }
     }
@@ -155,26 +187,26 @@ impl LocalNode {
 
 impl Connection {
     fn register(
-        node: &Arc<LocalNode>,
+        transport: &Arc<Transport>,
         id: ConnectionId,
         tasks: &mut BTreeMap<ConnectionId, Task>,
     ) -> Self {
         let (close, closed) = oneshot::channel();
         tasks.insert(id, Task { waker: None, close });
-        Self { node: node.clone(), id, closed }
+        Self { transport: transport.clone(), id, closed }
     }
 
     /// Hands a connection that `peer` has dialed to the links.
     ///
     /// # Errors
     /// As for [`Links::accept`].
-    pub(super) fn accept(node: &Arc<LocalNode>, peer: PeerId) -> Result<Self, Error> {
-        let id = node.update_links(|links, now| links.accept(now, peer))?;
-        Ok(Self::register(node, id, &mut node.transport.lock().tasks))
+    pub(super) fn accept(transport: &Arc<Transport>, peer: PeerId) -> Result<Self, Error> {
+        let id = transport.update_links(|links, now| links.accept(now, peer))?;
+        Ok(Self::register(transport, id, &mut transport.lock().tasks))
     }
 
     pub(super) fn fail(&self, failure: Failure) {
-        self.node.update_links(|links, now| links.closed(now, self.id, failure));
+        self.transport.update_links(|links, now| links.closed(now, self.id, failure));
     }
 
     /// Moves frames until the socket fails or the links end the connection.
@@ -182,7 +214,7 @@ impl Connection {
         let goodbye = tokio::select! {
             biased;
             goodbye = &mut self.closed => goodbye.ok().flatten(),
-            error = move_frames(&self.node, self.id, &mut socket) => {
+            error = move_frames(&self.transport, self.id, &mut socket) => {
                 let (failure, goodbye) = match error {
                     ConnectionError::Closed(reason) => (Failure::Network(reason), None),
                     ConnectionError::Protocol(it) => (Failure::Rejected(it.clone()), Some(it)),
@@ -201,18 +233,18 @@ impl Connection {
 }
 
 async fn move_frames(
-    node: &Arc<LocalNode>,
+    transport: &Arc<Transport>,
     id: ConnectionId,
     socket: &mut Socket,
 ) -> ConnectionError {
-    let traffic = node.metrics.peers.traffic(id.peer);
+    let traffic = transport.metrics.peers.traffic(id.peer);
     loop {
         let turn = poll_fn(|context| {
             let mut moved = 0;
             while moved < TURN_BYTES {
                 // A packet may call for an acknowledgement, so sending and receiving alternate.
-                let sent = poll_send(node, id, socket, context)?;
-                let received = poll_receive(node, id, socket, context)?;
+                let sent = poll_send(transport, id, socket, context)?;
+                let received = poll_receive(transport, id, socket, context)?;
                 if sent.is_pending() && received.is_pending() {
                     return Poll::Pending;
                 }
@@ -237,7 +269,7 @@ async fn move_frames(
 /// Sends one frame, and returns its size. Each is flushed by itself, because TLS would join small
 /// pieces into a record that the peer can read only once all of it has arrived.
 fn poll_send(
-    node: &LocalNode,
+    transport: &Transport,
     id: ConnectionId,
     socket: &mut Socket,
     context: &mut Context<'_>,
@@ -245,8 +277,8 @@ fn poll_send(
     let closed = |error: tungstenite::Error| ConnectionError::Closed(error.to_string());
     ready!(socket.poll_flush_unpin(context)).map_err(closed)?;
     let frame = {
-        let State { links, tasks, .. } = &mut *node.transport.lock();
-        let frame = links.next_frame(node.transport.clock.now(), id);
+        let State { links, tasks, .. } = &mut *transport.lock();
+        let frame = links.next_frame(transport.clock.now(), id);
         if let Some(task) = tasks.get_mut(&id).filter(|_| frame.is_none()) {
             task.waker = Some(context.waker().clone());
         }
@@ -262,7 +294,7 @@ fn poll_send(
 
 /// Receives one frame, and returns its size.
 fn poll_receive(
-    node: &Arc<LocalNode>,
+    transport: &Arc<Transport>,
     id: ConnectionId,
     socket: &mut Socket,
     context: &mut Context<'_>,
@@ -273,7 +305,7 @@ fn poll_receive(
     }
     let bytes = received.iter().flatten().map(Message::len).sum();
     if let Some((frame, _)) = websocket::decode(received)? {
-        node.update_links(|links, now| links.receive(now, id, frame));
+        transport.update_links(|links, now| links.receive(now, id, frame));
     }
     Poll::Ready(Ok(bytes))
 }

@@ -8,7 +8,6 @@ use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::store::auth::{AuthChange, AuthInfo, AuthQuery, Secret};
 use raft_kv_core::store::command::{Read, Write};
 use raft_kv_core::wire::Credentials;
-use raft_kv_etcd_api::authpb::{self, permission::Type};
 use raft_kv_etcd_api::etcdserverpb::{self as pb, auth_server::Auth};
 use std::net::IpAddr;
 use tonic::{Request, Response, Status};

@@ -16,7 +16,6 @@ use raft_kv_core::replica::Availability;
 use raft_kv_core::request::{self, Reply, Request};
 use raft_kv_etcd_api::etcdserverpb::ResponseHeader;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -103,24 +102,24 @@ impl Backend {
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
-        self.api.node.leadership.borrow().leader
+        self.api.view.leader()
     }
 
     /// The header of a response at `revision`.
     pub(super) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
-        let node = &self.api.node;
+        let api = &self.api;
         Some(ResponseHeader {
-            cluster_id: node.identity.cluster.0,
-            member_id: node.identity.node.0,
+            cluster_id: api.settings.identity.cluster.0,
+            member_id: api.settings.identity.node.0,
             revision: revision.0.cast_signed(),
             // etcd never reports term 0.
-            raft_term: node.leadership.borrow().term.0.max(1),
+            raft_term: api.view.term().0.max(1),
         })
     }
 
     /// The header of a response that has no revision of its own.
     pub(super) fn current_header(&self) -> Option<ResponseHeader> {
-        self.header(Revision(self.api.node.revision.load(Ordering::Relaxed)))
+        self.header(self.api.view.revision())
     }
 
     /// Executes a request.
@@ -141,7 +140,7 @@ impl Backend {
 
     /// Translates the error of a read. etcd's error for a large request does not fit a large reply.
     pub(super) fn read_status(&self, error: Error) -> Status {
-        let bytes_max = self.api.node.inbox.limits().reply_bytes_max as u64;
+        let bytes_max = self.api.inbox.limits().reply_bytes_max as u64;
         if matches!(error, Error::TooLarge { limit, .. } if limit == bytes_max) {
             return Status::resource_exhausted(error.to_string());
         }
@@ -161,7 +160,7 @@ impl Backend {
     /// Executes a membership change or leadership transfer at the leader, at most once.
     pub(super) async fn call_leader(&self, request: Request) -> request::Response {
         self.api.auth.require_root(&self.context.caller).await?;
-        let inbox = &self.api.node.inbox;
+        let inbox = &self.api.inbox;
         match inbox.call(self.context.caller.clone(), request.clone()).await {
             Err(error) if error.is_transient() && error != Error::OutcomeUnknown => {}
             response => return response,
@@ -189,8 +188,8 @@ impl Backend {
     pub(super) async fn interrupted(&self, requires_leader: bool) -> Status {
         tokio::select! {
             () = self.api.limits.shutting_down() => errors::stopped(),
-            () = self.api.node.becomes(Availability::Unavailable) => errors::stopped(),
-            () = self.api.node.becomes(Availability::Isolated), if requires_leader => {
+            () = self.api.view.becomes(Availability::Unavailable) => errors::stopped(),
+            () = self.api.view.becomes(Availability::Isolated), if requires_leader => {
                 errors::no_leader()
             }
         }

@@ -99,11 +99,12 @@ impl Backend {
         if is_linearizable {
             let _ = self.api.call(&self.context, Read::Txn(Txn::default()).into()).await;
         }
-        let node = &self.api.node;
+        let api = &self.api;
         let is_running = |id: &&NodeId| {
-            **id == node.identity.node || node.transport.inspect(|links| links.is_linked(**id))
+            **id == api.settings.identity.node
+                || api.transport.inspect(|links| links.is_linked(**id))
         };
-        while node.has_peer_port
+        while api.settings.options.has_peer_port()
             && let Ok(request::Status { configuration: it, .. }) = self.node_status().await
             && it.members.keys().filter(is_running).any(|id| !it.profiles.contains_key(id))
         {
@@ -114,10 +115,17 @@ impl Backend {
     /// Describes the new member at `address`. The cluster chooses its ID, unless an empty node was
     /// started there with `--join` and an ID of its own.
     async fn identify(&self, address: String) -> Member {
-        let node = &self.api.node;
-        match raft_kv_client::welcome(&address, &node.tls.connect_options(), CONTACT_TIMEOUT).await
+        let api = &self.api;
+        match raft_kv_client::welcome(
+            &address,
+            &api.settings.tls.connect_options(),
+            CONTACT_TIMEOUT,
+        )
+        .await
         {
-            Ok(it) if it.cluster == node.identity.cluster && it.commit_index == Index(0) => {
+            Ok(it)
+                if it.cluster == api.settings.identity.cluster && it.commit_index == Index(0) =>
+            {
                 Member { id: it.node, address, incarnation: it.incarnation }
             }
             _ => Member { id: NodeId(0), address, incarnation: Incarnation::UNKNOWN },
@@ -151,7 +159,8 @@ impl Backend {
             let is_recorded =
                 configuration.is_voter(member.id) || member.incarnation != Incarnation::UNKNOWN;
             // etcd's tools recognize a member that has never started by its lack of a name.
-            let has_started = published.is_some() || is_recorded && !self.api.node.has_peer_port;
+            let has_started =
+                published.is_some() || is_recorded && !self.api.settings.options.has_peer_port();
             if has_started && name.is_empty() {
                 name = format!("node-{}", member.id);
             }
@@ -172,10 +181,10 @@ impl Backend {
 
     /// The scheme is the one with which the member has last run, if this node knows it.
     fn peer_url(&self, member: &Member) -> String {
-        let node = &self.api.node;
+        let api = &self.api;
         let reported =
-            node.transport.inspect(|links| Some(links.process_of(member.id)?.requires_tls));
-        let has_tls = reported.unwrap_or(node.tls.is_required_of_peers());
+            api.transport.inspect(|links| Some(links.process_of(member.id)?.requires_tls));
+        let has_tls = reported.unwrap_or(api.settings.tls.is_required_of_peers());
         Url { has_tls, address: member.address.clone() }.to_string()
     }
 
@@ -184,7 +193,7 @@ impl Backend {
     fn peer_address(&self, urls: &[String]) -> Result<String, Status> {
         if let [url] = urls
             && let Ok(Url { has_tls, address }) = url.parse()
-            && (!has_tls || self.api.node.tls.peers.is_some())
+            && (!has_tls || self.api.settings.tls.peers.is_some())
             && let Ok(Address(address)) = address.parse()
         {
             return Ok(address);

@@ -54,7 +54,8 @@ pub(super) fn router(api: Arc<Api>) -> Router {
 
 async fn version(State(api): State<Arc<Api>>) -> axum::response::Response {
     let minor = api.etcd_cluster_version();
-    let body = json!({ "etcdserver": api.etcd_version, "etcdcluster": minor, "storage": minor });
+    let version = &api.settings.options.etcd_version;
+    let body = json!({ "etcdserver": version, "etcdcluster": minor, "storage": minor });
     json_response(StatusCode::OK, body.to_string())
 }
 
@@ -71,7 +72,7 @@ async fn health(
             (StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": reason }))
         }
     };
-    let checks = &backend.api.node.metrics.health_checks;
+    let checks = &backend.api.metrics.health_checks;
     checks[usize::from(status.is_success())].fetch_add(1, Ordering::Relaxed);
     json_response(status, body.to_string())
 }
@@ -88,7 +89,7 @@ async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
     }
     // Another member's wrong state does not make this node unhealthy.
     let is_raised = status.alarms.iter().any(|it| it.kind == AlarmKind::Corrupt);
-    if backend.api.node.diverged.initialized() || (is_raised && !has("exclude=CORRUPT")) {
+    if backend.api.view.has_diverged() || (is_raised && !has("exclude=CORRUPT")) {
         return Err("ALARM CORRUPT".to_owned());
     }
     let consistency = match status.leader {

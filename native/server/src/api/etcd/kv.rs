@@ -14,7 +14,6 @@ use raft_kv_core::store::range::{Range, RangeResult};
 use raft_kv_core::store::txn::{Op, OpResult, Txn, TxnResult};
 use raft_kv_etcd_api::etcdserverpb::kv_server::Kv;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, request_op};
-use std::sync::atomic::Ordering;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
 
@@ -42,7 +41,7 @@ impl Kv for Backend {
         request: Request<pb::RangeRequest>,
     ) -> Answer<Self::RangeStreamStream> {
         let request = request.into_inner();
-        let pages = Pages::new(convert::range(&request)?, self.api.node.inbox.limits());
+        let pages = Pages::new(convert::range(&request)?, self.api.inbox.limits());
         let pages = pages.ok_or_else(|| {
             Status::unimplemented("RangeStream supports only ascending key order; use Range")
         })?;
@@ -94,8 +93,8 @@ impl Kv for Backend {
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
         let request = request.into_inner();
-        let is_compacted = self.api.node.compact_revision.load(Ordering::Relaxed) > 0;
-        let txn = convert::txn(&request, self.api.node.inbox.limits().txn_ops_max, is_compacted)?;
+        let is_compacted = self.api.view.is_compacted();
+        let txn = convert::txn(&request, self.api.inbox.limits().txn_ops_max, is_compacted)?;
         let request = if txn.is_read_only() {
             read(Read::Txn(txn), is_serializable(&request))
         } else {

@@ -28,12 +28,12 @@ impl Maintenance for Backend {
         }
         let alarms = alarms::reported(&status).into_iter();
         problems.extend(alarms.map(|it| format!("memberID:{} alarm:{}", it.node, it.kind)));
-        let quota = status.store.quota_bytes.or(self.api.node.quota_bytes).unwrap_or(0);
+        let quota = status.store.quota_bytes.unwrap_or(self.api.settings.quota_bytes);
         // Tools divide by the size.
         let size = status.store.bytes.max(1).cast_signed();
         Ok(Response::new(pb::StatusResponse {
             header: self.header(status.store.revision),
-            version: self.api.etcd_version.clone(),
+            version: self.api.settings.options.etcd_version.clone(),
             db_size: size,
             db_size_in_use: status.store.used_bytes.max(1).cast_signed(),
             leader: status.leader.map_or(0, |leader| leader.0),

@@ -99,7 +99,7 @@ struct WatchState {
 
 impl Session {
     async fn run(mut self, mut requests: Streaming<pb::WatchRequest>) -> Result<(), Status> {
-        let interval = self.backend.api.watch_progress_interval;
+        let interval = self.backend.api.settings.options.watch_progress_interval;
         let mut ticks = interval_at(Instant::now() + interval, interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // The watches continue after the client has closed its half of the stream.

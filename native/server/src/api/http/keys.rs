@@ -144,7 +144,7 @@ async fn list(
     query.finish()?;
     let keys = KeyRange::Prefix(prefix);
     let keys = after.map(|last| keys.after(&last)).unwrap_or(keys);
-    let range = Range { revision, keys_only, ..Range::page(keys, limit, api.node.inbox.limits()) };
+    let range = Range { revision, keys_only, ..Range::page(keys, limit, api.inbox.limits()) };
     let RangeResult { revision: current, items, more, .. } =
         read_range(store, range, consistency).await?;
     let next = items.last().filter(|_| more).map(|last| last.key.clone());

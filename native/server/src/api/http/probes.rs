@@ -62,7 +62,7 @@ pub(super) async fn single_check(State(api): State<Arc<Api>>, uri: Uri) -> HttpR
     let result = match uri.path().trim_start_matches("/readyz/") {
         "serializable_read" => read(&api, Consistency::Local).await,
         "linearizable_read" => read(&api, Consistency::Linearizable).await,
-        "data_corruption" if api.node.diverged.initialized() => Err(NotReady::Diverged.to_string()),
+        "data_corruption" if api.view.has_diverged() => Err(NotReady::Diverged.to_string()),
         "data_corruption" => status(&api).await.and_then(|status| check_alarm(&status)),
         "non_learner" => status(&api).await.and_then(|status| {
             let is_voter = status.configuration.is_voter(status.node);
@@ -91,14 +91,14 @@ async fn admission(api: &Api) {
 }
 
 async fn status(api: &Api) -> Result<Status, String> {
-    let response = timeout(PROBE_TIMEOUT, api.node.inbox.call(Caller::Node, Request::Status)).await;
+    let response = timeout(PROBE_TIMEOUT, api.inbox.call(Caller::Node, Request::Status)).await;
     let status = response.ok().and_then(|response| response.ok()?.try_into().ok());
     status.ok_or_else(|| "the node is not responding; check its standard error".to_owned())
 }
 
 async fn read(api: &Api, consistency: Consistency) -> Result<(), String> {
     let request = Request::Read { read: Read::Txn(Txn::default()), consistency };
-    match timeout(PROBE_TIMEOUT, api.node.inbox.call(Caller::Node, request)).await {
+    match timeout(PROBE_TIMEOUT, api.inbox.call(Caller::Node, request)).await {
         Ok(response) => response.map(drop).map_err(|error| error.to_string()),
         Err(_) => Err("no read was confirmed within 1 second; see /v1/status".to_owned()),
     }

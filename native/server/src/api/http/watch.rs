@@ -60,8 +60,8 @@ pub(super) async fn serve(
         _ => return Err(Error::NotLeader { hint: None }),
     };
     let first = stream::iter([progress(start)]);
-    let node = api.node.clone();
-    let isolated = Box::pin(async move { node.becomes(Availability::Isolated).await });
+    let view = api.view.clone();
+    let isolated = Box::pin(async move { view.becomes(Availability::Isolated).await });
     let state = (watch, Encoder::default(), isolated, None);
     let rest = stream::unfold(state, |(mut watch, mut encoder, mut isolated, sent)| async move {
         drop(sent);

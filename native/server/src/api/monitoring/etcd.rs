@@ -6,7 +6,7 @@ use super::{Labels, Output};
 use crate::api::methods::BLOCKING_CALLS;
 use crate::api::{Api, etcd};
 use crate::metrics::Metrics;
-use crate::metrics::rpcs::{CLIENT_VERSIONS, CODES};
+use crate::metrics::requests::{CLIENT_VERSIONS, CODES};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::event::RoleName;
 use raft_kv_core::request::Status;
@@ -37,9 +37,9 @@ const CODE_NAMES: [&str; CODES] = [
 
 /// Encodes all series. `status` is `None` if the driver does not respond.
 pub(super) fn encode(out: &mut Output<'_>, api: &Api, status: Option<&Status>) -> fmt::Result {
-    let id = member("server_id", api.node.identity.node);
+    let id = member("server_id", api.settings.identity.node);
     out.gauges("etcd_server_id", "The ID of this member.", [(id, 1)])?;
-    let version = vec![("server_version", api.etcd_version.clone())];
+    let version = vec![("server_version", api.settings.options.etcd_version.clone())];
     out.gauges("etcd_server_version", "The version that the etcd API reports.", [(version, 1)])?;
     // A stuck driver follows no leader, and a missing series would raise no alert.
     let has_leader = u64::from(status.is_some_and(|status| status.leader.is_some()));
@@ -47,8 +47,8 @@ pub(super) fn encode(out: &mut Output<'_>, api: &Api, status: Option<&Status>) -
     if let Some(status) = status {
         state(out, status)?;
     }
-    activity(out, &api.node.metrics)?;
-    peers(out, &api.node.metrics)?;
+    activity(out, &api.metrics)?;
+    peers(out, &api.metrics)?;
     calls(out, api)
 }
 
@@ -119,7 +119,7 @@ fn calls(out: &mut Output<'_>, api: &Api) -> fmt::Result {
     let (mut received, mut sent, mut by_version) = (0, 0, BTreeMap::<Labels, u64>::new());
     for method in etcd::methods() {
         let name = etcd::method_name(&method);
-        let rpc = api.methods.rpc(&name);
+        let rpc = api.methods.requests.rpc(&name).expect("every method is registered");
         let (grpc_type, kind) = match (method.is_client_streaming(), method.is_server_streaming()) {
             (false, false) => ("unary", "unary"),
             (false, true) => ("server_stream", "stream"),

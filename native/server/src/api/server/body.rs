@@ -6,7 +6,7 @@
 
 use crate::budget::Charge;
 use crate::inbox::CallContext;
-use crate::metrics::rpcs::{OpenRpc, status_code};
+use crate::metrics::requests::{Timer, status_code};
 use crate::net::limits::InUse;
 use axum::body::{Body, Bytes};
 use futures_util::task::AtomicWaker;
@@ -36,7 +36,7 @@ pub(super) struct ChargedBody {
     /// The trailers, the error or the end that follows the data.
     last: Option<Polled>,
     keeps_frames: bool,
-    rpc: Option<OpenRpc>,
+    timer: Option<Timer>,
     call: Arc<Call>,
 }
 
@@ -73,22 +73,22 @@ impl ChargedBody {
     pub(super) fn new(body: Body, context: CallContext, in_use: InUse) -> Self {
         let call = Call { context, _in_use: in_use, chunks: 0.into(), waker: AtomicWaker::new() };
         let call = Arc::new(call);
-        Self { body, rest: Bytes::new(), last: None, keeps_frames: false, rpc: None, call }
+        Self { body, rest: Bytes::new(), last: None, keeps_frames: false, timer: None, call }
     }
 
-    /// Reports the body's size and its final status to `rpc`, which ends with the body.
-    pub(super) fn counted_in(self, rpc: Option<OpenRpc>) -> Self {
-        Self { rpc, ..self }
+    /// Reports the body's size and its final status to `timer`, which ends with the body.
+    pub(super) fn counted_in(self, timer: Option<Timer>) -> Self {
+        Self { timer, ..self }
     }
 
     /// Polls the handler's body.
     fn poll_inner(&mut self, context: &mut Context<'_>) -> Poll<Polled> {
         let polled = ready!(Pin::new(&mut self.body).poll_frame(context));
-        if let Some(rpc) = &mut self.rpc {
+        if let Some(timer) = &mut self.timer {
             // Only the gateway's responses end without trailers.
             let ended = (polled.is_none() || self.body.is_end_stream()).then_some(Code::Ok);
             let trailers = polled.iter().flatten().find_map(Frame::trailers_ref);
-            rpc.set_code(trailers.and_then(status_code).or(ended));
+            timer.set_code(trailers.and_then(status_code).or(ended));
         }
         Poll::Ready(polled)
     }
@@ -102,8 +102,8 @@ impl ChargedBody {
     fn chunk(&self, bytes: Bytes) -> Bytes {
         let account = self.call.context.account();
         account.consumer().count_sent(bytes.len());
-        if let Some(rpc) = &self.rpc {
-            rpc.counters().sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
+        if let Some(rpc) = self.timer.as_ref().and_then(Timer::rpc) {
+            rpc.sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
         }
         self.call.chunks.fetch_add(1, SeqCst);
         let charge = || account.force_charge(Purpose::Reply, bytes.len());

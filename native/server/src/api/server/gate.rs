@@ -56,7 +56,8 @@ impl Connection {
     ) -> Result<CallContext, Error> {
         let api = &self.shared.api;
         if route.access == Access::Metrics
-            && (self.channel.traffic == Traffic::Metrics || api.node.admission.has_open_metrics)
+            && (self.channel.traffic == Traffic::Metrics
+                || api.settings.options.admission.has_open_metrics)
         {
             route.access = Access::Probe;
         }
@@ -105,7 +106,7 @@ impl Connection {
     /// Checks the client's certificate, and the request's host and origin.
     fn check_connection(&self, request: &Request<Body>, route: Route) -> Result<(), Error> {
         let api = &self.shared.api;
-        let (admission, path) = (&api.node.admission, request.uri().path());
+        let (admission, path) = (&api.settings.options.admission, request.uri().path());
         self.channel.check(api, path, is_grpc(request))?;
         if route.format == Format::Gateway && !admission.has_gateway {
             return Err(Error::Denied { reason: "the gateway is turned off; use gRPC".to_owned() });
@@ -164,7 +165,7 @@ impl Connection {
             Format::Protobuf => self.shared.api.message_bytes_max() + etcd::PREFIX_BYTES,
             // This fits the largest message in base64.
             Format::Gateway => 2 * self.shared.api.message_bytes_max(),
-            Format::Binary | Format::Json => self.shared.api.node.inbox.limits().request_bytes_max,
+            Format::Binary | Format::Json => self.shared.api.inbox.limits().request_bytes_max,
         };
         let mut body = match upload.read_all(route.format == Format::Protobuf, limit, charge).await
         {

@@ -41,7 +41,7 @@ const GROWTH_STEP_BYTES: usize = 8 << 10;
 
 /// Follows the input of an HTTP/2 connection.
 #[derive(Default)]
-pub(super) struct Pacer {
+pub(super) struct FramePacer {
     /// The connection's task sets this whenever it is polled.
     pub(super) is_new_turn: Arc<AtomicBool>,
     cost: usize,
@@ -66,7 +66,7 @@ pub(super) struct Pacer {
     held: Vec<u8>,
 }
 
-impl Pacer {
+impl FramePacer {
     fn is_blocked(&self) -> bool {
         self.blocked_calls.is_some_and(|calls| calls >= BLOCKED_CALLS_MAX)
     }
@@ -171,7 +171,7 @@ mod tests {
     use tokio::io::AsyncRead as _;
 
     /// Returns the number of bytes that one turn forwards, in reads of `size`.
-    fn turn(pacer: &mut Pacer, input: &mut &[u8], size: usize) -> usize {
+    fn turn(pacer: &mut FramePacer, input: &mut &[u8], size: usize) -> usize {
         pacer.is_new_turn.store(true, Relaxed);
         let read = || {
             let (context, mut bytes) = (&mut Context::from_waker(Waker::noop()), vec![0; size]);
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn burst_of_frames_counts_for_good_and_a_header_block_until_it_ends() {
-        let mut pacer = Pacer::default();
+        let mut pacer = FramePacer::default();
         let mut grown_after = |input: &[u8]| {
             turn(&mut pacer, &mut { input }, 4_096);
             pacer.grown_bytes(1)
@@ -204,7 +204,7 @@ mod tests {
         let sent = [PREFACE, &encode(HEADERS, 0, 1, &[0]).repeat(1_000)].concat();
         let context = Context::from_waker(Waker::noop());
         for size in [1, 7, 4_096] {
-            let (pacer, input) = (&mut Pacer::default(), &mut &sent[..]);
+            let (pacer, input) = (&mut FramePacer::default(), &mut &sent[..]);
             assert_eq!(turn(pacer, input, size), PREFACE.len() + 520);
             pacer.on_write(false, &context);
             assert_eq!([(); 2].map(|()| turn(pacer, input, size)), [10 * BLOCKED_CALLS_MAX, 0]);

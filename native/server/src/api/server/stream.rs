@@ -2,7 +2,7 @@
 
 use super::http2::Http2Filter;
 use super::output::Output;
-use super::pacer::Pacer;
+use super::pacer::FramePacer;
 use crate::net::limits::Usage;
 use crate::net::presence::Presence;
 use futures_util::FutureExt as _;
@@ -43,7 +43,7 @@ pub(super) struct SharedStream {
     http2: Option<Http2Filter>,
     /// Used only for HTTP/2.
     output: Arc<Mutex<Output>>,
-    pacer: Pacer,
+    pacer: FramePacer,
     usage: Usage,
     /// Set when the client sends something, or makes room for output that had to wait.
     has_moved: Arc<AtomicBool>,
@@ -71,7 +71,7 @@ impl SharedStream {
             stream: Arc::new(Mutex::new(stream)),
             http2,
             output: Arc::default(),
-            pacer: Pacer::default(),
+            pacer: FramePacer::default(),
             usage,
             has_moved: Arc::default(),
             is_blocked: false,

@@ -7,7 +7,7 @@ use crate::api::auth::ANONYMOUS_BYTES_MAX;
 use crate::api::etcd::{self, PREFIX_BYTES, framed_length};
 use crate::budget::{Charge, REQUEST_COPIES};
 use crate::inbox::CallContext;
-use crate::metrics::rpcs::Rpc;
+use crate::metrics::requests::Rpc;
 use axum::body::{Body, Bytes};
 use futures_util::{FutureExt as _, stream};
 use http_body_util::BodyExt as _;

@@ -3,8 +3,8 @@
 use super::format::unsupported_snapshot;
 use super::listing::Listing;
 use crate::descriptors;
+use crate::identity::Identity;
 use crate::storage::datadir::{DataDir, fill_with_zeros};
-use crate::storage::identity::Identity;
 use raft_kv_core::raft::disk::Durable;
 use raft_kv_core::raft::membership::Configuration;
 use raft_kv_core::raft::message::{Payload, SnapshotMeta};

@@ -1,7 +1,7 @@
 use super::*;
 use crate::error::NodeErrorKind as Kind;
 use crate::fatal::Fatal;
-use crate::storage::identity::Origin;
+use crate::identity::Origin;
 use crate::storage::writer;
 use raft_kv_core::id::{EntryId, Incarnation, Index, Term, WriteSeq};
 use raft_kv_core::raft::HardState;
@@ -67,7 +67,7 @@ fn open(path: &Path, first: &Identity) -> Opened {
     inspected.open(identity).unwrap()
 }
 
-/// Asserts that the start is rejected with this exit code and text, and that no file changes.
+/// Asserts that the start is rejected with this kind and text, and that no file changes.
 fn assert_rejected(path: &Path, wanted: &Identity, kind: Kind, text: &str) {
     let before = content(path);
     let error = inspect_as(path, wanted).unwrap_err();

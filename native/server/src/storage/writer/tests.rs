@@ -1,5 +1,5 @@
 use super::*;
-use crate::storage::identity::{Identity, Origin};
+use crate::identity::{Identity, Origin};
 use crate::storage::preallocate::SPARES_KEPT_MAX;
 use crate::storage::recovery;
 use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Term};

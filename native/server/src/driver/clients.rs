@@ -1,14 +1,15 @@
 //! The driver's open requests and watch streams, and the memory that the replica reserves for them.
 
-use crate::api::etcd::event_bytes;
-use crate::budget::{Account, Budget, Charge};
+use super::Shared;
+use crate::budget::{Account, Charge, MemoryBudget};
+use crate::driver::instruments::RequestKind;
 use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink};
-use crate::node::monitor::RequestKind;
 use hashbrown::HashMap;
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::{Accounts, Demand, Flow, Holder, Purpose, share_max};
 use raft_kv_core::id::Ticket;
-use raft_kv_core::request::Response;
+use raft_kv_core::request::{Request, Response};
+use raft_kv_core::store::command::{Read, Write};
 use raft_kv_core::store::watch::{KeyChange, WatchEvent, WatchResponse};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,8 +23,9 @@ const FIELD_NAME_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Clients {
-    budget: Arc<Budget>,
+    budget: Arc<MemoryBudget>,
     inbox: Inbox,
+    event_bytes: fn(&KeyChange) -> usize,
     requests: HashMap<Ticket, (Responder, RequestKind, Reservation)>,
     streams: HashMap<Ticket, Stream>,
 }
@@ -78,8 +80,14 @@ impl Reservation {
 }
 
 impl Clients {
-    pub(super) fn new(budget: Arc<Budget>, inbox: Inbox) -> Self {
-        Self { budget, inbox, requests: HashMap::new(), streams: HashMap::new() }
+    pub(super) fn new(shared: &Shared) -> Self {
+        Self {
+            budget: shared.budget.clone(),
+            inbox: shared.inbox.clone(),
+            event_bytes: shared.event_bytes,
+            requests: HashMap::new(),
+            streams: HashMap::new(),
+        }
     }
 
     pub(super) fn add_request(&mut self, ticket: Ticket, responder: Responder, kind: RequestKind) {
@@ -187,7 +195,7 @@ impl Accounts for Clients {
 
     fn encoded_bytes(&self, stream: Ticket, change: &KeyChange) -> usize {
         let is_json = self.streams.get(&stream).is_some_and(|it| it.sink.format == Format::Gateway);
-        event_bytes(change) + if is_json { FIELD_NAME_BYTES } else { 0 }
+        (self.event_bytes)(change) + if is_json { FIELD_NAME_BYTES } else { 0 }
     }
 
     fn add_work(&mut self, flow: Flow, units: usize) {
@@ -196,5 +204,21 @@ impl Accounts for Clients {
 
     fn release(&mut self, stream: Ticket) {
         self.on_room(Holder::Changes(stream), None);
+    }
+}
+
+/// Whether a node that is short of memory refuses a request: a client's put, grant, or read of
+/// keys. The requests that a running lock or a health check makes on the way are exempt.
+pub(super) fn is_new_work(request: &Request, responder: &Responder) -> bool {
+    let Some((charge, _)) = responder.payer() else { return false };
+    match request {
+        Request::Write { write: Write::Grant { .. }, .. } => true,
+        Request::Read {
+            read: Read::Range(_) | Read::Txn(_) | Read::History { .. } | Read::Changes(_),
+            ..
+        } => {
+            matches!(charge.purpose(), Purpose::Read | Purpose::Write)
+        }
+        _ => request.purpose() == Purpose::Write && charge.purpose() == Purpose::Write,
     }
 }

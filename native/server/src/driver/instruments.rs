@@ -45,7 +45,7 @@ impl RequestKind {
 
 /// The driver's side of the measurements.
 #[derive(Debug)]
-pub(super) struct Monitor {
+pub(super) struct Instruments {
     metrics: Arc<Metrics>,
     /// The minimum election timeout. Shorter silences and stalls are not recorded.
     election_timeout: Duration,
@@ -83,8 +83,8 @@ struct Interval {
     fsyncs: Counts,
 }
 
-impl Monitor {
-    /// Creates the monitor of a node that starts now, and records the start.
+impl Instruments {
+    /// Creates the instruments of a node that starts now, and records the start.
     pub(super) fn new(
         metrics: Arc<Metrics>,
         raft: &Raft,

@@ -6,58 +6,17 @@
 //! address, which an attacker cannot rebind. The port does not matter, since containers and
 //! tunnels change it. The operator can allow further names, as hosts and as origins.
 
+use crate::options::host_pattern::{HostPattern, split_port};
 use hyper::header::{HOST, HeaderName, ORIGIN};
 use hyper::{HeaderMap, Method, Request, Version};
 use raft_kv_core::error::Error;
-use raft_kv_net::address::{Address, host_and_port, is_ip_address, is_loopback};
+use raft_kv_net::address::{host_and_port, is_ip_address, is_loopback};
 use std::collections::BTreeSet;
-use std::str::FromStr;
 use std::sync::{PoisonError, RwLock};
-
-/// A value of `--allow-host`: `NAME` or `*.DOMAIN`, optionally with a port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostPattern {
-    name: String,
-    port: Option<u16>,
-}
-
-impl FromStr for HostPattern {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let text = text.trim().to_ascii_lowercase();
-        let (name, port) = split_port(&text);
-        let domain = name.strip_prefix("*.").unwrap_or(name);
-        let is_valid = format!("{domain}:{}", port.unwrap_or(1)).parse::<Address>().is_ok();
-        let pattern = is_valid.then(|| Self { name: name.to_owned(), port });
-        pattern.ok_or("not a host name; write it like kv.example.com or *.example.com")
-    }
-}
-
-impl HostPattern {
-    /// Whether the pattern covers `authority`, which has one of `default_ports` if it names none.
-    fn matches(&self, authority: &str, default_ports: &[u16]) -> bool {
-        let (name, port) = split_port(authority);
-        let has_port = |own| port.map_or(default_ports.contains(&own), |port| port == own);
-        let has_name = match self.name.strip_prefix('*') {
-            Some(domain) => name.ends_with(domain),
-            None => name == self.name,
-        };
-        has_name && self.port.is_none_or(has_port)
-    }
-}
-
-/// Splits `host[:port]`, and removes the final dot of a fully qualified name.
-fn split_port(authority: &str) -> (&str, Option<u16>) {
-    let split =
-        authority.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = split.map_or((authority, None), |(host, port)| (host, Some(port)));
-    (host.strip_suffix('.').unwrap_or(host), port)
-}
 
 /// The accepted values of the `Host` and `Origin` headers.
 #[derive(Debug)]
-pub struct AllowedHosts {
+pub(crate) struct AllowedHosts {
     own: String,
     /// The names from `--allow-host`.
     names: RwLock<Vec<HostPattern>>,
@@ -67,7 +26,7 @@ pub struct AllowedHosts {
 
 impl AllowedHosts {
     /// Allows the node at `own` as a host, and it and the members at `addresses` as origins.
-    pub fn new<A: AsRef<str>>(own: &str, addresses: impl IntoIterator<Item = A>) -> Self {
+    pub(crate) fn new<A: AsRef<str>>(own: &str, addresses: impl IntoIterator<Item = A>) -> Self {
         let allowed =
             Self { own: own.to_owned(), names: RwLock::default(), origins: RwLock::default() };
         allowed.set_members(addresses);
@@ -75,12 +34,12 @@ impl AllowedHosts {
     }
 
     /// Replaces the further names that are allowed as hosts and as origins.
-    pub fn set_names(&self, names: Vec<HostPattern>) {
+    pub(crate) fn set_names(&self, names: Vec<HostPattern>) {
         *self.names.write().unwrap_or_else(PoisonError::into_inner) = names;
     }
 
     /// Replaces the allowed origins after a membership change.
-    pub fn set_members<A: AsRef<str>>(&self, addresses: impl IntoIterator<Item = A>) {
+    pub(crate) fn set_members<A: AsRef<str>>(&self, addresses: impl IntoIterator<Item = A>) {
         let others = addresses.into_iter().flat_map(|address| aliases(address.as_ref()));
         let all = aliases(&self.own).into_iter().chain(others);
         let origins = all.map(|name| format!("http://{name}")).collect();
@@ -93,7 +52,7 @@ impl AllowedHosts {
     ///
     /// # Errors
     /// As for [`AllowedHosts::check`].
-    pub fn check_request<B>(&self, request: &Request<B>) -> Result<(), Error> {
+    pub(crate) fn check_request<B>(&self, request: &Request<B>) -> Result<(), Error> {
         let is_exempt = request.version() == Version::HTTP_2 || request.method() == Method::POST;
         if is_exempt && !request.headers().contains_key(ORIGIN) {
             return Ok(());
@@ -106,7 +65,7 @@ impl AllowedHosts {
     ///
     /// # Errors
     /// [`Error::Denied`] if the origin is not allowed.
-    pub fn check_tls_request<B>(&self, request: &Request<B>) -> Result<(), Error> {
+    pub(crate) fn check_tls_request<B>(&self, request: &Request<B>) -> Result<(), Error> {
         let Some(origin) = single(request.headers(), ORIGIN)? else { return Ok(()) };
         let host = host_of(request)?;
         let is_node = |name: &str| {
@@ -124,7 +83,7 @@ impl AllowedHosts {
     ///
     /// # Errors
     /// [`Error::Denied`] if the host or the origin is not allowed.
-    pub fn check(&self, headers: &HeaderMap) -> Result<(), Error> {
+    pub(crate) fn check(&self, headers: &HeaderMap) -> Result<(), Error> {
         let host =
             single(headers, HOST)?.ok_or_else(|| denied("the Host header is missing; send one"))?;
         let (name, own_name) = (split_port(&host).0, split_port(&self.own).0);
@@ -153,7 +112,7 @@ impl AllowedHosts {
     ///
     /// # Errors
     /// [`Error::Denied`] if it is not.
-    pub fn require_named<B>(&self, request: &Request<B>) -> Result<(), Error> {
+    pub(crate) fn require_named<B>(&self, request: &Request<B>) -> Result<(), Error> {
         let is_named = host_of(request)?.is_some_and(|host| self.is_named(&host, &[80]));
         let reason = "the host is not allowed; use a name from the node's --host-whitelist";
         is_named.then_some(()).ok_or_else(|| denied(reason))

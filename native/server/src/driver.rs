@@ -6,37 +6,47 @@
 mod audit;
 mod batching;
 mod clients;
+mod console;
+mod instruments;
+mod loader;
+pub(crate) mod observers;
+mod quota_log;
+pub(crate) mod transcript;
 
-use crate::api::Api;
-use crate::api::observers::PendingReport;
-use crate::budget::OVERLOADED;
+pub use console::Console;
+
+use crate::budget::{MemoryBudget, OVERLOADED};
 use crate::error::NodeError;
-use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs};
-use crate::node::backstop::is_new_work;
-use crate::node::control::Console;
-use crate::node::loader::Loader;
-use crate::node::monitor::{Monitor, RequestKind};
-use crate::node::quota::{QuotaLog, stop_if_too_small};
-use crate::node::transcript::Transcript;
-use crate::storage::identity::Identity;
+use crate::fatal::Fatal;
+use crate::identity::Identity;
+use crate::inbox::{INBOX_CAPACITY, Inbound, Inbox, Inputs};
+use crate::memory::Memory;
+use crate::metrics::Metrics;
+use crate::net::hosts::AllowedHosts;
+use crate::net::limits::ConnectionLimits;
+use crate::settings::Settings;
 use crate::storage::recovery::{RecoveryError, StoredState, unsupported_error};
 use crate::storage::spool::StateClone;
 use crate::storage::writer::{DiskState, WriterHandle, disk_error};
-use crate::transport::{Leadership, LocalNode};
+use crate::transport::Transport;
+use crate::view::ReplicaView;
 use audit::Audit;
 use batching::Batcher;
-use clients::Clients;
+use clients::{Clients, is_new_work};
+use instruments::{Instruments, RequestKind};
+use loader::Loader;
+use observers::{Observers, PendingReport};
+use quota_log::QuotaLog;
 use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::Ticket;
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::event::Event;
 use raft_kv_core::raft::membership::{Configuration, Member};
-use raft_kv_core::replica::{Availability, Effects, Input, Job, Replica};
-use raft_kv_core::request::Reply;
-use raft_kv_core::request::Request;
-use raft_kv_core::store::auth::{Auth, AuthChange, AuthInfo, ROOT, Secret};
+use raft_kv_core::replica::{Effects, Input, Job, Replica};
+use raft_kv_core::request::{Reply, Request, Resources};
+use raft_kv_core::store::auth::{AuthChange, AuthInfo, ROOT, Secret};
 use raft_kv_core::store::command::Write;
-use raft_kv_core::store::watch::WatchRequest;
+use raft_kv_core::store::watch::{KeyChange, WatchRequest};
 use raft_kv_core::telemetry::Collector;
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::{Clock, wall_time};
@@ -46,21 +56,55 @@ use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 use tokio::task::yield_now;
-use tracing::{info, warn};
+use tracing::warn;
+use transcript::Transcript;
+
+/// What the driver shares with the connections.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub settings: Arc<Settings>,
+    pub view: Arc<ReplicaView>,
+    pub inbox: Inbox,
+    pub metrics: Arc<Metrics>,
+    pub transport: Arc<Transport>,
+    pub limits: Arc<ConnectionLimits>,
+    pub budget: Arc<MemoryBudget>,
+    pub memory: Arc<Memory>,
+    pub hosts: Arc<AllowedHosts>,
+    pub observers: Observers,
+    /// The encoded length of a change in a watch of the etcd API.
+    pub event_bytes: fn(&KeyChange) -> usize,
+}
+
+/// The node's connections, buffers and free disk space, which the replica does not know.
+pub(crate) fn resources(
+    limits: &ConnectionLimits,
+    budget: &MemoryBudget,
+    metrics: &Metrics,
+) -> Resources {
+    Resources {
+        disk_free_bytes: *metrics.disk_free_bytes.borrow(),
+        buffer_bytes: budget.used() as u64,
+        buffer_bytes_max: budget.capacity() as u64,
+        ..limits.resources()
+    }
+}
 
 /// Owns the replica, feeds it inputs and executes its effects.
 #[derive(Debug)]
 pub(crate) struct Driver {
-    node: Arc<LocalNode>,
-    api: Arc<Api>,
+    shared: Shared,
+    fatal: Fatal,
+    /// Set, with the reason, if the stored state turns out to be corrupt.
+    pub(crate) corruption: Arc<SetOnce<String>>,
     replica: Replica,
     clock: Clock,
     writer: WriterHandle,
     console: Console,
     transcript: Transcript,
-    monitor: Monitor,
+    instruments: Instruments,
     quota_log: QuotaLog,
     /// The disk state that the replica was last told about.
     reported: DiskState,
@@ -78,22 +122,28 @@ pub(crate) struct Driver {
 impl Driver {
     /// Creates the driver and starts dialing the peers.
     pub(crate) fn new(
-        api: Arc<Api>,
+        shared: Shared,
+        fatal: Fatal,
         replica: Replica,
         clock: Clock,
         writer: WriterHandle,
         console: Console,
         has_quarantined_files: bool,
     ) -> Self {
-        let node = api.node.clone();
         let configuration = replica.raft().configuration().clone();
-        let timeout = node.inbox.timing().election_timeout_min;
+        let timeout = shared.inbox.timing().election_timeout_min;
         let mut driver = Self {
-            monitor: Monitor::new(node.metrics.clone(), replica.raft(), timeout, clock.now()),
-            clients: Clients::new(api.budget.clone(), node.inbox.clone()),
-            transcript: Transcript::new(&node.identity, &configuration),
-            node,
-            api,
+            instruments: Instruments::new(
+                shared.metrics.clone(),
+                replica.raft(),
+                timeout,
+                clock.now(),
+            ),
+            clients: Clients::new(&shared),
+            transcript: Transcript::new(&shared.settings.identity, &configuration),
+            shared,
+            fatal,
+            corruption: Arc::default(),
             replica,
             clock,
             writer,
@@ -115,8 +165,8 @@ impl Driver {
     /// Loads the state that the replica waits for, in the background.
     pub(crate) fn load(&mut self, state: StoredState) {
         self.replica.set_skipped(state.skipped);
-        if let Err(error) = self.loader.load(state, &self.node) {
-            self.node.fatal.set(NodeError::cannot_start(error));
+        if let Err(error) = self.loader.load(state, self.shared.inbox.clone(), self.fatal.clone()) {
+            self.fatal.set(NodeError::cannot_start(error));
         }
     }
 
@@ -129,7 +179,7 @@ impl Driver {
         let mut batch = Vec::with_capacity(INBOX_CAPACITY);
         let timer = tokio::time::sleep_until(self.clock.timer(self.replica.deadline()));
         tokio::pin!(timer);
-        while self.node.fatal.check().is_ok() {
+        while self.fatal.check().is_ok() {
             // Send to the peers before starting the local write, since their path takes longer.
             let mut urgent = self.replica.urgent_effects();
             let write = urgent.write.take();
@@ -143,8 +193,8 @@ impl Driver {
             }
             let effects = self.replica.effects_within(self.clock.now(), &mut self.clients);
             self.stop_if_outdated();
-            stop_if_too_small(self.replica.refused_for_quota(), &self.node);
-            if self.node.fatal.check().is_err() {
+            self.stop_if_too_small();
+            if self.fatal.check().is_err() {
                 return;
             }
             self.execute(effects);
@@ -153,32 +203,30 @@ impl Driver {
                 self.quota_log.update(
                     self.replica.store(),
                     evictions,
-                    self.node.quota_bytes,
-                    &self.api.budget,
+                    self.shared.settings.quota_bytes,
+                    &self.shared.budget,
                 );
             }
-            let raft = self.replica.raft();
-            self.writer.set_commit(raft.durable_commit());
-            self.node.known_commit.store(raft.known_commit().0, Ordering::Relaxed);
+            self.writer.set_commit(self.replica.raft().durable_commit());
             self.warn_of_restarted_transfer();
             let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
             self.publish_memory();
             let deadline = if is_busy { self.clock.now() } else { self.replica.deadline() };
-            let deadline = deadline.min(self.node.transport.inspect(Links::deadline));
+            let deadline = deadline.min(self.shared.transport.inspect(Links::deadline));
             // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
             // on this thread must still get their turn.
             if !inbound.clients.is_empty() || self.batcher.deadline() <= self.clock.now() {
                 yield_now().await;
             }
             let wake_at = deadline
-                .min(self.api.observers.deadline(&self.next_report))
-                .min(self.monitor.deadline())
+                .min(self.shared.observers.deadline(&self.next_report))
+                .min(self.instruments.deadline())
                 .min(self.batcher.deadline());
             timer.as_mut().reset(self.clock.timer(wake_at));
             tokio::select! {
                 biased;
                 change = disk.changed() => if change.is_err() { return },
-                () = self.node.transport.changed() => {}
+                () = self.shared.transport.changed() => {}
                 is_open = inbound.wait(&mut batch) => if !is_open { return },
                 // Even an expired timer can take 1 ms to fire.
                 () = ready(()), if deadline.min(self.batcher.deadline()) <= self.clock.now() => {}
@@ -194,7 +242,7 @@ impl Driver {
                 if now >= self.replica.deadline() {
                     self.replica.step(now, Input::Wake);
                 }
-                self.node.update_links(Links::wake);
+                self.shared.transport.update_links(Links::wake);
             }
         }
     }
@@ -217,7 +265,7 @@ impl Driver {
             self.replica.step(now, Input::DiskFull(is_full));
         }
         self.reported = DiskState { durable, is_full };
-        self.node.transport.take_inputs(batch);
+        self.shared.transport.take_inputs(batch);
         inbound.take_ready(batch);
         for input in batch.drain(..) {
             match input {
@@ -256,12 +304,12 @@ impl Driver {
                     if last == self.replica.raft().snapshot_last() =>
                 {
                     match error {
-                        RecoveryError::Corrupt(reason) => drop(self.node.data_loss.set(reason)),
+                        RecoveryError::Corrupt(reason) => drop(self.corruption.set(reason)),
                         RecoveryError::Unsupported(file, format) => {
-                            self.node.fatal.set(unsupported_error(&file, format));
+                            self.fatal.set(unsupported_error(&file, format));
                         }
                         RecoveryError::Unreadable(file, error) => {
-                            self.node.fatal.set(disk_error("read", &file, &error));
+                            self.fatal.set(disk_error("read", &file, &error));
                         }
                     }
                 }
@@ -269,16 +317,16 @@ impl Driver {
                 Inbound::SnapshotLoaded(_, Err(_)) => {}
             }
         }
-        if self.node.inbox.take_abandoned() {
+        if self.shared.inbox.take_abandoned() {
             // An administrative change runs to its end, so that the audit log gets its outcome.
             let abandoned = self.clients.take_abandoned(|ticket| self.audit.contains(ticket));
             for (ticket, kind) in abandoned {
-                self.monitor.on_abandoned(kind);
+                self.instruments.on_abandoned(kind);
                 self.replica.step(now, Input::Release(ticket));
             }
         }
         for (requests, caller) in self.batcher.take(now) {
-            let refuses_work = self.api.memory.refuses_work();
+            let refuses_work = self.shared.memory.refuses_work();
             for (mut request, responder) in requests {
                 if responder.is_abandoned() {
                     continue;
@@ -295,7 +343,7 @@ impl Driver {
                 let (ticket, kind) = (self.last_ticket, RequestKind::of(&request));
                 self.audit.on_request(ticket, &caller, &request);
                 self.replica.step(now, responder.input(ticket, caller.clone(), request));
-                self.monitor.on_request(kind);
+                self.instruments.on_request(kind);
                 self.clients.add_request(ticket, responder, kind);
             }
         }
@@ -308,8 +356,9 @@ impl Driver {
         {
             let auth = self.replica.store().auth();
             let lacks_password = auth.user(ROOT).is_some_and(|root| root.password_hash.is_none());
+            let Settings { tls, options, .. } = &*self.shared.settings;
             let has_certificates =
-                self.node.tls.clients.is_some() && self.node.admission.certificates_name_users;
+                tls.clients.is_some() && options.admission.certificates_name_users;
             if lacks_password && !has_certificates && !auth.is_enabled() {
                 let reason = "root could not log in, because it has no password and the node takes \
                               no certificates; run raft-cli user passwd root first";
@@ -323,18 +372,19 @@ impl Driver {
     /// Executes the replica's effects. Never blocks.
     fn execute(&mut self, effects: Effects) {
         let now = self.clock.now();
+        let Shared { limits, budget, metrics, .. } = &self.shared;
         let build_report = |collector: &mut Collector| {
             let mut report = collector.take(now, &self.replica);
-            report.status.resources = self.api.resources();
+            report.status.resources = resources(limits, budget, metrics);
             report
         };
-        self.api.observers.publish(&mut self.next_report, &effects, now, build_report);
+        self.shared.observers.publish(&mut self.next_report, &effects, now, build_report);
         let Effects { write, load, send, reply, watch, jobs, events, dropped } = effects;
-        self.publish_state();
-        if now >= self.monitor.deadline() {
-            self.monitor.poll(now, &self.replica.status());
+        self.shared.view.publish(&self.replica, &events);
+        if now >= self.instruments.deadline() {
+            self.instruments.poll(now, &self.replica.status());
         }
-        self.monitor.on_effects(now, &events, self.replica.raft());
+        self.instruments.on_effects(now, &events, self.replica.raft());
         jobs.into_iter().for_each(|job| self.start_job(job));
         if !dropped.is_empty() {
             self.loader.free(dropped);
@@ -345,7 +395,7 @@ impl Driver {
         if let Some(write) = write {
             self.writer.write(write);
         }
-        self.node.update_links(|links, now| {
+        self.shared.transport.update_links(|links, now| {
             links.set_cluster_version(self.replica.cluster_version());
             links.send(now, self.replica.raft(), send);
         });
@@ -355,28 +405,21 @@ impl Driver {
         for (ticket, mut response) in reply {
             self.audit.on_response(ticket, &response);
             if let Ok(Reply::Status(status)) = &mut response {
-                status.resources = self.api.resources();
+                let Shared { limits, budget, metrics, .. } = &self.shared;
+                status.resources = resources(limits, budget, metrics);
             }
             if let Ok(Reply::Auth(AuthInfo::Status { bcrypt_cost, .. })) = &mut response {
-                *bcrypt_cost = self.node.bcrypt_cost.or(*bcrypt_cost);
+                *bcrypt_cost = self.shared.settings.options.bcrypt_cost.or(*bcrypt_cost);
             }
-            self.clients.respond(ticket, response, |kind, it| self.monitor.on_response(kind, it));
+            self.clients
+                .respond(ticket, response, |kind, it| self.instruments.on_response(kind, it));
         }
         for (stream, response) in watch {
             self.clients.send_watched(stream, response);
         }
         for event in &events {
-            match event {
-                Event::ConfigurationAdopted { configuration, .. } => {
-                    self.adopt_configuration(configuration);
-                }
-                Event::Superseded { by } => {
-                    let _ = self.node.superseded_by.set(*by);
-                }
-                Event::Diverged { .. } => {
-                    let _ = self.node.diverged.set(());
-                }
-                _ => {}
+            if let Event::ConfigurationAdopted { configuration, .. } = event {
+                self.adopt_configuration(configuration);
             }
         }
         self.transcript.record(&events, |line| self.console.print(line));
@@ -397,47 +440,30 @@ impl Driver {
     fn stop_if_outdated(&self) {
         if self.replica.is_outdated() {
             let reason = ConfChangeError::TooOld {
-                node: self.node.identity.node,
-                supported: self.node.cluster_version_max,
+                node: self.shared.settings.identity.node,
+                supported: self.shared.settings.options.cluster_version_max,
                 required: self.replica.cluster_version(),
             };
             let message = format!("{reason}, and keep its data directory");
-            self.node.fatal.set(NodeError::identity(message));
+            self.fatal.set(NodeError::identity(message));
         }
     }
 
-    /// Shares the revisions, cluster version, users, leader and availability with the connections.
-    fn publish_state(&self) {
-        let store = self.replica.store();
-        self.node.revision.store(store.revision().0, Ordering::Relaxed);
-        self.node.compact_revision.store(store.compact_revision().0, Ordering::Relaxed);
-        self.node.cluster_version.store(self.replica.cluster_version(), Ordering::Relaxed);
-        let version = |auth: &Auth| (auth.generation(), auth.bcrypt_cost());
-        if version(&self.node.auth.borrow()) != version(store.auth()) {
-            self.node.auth.send_replace(store.auth().clone());
-        }
-        let raft = self.replica.raft();
-        let leadership = Leadership { term: raft.term(), leader: raft.leader() };
-        if *self.node.leadership.borrow() != leadership {
-            self.node.leadership.send_replace(leadership);
-        }
-        if *self.node.is_starting.borrow() != self.replica.is_starting() {
-            self.node.is_starting.send_replace(self.replica.is_starting());
-        }
-        let availability = self.replica.availability();
-        if *self.node.availability.borrow() != availability {
-            let previous = self.node.availability.send_replace(availability);
-            if availability == Availability::Unavailable && self.replica.has_complete_state() {
-                warn!("ending watches and refusing gRPC connections: {}", Error::Unavailable);
-            } else if previous == Availability::Unavailable {
-                info!("accepting watches and gRPC connections");
-            }
+    /// Stops the node if the leader has refused it for the cluster's quota.
+    fn stop_if_too_small(&self) {
+        if let Some(quota) = self.replica.refused_for_quota() {
+            let own = self.shared.settings.quota_bytes;
+            self.fatal.set(NodeError::other(format!(
+                "this node is too small to join: its quota is {own} bytes, and the cluster's is \
+                 {quota}; give it more memory, disk or --quota, or lower --quota on the voters \
+                 first"
+            )));
         }
     }
 
     /// Shares the estimate of the replica's memory. What it has dropped counts until it is freed.
     fn publish_memory(&self) {
-        let published = &self.api.memory.replica_bytes;
+        let published = &self.shared.memory.replica_bytes;
         let least = if self.loader.is_busy() { published.load(Ordering::Relaxed) } else { 0 };
         let bytes = self.replica.memory_bytes().map_or(0, |bytes| bytes.max(least));
         published.store(bytes, Ordering::Relaxed);
@@ -445,7 +471,7 @@ impl Driver {
 
     /// Runs a large read or command on another thread. The replica bounds the number of jobs.
     fn start_job(&self, job: Job) {
-        let (inbox, fatal) = (self.node.inbox.clone(), self.node.fatal.clone());
+        let (inbox, fatal) = (self.shared.inbox.clone(), self.fatal.clone());
         let run = move || inbox.blocking_send(Inbound::JobDone(job.run()));
         tokio::task::spawn_blocking(move || fatal.catch_panic(run));
     }
@@ -453,12 +479,12 @@ impl Driver {
     /// Updates the links and the allowed origins for a new configuration, and deletes the
     /// quarantined files once this incarnation is a voter.
     fn adopt_configuration(&mut self, configuration: &Configuration) {
-        let Identity { node, incarnation, .. } = self.node.identity;
-        self.node.transport.resolver.set_members(configuration);
-        self.node.update_links(|links, _| links.set_members(configuration));
+        let Identity { node, incarnation, .. } = self.shared.settings.identity;
+        self.shared.transport.resolver.set_members(configuration);
+        self.shared.transport.update_links(|links, _| links.set_members(configuration));
         let addresses = configuration.client_addresses().map(|(_, address)| address);
         if !configuration.members.is_empty() {
-            self.api.hosts.set_members(addresses);
+            self.shared.hosts.set_members(addresses);
         }
         let is_admitted = |member: &Member| member.incarnation == incarnation;
         let is_voter = configuration.is_voter(node)

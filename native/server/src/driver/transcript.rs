@@ -2,7 +2,7 @@
 //!
 //! Scripts rely on the wording of transcript lines. Diagnostics are for people and may change.
 
-use crate::storage::identity::Identity;
+use crate::identity::Identity;
 use raft_kv_core::id::{Incarnation, NodeId, Term};
 use raft_kv_core::raft::event::Event;
 use raft_kv_core::raft::membership::Configuration;
@@ -216,7 +216,7 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::identity::Origin;
+    use crate::identity::Origin;
     use raft_kv_core::id::{ClusterId, Index};
     use raft_kv_core::raft::event::StepDownReason;
     use raft_kv_core::raft::membership::{Change, Goal, Member};

@@ -21,12 +21,12 @@ const REPORT_INTERVAL_MAX: Duration = Duration::from_millis(250);
 const BUFFERED_REPORTS_MAX: usize = 64;
 
 /// The broadcast channel for status reports.
-#[derive(Debug)]
-pub struct Observers(Sender<Arc<StatusReport>>);
+#[derive(Clone, Debug)]
+pub(crate) struct Observers(Sender<Arc<StatusReport>>);
 
 /// The driver's progress towards the next report.
 #[derive(Debug, Default)]
-pub struct PendingReport {
+pub(crate) struct PendingReport {
     collector: Collector,
     /// When the last report was published. `None` while there are no observers.
     last_published: Option<Instant>,
@@ -34,7 +34,7 @@ pub struct PendingReport {
 
 /// One observer's stream of reports.
 #[derive(Debug)]
-pub struct Subscription {
+pub(crate) struct Subscription {
     receiver: Receiver<Arc<StatusReport>>,
     /// The number of reports missed since the last one delivered.
     missed: u64,
@@ -49,7 +49,7 @@ impl Default for Observers {
 impl Observers {
     /// Collects `effects`, and publishes a report if one is due. Does nothing while there are no
     /// observers.
-    pub fn publish(
+    pub(crate) fn publish(
         &self,
         next: &mut PendingReport,
         effects: &Effects,
@@ -72,14 +72,14 @@ impl Observers {
 
     /// When the next report is due: soon after an event, and otherwise to show that the node runs.
     /// [`Instant::MAX`] while there are no observers.
-    pub fn deadline(&self, next: &PendingReport) -> Instant {
+    pub(crate) fn deadline(&self, next: &PendingReport) -> Instant {
         let has_events = next.collector.has_events();
         let interval = if has_events { REPORT_INTERVAL_MIN } else { REPORT_INTERVAL_MAX };
         next.last_published.map_or(Instant::MAX, |at| at + interval)
     }
 
     /// Subscribes to future reports.
-    pub fn subscribe(&self) -> Subscription {
+    pub(crate) fn subscribe(&self) -> Subscription {
         Subscription { receiver: self.0.subscribe(), missed: 0 }
     }
 }

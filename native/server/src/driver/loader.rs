@@ -4,9 +4,9 @@
 //! become the leader. Only clients have to wait.
 
 use crate::background;
-use crate::inbox::Inbound;
+use crate::fatal::Fatal;
+use crate::inbox::{Inbound, Inbox};
 use crate::storage::recovery::StoredState;
-use crate::transport::LocalNode;
 use raft_kv_core::replica::Dropped;
 use std::io;
 use std::sync::Arc;
@@ -39,10 +39,14 @@ impl Loader {
     ///
     /// # Errors
     /// The operating system cannot create another thread.
-    pub(crate) fn load(&mut self, state: StoredState, node: &LocalNode) -> io::Result<()> {
+    pub(crate) fn load(
+        &mut self,
+        state: StoredState,
+        inbox: Inbox,
+        fatal: Fatal,
+    ) -> io::Result<()> {
         let earlier = std::mem::take(self).threads;
-        let (wanted, inbox, fatal) =
-            (Arc::downgrade(&self.wanted), node.inbox.clone(), node.fatal.clone());
+        let wanted = Arc::downgrade(&self.wanted);
         let load = move || {
             earlier.into_iter().for_each(|thread| drop(thread.join()));
             let size_mib = state.size_mib();

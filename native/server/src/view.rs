@@ -1,0 +1,137 @@
+//! What the driver publishes about the replica, so that other tasks can read it without a request.
+
+use raft_kv_core::error::Error;
+use raft_kv_core::id::{Index, NodeId, Revision, Term};
+use raft_kv_core::raft::event::Event;
+use raft_kv_core::replica::{Availability, Replica};
+use raft_kv_core::store::auth::Auth;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::{SetOnce, watch};
+use tracing::{info, warn};
+
+/// The replica's state as of its latest effects. Each value has its own cell, so that a new
+/// revision wakes no task that waits for something else.
+#[derive(Debug, Default)]
+pub(crate) struct ReplicaView {
+    known_commit: AtomicU64,
+    revision: AtomicU64,
+    compact_revision: AtomicU64,
+    auth: watch::Sender<Auth>,
+    leadership: watch::Sender<(Term, Option<NodeId>)>,
+    availability: watch::Sender<Availability>,
+    has_started: watch::Sender<bool>,
+    superseded_by: SetOnce<NodeId>,
+    diverged: SetOnce<()>,
+}
+
+impl ReplicaView {
+    /// Updates the view. The driver must call this before it sends the responses of `replica`.
+    pub(crate) fn publish(&self, replica: &Replica, events: &[Event]) {
+        let (raft, store) = (replica.raft(), replica.store());
+        self.known_commit.store(raft.known_commit().0, Relaxed);
+        self.revision.store(store.revision().0, Relaxed);
+        self.compact_revision.store(store.compact_revision().0, Relaxed);
+        let version = |auth: &Auth| (auth.generation(), auth.bcrypt_cost());
+        if version(&self.auth.borrow()) != version(store.auth()) {
+            self.auth.send_replace(store.auth().clone());
+        }
+        update(&self.leadership, (raft.term(), raft.leader()));
+        // After the users, because readers take them as final once the node has started.
+        update(&self.has_started, !replica.is_starting());
+        if let Some(previous) = update(&self.availability, replica.availability()) {
+            if self.is_unavailable() && replica.has_complete_state() {
+                warn!("ending watches and refusing gRPC connections: {}", Error::Unavailable);
+            } else if previous == Availability::Unavailable {
+                info!("accepting watches and gRPC connections");
+            }
+        }
+        for event in events {
+            match event {
+                Event::Superseded { by } => _ = self.superseded_by.set(*by),
+                Event::Diverged { .. } => _ = self.diverged.set(()),
+                _ => {}
+            }
+        }
+    }
+
+    /// The highest index known to be committed, which may be beyond the local log.
+    pub(crate) fn known_commit(&self) -> Index {
+        Index(self.known_commit.load(Relaxed))
+    }
+
+    /// The store's revision. It is at least that of every response sent so far.
+    pub(crate) fn revision(&self) -> Revision {
+        Revision(self.revision.load(Relaxed).max(1))
+    }
+
+    /// Whether the store has ever been compacted.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.compact_revision.load(Relaxed) > 0
+    }
+
+    /// The users and roles. The driver cannot change them while the result is held.
+    pub(crate) fn auth(&self) -> watch::Ref<'_, Auth> {
+        self.auth.borrow()
+    }
+
+    pub(crate) fn watch_auth(&self) -> watch::Receiver<Auth> {
+        self.auth.subscribe()
+    }
+
+    pub(crate) fn term(&self) -> Term {
+        self.leadership.borrow().0
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.leadership.borrow().1
+    }
+
+    /// Whether the node must send its clients to other nodes.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        *self.availability.borrow() == Availability::Unavailable
+    }
+
+    /// Resolves once the node has this availability.
+    pub(crate) async fn becomes(&self, availability: Availability) {
+        let _ = self.availability.subscribe().wait_for(|current| *current == availability).await;
+    }
+
+    /// See [`Replica::is_starting`].
+    pub(crate) fn is_starting(&self) -> bool {
+        !*self.has_started.borrow()
+    }
+
+    /// Waits while the node is starting, and cannot tell yet whether it will serve or fall behind.
+    pub(crate) async fn has_started(&self, timeout: Duration) {
+        let mut has_started = self.has_started.subscribe();
+        tokio::select! {
+            biased;
+            _ = has_started.wait_for(|has_started| *has_started) => {}
+            () = self.becomes(Availability::Unavailable) => {}
+            () = tokio::time::sleep(timeout) => {}
+        }
+    }
+
+    /// Resolves if this node's cluster was bootstrapped at the addresses of an older one, to the
+    /// member of that cluster that made contact.
+    pub(crate) async fn superseded(&self) -> NodeId {
+        *self.superseded_by.wait().await
+    }
+
+    /// Whether the node has stopped serving, because its state differs from the majority's.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.diverged.initialized()
+    }
+
+    /// Resolves once the node [has diverged](Self::has_diverged).
+    pub(crate) async fn diverged(&self) {
+        self.diverged.wait().await;
+    }
+}
+
+/// Sets `cell` and returns its previous value, unless that is the same.
+fn update<T: PartialEq>(cell: &watch::Sender<T>, value: T) -> Option<T> {
+    let has_changed = *cell.borrow() != value;
+    has_changed.then(|| cell.send_replace(value))
+}
