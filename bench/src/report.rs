@@ -2,8 +2,9 @@
 
 use crate::cluster::Programs;
 use crate::fsync_probe::median_fsync_latency;
-use crate::measure::Measurement;
-use crate::results::{Metric, Outcome, Row, Spread, median, number};
+use crate::measure::{Measurement, Row};
+use crate::results::{Outcome, Spread, median, number};
+use crate::scenarios::Metric;
 use crate::{chart, targets};
 use serde::Serialize;
 use std::fmt::{self, Write as _};

@@ -3,7 +3,7 @@
 //!
 //! In reading order: [`machine`] probes which faults the host supports, and [`episode`] tests one
 //! cluster. [`faults`] are injected through [`cluster`], [`links`] and [`volume`]. [`load`] runs
-//! the clients, [`history`] records and checks their operations, also with a [`published`] checker,
+//! the clients, [`history`] records and checks their operations, also with a published checker,
 //! and [`audit`] compares the acknowledged writes with the final state. [`grpc`] runs and audits
 //! users, transactions, watches, leases and locks, and [`archiver`] the continuous backup.
 //!
@@ -13,6 +13,7 @@ mod archiver;
 mod audit;
 mod certificates;
 mod cluster;
+mod command;
 mod coverage;
 mod episode;
 mod faults;
@@ -24,18 +25,18 @@ mod load;
 mod machine;
 mod membership;
 mod node;
+mod outcome;
 mod overload;
-mod published;
 mod random;
 mod value;
 mod volume;
 
 use crate::cluster::Shape;
 use crate::coverage::Coverage;
-use crate::episode::Outcome;
 use crate::faults::Fault;
 use crate::history::{Counts, Verdicts};
 use crate::machine::Machine;
+use crate::outcome::Outcome;
 use crate::random::Random;
 use clap::Parser;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};

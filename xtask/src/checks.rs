@@ -145,8 +145,8 @@ fn docs() -> Result {
 
 fn packages() -> Result {
     let libraries =
-        ["consensus", "core", "sim", "etcd-api", "net", "client", "archive", "server", "cli"];
-    let selection = libraries.map(|name| format!("--package=raft-{name}"));
+        ["consensus", "core", "sim", "etcd-api", "net", "client", "backup", "server", "cli"];
+    let selection = libraries.map(|name| format!("--package=raft-kv-{name}"));
     run::run(cargo(["package", "--locked", "--allow-dirty"]).args(selection))
 }
 

@@ -33,8 +33,6 @@ mod measure;
 mod queue;
 mod watch;
 
-pub(crate) use auth::{permission, permission_message};
-pub(crate) use convert::key_value;
 pub(crate) use framing::{PREFIX_BYTES, framed_length};
 pub use gateway::calls;
 pub(crate) use gateway::{method_name, methods};
@@ -154,7 +152,7 @@ where
         // Operators can still log in and get the status, through the gateway.
         let is_for_operators =
             [MaintenanceServer::<Backend>::NAME, AuthServer::<Backend>::NAME].contains(&S::NAME);
-        if backend.api.node.is_unavailable() && !is_for_operators {
+        if backend.api.view.is_unavailable() && !is_for_operators {
             return errors::status(Error::Unavailable).into_http();
         }
         if requires_leader(request.headers()) && backend.leader().is_none() {

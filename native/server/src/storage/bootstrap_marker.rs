@@ -3,9 +3,9 @@
 //! The permission is stored in the directory rather than in the settings, so it is lost together
 //! with the data, and an operator cannot forget to withdraw it.
 
-use crate::error::StartupError;
+use crate::error::NodeError;
+use crate::identity::Identity;
 use crate::storage::datadir::{DataDir, create_private, io_error};
-use crate::storage::identity::Identity;
 use crate::storage::name::IDENTITY;
 use std::fs::{self, File};
 use std::io;
@@ -14,12 +14,13 @@ use std::path::Path;
 /// The name of the marker, an empty file in the data directory.
 const MARKER: &str = "bootstrap";
 
-/// Durably marks `dir`, which is created if it is missing. A node may be running in it. Returns
-/// `false`, and changes nothing, if the directory already has a log.
+/// Permits a node with `no_bootstrap` to create a cluster, by durably marking `dir`. That is
+/// created if it is missing, and a node may be running in it. Returns `false`, and changes nothing,
+/// if the directory already has a log.
 ///
 /// # Errors
 /// The directory cannot be read or written.
-pub(crate) fn create(dir: &Path) -> Result<bool, StartupError> {
+pub fn create(dir: &Path) -> Result<bool, NodeError> {
     match fs::read_to_string(dir.join(IDENTITY)) {
         Ok(text) if Identity::decode(&text).is_ok_and(|identity| identity.segment == 0) => {}
         Ok(_) => return Ok(false),

@@ -3,8 +3,8 @@
 use super::format::unsupported_snapshot;
 use super::listing::Listing;
 use crate::descriptors;
+use crate::identity::Identity;
 use crate::storage::datadir::{DataDir, fill_with_zeros};
-use crate::storage::identity::Identity;
 use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_kv_core::wal::{

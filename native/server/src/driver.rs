@@ -1,0 +1,513 @@
+//! The driver: the event loop around the sans-I/O replica.
+//!
+//! One task owns the replica, so it needs no lock. Each iteration steps all queued inputs and then
+//! takes the effects once. That batches log writes and messages, so throughput grows with load.
+
+mod audit;
+mod batching;
+mod clients;
+mod console;
+mod instruments;
+mod loader;
+pub(crate) mod observers;
+mod quota_log;
+pub(crate) mod transcript;
+
+pub use console::Console;
+
+use crate::budget::{MemoryBudget, OVERLOADED};
+use crate::error::NodeError;
+use crate::fatal::Fatal;
+use crate::identity::Identity;
+use crate::inbox::{INBOX_CAPACITY, Inbound, Inbox, Inputs};
+use crate::memory::Memory;
+use crate::metrics::Metrics;
+use crate::net::hosts::AllowedHosts;
+use crate::net::limits::ConnectionLimits;
+use crate::settings::Settings;
+use crate::storage::recovery::{RecoveryError, StoredState, unsupported_error};
+use crate::storage::spool::StateClone;
+use crate::storage::writer::{DiskState, WriterHandle, disk_error};
+use crate::transport::Transport;
+use crate::view::ReplicaView;
+use audit::Audit;
+use batching::Batcher;
+use clients::{Clients, is_new_work};
+use instruments::{Instruments, RequestKind};
+use loader::Loader;
+use observers::{Observers, PendingReport};
+use quota_log::QuotaLog;
+use raft_kv_core::error::{ConfChangeError, Error};
+use raft_kv_core::id::Ticket;
+use raft_kv_core::link::Links;
+use raft_kv_core::raft::{Configuration, Event, Member};
+use raft_kv_core::replica::{Effects, Input, Job, Replica};
+use raft_kv_core::request::{Reply, Request, Resources};
+use raft_kv_core::store::auth::{AuthChange, AuthInfo, ROOT, Secret};
+use raft_kv_core::store::command::Write;
+use raft_kv_core::store::watch::{KeyChange, WatchRequest};
+use raft_kv_core::telemetry::Collector;
+use raft_kv_core::time::UnixTime;
+use raft_kv_net::clock::{Clock, wall_time};
+use raft_kv_net::password::random_bytes;
+use std::future::{poll_fn, ready};
+use std::mem::replace;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use tokio::sync::{SetOnce, watch};
+use tokio::task::yield_now;
+use tracing::warn;
+use transcript::Transcript;
+
+/// What the driver shares with the connections.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub settings: Arc<Settings>,
+    pub view: Arc<ReplicaView>,
+    pub inbox: Inbox,
+    pub metrics: Arc<Metrics>,
+    pub transport: Arc<Transport>,
+    pub limits: Arc<ConnectionLimits>,
+    pub budget: Arc<MemoryBudget>,
+    pub memory: Arc<Memory>,
+    pub hosts: Arc<AllowedHosts>,
+    pub observers: Observers,
+    /// The encoded length of a change in a watch of the etcd API.
+    pub event_bytes: fn(&KeyChange) -> usize,
+}
+
+/// The node's connections, buffers and free disk space, which the replica does not know.
+pub(crate) fn resources(
+    limits: &ConnectionLimits,
+    budget: &MemoryBudget,
+    metrics: &Metrics,
+) -> Resources {
+    Resources {
+        disk_free_bytes: *metrics.disk_free_bytes.borrow(),
+        buffer_bytes: budget.used() as u64,
+        buffer_bytes_max: budget.capacity() as u64,
+        ..limits.resources()
+    }
+}
+
+/// Owns the replica, feeds it inputs and executes its effects.
+#[derive(Debug)]
+pub(crate) struct Driver {
+    shared: Shared,
+    fatal: Fatal,
+    /// Set, with the reason, if the stored state turns out to be corrupt.
+    pub(crate) corruption: Arc<SetOnce<String>>,
+    replica: Replica,
+    clock: Clock,
+    writer: WriterHandle,
+    console: Console,
+    transcript: Transcript,
+    instruments: Instruments,
+    quota_log: QuotaLog,
+    /// The disk state that the replica was last told about.
+    reported: DiskState,
+    loader: Loader,
+    /// Whether there are quarantined files to delete once this incarnation is a voter.
+    has_quarantined_files: bool,
+    last_ticket: Ticket,
+    transfer_restarts: u32,
+    next_report: PendingReport,
+    batcher: Batcher,
+    audit: Audit,
+    clients: Clients,
+}
+
+impl Driver {
+    /// Creates the driver and starts dialing the peers.
+    pub(crate) fn new(
+        shared: Shared,
+        fatal: Fatal,
+        replica: Replica,
+        clock: Clock,
+        writer: WriterHandle,
+        console: Console,
+        has_quarantined_files: bool,
+    ) -> Self {
+        let configuration = replica.raft().configuration().clone();
+        let timeout = shared.inbox.timing().election_timeout_min;
+        let mut driver = Self {
+            instruments: Instruments::new(
+                shared.metrics.clone(),
+                replica.raft(),
+                timeout,
+                clock.now(),
+            ),
+            clients: Clients::new(&shared),
+            transcript: Transcript::new(&shared.settings.identity, &configuration),
+            shared,
+            fatal,
+            corruption: Arc::default(),
+            replica,
+            clock,
+            writer,
+            console,
+            quota_log: QuotaLog::default(),
+            reported: DiskState::default(),
+            loader: Loader::default(),
+            has_quarantined_files,
+            last_ticket: Ticket(0),
+            transfer_restarts: 0,
+            next_report: PendingReport::default(),
+            batcher: Batcher::default(),
+            audit: Audit::default(),
+        };
+        driver.adopt_configuration(&configuration);
+        driver
+    }
+
+    /// Loads the state that the replica waits for, in the background.
+    pub(crate) fn load(&mut self, state: StoredState) {
+        self.replica.set_skipped(state.skipped);
+        if let Err(error) = self.loader.load(state, self.shared.inbox.clone(), self.fatal.clone()) {
+            self.fatal.set(NodeError::cannot_start(error));
+        }
+    }
+
+    /// Runs until a fatal error, or until all senders of the inbox are dropped.
+    ///
+    /// The port must already be listening: scripts take the first line printed here as the signal
+    /// that they can connect.
+    pub(crate) async fn run(mut self, mut inbound: Inputs, mut disk: watch::Receiver<DiskState>) {
+        self.console.print(self.transcript.waiting_line());
+        let mut batch = Vec::with_capacity(INBOX_CAPACITY);
+        let timer = tokio::time::sleep_until(self.clock.timer(self.replica.deadline()));
+        tokio::pin!(timer);
+        while self.fatal.check().is_ok() {
+            // Send to the peers before starting the local write, since their path takes longer.
+            let mut urgent = self.replica.urgent_effects();
+            let write = urgent.write.take();
+            let has_messages = !urgent.send.is_empty();
+            self.execute(urgent);
+            if has_messages {
+                yield_to_ready_tasks().await;
+            }
+            if let Some(write) = write {
+                self.writer.write(write);
+            }
+            let effects = self.replica.effects_within(self.clock.now(), &mut self.clients);
+            self.stop_if_outdated();
+            self.stop_if_too_small();
+            if self.fatal.check().is_err() {
+                return;
+            }
+            self.execute(effects);
+            if self.replica.has_complete_state() {
+                let evictions = self.replica.early_evictions();
+                self.quota_log.update(
+                    self.replica.store(),
+                    evictions,
+                    self.shared.settings.quota_bytes,
+                    &self.shared.budget,
+                );
+            }
+            self.writer.set_commit(self.replica.raft().inspect().durable_commit());
+            self.warn_of_restarted_transfer();
+            let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
+            self.publish_memory();
+            let deadline = if is_busy { self.clock.now() } else { self.replica.deadline() };
+            let deadline = deadline.min(self.shared.transport.inspect(Links::deadline));
+            // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
+            // on this thread must still get their turn.
+            if !inbound.clients.is_empty() || self.batcher.deadline() <= self.clock.now() {
+                yield_now().await;
+            }
+            let wake_at = deadline
+                .min(self.shared.observers.deadline(&self.next_report))
+                .min(self.instruments.deadline())
+                .min(self.batcher.deadline());
+            timer.as_mut().reset(self.clock.timer(wake_at));
+            tokio::select! {
+                biased;
+                change = disk.changed() => if change.is_err() { return },
+                () = self.shared.transport.changed() => {}
+                is_open = inbound.wait(&mut batch) => if !is_open { return },
+                // Even an expired timer can take 1 ms to fire.
+                () = ready(()), if deadline.min(self.batcher.deadline()) <= self.clock.now() => {}
+                () = &mut timer => {}
+            }
+            self.step_inputs(&mut batch, &mut inbound, &mut disk);
+            if self.clock.now() >= deadline {
+                // Let the connection tasks read before a timeout fires. If the process was paused,
+                // the leader's heartbeats are waiting in the sockets.
+                yield_now().await;
+                self.step_inputs(&mut batch, &mut inbound, &mut disk);
+                let now = self.clock.now();
+                if now >= self.replica.deadline() {
+                    self.replica.step(now, Input::Wake);
+                }
+                self.shared.transport.update_links(Links::wake);
+            }
+        }
+    }
+
+    /// Steps the replica with the disk's progress and all queued inputs.
+    fn step_inputs(
+        &mut self,
+        batch: &mut Vec<Inbound>,
+        inbound: &mut Inputs,
+        disk: &mut watch::Receiver<DiskState>,
+    ) {
+        let now = self.clock.now();
+        // Times are shown in milliseconds, and a shown time must select its own revision.
+        self.replica.step(now, Input::WallClock(UnixTime(wall_time().0 / 1_000 * 1_000)));
+        let DiskState { durable, is_full } = *disk.borrow_and_update();
+        if durable > self.reported.durable {
+            self.replica.step(now, Input::Persisted(durable));
+        }
+        if is_full != self.reported.is_full {
+            self.replica.step(now, Input::DiskFull(is_full));
+        }
+        self.reported = DiskState { durable, is_full };
+        self.shared.transport.take_inputs(batch);
+        inbound.take_ready(batch);
+        for input in batch.drain(..) {
+            match input {
+                Inbound::PeerProcess(peer) => {
+                    if let Some(bytes) = peer.quota_bytes {
+                        self.replica.step(now, Input::Quota(peer.node, peer.incarnation, bytes));
+                    }
+                    self.replica
+                        .step(now, Input::SupportedVersion(peer.node, peer.cluster_version_max));
+                }
+                Inbound::DiskQuota(bytes) => self.replica.step(now, Input::DiskQuota(bytes)),
+                Inbound::Peer(input) => self.replica.step(now, input),
+                Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
+                Inbound::Room(holder, charge) => {
+                    let result = charge.as_ref().map(drop).map_err(Error::clone);
+                    self.replica.step(now, Input::Room { holder, result });
+                    self.clients.on_room(holder, charge.ok());
+                }
+                Inbound::OpenWatchStream(stream, sink) => self.clients.open_stream(stream, sink),
+                Inbound::Watch(stream, caller, request, _permit) => {
+                    let flow = self.clients.flow_of_stream(stream);
+                    if request == WatchRequest::Close {
+                        self.clients.close_stream(stream);
+                    }
+                    self.replica.step(now, Input::Watch { stream, flow, caller, request });
+                }
+                Inbound::CloneState(reply) => {
+                    if let Some(snapshot) = self.replica.clone_state() {
+                        let _ = reply.send(StateClone::new(snapshot, &self.writer));
+                    }
+                }
+                Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
+                Inbound::SnapshotLoaded(_, Ok(snapshot)) => {
+                    self.replica.step(now, Input::SnapshotLoaded(snapshot));
+                }
+                Inbound::SnapshotLoaded(last, Err(error))
+                    if last == self.replica.raft().snapshot_last() =>
+                {
+                    match error {
+                        RecoveryError::Corrupt(reason) => drop(self.corruption.set(reason)),
+                        RecoveryError::Unsupported(file, format) => {
+                            self.fatal.set(unsupported_error(&file, format));
+                        }
+                        RecoveryError::Unreadable(file, error) => {
+                            self.fatal.set(disk_error("read", &file, &error));
+                        }
+                    }
+                }
+                // A snapshot from the leader has already replaced the unreadable one.
+                Inbound::SnapshotLoaded(_, Err(_)) => {}
+            }
+        }
+        if self.shared.inbox.take_abandoned() {
+            // An administrative change runs to its end, so that the audit log gets its outcome.
+            let abandoned = self.clients.take_abandoned(|ticket| self.audit.contains(ticket));
+            for (ticket, kind) in abandoned {
+                self.instruments.on_abandoned(kind);
+                self.replica.step(now, Input::Release(ticket));
+            }
+        }
+        for (requests, caller) in self.batcher.take(now) {
+            let refuses_work = self.shared.memory.refuses_work();
+            for (mut request, responder) in requests {
+                if responder.is_abandoned() {
+                    continue;
+                }
+                if refuses_work && is_new_work(&request, &responder) {
+                    responder.send(Err(OVERLOADED), None);
+                    continue;
+                }
+                if let Err(error) = self.prepare_auth(&mut request) {
+                    responder.send(Err(error), None);
+                    continue;
+                }
+                self.last_ticket = self.last_ticket.next();
+                let (ticket, kind) = (self.last_ticket, RequestKind::of(&request));
+                self.audit.on_request(ticket, &caller, &request);
+                self.replica.step(now, responder.input(ticket, caller.clone(), request));
+                self.instruments.on_request(kind);
+                self.clients.add_request(ticket, responder, kind);
+            }
+        }
+    }
+
+    /// Chooses the key for tokens, so that no client knows it, and keeps authentication off while
+    /// root would have no way to log in.
+    fn prepare_auth(&self, request: &mut Request) -> Result<(), Error> {
+        if let Request::Write { write: Write::Auth(AuthChange::Enable { token_key }), .. } = request
+        {
+            let auth = self.replica.store().auth();
+            let lacks_password = auth.user(ROOT).is_some_and(|root| root.password_hash.is_none());
+            let Settings { tls, options, .. } = &*self.shared.settings;
+            let has_certificates =
+                tls.clients.is_some() && options.admission.certificates_name_users;
+            if lacks_password && !has_certificates && !auth.is_enabled() {
+                let reason = "root could not log in, because it has no password and the node takes \
+                              no certificates; run raft-cli user passwd root first";
+                return Err(Error::Invalid { reason: reason.to_owned() });
+            }
+            *token_key = Secret::new(random_bytes::<32>());
+        }
+        Ok(())
+    }
+
+    /// Executes the replica's effects. Never blocks.
+    fn execute(&mut self, effects: Effects) {
+        let now = self.clock.now();
+        let Shared { limits, budget, metrics, .. } = &self.shared;
+        let build_report = |collector: &mut Collector| {
+            let mut report = collector.take(now, &self.replica);
+            report.status.resources = resources(limits, budget, metrics);
+            report
+        };
+        self.shared.observers.publish(&mut self.next_report, &effects, now, build_report);
+        let Effects { write, load, send, reply, watch, jobs, events, dropped } = effects;
+        self.shared.view.publish(&self.replica, &events);
+        if now >= self.instruments.deadline() {
+            self.instruments.poll(now, &self.replica.status());
+        }
+        self.instruments.on_effects(now, &events, self.replica.raft());
+        jobs.into_iter().for_each(|job| self.start_job(job));
+        if !dropped.is_empty() {
+            self.loader.free(dropped);
+        }
+        if let Some(meta) = load {
+            self.load(StoredState::of(&self.writer.dir, *meta));
+        }
+        if let Some(write) = write {
+            self.writer.write(write);
+        }
+        self.shared.transport.update_links(|links, now| {
+            links.set_cluster_version(self.replica.cluster_version());
+            links.send(now, self.replica.raft(), send);
+        });
+        if !reply.is_empty() {
+            self.batcher.on_responses(now, reply.len());
+        }
+        for (ticket, mut response) in reply {
+            self.audit.on_response(ticket, &response);
+            if let Ok(Reply::Status(status)) = &mut response {
+                let Shared { limits, budget, metrics, .. } = &self.shared;
+                status.resources = resources(limits, budget, metrics);
+            }
+            if let Ok(Reply::Auth(AuthInfo::Status { bcrypt_cost, .. })) = &mut response {
+                *bcrypt_cost = self.shared.settings.options.bcrypt_cost.or(*bcrypt_cost);
+            }
+            self.clients
+                .respond(ticket, response, |kind, it| self.instruments.on_response(kind, it));
+        }
+        for (stream, response) in watch {
+            self.clients.send_watched(stream, response);
+        }
+        for event in &events {
+            if let Event::ConfigurationAdopted { configuration, .. } = event {
+                self.adopt_configuration(configuration);
+            }
+        }
+        self.transcript.record(&events, |line| self.console.print(line));
+    }
+
+    fn warn_of_restarted_transfer(&mut self) {
+        let restarts = self.replica.transfer_restarts();
+        if replace(&mut self.transfer_restarts, restarts) < restarts {
+            warn!(
+                restarts,
+                "writes have overtaken a snapshot transfer, which starts again and slows down puts \
+                 further; give the lagging node a faster link or disk, or stop it"
+            );
+        }
+    }
+
+    /// Stops the node if the cluster may use commands that this build does not know.
+    fn stop_if_outdated(&self) {
+        if self.replica.is_outdated() {
+            let reason = ConfChangeError::TooOld {
+                node: self.shared.settings.identity.node,
+                supported: self.shared.settings.options.cluster_version_max,
+                required: self.replica.cluster_version(),
+            };
+            let message = format!("{reason}, and keep its data directory");
+            self.fatal.set(NodeError::identity(message));
+        }
+    }
+
+    /// Stops the node if the leader has refused it for the cluster's quota.
+    fn stop_if_too_small(&self) {
+        if let Some(quota) = self.replica.refused_for_quota() {
+            let own = self.shared.settings.quota_bytes;
+            self.fatal.set(NodeError::other(format!(
+                "this node is too small to join: its quota is {own} bytes, and the cluster's is \
+                 {quota}; give it more memory, disk or --quota, or lower --quota on the voters \
+                 first"
+            )));
+        }
+    }
+
+    /// Shares the estimate of the replica's memory. What it has dropped counts until it is freed.
+    fn publish_memory(&self) {
+        let published = &self.shared.memory.replica_bytes;
+        let least = if self.loader.is_busy() { published.load(Ordering::Relaxed) } else { 0 };
+        let bytes = self.replica.memory_bytes().map_or(0, |bytes| bytes.max(least));
+        published.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Runs a large read or command on another thread. The replica bounds the number of jobs.
+    fn start_job(&self, job: Job) {
+        let (inbox, fatal) = (self.shared.inbox.clone(), self.fatal.clone());
+        let run = move || inbox.blocking_send(Inbound::JobDone(job.run()));
+        tokio::task::spawn_blocking(move || fatal.catch_panic(run));
+    }
+
+    /// Updates the links and the allowed origins for a new configuration, and deletes the
+    /// quarantined files once this incarnation is a voter.
+    fn adopt_configuration(&mut self, configuration: &Configuration) {
+        let Identity { node, incarnation, .. } = self.shared.settings.identity;
+        self.shared.transport.resolver.set_members(configuration);
+        self.shared.transport.update_links(|links, _| links.set_members(configuration));
+        let addresses = configuration.client_addresses().map(|(_, address)| address);
+        if !configuration.members.is_empty() {
+            self.shared.hosts.set_members(addresses);
+        }
+        let is_admitted = |member: &Member| member.incarnation == incarnation;
+        let is_voter = configuration.is_voter(node)
+            && configuration.members.get(&node).is_some_and(is_admitted);
+        if self.has_quarantined_files && is_voter {
+            self.has_quarantined_files = false;
+            self.writer.remove_quarantined();
+        }
+    }
+}
+
+/// Yields to the tasks that are already runnable, in particular those that send to peers. Unlike
+/// tokio's `yield_now`, it does not poll the sockets first, which would let new client requests
+/// delay the write.
+async fn yield_to_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if replace(&mut has_yielded, true) {
+            Poll::Ready(())
+        } else {
+            context.waker().wake_by_ref();
+            Poll::Pending
+        }
+    })
+    .await;
+}

@@ -1,0 +1,225 @@
+//! The driver's open requests and watch streams, and the memory that the replica reserves for them.
+
+use super::Shared;
+use crate::budget::{Account, Charge, MemoryBudget};
+use crate::driver::instruments::RequestKind;
+use crate::inbox::{Format, Inbound, Inbox, Responder, WatchSink};
+use hashbrown::HashMap;
+use raft_kv_core::error::Error;
+use raft_kv_core::fair::{Demand, Flow, Holder, Purpose, share_max};
+use raft_kv_core::id::Ticket;
+use raft_kv_core::request::{Request, Response};
+use raft_kv_core::store::Accounts;
+use raft_kv_core::store::command::{Read, Write};
+use raft_kv_core::store::watch::{KeyChange, WatchEvent, WatchResponse};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// A reply up to this size may count as part of its request, so that it does not wait behind lists.
+const SHORT_REPLY_BYTES_MAX: usize = 64 << 10;
+
+/// What the names of its fields add to each of the gateway's copies of an event, in bytes.
+const FIELD_NAME_BYTES: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Clients {
+    budget: Arc<MemoryBudget>,
+    inbox: Inbox,
+    event_bytes: fn(&KeyChange) -> usize,
+    requests: HashMap<Ticket, (Responder, RequestKind, Reservation)>,
+    streams: HashMap<Ticket, Stream>,
+}
+
+#[derive(Debug)]
+struct Stream {
+    sink: WatchSink,
+    reservation: Reservation,
+    /// The charges for the changes in the replica's current effects, in order, each with its
+    /// [`Demand::revision_bytes`].
+    charges: VecDeque<(Charge, usize)>,
+}
+
+#[derive(Debug, Default)]
+struct Reservation {
+    charge: Option<Charge>,
+    /// The task that waits for room. Dropping it ends the wait.
+    waiting: Option<JoinSet<()>>,
+}
+
+impl Reservation {
+    /// Reserves `bytes` for the first of `purposes` that has room, or waits under the last.
+    fn reserve(
+        &mut self,
+        account: &Account,
+        purposes: &[Purpose],
+        bytes: usize,
+        demand: Demand,
+        inbox: &Inbox,
+    ) -> bool {
+        account.connection().record_traffic(bytes);
+        let bytes_max = share_max(account.budget().capacity());
+        let is_usable = |it: &mut Charge| purposes.contains(&it.purpose()) && it.try_grow_to(bytes);
+        if bytes > bytes_max {
+            // The wait fails at once.
+            self.charge = None;
+        } else if !self.charge.as_mut().is_some_and(is_usable) {
+            self.charge = None;
+            self.charge = purposes.iter().find_map(|purpose| account.try_charge(*purpose, bytes));
+        }
+        if let (None, true, [.., purpose]) = (&self.charge, demand.may_wait, purposes) {
+            let (account, purpose, inbox) = (account.clone(), *purpose, inbox.clone());
+            self.waiting.insert(JoinSet::new()).spawn(async move {
+                // The result may have grown by the time that it is built again.
+                let charge =
+                    account.wait_for(purpose, bytes_max.min(bytes + bytes / 16).max(bytes)).await;
+                inbox.send_for_client(Inbound::Room(demand.holder, charge));
+            });
+        }
+        self.charge.is_some()
+    }
+}
+
+impl Clients {
+    pub(super) fn new(shared: &Shared) -> Self {
+        Self {
+            budget: shared.budget.clone(),
+            inbox: shared.inbox.clone(),
+            event_bytes: shared.event_bytes,
+            requests: HashMap::new(),
+            streams: HashMap::new(),
+        }
+    }
+
+    pub(super) fn add_request(&mut self, ticket: Ticket, responder: Responder, kind: RequestKind) {
+        self.requests.insert(ticket, (responder, kind, Reservation::default()));
+    }
+
+    /// Removes the requests whose clients have gone, except those that `must_finish`.
+    pub(super) fn take_abandoned(
+        &mut self,
+        must_finish: impl Fn(Ticket) -> bool,
+    ) -> impl Iterator<Item = (Ticket, RequestKind)> {
+        let abandoned = self.requests.extract_if(move |ticket, (responder, ..)| {
+            responder.is_abandoned() && !must_finish(*ticket)
+        });
+        abandoned.map(|(ticket, (_, kind, _))| (ticket, kind))
+    }
+
+    /// Shows a response to `observe` and delivers it, unless its request was abandoned.
+    pub(super) fn respond(
+        &mut self,
+        ticket: Ticket,
+        response: Response,
+        observe: impl FnOnce(RequestKind, &Response),
+    ) {
+        let Some((responder, kind, reservation)) = self.requests.remove(&ticket) else { return };
+        observe(kind, &response);
+        // A wait for memory has counted its own refusal.
+        if let (Err(Error::Overloaded { .. }), None) = (&response, &reservation.waiting)
+            && let Some((charge, _)) = responder.payer()
+        {
+            charge.account().refuse();
+        }
+        responder.send(response, reservation.charge);
+    }
+
+    pub(super) fn open_stream(&mut self, ticket: Ticket, sink: WatchSink) {
+        let stream = Stream { sink, reservation: Reservation::default(), charges: VecDeque::new() };
+        self.streams.insert(ticket, stream);
+    }
+
+    pub(super) fn close_stream(&mut self, ticket: Ticket) {
+        self.streams.remove(&ticket);
+    }
+
+    pub(super) fn flow_of_stream(&self, ticket: Ticket) -> Flow {
+        self.streams.get(&ticket).map(|stream| stream.sink.account.flow()).unwrap_or_default()
+    }
+
+    pub(super) fn send_watched(&mut self, ticket: Ticket, response: WatchResponse) {
+        let Some(stream) = self.streams.get_mut(&ticket) else { return };
+        let has_changes = matches!(response.event, WatchEvent::Changes { .. });
+        let (charge, revision_bytes) = stream.charges.pop_front_if(|_| has_changes).unzip();
+        if stream.charges.is_empty() {
+            stream.charges.shrink_to(4);
+        }
+        // Sending fails if the stream was dropped and its `Close` is still in the inbox.
+        let _ = stream.sink.responses.send(((response, charge), revision_bytes.unwrap_or(0)));
+    }
+
+    /// Keeps the result of a wait for the replica's next reservation.
+    pub(super) fn on_room(&mut self, holder: Holder, charge: Option<Charge>) {
+        let reservation = match holder {
+            Holder::Reply(ticket) => self.requests.get_mut(&ticket).map(|(.., it)| it),
+            Holder::Changes(ticket) => self.streams.get_mut(&ticket).map(|it| &mut it.reservation),
+        };
+        if let Some(reservation) = reservation {
+            reservation.charge = charge;
+        }
+    }
+}
+
+impl Accounts for Clients {
+    fn reserve(&mut self, demand: Demand) -> bool {
+        match demand.holder {
+            Holder::Reply(ticket) => {
+                let Some((responder, _, reservation)) = self.requests.get_mut(&ticket) else {
+                    return true;
+                };
+                let Some((request, format)) = responder.payer() else { return true };
+                let (bytes, purposes) =
+                    (format.memory(demand), [request.purpose(), Purpose::Reply]);
+                let purposes = &purposes[usize::from(bytes > SHORT_REPLY_BYTES_MAX)..];
+                reservation.reserve(request.account(), purposes, bytes, demand, &self.inbox)
+            }
+            Holder::Changes(ticket) => {
+                let Some(Stream { sink, reservation, charges }) = self.streams.get_mut(&ticket)
+                else {
+                    return true;
+                };
+                // A revision is held while its pieces wait, so they must not wait behind revisions.
+                let is_joined =
+                    demand.revision_bytes > 0 && sink.format.joins(demand.revision_bytes);
+                let purpose = if is_joined { Purpose::Reply } else { Purpose::Events };
+                let bytes = sink.format.memory(demand);
+                // Memory that was waited for must not go to another watch of the stream.
+                let reservation =
+                    if demand.may_wait { reservation } else { &mut Reservation::default() };
+                let is_granted =
+                    reservation.reserve(&sink.account, &[purpose], bytes, demand, &self.inbox);
+                charges.extend(reservation.charge.take().map(|it| (it, demand.revision_bytes)));
+                is_granted
+            }
+        }
+    }
+
+    fn encoded_bytes(&self, stream: Ticket, change: &KeyChange) -> usize {
+        let is_json = self.streams.get(&stream).is_some_and(|it| it.sink.format == Format::Gateway);
+        (self.event_bytes)(change) + if is_json { FIELD_NAME_BYTES } else { 0 }
+    }
+
+    fn add_work(&mut self, flow: Flow, units: usize) {
+        self.budget.add_work(flow, units);
+    }
+
+    fn release(&mut self, stream: Ticket) {
+        self.on_room(Holder::Changes(stream), None);
+    }
+}
+
+/// Whether a node that is short of memory refuses a request: a client's put, grant, or read of
+/// keys. The requests that a running lock or a health check makes on the way are exempt.
+pub(super) fn is_new_work(request: &Request, responder: &Responder) -> bool {
+    let Some((charge, _)) = responder.payer() else { return false };
+    match request {
+        Request::Write { write: Write::Grant { .. }, .. } => true,
+        Request::Read {
+            read: Read::Range(_) | Read::Txn(_) | Read::History { .. } | Read::Changes(_),
+            ..
+        } => {
+            matches!(charge.purpose(), Purpose::Read | Purpose::Write)
+        }
+        _ => request.purpose() == Purpose::Write && charge.purpose() == Purpose::Write,
+    }
+}
