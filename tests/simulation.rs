@@ -13,7 +13,7 @@ use raft_kv_core::raft::membership::Goal;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::checker::Property;
 use raft_kv_sim::options::{NetworkOptions, TargetedFaults};
-use raft_kv_sim::replay::{Failure, Outcome, Replay, play_checked};
+use raft_kv_sim::scenario::{Failure, Outcome, Scenario, play_checked};
 use raft_kv_sim::shrink::{Shrunk, shrink};
 use raft_kv_sim::{Command, Counters, Node, Options, Point, Sim, Sometimes};
 use std::collections::BTreeSet;
@@ -27,9 +27,9 @@ const SEEDS: u64 = 600;
 const MAJORITY_LOSS_SEEDS: u64 = 150;
 
 /// Panics if the run failed, with a link that opens the failure on the web page.
-fn assert_passed(replay: &Replay, outcome: &Outcome) {
+fn assert_passed(scenario: &Scenario, outcome: &Outcome) {
     if let Some(failure) = &outcome.failure {
-        panic!("{failure}\nhttp://localhost:8001/#sandbox/{}", replay.link());
+        panic!("{failure}\nhttp://localhost:8001/#sandbox/{}", scenario.link());
     }
 }
 
@@ -43,9 +43,9 @@ fn swarm_seeds_pass() {
             if seed >= SEEDS {
                 return (total, points);
             }
-            let replay = Replay::from_seed(seed);
-            let outcome = play_checked(&replay);
-            assert_passed(&replay, &outcome);
+            let scenario = Scenario::from_seed(seed);
+            let outcome = play_checked(&scenario);
+            assert_passed(&scenario, &outcome);
             total.add(&outcome.counters);
             points.add(&outcome.sometimes);
         }
@@ -95,9 +95,9 @@ fn swarm_seeds_pass() {
 fn a_cluster_that_loses_data_on_a_majority_halts_safely() {
     let (mut total, mut recovered) = (Counters::default(), 0);
     for seed in 0..MAJORITY_LOSS_SEEDS {
-        let replay = Replay::from_options(Options::with_quorum_loss(seed));
-        let outcome = play_checked(&replay);
-        assert_passed(&replay, &outcome);
+        let scenario = Scenario::from_options(Options::with_quorum_loss(seed));
+        let outcome = play_checked(&scenario);
+        assert_passed(&scenario, &outcome);
         recovered += u64::from(outcome.counters.halts == 0);
         total.add(&outcome.counters);
     }
@@ -369,17 +369,17 @@ fn a_failing_run_shrinks_and_fails_in_the_same_way() {
     // A cluster whose fsyncs take an hour cannot recover, so the other commands are irrelevant.
     let mut options = Options::swarm(11);
     options.faults.as_mut().expect("a swarm has faults").recovery_timeout = Duration::from_secs(5);
-    let mut replay = Replay::from_options(options);
-    let end = replay.commands.iter().find(|(_, command)| *command == Command::EndFaults);
+    let mut scenario = Scenario::from_options(options);
+    let end = scenario.commands.iter().find(|(_, command)| *command == Command::EndFaults);
     let end = end.expect("faults end").0;
-    replay.commands.retain(|(at, _)| *at <= end);
-    let commands = replay.commands.len();
-    for node in (1..=replay.options.nodes).map(NodeId) {
+    scenario.commands.retain(|(at, _)| *at <= end);
+    let commands = scenario.commands.len();
+    for node in (1..=scenario.options.nodes).map(NodeId) {
         let sync = Some(Duration::from_secs(3_600));
-        replay.commands.push((end, Command::SlowDisk { node, sync }));
+        scenario.commands.push((end, Command::SlowDisk { node, sync }));
     }
     assert!(commands > 10, "{commands}");
-    let Some(Shrunk { replay: small, failure, .. }) = shrink(&replay, 4_000_000) else {
+    let Some(Shrunk { scenario: small, failure, .. }) = shrink(&scenario, 4_000_000) else {
         panic!("the run does not fail")
     };
     let Failure::Violation(violation) = &failure else { panic!("{failure}") };
@@ -391,5 +391,5 @@ fn a_failing_run_shrinks_and_fails_in_the_same_way() {
 
 #[test]
 fn a_passing_run_cannot_be_shrunk() {
-    assert!(shrink(&Replay::from_seed(1), 1).is_none());
+    assert!(shrink(&Scenario::from_seed(1), 1).is_none());
 }

@@ -1,12 +1,13 @@
 //! Faults and other commands, as data. They come from a seeded plan, a script or a person.
 
 mod display;
+pub(crate) mod lock;
 mod plan;
 
 pub(crate) use plan::plan;
 
 use crate::clock::TRUE_RATE_PPM;
-use crate::workload::lock_client::{LockAction, LockClientId};
+use crate::faults::lock::{LockAction, LockClientId};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::membership::Goal;
@@ -19,7 +20,7 @@ use std::time::Duration;
 /// An action on the simulated cluster. A command that does not apply (such as crashing a node that
 /// is down) is ignored, so the shrinker can remove any command from a list.
 ///
-/// Replay strings encode variants by position: add new ones at the end.
+/// Replay codes encode variants by position: add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {

@@ -4,33 +4,59 @@
 //! natively and in a browser: time is simulated in whole microseconds, all randomness comes from
 //! the seed, and the library uses no real clock, file or thread.
 //!
-//! In reading order: [`options`] configures a run and [`cluster`] is the event loop. [`network`]
-//! and [`disk`] simulate I/O. [`faults`] and [`workload`] inject faults and client requests.
-//! [`checker`] and [`linearizability`] verify safety, and [`trace`] records what happened.
+//! This crashes the leader of three nodes during a write. The client retries, and the [`checker`]
+//! inspects all nodes after every event:
+//!
+//! ```
+//! use raft_kv_sim::{Command, Options, Sim};
+//! use std::time::Duration;
+//!
+//! let mut sim = Sim::new(Options::playground(1, 3));
+//! sim.run_until(sim.now() + Duration::from_secs(20));
+//! sim.command(Command::Write { key: "name".into(), value: "Alice".into() });
+//! sim.command(Command::CrashLeader);
+//! sim.run_until(sim.now() + Duration::from_secs(40));
+//!
+//! assert_eq!(sim.counters().elections, 2);
+//! assert!(sim.history()[0].result.is_some());
+//! assert_eq!(sim.violation(), None);
+//! ```
+//!
+//! A seed can also generate the cluster, the load and the faults, as it does for `raft-sim`:
+//!
+//! ```
+//! use raft_kv_sim::scenario::Scenario;
+//!
+//! assert_eq!(Scenario::from_seed(42).play().failure, None);
+//! ```
+//!
+//! In reading order: [`options`] configures a run, [`faults`] has its commands, and [`Sim`] is the
+//! event loop. [`checker`] and [`linearizability`] verify safety, and [`trace`] records what
+//! happened. [`scenario`] encodes a run as a string, and [`shrink`] minimizes one that fails.
 
 pub mod checker;
 mod client;
 mod clock;
-pub mod cluster;
+mod cluster;
 mod connections;
 mod coverage;
-pub mod disk;
+mod disk;
 pub mod display;
 pub mod faults;
 mod harm;
 pub mod linearizability;
 mod memory;
 mod model;
-pub mod network;
-pub mod node;
+mod network;
+mod node;
 pub mod options;
 mod queue;
 mod random;
-pub mod replay;
+pub mod scenario;
 pub mod shrink;
-pub mod sometimes;
+mod sometimes;
 pub mod trace;
-pub mod workload;
+mod workload;
 
 pub use checker::{Property, Violation};
 pub use cluster::{Counters, Sim};
@@ -40,5 +66,6 @@ pub use network::{Endpoint, Flight, Packet};
 pub use node::Node;
 pub use options::Options;
 pub use sometimes::{Point, Sometimes};
-pub use workload::PendingOperation;
 pub use workload::attempt::{Attempt, Hop};
+pub use workload::scripted_watcher::ScriptedWatcher;
+pub use workload::{PendingOperation, lock_client};

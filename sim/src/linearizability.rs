@@ -118,6 +118,7 @@ impl Outcome {
 
 /// The reason why a history could not be shown to be linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Violation {
     /// The operations on one key have no linearization.
     Impossible {

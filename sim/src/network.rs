@@ -3,9 +3,9 @@
 use crate::checker::Stamp;
 use crate::display::{DisplayRequest, DisplayResponse};
 use crate::faults::DELAY_MAX;
+use crate::faults::lock::LockClientId;
 use crate::options::NetworkOptions;
 use crate::random::{Purpose, Random, mix};
-use crate::workload::lock_client::LockClientId;
 use raft_kv_core::id::{NodeId, Ticket};
 use raft_kv_core::raft::message::{Body, Entry, Message};
 use raft_kv_core::replica::{Envelope, PeerBody};

@@ -3,7 +3,6 @@
 mod limits;
 
 use crate::random::{Purpose, Random, mix};
-use crate::workload::requests::TTL_MAX;
 use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::store::auth::Caller;
@@ -12,6 +11,9 @@ use std::time::Duration;
 
 /// Maximum number of nodes in the playground, including spares.
 pub const PLAYGROUND_NODES_MAX: u64 = 9;
+
+/// The longest time to live of a lease that is left to expire, in seconds.
+pub(crate) const TTL_MAX: u64 = 3;
 
 /// Fraction of the seeds with a fuzz client that are large. Each costs as much as several others.
 const LARGE_PPM: u32 = 100_000;

@@ -4,7 +4,7 @@
 use crate::faults::Command;
 use crate::options::{DiskOptions, NetworkOptions, Options, WorkloadOptions};
 use crate::random::mix;
-use crate::replay::{Failure, Replay};
+use crate::scenario::{Failure, Scenario};
 use raft_kv_core::config::Limits;
 use std::time::Duration;
 
@@ -15,26 +15,26 @@ const SEEDS_TRIED: u64 = 4;
 #[derive(Clone, Debug)]
 pub struct Shrunk {
     /// The smallest failing run found.
-    pub replay: Replay,
+    pub scenario: Scenario,
     /// The failure of that run.
     pub failure: Failure,
     /// Number of runs tried.
     pub runs: u64,
 }
 
-/// Returns the smallest run found that fails like `replay`, or `None` if `replay` does not fail.
+/// Returns the smallest run found that fails like `scenario`, or `None` if `scenario` does not fail.
 /// The search stops after simulating about `events_max` events in total.
-pub fn shrink(replay: &Replay, events_max: u64) -> Option<Shrunk> {
+pub fn shrink(scenario: &Scenario, events_max: u64) -> Option<Shrunk> {
     let mut search = Search { best: None, runs: 0, events: 0, events_max };
-    search.best = Some(search.failing(replay.clone())?);
+    search.best = Some(search.failing(scenario.clone())?);
     loop {
         let before = search.best.clone();
         search.drop_commands();
         search.shorten_fault_phase();
         search.simplify();
         if search.best == before || search.events >= events_max {
-            let (replay, failure) = search.best?;
-            return Some(Shrunk { replay, failure, runs: search.runs });
+            let (scenario, failure) = search.best?;
+            return Some(Shrunk { scenario, failure, runs: search.runs });
         }
     }
 }
@@ -62,7 +62,7 @@ pub fn minimize<T: Clone>(
 }
 
 struct Search {
-    best: Option<(Replay, Failure)>,
+    best: Option<(Scenario, Failure)>,
     runs: u64,
     events: u64,
     events_max: u64,
@@ -71,20 +71,20 @@ struct Search {
 impl Search {
     /// Plays a run. If it fails in the expected way, returns it without the commands after the
     /// failure.
-    fn failing(&mut self, mut replay: Replay) -> Option<(Replay, Failure)> {
-        let outcome = replay.play();
+    fn failing(&mut self, mut scenario: Scenario) -> Option<(Scenario, Failure)> {
+        let outcome = scenario.play();
         self.runs += 1;
         self.events += outcome.counters.events + 1;
         let failure = outcome.failure?;
         if self.best.as_ref().is_some_and(|(_, wanted)| !failure.is_like(wanted)) {
             return None;
         }
-        replay.commands.retain(|(at, _)| *at <= outcome.ended_at);
-        Some((replay, failure))
+        scenario.commands.retain(|(at, _)| *at <= outcome.ended_at);
+        Some((scenario, failure))
     }
 
     /// Makes `candidate` the best run if it also fails, and returns whether it did.
-    fn try_candidate(&mut self, candidate: Replay) -> bool {
+    fn try_candidate(&mut self, candidate: Scenario) -> bool {
         if self.events >= self.events_max {
             return false;
         }
@@ -94,21 +94,21 @@ impl Search {
         fails
     }
 
-    fn replay(&self) -> Replay {
+    fn scenario(&self) -> Scenario {
         self.best.as_ref().expect("set before the search starts").0.clone()
     }
 
     fn drop_commands(&mut self) {
-        let commands = self.replay().commands;
+        let commands = self.scenario().commands;
         minimize(commands, |commands| {
-            let candidate = Replay { commands, ..self.replay() };
-            self.try_candidate(candidate).then(|| self.replay().commands)
+            let candidate = Scenario { commands, ..self.scenario() };
+            self.try_candidate(candidate).then(|| self.scenario().commands)
         });
     }
 
     /// Tries to end the fault phase one election timeout after the last command.
     fn shorten_fault_phase(&mut self) {
-        let mut candidate = self.replay();
+        let mut candidate = self.scenario();
         let Some((end, Command::EndFaults)) = candidate.commands.pop() else { return };
         let last = candidate.commands.last().map(|(at, _)| *at).unwrap_or_default();
         let sooner = last + candidate.options.timing.election_timeout_max;
@@ -119,7 +119,7 @@ impl Search {
     }
 
     fn simplify(&mut self) {
-        let nodes = self.replay().options.nodes;
+        let nodes = self.scenario().options.nodes;
         for count in 1..nodes {
             if self.try_simpler(|options| options.nodes = count) {
                 break;
@@ -138,9 +138,9 @@ impl Search {
     }
 
     fn try_simpler(&mut self, simplify: impl Fn(&mut Options)) -> bool {
-        let mut candidate = self.replay();
+        let mut candidate = self.scenario();
         simplify(&mut candidate.options);
-        if candidate == self.replay() {
+        if candidate == self.scenario() {
             return false;
         }
         let seed = candidate.options.seed;

@@ -13,7 +13,7 @@ pub(crate) mod contender;
 pub(crate) mod fuzz_client;
 pub mod lock_client;
 pub(crate) mod requests;
-pub mod scripted_watcher;
+pub(crate) mod scripted_watcher;
 pub(crate) mod store_client;
 pub(crate) mod visitor;
 pub(crate) mod watch_client;

@@ -8,7 +8,7 @@ use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
 use raft_kv_sim::Options;
 use raft_kv_sim::options::{FaultOptions, WorkloadOptions};
-use raft_kv_sim::replay::Replay;
+use raft_kv_sim::scenario::Scenario;
 use serde_json::json;
 use std::fs;
 use std::thread::{available_parallelism, sleep};
@@ -81,10 +81,10 @@ fn busy_link(steps: u64) -> String {
         ..playground
     };
     (options.limits.snapshot_log_entries, options.limits.log_keep_entries) = (100, 950);
-    let replay = Replay { options, commands: Vec::new() };
-    let mut sim = replay.start();
+    let scenario = Scenario { options, commands: Vec::new() };
+    let mut sim = scenario.start();
     (0..steps).for_each(|_| assert!(sim.step(), "the run ended early"));
-    format!("/#sandbox/v1.replay={replay}.at={steps}-{:016x}", sim.trace_hash())
+    format!("/#sandbox/v1.replay={scenario}.at={steps}-{:016x}", sim.trace_hash())
 }
 
 fn hundred_thousand_events_fit_into_64_mib(page: &Page) {

@@ -4,7 +4,7 @@
 use raft_kv_core::id::NodeId;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::options::{FaultOptions, WorkloadOptions};
-use raft_kv_sim::replay::Replay;
+use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options};
 use raft_web::render::{self, timeline::Plot, vnode::VNode};
 use raft_web::simulation::branches::Branches;
@@ -265,7 +265,7 @@ fn busy(timeout: Duration, give_up_ppm: u32) -> Branches {
     });
     let faults = swarm.faults.map(|base| FaultOptions { phase_duration, ..base });
     let options = Options { workload, faults, ..Options::playground(1, 3) };
-    played(&format!("v1.replay={}", Replay { options, commands: vec![] }), 20_000)
+    played(&format!("v1.replay={}", Scenario { options, commands: vec![] }), 20_000)
 }
 
 #[test]

@@ -43,7 +43,7 @@ mod injected {
     use super::*;
     use raft_kv_core::config::Extensions;
     use raft_kv_core::injected::{Bug, inject};
-    use raft_kv_sim::replay::{Failure, Replay};
+    use raft_kv_sim::scenario::{Failure, Scenario};
     use raft_kv_sim::{HarmKind, Property, linearizability};
     use raft_web::render;
     use raft_web::simulation::event::EventKind;
@@ -255,10 +255,11 @@ mod injected {
     fn link_to_a_panic_opens_one_event_earlier() {
         let _lock = lock();
         inject(Some(Bug::LateMessageTruncates));
-        let panics = |replay: &Replay| matches!(replay.play().failure, Some(Failure::Panic(_)));
-        let replay = (0..100).map(Replay::from_seed).find(panics).expect("a node panics");
-        let moment = Link::parse(&replay.link()).unwrap().moment.unwrap();
-        let mut sim = replay.start();
+        let panics =
+            |scenario: &Scenario| matches!(scenario.play().failure, Some(Failure::Panic(_)));
+        let scenario = (0..100).map(Scenario::from_seed).find(panics).expect("a node panics");
+        let moment = Link::parse(&scenario.link()).unwrap().moment.unwrap();
+        let mut sim = scenario.start();
         (0..moment.steps).for_each(|_| assert!(sim.step()));
         assert_eq!(sim.trace_hash(), moment.fingerprint);
         assert!(catch_unwind(AssertUnwindSafe(|| sim.step())).is_err());

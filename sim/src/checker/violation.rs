@@ -157,6 +157,7 @@ impl fmt::Display for Property {
 
 /// A violated property, with its position in the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Violation {
     /// The violated property.
     pub property: Property,
@@ -172,6 +173,7 @@ pub struct Violation {
 
 /// A failed check. The simulator turns it into a [`Violation`] by adding time, event and seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct CheckFailure {
     /// The violated property.
     pub property: Property,

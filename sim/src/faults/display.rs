@@ -1,8 +1,8 @@
 //! Human-readable descriptions of commands.
 
 use crate::display::{Abbreviated, DisplayCondition};
+use crate::faults::lock::LockAction;
 use crate::faults::{Command, CorruptionKind, MessageAction};
-use crate::workload::lock_client::LockAction;
 use raft_kv_core::raft::membership::Goal;
 use raft_kv_core::time::micros;
 use std::fmt;

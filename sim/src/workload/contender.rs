@@ -5,8 +5,8 @@
 
 use crate::checker::{Exemption, Report};
 use crate::client::{Api, Context, Lease, Requester, Runner};
+use crate::options::TTL_MAX;
 use crate::sometimes::Point;
-use crate::workload::requests::TTL_MAX;
 use raft_kv_core::client::lock::{Acquire, AwaitLoss, Place, Release};
 use raft_kv_core::client::{Backoff, Call};
 use raft_kv_core::id::LeaseId;

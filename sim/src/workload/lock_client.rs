@@ -3,6 +3,8 @@
 //! The lock is [`LOCK_NAME`], and it protects [`PROTECTED_KEY`]. A client that finds the lock taken
 //! withdraws instead of waiting.
 
+pub use crate::faults::lock::{LockAction, LockClientId};
+
 use crate::client::{Api, Context, Lease, Requester, Runner};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::Call;
@@ -10,9 +12,7 @@ use raft_kv_core::client::lock::{Acquire, Place};
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::request::Reply;
 use raft_kv_core::store::txn::{Op, Put, Txn};
-use raft_kv_core::text;
 use raft_kv_core::time::Instant;
-use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -33,60 +33,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Capacity of a client's queue. Further operations are dropped.
 const QUEUE_MAX: usize = 16;
-
-/// Identifies a lock client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LockClientId {
-    /// The first client.
-    A,
-    /// The second client.
-    B,
-}
-
-impl LockClientId {
-    /// Both clients.
-    pub const ALL: [Self; 2] = [Self::A, Self::B];
-
-    /// Returns "A" or "B".
-    pub fn name(self) -> &'static str {
-        ["A", "B"][self as usize]
-    }
-
-    /// The inverse of [`Self::name`].
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|id| id.name() == name)
-    }
-
-    /// Returns the lock client with this [`Endpoint::Client`](crate::Endpoint::Client) number.
-    pub(crate) fn from_number(number: u64) -> Option<Self> {
-        Self::ALL.into_iter().find(|id| id.number() == number)
-    }
-
-    /// Returns the client's number, which is above those of all other clients.
-    pub(crate) fn number(self) -> u64 {
-        10_000 + self as u64
-    }
-}
-
-/// A command for a lock client.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum LockAction {
-    /// Obtains a lease if necessary, then tries once to take the lock.
-    Acquire,
-    /// Writes [`PROTECTED_KEY`]. Ignored unless the client believes that it holds the lock.
-    Write {
-        /// The new value.
-        #[serde(with = "text")]
-        value: Bytes,
-        /// Whether the write is conditional on the client's fencing token.
-        is_fenced: bool,
-    },
-    /// Stops the client's process, as a long garbage collection does.
-    Pause,
-    /// Continues the process.
-    Resume,
-}
 
 /// A request of a lock client.
 #[derive(Clone, Debug, PartialEq, Eq)]

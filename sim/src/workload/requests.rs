@@ -7,7 +7,7 @@ mod bulk;
 
 use crate::model::contains;
 use crate::model::validity::conflict;
-use crate::options::FuzzOptions;
+use crate::options::{FuzzOptions, TTL_MAX};
 use crate::random::Random;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
@@ -27,9 +27,6 @@ const KEYS: [&str; 6] = ["a", "a/1", "a/2", "b", "b/1", "c"];
 /// The empty key, the lowest and highest bytes, and the direct neighbours of other keys.
 const UNUSUAL_KEYS: [&[u8]; 9] =
     [b"", b"\0", b"\0\0", b"a\0", b"a\xff", b"a\xff\xff", b"\xfe\xff", b"\xff", b"\xff\xff"];
-
-/// The longest time to live of a lease that is left to expire, in seconds.
-pub(crate) const TTL_MAX: u64 = 3;
 
 /// Generates requests near the state that a client has last seen, so that most of them succeed and
 /// some hit a boundary.

@@ -6,9 +6,7 @@ use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::Item;
 use raft_kv_core::store::{Budget, Store};
 use raft_kv_sim::display::Abbreviated;
-use raft_kv_sim::workload::lock_client::{
-    LOCK_NAME, LockClient, LockClientId, LockOperation, PROTECTED_KEY,
-};
+use raft_kv_sim::lock_client::{LOCK_NAME, LockClient, LockClientId, LockOperation, PROTECTED_KEY};
 use raft_kv_sim::{Node, Sim};
 
 /// Renders the watcher's connection, and each change to its key with the nodes that delivered it.

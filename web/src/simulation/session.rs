@@ -15,7 +15,7 @@ use raft_kv_core::id::NodeId;
 use raft_kv_core::injected::Bug;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::options::PLAYGROUND_NODES_MAX;
-use raft_kv_sim::replay::Replay;
+use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options, Sim};
 
 /// The furthest step that a link may refer to. A browser plays that far in a few seconds.
@@ -45,7 +45,7 @@ pub struct Session {
     /// The number of leading commands that prepare the scenario. The events list does not
     /// attribute them to the user.
     pub setup: usize,
-    /// An encoded [`Replay`] from the simulator's tests. It overrides `seed` and `cluster`.
+    /// An encoded [`Scenario`] from the simulator's tests. It overrides `seed` and `cluster`.
     pub replay: Option<String>,
     /// Enables read leases in a playground, with this bound on clock drift in percent
     /// (thesis §6.4.1).
@@ -111,7 +111,7 @@ impl Session {
     /// Creates the cluster in its initial state.
     pub fn start(&self) -> Sim {
         injection::with(self.injected(), || match (&self.replay, self.cluster) {
-            (Some(replay), _) => replay.parse::<Replay>().expect("validated when parsed").start(),
+            (Some(replay), _) => replay.parse::<Scenario>().expect("validated when parsed").start(),
             (None, Cluster::Playground(nodes)) => {
                 let mut options = Options::playground(self.seed, nodes);
                 options.extensions = self.extensions;
@@ -185,7 +185,7 @@ impl Session {
                 self.cluster = Cluster::Playground(value.parse().ok().filter(is_valid)?);
             }
             "run" if value == "swarm" => self.cluster = Cluster::Swarm,
-            "replay" if value.parse::<Replay>().is_ok() => self.replay = Some(value.to_owned()),
+            "replay" if value.parse::<Scenario>().is_ok() => self.replay = Some(value.to_owned()),
             "lease" => self.lease = Some(value.parse().ok().filter(|percent| *percent < 100)?),
             "prevote" if is_flag => self.extensions.pre_vote = value == "1",
             "checkquorum" if is_flag => self.extensions.check_quorum = value == "1",
@@ -263,7 +263,7 @@ mod tests {
     use raft_kv_core::raft::membership::Goal;
     use raft_kv_core::store::command::Condition;
     use raft_kv_sim::MessageAction;
-    use raft_kv_sim::workload::lock_client::{LockAction, LockClientId};
+    use raft_kv_sim::lock_client::{LockAction, LockClientId};
     use std::time::Duration;
 
     /// Every command that a user or a seed search can issue.
@@ -435,7 +435,7 @@ mod tests {
 
     #[test]
     fn simulator_replay_plays_identically_from_a_link() {
-        let replay = Replay::from_seed(7);
+        let replay = Scenario::from_seed(7);
         let session = Session::from_link(&format!("v1.replay={replay}")).unwrap();
         assert_eq!(Session::from_link(&session.to_link()), Ok(session.clone()));
         let (mut sim, mut same) = (session.start(), replay.start());

@@ -10,7 +10,7 @@ use raft_kv_core::store::command::{Command, Condition, KeyWrite, Write};
 use raft_kv_core::store::txn::{Op, Put, Txn};
 use raft_kv_sim::Node;
 use raft_kv_sim::display::Abbreviated;
-use raft_kv_sim::workload::lock_client::PROTECTED_KEY;
+use raft_kv_sim::lock_client::PROTECTED_KEY;
 
 /// A node's log. A crashed node has only the part that reached its disk.
 pub(super) enum Log<'a> {

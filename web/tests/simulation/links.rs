@@ -3,7 +3,7 @@
 use crate::support::{Rng, played, position};
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::time::Instant;
-use raft_kv_sim::replay::Replay;
+use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options, Property};
 use raft_web::simulation::branches::Branches;
 use raft_web::simulation::link::{self, Link, STEPS_MAX};
@@ -123,21 +123,21 @@ fn link_to_a_failed_test_run_opens_at_the_failure() {
     // No cluster recovers while each fsync takes an hour.
     let mut options = Options::swarm(11);
     options.faults.as_mut().expect("a swarm has faults").recovery_timeout = Duration::from_secs(5);
-    let mut replay = Replay::from_options(options);
-    let end = replay.commands.iter().find(|(_, command)| *command == Command::EndFaults);
+    let mut scenario = Scenario::from_options(options);
+    let end = scenario.commands.iter().find(|(_, command)| *command == Command::EndFaults);
     let end = end.expect("faults end").0;
-    replay.commands.retain(|(at, _)| *at <= end);
-    for node in (1..=replay.options.nodes).map(NodeId) {
+    scenario.commands.retain(|(at, _)| *at <= end);
+    for node in (1..=scenario.options.nodes).map(NodeId) {
         let sync = Some(Duration::from_secs(3_600));
-        replay.commands.push((end, Command::SlowDisk { node, sync }));
+        scenario.commands.push((end, Command::SlowDisk { node, sync }));
     }
-    let link = Link::parse(&replay.link()).unwrap();
+    let link = Link::parse(&scenario.link()).unwrap();
     let (branches, warning) = link.restore();
     assert_eq!((warning, branches.run().next_at()), (None, None));
     assert_eq!(branches.run().sim().violation().unwrap().property, Property::Liveness);
     assert_eq!(link.extra("span"), Some("5000000"));
     // The link to a passing run has no moment.
-    assert_eq!(Link::parse(&Replay::from_seed(1).link()).unwrap().moment, None);
+    assert_eq!(Link::parse(&Scenario::from_seed(1).link()).unwrap().moment, None);
 }
 
 #[test]

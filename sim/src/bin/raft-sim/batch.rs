@@ -2,7 +2,7 @@
 
 #![expect(clippy::disallowed_types, reason = "measures how fast this machine runs seeds")]
 
-use raft_kv_sim::replay::{Failure, Outcome, Replay, play_checked};
+use raft_kv_sim::scenario::{Failure, Outcome, Scenario, play_checked};
 use raft_kv_sim::{Counters, Sometimes};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -47,15 +47,15 @@ impl Batch {
         }
     }
 
-    /// Runs a batch that consists of one replay.
-    pub(crate) fn of(replay: &Replay) -> Self {
+    /// Runs a batch that consists of one scenario.
+    pub(crate) fn of(scenario: &Scenario) -> Self {
         let mut batch = Self::new(0);
-        batch.add(replay.options.seed, replay.play());
+        batch.add(scenario.options.seed, scenario.play());
         batch
     }
 
-    /// Runs consecutive seeds starting at `seed_from`. `replay_for` builds the run for a seed.
-    pub(crate) fn run(seed_from: u64, until: Until, replay_for: fn(u64) -> Replay) -> Self {
+    /// Runs consecutive seeds starting at `seed_from`. `scenario_for` builds the run for a seed.
+    pub(crate) fn run(seed_from: u64, until: Until, scenario_for: fn(u64) -> Scenario) -> Self {
         let batch = Mutex::new(Self::new(seed_from));
         let lock = || batch.lock().expect("no worker panics while it holds the lock");
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
@@ -64,7 +64,7 @@ impl Batch {
                 for _ in 0..workers {
                     scope.spawn(|| {
                         while let Some(seed) = { lock().take_seed(seed_from, until) } {
-                            let outcome = play_checked(&replay_for(seed));
+                            let outcome = play_checked(&scenario_for(seed));
                             lock().add(seed, outcome);
                         }
                     });

@@ -4,7 +4,7 @@
 mod batch;
 
 use crate::batch::{Batch, Until, quietly};
-use raft_kv_sim::replay::{Failure, Replay};
+use raft_kv_sim::scenario::{Failure, Scenario};
 use raft_kv_sim::shrink::{Shrunk, shrink};
 use raft_kv_sim::{Options, Point, Sometimes};
 use std::io::{BufWriter, Write as _};
@@ -41,7 +41,7 @@ const SHRINK_EVENTS_MAX: u64 = 40_000_000;
 #[derive(Default)]
 struct Args {
     seed: Option<u64>,
-    replay: Option<Replay>,
+    scenario: Option<Scenario>,
     trace: bool,
     json: bool,
     seeds: Option<u64>,
@@ -63,21 +63,21 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let many = args.seeds.map(Until::Seeds).or(args.minutes.map(Until::Minutes));
-    let replay_for = if args.beyond {
-        |seed| Replay::from_options(Options::with_quorum_loss(seed))
+    let scenario_for = if args.beyond {
+        |seed| Scenario::from_options(Options::with_quorum_loss(seed))
     } else {
-        Replay::from_seed
+        Scenario::from_seed
     };
-    match (args.seed, &args.replay, many) {
-        (Some(seed), None, None) => run_one(&replay_for(seed), &args),
-        (None, Some(replay), None) => run_one(replay, &args),
+    match (args.seed, &args.scenario, many) {
+        (Some(seed), None, None) => run_one(&scenario_for(seed), &args),
+        (None, Some(scenario), None) => run_one(scenario, &args),
         (None, None, Some(until)) if !args.trace && !args.json => {
-            let batch = Batch::run(args.seed_from, until, replay_for);
+            let batch = Batch::run(args.seed_from, until, scenario_for);
             if let Some((seed, failure)) = batch.failed.first_key_value().filter(|_| args.brief) {
                 println!("seed {seed}: {failure}");
                 return ExitCode::FAILURE;
             }
-            summarize(&batch, replay_for, &args)
+            summarize(&batch, scenario_for, &args)
         }
         _ => usage(
             "expected one of --seed, --replay, --seeds or --minutes; \
@@ -100,7 +100,9 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
         };
         match argument.as_str() {
             "--seed" => args.seed = Some(number(value()?)?),
-            "--replay" => args.replay = Some(value()?.parse()?),
+            "--replay" => {
+                args.scenario = Some(value()?.parse().map_err(|error| format!("{error}"))?)
+            }
             "--seeds" => args.seeds = Some(number(value()?)?),
             "--minutes" => args.minutes = Some(number(value()?)?),
             "--seed-from" => args.seed_from = number(value()?)?,
@@ -116,20 +118,20 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
     Ok(args)
 }
 
-fn run_one(replay: &Replay, args: &Args) -> ExitCode {
+fn run_one(scenario: &Scenario, args: &Args) -> ExitCode {
     let printed = match (args.json, args.trace) {
-        (true, _) => replay.write_reports(BufWriter::new(std::io::stdout().lock())),
-        (false, true) => print_trace(replay),
+        (true, _) => scenario.write_reports(BufWriter::new(std::io::stdout().lock())),
+        (false, true) => print_trace(scenario),
         (false, false) => Ok(()),
     };
     if printed.is_err() {
         // Standard output was closed, for example by `head`.
         return ExitCode::SUCCESS;
     }
-    let batch = Batch::of(replay);
+    let batch = Batch::of(scenario);
     let should_shrink = !args.trace && !args.json;
     let failed =
-        batch.failed.values().map(|failure| report(replay, failure, should_shrink)).count();
+        batch.failed.values().map(|failure| report(scenario, failure, should_shrink)).count();
     if args.json {
         // Standard output must contain only JSON.
         eprintln!("{batch}");
@@ -139,9 +141,9 @@ fn run_one(replay: &Replay, args: &Args) -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
-fn print_trace(replay: &Replay) -> std::io::Result<()> {
+fn print_trace(scenario: &Scenario) -> std::io::Result<()> {
     let mut out = BufWriter::new(std::io::stdout().lock());
-    let mut sim = replay.start();
+    let mut sim = scenario.start();
     sim.keep_trace(true);
     let mut printed = 0;
     loop {
@@ -158,11 +160,11 @@ fn print_trace(replay: &Replay) -> std::io::Result<()> {
     }
 }
 
-fn summarize(batch: &Batch, replay_for: fn(u64) -> Replay, args: &Args) -> ExitCode {
+fn summarize(batch: &Batch, scenario_for: fn(u64) -> Scenario, args: &Args) -> ExitCode {
     let Args { points, beyond, .. } = *args;
     let mut passed = true;
     if let Some((seed, failure)) = batch.failed.first_key_value() {
-        report(&replay_for(*seed), failure, true);
+        report(&scenario_for(*seed), failure, true);
         passed = false;
     }
     if points {
@@ -185,29 +187,29 @@ fn print_points(sometimes: &Sometimes) {
 }
 
 /// Prints a failure and, if `should_shrink`, the smallest run found that fails the same way.
-fn report(replay: &Replay, failure: &Failure, should_shrink: bool) {
-    let seed = replay.options.seed;
+fn report(scenario: &Scenario, failure: &Failure, should_shrink: bool) {
+    let seed = scenario.options.seed;
     eprintln!("error: seed {seed}: {failure}");
     if !should_shrink {
         return;
     }
-    let shrunk = quietly(|| shrink(replay, SHRINK_EVENTS_MAX));
-    let Some(Shrunk { replay, failure, runs }) = shrunk else {
+    let shrunk = quietly(|| shrink(scenario, SHRINK_EVENTS_MAX));
+    let Some(Shrunk { scenario, failure, runs }) = shrunk else {
         eprintln!("The failure does not reproduce, so the simulator is not deterministic.");
         return;
     };
-    let clients = replay.options.workload.as_ref().map_or(0, |workload| workload.clients);
+    let clients = scenario.options.workload.as_ref().map_or(0, |workload| workload.clients);
     eprintln!(
         "\nShrunk in {runs} runs to {} nodes, {clients} clients, {} commands",
-        replay.options.nodes,
-        replay.commands.len()
+        scenario.options.nodes,
+        scenario.commands.len()
     );
-    for (at, command) in &replay.commands {
+    for (at, command) in &scenario.commands {
         eprintln!("  {at}  {command}");
     }
     eprintln!("{failure}");
-    eprintln!("\nReplay it:    cargo run --release -p raft-kv-sim -- --trace --replay {replay}");
-    eprintln!("On the page:  http://localhost:8001/#sandbox/{}", quietly(|| replay.link()));
+    eprintln!("\nReplay it:    cargo run --release -p raft-kv-sim -- --trace --replay {scenario}");
+    eprintln!("On the page:  http://localhost:8001/#sandbox/{}", quietly(|| scenario.link()));
     eprintln!("Build the page from the same code: cargo xtask web --serve 8001");
     if matches!(failure, Failure::Panic(_)) {
         eprintln!("The link opens one event before the node's panic, which also stops the page.");

@@ -9,8 +9,8 @@ use raft_kv_core::raft::log::Log;
 use raft_kv_core::raft::{HardState, Raft, Role};
 use raft_kv_core::replica::Replica;
 use raft_kv_sim::linearizability::Outcome;
+use raft_kv_sim::lock_client::LockClientId;
 use raft_kv_sim::trace::TraceEvent;
-use raft_kv_sim::workload::lock_client::LockClientId;
 use raft_kv_sim::{Node, Sim};
 
 /// A conjunction of clauses, such as `elected on 2 and not pending`.

@@ -6,7 +6,7 @@ use crate::simulation::session::{Cluster, Session};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::options::{Fault, FaultOptions, PLAYGROUND_NODES_MAX, TargetedFaults};
-use raft_kv_sim::replay::Replay;
+use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options};
 use std::time::Duration;
 
@@ -33,9 +33,9 @@ pub fn random_session(seed: u64, nodes: u64, target: &Target) -> Session {
     let [has_reads, changes_members] = [1, 2].map(|bit| target.is_violation() && seed & bit != 0);
     let spares = u64::from(changes_members && nodes < PLAYGROUND_NODES_MAX);
     let faults = Some(fault_options(changes_members));
-    let mut replay =
-        Replay::from_options(Options { spares, faults, ..Options::playground(seed, nodes) });
-    let commands = &mut replay.commands;
+    let mut scenario =
+        Scenario::from_options(Options { spares, faults, ..Options::playground(seed, nodes) });
+    let commands = &mut scenario.commands;
     commands.retain(|(at, command)| *at < SESSION_END && !matches!(command, Command::EndFaults));
     let mut add = |at, command| commands.push((at, command));
     if spares > 0 {
@@ -59,8 +59,8 @@ pub fn random_session(seed: u64, nodes: u64, target: &Target) -> Session {
         }
     }
     (1..=nodes).for_each(|node| add(SNAPSHOT_AT, Command::Snapshot(NodeId(node))));
-    replay.sort();
-    Session { commands: replay.commands, ..Session::new(seed, Cluster::Playground(nodes)) }
+    scenario.sort();
+    Session { commands: scenario.commands, ..Session::new(seed, Cluster::Playground(nodes)) }
 }
 
 /// The faults that the stage can show and a link can encode.

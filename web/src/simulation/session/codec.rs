@@ -10,7 +10,7 @@ use raft_kv_core::raft::membership::Goal;
 use raft_kv_core::store::command::Condition;
 use raft_kv_core::time::micros;
 use raft_kv_sim::faults::{DELAY_MAX, RATE_PPM_MAX, RATE_PPM_MIN};
-use raft_kv_sim::workload::lock_client::{LockAction, LockClientId};
+use raft_kv_sim::lock_client::{LockAction, LockClientId};
 use raft_kv_sim::{Command, MessageAction};
 use std::collections::BTreeSet;
 use std::time::Duration;

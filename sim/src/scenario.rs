@@ -17,10 +17,10 @@ use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::str::FromStr;
 
-/// Maximum cluster size in a parsed replay. Larger clusters would only be slow to simulate.
+/// Maximum cluster size in a parsed scenario. Larger clusters would only be slow to simulate.
 const NODES_MAX: u64 = 16;
 
-/// Further limits on parsed replays, for the same reason.
+/// Further limits on parsed scenarios, for the same reason.
 const CLIENTS_MAX: u64 = 64;
 const KEYS_MAX: u64 = 1_000;
 const VALUE_BYTES_MAX: u64 = 64 << 10;
@@ -31,7 +31,7 @@ const DETERMINISM_CHECK_EVERY: u64 = 100;
 
 /// Everything needed to reproduce a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replay {
+pub struct Scenario {
     /// The run's options.
     pub options: Options,
     /// The commands to execute, sorted by time.
@@ -55,6 +55,7 @@ pub struct Outcome {
 
 /// Why a run failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Failure {
     /// A checker found a property violation.
     Violation(Violation),
@@ -62,7 +63,7 @@ pub enum Failure {
     Panic(String),
 }
 
-impl Replay {
+impl Scenario {
     /// Returns the swarm run for `seed`.
     pub fn from_seed(seed: u64) -> Self {
         Self::from_options(Options::swarm(seed))
@@ -70,9 +71,9 @@ impl Replay {
 
     /// Returns the run with these options and the fault plan generated from them.
     pub fn from_options(options: Options) -> Self {
-        let mut replay = Self { commands: faults::plan(&options), options };
-        replay.sort();
-        replay
+        let mut scenario = Self { commands: faults::plan(&options), options };
+        scenario.sort();
+        scenario
     }
 
     /// Sorts the commands by time. The sort is stable.
@@ -147,11 +148,11 @@ impl Replay {
 }
 
 /// Plays a run. For a sample of seeds, plays it again and reports a failure if the results differ.
-pub fn play_checked(replay: &Replay) -> Outcome {
-    let seed = replay.options.seed;
-    let mut outcome = replay.play();
+pub fn play_checked(scenario: &Scenario) -> Outcome {
+    let seed = scenario.options.seed;
+    let mut outcome = scenario.play();
     if outcome.failure.is_none() && seed % DETERMINISM_CHECK_EVERY == DETERMINISM_CHECK_EVERY / 2 {
-        outcome.failure = outcome.differs(&replay.play(), seed);
+        outcome.failure = outcome.differs(&scenario.play(), seed);
     }
     outcome
 }
@@ -193,7 +194,7 @@ impl fmt::Display for Failure {
     }
 }
 
-impl fmt::Display for Replay {
+impl fmt::Display for Scenario {
     /// Writes the run as hexadecimal. The first 8 digits are a checksum of the rest.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bytes = postcard::to_allocvec(self).expect("runs always encode");
@@ -202,22 +203,40 @@ impl fmt::Display for Replay {
     }
 }
 
-impl FromStr for Replay {
-    type Err = String;
+/// Why a string is not the replay code of a [`Scenario`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ParseError {
+    /// The code is damaged, or comes from another version.
+    Corrupt,
+    /// The scenario has too many nodes, clients or commands, or a setting is out of range.
+    TooLarge,
+}
 
-    /// # Errors
-    /// Returns a message if `code` is corrupt, comes from another version, or exceeds the limits.
-    fn from_str(code: &str) -> Result<Self, String> {
-        let corrupt = || "this replay is corrupt or from another version; copy it again".to_owned();
+impl fmt::Display for ParseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Corrupt => "this replay is corrupt or from another version; copy it again",
+            Self::TooLarge => "this replay is too large to be played",
+        })
+    }
+}
+
+impl std::error::Error for ParseError {}
+
+impl FromStr for Scenario {
+    type Err = ParseError;
+
+    fn from_str(code: &str) -> Result<Self, ParseError> {
         let digits = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
         let bytes: Option<Vec<u8>> = code.as_bytes().chunks(2).map(digits).collect();
-        let bytes = bytes.filter(|_| code.len().is_multiple_of(2)).ok_or_else(corrupt)?;
-        let (check, bytes) = bytes.split_first_chunk::<4>().ok_or_else(corrupt)?;
+        let bytes = bytes.filter(|_| code.len().is_multiple_of(2)).ok_or(ParseError::Corrupt)?;
+        let (check, bytes) = bytes.split_first_chunk::<4>().ok_or(ParseError::Corrupt)?;
         if u32::from_be_bytes(*check) != checksum(bytes) {
-            return Err(corrupt());
+            return Err(ParseError::Corrupt);
         }
-        let replay: Self = postcard::from_bytes(bytes).map_err(|_| corrupt())?;
-        let Options { nodes, spares, workload, disk, timing, network, .. } = &replay.options;
+        let scenario: Self = postcard::from_bytes(bytes).map_err(|_| ParseError::Corrupt)?;
+        let Options { nodes, spares, workload, disk, timing, network, .. } = &scenario.options;
         let fits_clients = |w: &WorkloadOptions| {
             w.clients <= CLIENTS_MAX
                 && w.keys <= KEYS_MAX
@@ -233,17 +252,17 @@ impl FromStr for Replay {
             timing.heartbeat_interval,
             timing.election_timeout_max,
             network.delay_max,
-            replay.options.input_delay_max,
-            replay.options.load_max,
+            scenario.options.input_delay_max,
+            scenario.options.load_max,
         ];
         let fits = (1..=NODES_MAX).contains(nodes)
             && *spares <= NODES_MAX
             && disk.segment_bytes <= SEGMENT_BYTES
-            && u64::from(replay.options.clock_skew_ppm) < TRUE_RATE_PPM
+            && u64::from(scenario.options.clock_skew_ppm) < TRUE_RATE_PPM
             && times.iter().all(|time| *time <= DELAY_MAX)
             && workload.as_ref().is_none_or(fits_clients)
-            && replay.commands.len() <= COMMANDS_MAX;
-        if fits { Ok(replay) } else { Err("this replay is too large to be played".to_owned()) }
+            && scenario.commands.len() <= COMMANDS_MAX;
+        if fits { Ok(scenario) } else { Err(ParseError::TooLarge) }
     }
 }
 
@@ -257,30 +276,30 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn replay_round_trips_through_its_string() {
+    fn scenario_round_trips_through_its_string() {
         for seed in 0..100 {
-            let replay = Replay::from_seed(seed);
-            assert_eq!(replay.to_string().parse(), Ok(replay));
+            let scenario = Scenario::from_seed(seed);
+            assert_eq!(scenario.to_string().parse(), Ok(scenario));
         }
     }
 
     #[test]
-    fn corrupt_replay_is_rejected_with_advice() {
-        let code = Replay::from_seed(1).to_string();
+    fn corrupt_scenario_is_rejected() {
+        let code = Scenario::from_seed(1).to_string();
         let changed = code.replacen(|digit| digit != '0', "0", 1);
         for corrupt in
             ["", "0", "zz", "00000000", &code[..100], &format!("{code}00"), &changed, "é"]
         {
-            assert!(corrupt.parse::<Replay>().is_err_and(|why| why.contains(';')), "{corrupt}");
+            assert_eq!(corrupt.parse::<Scenario>(), Err(ParseError::Corrupt), "{corrupt}");
         }
     }
 
     #[test]
-    fn replay_with_out_of_range_skew_or_durations_is_rejected() {
+    fn scenario_with_out_of_range_skew_or_durations_is_rejected() {
         let is_rejected = |change: fn(&mut Options)| {
-            let mut replay = Replay::from_seed(1);
-            change(&mut replay.options);
-            replay.to_string().parse::<Replay>().is_err()
+            let mut scenario = Scenario::from_seed(1);
+            change(&mut scenario.options);
+            scenario.to_string().parse::<Scenario>().is_err()
         };
         assert!(is_rejected(|options| options.clock_skew_ppm = 1_000_000));
         assert!(is_rejected(|options| options.timing.election_timeout_max = Duration::MAX));
@@ -289,7 +308,7 @@ mod tests {
 
     #[test]
     fn nondeterministic_run_is_reported() {
-        let outcome = Replay::from_seed(5).play();
+        let outcome = Scenario::from_seed(5).play();
         let reports = |again: &Outcome| match outcome.differs(again, 5) {
             Some(Failure::Violation(violation)) => violation.property == Property::Determinism,
             _ => false,
@@ -303,10 +322,10 @@ mod tests {
     }
 
     #[test]
-    fn replay_of_a_seed_matches_the_direct_run() {
+    fn scenario_of_a_seed_matches_the_direct_run() {
         let mut sim = Sim::new(Options::swarm(5));
         while sim.step() {}
-        let outcome = Replay::from_seed(5).play();
+        let outcome = Scenario::from_seed(5).play();
         assert_eq!((outcome.trace_hash, &outcome.counters), (sim.trace_hash(), sim.counters()));
     }
 }
