@@ -15,6 +15,8 @@
 //! `checker/exemption.rs` lists the cases in which a check is waived.
 
 mod access;
+mod administration;
+mod archive;
 mod assertions;
 mod bounds;
 mod chain;
@@ -26,6 +28,7 @@ mod fingerprint;
 mod foreign_leader;
 pub(crate) mod frames;
 mod leases;
+mod locks;
 mod membership;
 mod promises;
 mod queries;
@@ -41,6 +44,8 @@ pub use view::View;
 pub use violation::{Check, CheckFailure, Property, Violation};
 
 use crate::checker::access::WatchAccess;
+use crate::checker::administration::Upgrade;
+pub(crate) use crate::checker::archive::Archive;
 pub(crate) use crate::checker::assertions::check_assertions;
 use crate::checker::chain::{Chain, Chains, TrackedLog};
 use crate::checker::clients::Clients;
@@ -51,6 +56,7 @@ use crate::checker::evidence::{Evidence, Tick};
 pub(crate) use crate::checker::exemption::Exemption;
 pub(crate) use crate::checker::foreign_leader::check_foreign_leader;
 use crate::checker::leases::Leases;
+pub(crate) use crate::checker::locks::{LOCK_NAME, LockReport};
 pub(crate) use crate::checker::membership::check_quorum_active;
 use crate::checker::responses::Responses;
 use crate::checker::state::Reference;
@@ -94,6 +100,7 @@ pub struct Checker {
     watch_access: WatchAccess,
     leases: Leases,
     clients: Clients,
+    upgrade: Upgrade,
     /// The size of the largest store that any node has had, in bytes.
     store_bytes_max: usize,
     /// Whether a node is handing out its urgent effects, before it can consider a snapshot.
@@ -159,6 +166,7 @@ impl Checker {
             watch_access: WatchAccess::default(),
             leases: Leases::default(),
             clients: Clients::default(),
+            upgrade: Upgrade::default(),
             store_bytes_max: 0,
             is_mid_step: false,
             nodes: BTreeMap::new(),
@@ -376,6 +384,9 @@ impl Checker {
         }
         let model = &self.reference.model;
         for reply in &effects.reply {
+            if let Some(pending) = self.responses.pending.get(&reply.0) {
+                self.check_administration(view, pending, &reply.1, sometimes)?;
+            }
             self.responses.check(view, reply, model, sometimes)?;
         }
         for response in &effects.watch {
@@ -408,9 +419,28 @@ impl Checker {
             self.leases.revoked_by_clients.insert(*id);
         } else if let Request::Write { write: Write::RevokeOwned(selection), .. } = request {
             self.leases.selected_by_clients.push(selection.clone());
+        } else if let Request::Finalize { version } = request {
+            self.upgrade.requested = self.upgrade.requested.max(*version);
         }
-        let node = (node, self.applied(node));
+        let term = self.nodes.get(&node).map(|tracked| tracked.term).unwrap_or_default();
+        let node = (node, term, self.applied(node));
         self.responses.on_request(node, ticket, caller, request, &self.reference.model);
+    }
+
+    /// Records that a node has been told that the client of a request is gone.
+    pub(crate) fn on_release(&mut self, ticket: Ticket) {
+        self.responses.pending.entry(ticket).and_modify(|pending| pending.is_released = true);
+    }
+
+    /// The request with this ticket and its caller, until its response has been checked.
+    pub(crate) fn request(&self, ticket: Ticket) -> Option<(&Caller, &Request)> {
+        self.responses.pending.get(&ticket).map(|pending| (&pending.caller, &pending.request))
+    }
+
+    /// A request to which `node` owes a response, if there is one.
+    pub(crate) fn unanswered(&self, node: NodeId) -> Option<&Request> {
+        let mut pending = self.responses.pending.values();
+        pending.find(|it| it.node == node && !it.is_released).map(|it| &it.request)
     }
 
     /// Records that a message on a watch stream arrived at a node.
@@ -634,6 +664,7 @@ impl Checker {
                         is_executed,
                         sometimes,
                     )?;
+                    self.check_cluster_version(id, sometimes)?;
                     self.check_entry_for_clients(is_executed)?;
                     if index == view.commit {
                         self.check_commit_rule(tracked, view, in_term, id)?;

@@ -13,7 +13,7 @@ pub(crate) use recipe::Runner;
 pub(crate) use requester::Requester;
 pub(crate) use stream::Stream;
 
-use crate::checker::Report;
+use crate::checker::{Check, Report};
 use crate::node::Node;
 use crate::options::Options;
 use crate::random::Random;
@@ -72,6 +72,10 @@ struct Mailbox {
     node: NodeId,
     response: Option<Response>,
     watched: Vec<WatchResponse>,
+    /// When the response will have arrived, once it is on its way.
+    arrives_at: Instant,
+    /// Whether the request or its response was lost, which breaks a real connection.
+    is_reset: bool,
 }
 
 /// The requests and streams of all clients.
@@ -98,8 +102,23 @@ impl Connections {
     }
 
     fn open(&mut self, ticket: Ticket, client: Option<u64>, node: NodeId) {
-        self.mailboxes
-            .insert(ticket, Mailbox { client, node, response: None, watched: Vec::new() });
+        let (watched, arrives_at) = (Vec::new(), Instant(0));
+        let mailbox =
+            Mailbox { client, node, response: None, watched, arrives_at, is_reset: false };
+        self.mailboxes.insert(ticket, mailbox);
+    }
+
+    /// Notes that a response is on its way until `arrives_at`.
+    pub(crate) fn on_transfer(&mut self, ticket: Ticket, arrives_at: Instant) {
+        self.mailboxes.entry(ticket).and_modify(|mailbox| mailbox.arrives_at = arrives_at);
+    }
+
+    /// Notes the loss of a request or its response, and returns the client that waits for it.
+    pub(crate) fn on_loss(&mut self, ticket: Ticket) -> Option<u64> {
+        self.routes.remove(&ticket);
+        let mailbox = self.mailboxes.get_mut(&ticket)?;
+        mailbox.is_reset = true;
+        mailbox.client
     }
 
     /// Stores a response if it is still awaited, and returns the client to wake.
@@ -129,6 +148,8 @@ pub(crate) enum Action {
     Cancel(Host, Ticket),
     Watch(Host, Ticket, Caller, WatchRequest),
     Report(Report),
+    /// Ends the run if a check of the client itself has failed.
+    Check(Check),
 }
 
 /// A client's surroundings during one poll.
@@ -137,6 +158,8 @@ pub(crate) struct Context<'a> {
     pub(crate) now: Instant,
     /// Whether the fault phase is over, so that random clients start nothing new.
     pub(crate) is_stopped: bool,
+    /// Whether the client never times out. It also finishes its work after the fault phase.
+    pub(crate) is_patient: bool,
     pub(crate) options: &'a Options,
     pub(crate) nodes: &'a [Node],
     pub(crate) random: &'a mut Random,
@@ -183,6 +206,11 @@ impl<'a> Context<'a> {
 
     pub(crate) fn random_node(&mut self) -> NodeId {
         NodeId(self.random.between(1, self.nodes.len() as u64))
+    }
+
+    /// The replica of a random node, unless that node is down.
+    pub(crate) fn random_replica(&mut self) -> Option<&'a Replica> {
+        self.nodes[self.random.below(self.nodes.len() as u64) as usize].replica()
     }
 
     pub(crate) fn report(&mut self, report: Report) {

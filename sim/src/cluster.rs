@@ -18,6 +18,8 @@ mod targeted;
 mod telemetry;
 #[cfg(test)]
 mod tests;
+mod triggers;
+mod upgrade;
 mod what_if;
 
 pub use counters::Counters;
@@ -31,6 +33,7 @@ use crate::cluster::sick_node::SickPhase;
 use crate::cluster::stability::StabilityPhase;
 use crate::cluster::targeted::Targeted;
 use crate::cluster::telemetry::ReportRecorder;
+use crate::cluster::triggers::Triggers;
 use crate::cluster::what_if::WhatIf;
 use crate::connections::Connections;
 use crate::coverage::Coverage;
@@ -54,6 +57,7 @@ use raft_kv_core::collections::chunked_vec::ChunkedVec;
 use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_kv_core::raft::membership::{ConfChangeError, Configuration, Member};
 use raft_kv_core::replica::Input;
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::Owner;
 use std::time::Duration;
@@ -82,6 +86,7 @@ pub struct Sim {
     operator: Operator,
     fuzz_client: FuzzClient,
     targeted: Targeted,
+    triggers: Triggers,
     clocks: Clocks,
     coverage: Coverage,
     checker: Checker,
@@ -142,7 +147,8 @@ impl Sim {
                 incarnation: Incarnation(id),
             };
             let disk = Disk::new(owner, options.disk.segment_bytes, id <= options.nodes);
-            Node::new(NodeId(id), disk, clocks.clock())
+            let version = CLUSTER_VERSION_MAX - u32::from(options.has_upgrade);
+            Node::new(NodeId(id), disk, clocks.clock(), version)
         };
         let nodes: Vec<Node> = (1..=options.nodes + options.spares).map(node).collect();
         let workload = Workload::new(&options);
@@ -163,7 +169,8 @@ impl Sim {
             clients: Clients::new(&options),
             watcher: ScriptedWatcher::default(),
             lock_clients: LockClientId::ALL.map(LockClient::new),
-            operator: Operator::default(),
+            operator: Operator::new(seed),
+            triggers: Triggers::new(seed),
             fuzz_client: FuzzClient::new(seed, fuzz.unwrap_or_default()),
             targeted: Targeted::new(seed),
             workload,
@@ -193,6 +200,10 @@ impl Sim {
         if fuzz.is_some() {
             sim.queue.at(sim.now, Event::FuzzClient);
         }
+        if sim.options.has_upgrade {
+            sim.queue.at(sim.now, Event::Upgrade);
+        }
+        sim.schedule_change();
         sim
     }
 
@@ -401,6 +412,7 @@ impl Sim {
                 self.run(index, false)
             }
             Event::Release(id, ticket) if self.nodes[self.index_of(id)].is_up() => {
+                self.checker.on_release(ticket);
                 self.deliver(id, Input::Release(ticket))
             }
             Event::PeerGone(id, peer) if self.nodes[self.index_of(id)].is_up() => {
@@ -418,6 +430,13 @@ impl Sim {
             Event::Command(_) if self.sick_phase.is_some() || self.link_phase.is_some() => Ok(()),
             Event::Command(command) => self.execute(*command),
             Event::FuzzClient => self.wake_fuzz_client(),
+            Event::ChangeMembers if self.is_recovering => Ok(()),
+            Event::ChangeMembers => {
+                self.schedule_change();
+                self.change_members()
+            }
+            Event::Upgrade => self.continue_upgrade(),
+            Event::FollowUp(kind, node) => self.follow_up(kind, node),
             Event::LivenessCheck => self.check_liveness(),
         }
     }
@@ -439,8 +458,11 @@ impl Sim {
             let one_way = cut && !self.network.is_cut(to, from);
             self.coverage.on_drop(&flight, is_down, cut, one_way);
             let Flight { packet, .. } = flight;
-            if let Packet::Request { ticket, .. } = &packet {
-                self.clients.connections.routes.remove(ticket);
+            if let Packet::Request { ticket, .. } | Packet::Response { ticket, .. } = packet
+                && let Some(client) = self.clients.connections.on_loss(ticket)
+                && self.is_patient(client)
+            {
+                self.wake_client(client);
             }
             self.trace.record(self.now, Some(to), TraceEvent::Lost { from, packet });
             self.counters.lost += 1;
@@ -503,6 +525,9 @@ impl Sim {
         }
         let (flight, copy) = self.network.send(self.now, (from, start, stamp), to, packet);
         self.coverage.sometimes.hit_if(copy.is_some() && !flight.lost, Point::Duplicate);
+        if let Packet::Response { ticket, .. } = flight.packet {
+            self.clients.connections.on_transfer(ticket, flight.arrives_at);
+        }
         for flight in std::iter::once(flight).chain(copy) {
             self.counters.messages += 1;
             self.dispatch(flight);

@@ -78,8 +78,7 @@ pub(crate) struct State {
     /// The latest time of any command, and the author of the last one.
     stamp: Stamp,
     quota: Option<u64>,
-    /// Whether leases get owners, and the quota counts as it does from cluster version 3 on.
-    has_version_3: bool,
+    pub(crate) cluster_version: u32,
     alarms: BTreeSet<Alarm>,
     claims: Arc<Claims>,
     pub(crate) leases: Arc<BTreeMap<LeaseId, Lease>>,
@@ -226,13 +225,13 @@ impl Model {
                 }
                 self.check_space(state)?;
                 // A grant makes no revision, so it cannot evict the newest one.
-                if let Some(quota) = state.quota.filter(|_| state.has_version_3)
+                if let Some(quota) = state.quota.filter(|_| state.has_version_3())
                     && self.used(state) + self.own_bytes(state.revision)
                         >= quota.saturating_add(quota / 16)
                 {
                     return Err(Error::QuotaExceeded { quota });
                 }
-                let owner = caller.name().filter(|_| state.has_version_3).cloned();
+                let owner = caller.name().filter(|_| state.has_version_3()).cloned();
                 return Ok(state.start_lease(id, TTL_MIN.max(*ttl), owner));
             }
             Write::KeepAlive { id } => {
@@ -281,7 +280,7 @@ impl Model {
             Write::SetQuota { bytes } => state.quota = Some(*bytes),
             Write::Configure(settings) => {
                 self.sessions.limit = settings.sessions_max as usize;
-                state.has_version_3 |= settings.cluster_version >= 3;
+                state.cluster_version = state.cluster_version.max(settings.cluster_version);
             }
             Write::Auth(change) => state.rules = Arc::new(state.rules.after(change)?),
         }
@@ -333,7 +332,7 @@ impl Model {
 
     fn used(&self, state: &State) -> u64 {
         let keys: usize = self.keys(state.revision).values().map(size).sum();
-        let claimed = state.claims.keys().filter(|_| state.has_version_3).map(|key| key.len());
+        let claimed = state.claims.keys().filter(|_| state.has_version_3()).map(|key| key.len());
         let claims = state.claims.len() * CLAIM_BYTES + claimed.sum::<usize>();
         (keys + claims) as u64 + state.owners().iter().map(|it| it.quota_bytes).sum::<u64>()
     }
@@ -539,6 +538,16 @@ fn memory(bytes: &[u8]) -> usize {
 }
 
 impl State {
+    /// Whether leases get owners, and the quota counts as it does from cluster version 3 on.
+    fn has_version_3(&self) -> bool {
+        self.cluster_version >= 3
+    }
+
+    /// Whether every build that may be in the cluster can apply `write`.
+    pub(crate) fn supports(&self, write: &Write) -> bool {
+        self.has_version_3() || !matches!(write, Write::RevokeOwned(_) | Write::KeepAliveBatch(_))
+    }
+
     fn readable(&self, revision: Revision) -> Result<Revision, Error> {
         if revision < self.compacted {
             Err(Error::Compacted { compact_revision: self.compacted })

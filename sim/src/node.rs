@@ -29,6 +29,8 @@ pub struct Node {
     pub(crate) clock: Clock,
     /// The node is configured with the cluster's initial members, as opposed to joining later.
     pub(crate) has_initial_members: bool,
+    /// The highest cluster version that its build supports.
+    pub(crate) cluster_version_max: u32,
     /// The node never finishes loading its snapshot.
     pub(crate) load_hangs: bool,
     /// The next fsync will fail.
@@ -64,13 +66,14 @@ pub struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(id: NodeId, disk: Disk, clock: Clock) -> Self {
+    pub(crate) fn new(id: NodeId, disk: Disk, clock: Clock, cluster_version_max: u32) -> Self {
         Self {
             id,
             replica: None,
             links: None,
             clock,
             has_initial_members: disk.is_initial_member(),
+            cluster_version_max,
             load_hangs: false,
             sync_fails: false,
             last_before_rollback: EntryId::default(),

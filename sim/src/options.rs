@@ -1,6 +1,9 @@
 //! The configuration of a run. Fields ending in `_ppm` are rates in parts per million.
 
+mod focus;
 mod limits;
+
+pub use focus::Focus;
 
 use crate::random::{Purpose, Random, mix};
 use raft_kv_core::config::{Extensions, Limits, Timing};
@@ -51,6 +54,9 @@ pub struct Options {
     pub has_profiles: bool,
     /// Whether nodes have wall clocks, which differ and jump in both directions.
     pub has_wall_clocks: bool,
+    /// Whether nodes start with a build for the previous cluster version. The operator restarts
+    /// them with the current one, and finalizes the upgrade.
+    pub has_upgrade: bool,
     /// Maximum time that a starting node takes to load its snapshot. It takes part in Raft
     /// meanwhile.
     pub load_max: Duration,
@@ -162,6 +168,13 @@ pub struct TargetedFaults {
     /// Makes a leader compact its log as soon as another node has a longer, conflicting one, and
     /// crashes that node around the installation of the snapshot.
     pub snapshot_over_conflict: bool,
+    /// Mean time between the faults that directly follow one kind of acknowledgement, such as that
+    /// of a renewal. Requests that depend on the acknowledgement then go to the next leader.
+    pub acknowledgement_interval: Option<Duration>,
+    /// The same for one kind of transition in a node, such as a vote or a new configuration.
+    pub transition_interval: Option<Duration>,
+    /// Maximum time between two membership changes that suit the leader's configuration.
+    pub change_interval: Option<Duration>,
 }
 
 /// A kind of fault that a plan can inject.
@@ -251,6 +264,9 @@ pub struct WorkloadOptions {
     pub think_max: Duration,
     /// How long a client waits for a response before it retries on another node.
     pub timeout: Duration,
+    /// Fraction of all clients that never time out. They wait until a node responds or their
+    /// connection breaks, so a lost wake-up stops them for good.
+    pub patient_ppm: u32,
     /// Fraction of operations with a deadline, at which the client cancels them.
     pub give_up_ppm: u32,
     /// Fraction of operations that are reads.
@@ -276,8 +292,10 @@ pub struct StoreOptions {
     pub clients: u8,
     /// Number of clients with a watch stream.
     pub watchers: u8,
-    /// Number of clients that compete for a lock.
+    /// Number of clients that compete for a lock. If there are any, another observes its holders.
     pub contenders: u8,
+    /// Adds a client that reads ranges in pages, and one that archives the log.
+    pub has_readers: bool,
     /// Maximum time between two actions of a client.
     pub think_max: Duration,
     /// Probability that a watch client acknowledges its responses when it acts.
@@ -345,6 +363,7 @@ impl Options {
             reports_crashes: false,
             has_profiles: false,
             has_wall_clocks: false,
+            has_upgrade: false,
             load_max: Duration::ZERO,
             clock_skew_ppm: 0,
             requires_read_confirmation: false,
@@ -367,19 +386,22 @@ impl Options {
         }
     }
 
-    /// Returns options for swarm testing. The seed determines the cluster size, timing, limits,
-    /// workload and the rate of each fault, which may be zero.
+    /// Returns options for swarm testing. The seed determines the [`Focus`], the cluster size,
+    /// timing, limits, workload and the rate of each fault, which may be zero.
     pub fn swarm(seed: u64) -> Self {
         let random = &mut Random::new(seed, Purpose::Options);
+        let focus = Focus::of(seed);
+        let (nodes, spares) = focus.cluster_size(random);
         let clock_skew_ppm = random.pick(&[0, 1_000, 50_000, 200_000]);
-        let timing = timing(random, clock_skew_ppm);
+        let timing = timing(random, focus, clock_skew_ppm);
         let network = network(random, &timing);
         let store_random = &mut Random::new(seed, Purpose::StoreOptions);
-        let has_store_clients = store_random.chance(500_000);
+        let has_store_clients =
+            matches!(focus, Focus::Store | Focus::Coordination) || store_random.chance(250_000);
         let options = Self {
             seed,
-            nodes: random.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 6, 7]),
-            spares: random.pick(&[0, 0, 1, 2, 3]),
+            nodes,
+            spares,
             spares_run: true,
             known_incarnations: random.chance(300_000),
             extensions: extensions(&mut Random::new(seed, Purpose::Extensions)),
@@ -399,40 +421,29 @@ impl Options {
             reports_crashes: mix(seed).is_multiple_of(2),
             has_profiles: mix(seed).is_multiple_of(7),
             has_wall_clocks: !mix(seed).is_multiple_of(3),
+            has_upgrade: false,
             native_fast_paths: random.chance(500_000),
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,
         };
-        let mut options = options.with_targeted_faults();
+        let mut options = options.with_targeted_faults(focus);
         if has_store_clients {
             options = options.with_store_clients(store_random);
         }
         options
             .with_auth_and_state_checks()
-            .with_fuzz_client()
-            .with_client_kinds()
-            .with_connections()
+            .with_fuzz_client(focus)
+            .with_client_kinds(focus)
+            .with_focused_faults(focus)
             .with_timely_messages()
     }
 
-    /// Gives a fifth of the seeds connections. The others keep a network that can do more harm to
-    /// Raft, because it reorders and duplicates.
-    fn with_connections(mut self) -> Self {
-        if Random::new(self.seed, Purpose::ConnectionOptions).chance(200_000) {
-            let network = &mut self.network;
-            (network.has_connections, network.no_duplicates) = (true, true);
-            (network.duplicate_ppm, network.kib_time) = (0, Duration::ZERO);
-            // On a connection, a straggler delays all that follows it.
-            network.straggler_ppm /= 10;
-        }
-        self
-    }
-
-    /// Adds the fuzz client to half of the seeds with store clients, and makes some of those large.
-    fn with_fuzz_client(mut self) -> Self {
+    /// Adds the fuzz client to some seeds with store clients, and makes some of those large.
+    fn with_fuzz_client(mut self, focus: Focus) -> Self {
         let random = &mut Random::new(self.seed, Purpose::FuzzOptions);
         let store = self.workload.as_mut().and_then(|workload| workload.store.as_mut());
-        let Some(store) = store.filter(|_| random.chance(500_000)) else { return self };
+        let ppm = if focus == Focus::Store { 800_000 } else { 250_000 };
+        let Some(store) = store.filter(|_| random.chance(ppm)) else { return self };
         let fuzz = store.fuzz.insert(FuzzOptions {
             unusual_ppm: random.pick(&[20_000, 100_000, 300_000]),
             watches: random.pick(&[2, 2, 6, 24]),
@@ -454,8 +465,8 @@ impl Options {
         self
     }
 
-    /// Adds etcd's clients, contenders for a lock and a sick node, each to some seeds.
-    fn with_client_kinds(mut self) -> Self {
+    /// Adds etcd's clients, patient ones, contenders, readers and a sick node, each to some seeds.
+    fn with_client_kinds(mut self, focus: Focus) -> Self {
         use Sickness::{CutFromLeader, CutOff, FullDisk, HungDisk, Paused, Removed, SlowLoad};
         let random = &mut Random::new(self.seed, Purpose::ClientOptions);
         let (Some(faults), Some(workload)) = (&mut self.faults, &mut self.workload) else {
@@ -464,8 +475,15 @@ impl Options {
         let all = [FullDisk, HungDisk, CutOff, CutFromLeader, Removed, Paused, SlowLoad];
         faults.sickness = random.chance(400_000).then(|| random.pick(&all));
         workload.etcd_ppm = random.pick(&[0, 300_000, 900_000]);
-        if let Some(store) = workload.store.as_mut().filter(|_| random.chance(400_000)) {
-            store.contenders = random.pick(&[2, 2, 3]);
+        workload.patient_ppm = random.pick(&[0, 300_000, 700_000]);
+        let Some(store) = &mut workload.store else { return self };
+        store.has_readers = focus != Focus::Coordination && random.chance(600_000);
+        if focus == Focus::Coordination || (focus != Focus::Store && random.chance(300_000)) {
+            store.contenders = random.pick(&[2, 3, 3, 4]);
+            // Each may leave its key behind, and the next then waits for that lease to expire.
+            faults.recovery_timeout += Duration::from_secs(2 * TTL_MAX) * store.contenders.into();
+            // A full store has no room for their keys.
+            store.quota_bytes.take_if(|_| random.chance(750_000));
             // The other clients slow down, so that the seed costs about the same.
             store.think_max *= 2;
             workload.think_max *= 2;
@@ -514,6 +532,7 @@ impl Options {
             limits_differ: random.chance(500_000),
             quota_bytes: random.pick(&[None, None, Some(6_000), Some(1_500), Some(3_000)]),
             contenders: 0,
+            has_readers: false,
             has_auth: false,
             fuzz: None,
         });
@@ -560,14 +579,16 @@ impl Options {
     }
 
     /// Enables each targeted fault for some seeds, along with the conditions that it needs.
-    fn with_targeted_faults(mut self) -> Self {
+    fn with_targeted_faults(mut self, focus: Focus) -> Self {
         let random = &mut Random::new(self.seed, Purpose::TargetedOptions);
         let (Some(faults), Some(workload)) = (&mut self.faults, &mut self.workload) else {
             return self;
         };
         faults.targeted = TargetedFaults {
             late_reply_ppm: random.pick(&[0, 0, 0, 0, 20_000, 100_000]),
-            snapshot_over_conflict: self.nodes >= 3 && random.chance(200_000),
+            snapshot_over_conflict: self.nodes >= 3
+                && random.chance(if focus == Focus::Recovery { 500_000 } else { 30_000 }),
+            ..TargetedFaults::default()
         };
         if faults.targeted.snapshot_over_conflict {
             // An isolated leader must collect several writes, and stay isolated until its successor
@@ -604,8 +625,10 @@ fn extensions(random: &mut Random) -> Extensions {
     Extensions { pre_vote, check_quorum }
 }
 
-fn timing(random: &mut Random, clock_skew_ppm: u32) -> Timing {
-    let heartbeat_interval = Duration::from_millis(random.pick(&[20, 50, 50, 100]));
+fn timing(random: &mut Random, focus: Focus, clock_skew_ppm: u32) -> Timing {
+    // A holder keeps its lease only through a failover that is shorter than the time to live.
+    let longest_ms = if focus == Focus::Coordination { 30 } else { 100 };
+    let heartbeat_interval = Duration::from_millis(random.pick(&[20, 50, 50, longest_ms]));
     let election_timeout_min = heartbeat_interval * random.pick(&[3, 5, 6, 10]);
     Timing {
         heartbeat_interval,
@@ -678,6 +701,7 @@ fn workload(random: &mut Random, timing: &Timing) -> WorkloadOptions {
         sessionless_ppm: random.pick(&[0, 0, 100_000]),
         count_replicas_ppm: random.pick(&[0, 0, 300_000]),
         etcd_ppm: 0,
+        patient_ppm: 0,
         store: None,
     }
 }

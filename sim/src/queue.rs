@@ -3,6 +3,7 @@
 use crate::connections::SocketId;
 use crate::faults::Command;
 use crate::network::Flight;
+use crate::sometimes::Point;
 use raft_kv_core::fair::Share;
 use raft_kv_core::id::{NodeId, Ticket};
 use raft_kv_core::replica::Job;
@@ -41,6 +42,12 @@ pub(crate) enum Event {
     LivenessCheck,
     /// The fuzz client's timer.
     FuzzClient,
+    /// The operator requests a membership change.
+    ChangeMembers,
+    /// The operator takes the next step of an upgrade.
+    Upgrade,
+    /// A client relies, at this node, on an acknowledgement of this kind.
+    FollowUp(Point, NodeId),
 }
 
 /// Identifies a scheduled event by its time and a sequence number.

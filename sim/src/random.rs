@@ -20,17 +20,15 @@ pub(crate) enum Purpose {
     NodeLimits = 9,
     ClientOptions = 10,
     Connections = 11,
-    ConnectionOptions = 12,
+    FocusOptions = 12,
+    Operator = 13,
+    Triggers = 14,
+    StoreOptions = 22,
     FuzzOptions = 30,
     FuzzClient = 31,
-    // With this value, the seeds that the page's lessons show get no targeted faults.
     TargetedOptions = 49,
     Targeted = 50,
-    // With this value, those seeds get no store clients either.
-    StoreOptions = 22,
-    // With this value, the seeds that the page's tests use get no authentication.
     AuthOptions = 51,
-    // With this value, those seeds and the lessons' get both extensions.
     Extensions = 53,
 }
 

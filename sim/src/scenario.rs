@@ -26,8 +26,8 @@ const KEYS_MAX: u64 = 1_000;
 const VALUE_BYTES_MAX: u64 = 64 << 10;
 const COMMANDS_MAX: usize = 10_000;
 
-/// One seed in this many is played twice, to check determinism.
-const DETERMINISM_CHECK_EVERY: u64 = 100;
+/// One seed in this many is played twice, to check determinism. A prime number samples every focus.
+const DETERMINISM_CHECK_EVERY: u64 = 101;
 
 /// Everything needed to reproduce a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -254,6 +254,12 @@ impl FromStr for Scenario {
             network.delay_max,
             scenario.options.input_delay_max,
             scenario.options.load_max,
+            scenario
+                .options
+                .faults
+                .as_ref()
+                .and_then(|it| it.targeted.change_interval)
+                .unwrap_or_default(),
         ];
         let fits = (1..=NODES_MAX).contains(nodes)
             && *spares <= NODES_MAX

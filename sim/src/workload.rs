@@ -8,10 +8,14 @@
 //! of the store.
 
 pub(crate) mod access;
+pub(crate) mod archiver;
 pub(crate) mod attempt;
 pub(crate) mod contender;
+pub(crate) mod follow_up;
 pub(crate) mod fuzz_client;
+pub(crate) mod lister;
 pub mod lock_client;
+pub(crate) mod observer;
 pub(crate) mod requests;
 pub(crate) mod scripted_watcher;
 pub(crate) mod store_client;
@@ -264,7 +268,8 @@ impl Workload {
             let is_plain = cx.random.chance(self.options.sessionless_ppm);
             requester.api = if is_plain { Api::Plain } else { cx.random_api() };
         }
-        let is_impatient = client > 0 && cx.random.chance(self.options.give_up_ppm);
+        let is_impatient =
+            client > 0 && !cx.is_patient && cx.random.chance(self.options.give_up_ppm);
         let deadline = if is_impatient { cx.random_deadline() } else { Instant::MAX };
         requester.start(cx, client::Call::new(request.clone(), deadline));
         let newest = self.newest.get(&key).copied().unwrap_or_default();

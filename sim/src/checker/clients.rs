@@ -1,8 +1,10 @@
 //! Checks what clients are told after all retries and resumptions, against the committed log.
 
+use crate::checker::archive::Archive;
+use crate::checker::locks::{LockReport, is_in_queue};
+use crate::checker::state::Reference;
 use crate::checker::watches::Cursor;
 use crate::checker::{Check, CheckFailure, Checker, Exemption, Property, ensure};
-use crate::model::Model;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::lock::Place;
@@ -10,7 +12,9 @@ use raft_kv_core::error::Error;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::changes::Moment;
 use raft_kv_core::store::command::{Command, Write};
+use raft_kv_core::store::range::{Range, RangeResult};
 use raft_kv_core::store::watch::{KeyChange, Watch, WatchId};
 use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
@@ -31,7 +35,19 @@ pub(crate) enum Report {
     /// The holder of this lease has the run's only lock.
     Locked(LeaseId, Place),
     Unlocking(LeaseId),
-    LockLost(Place),
+    Lock(LockReport),
+    /// The client believes this until one of these watches delivers a change.
+    Waiting(Vec<WatchId>, LockReport),
+    /// A write that has certainly not been executed was refused because of the caller's token.
+    TokenRefused(Caller),
+    /// The pages of a range have added up to this result.
+    Listed {
+        range: Range,
+        result: RangeResult,
+        pages: usize,
+    },
+    /// The client relies on being able to restore this moment.
+    Archived(Box<Archive>, Moment),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -56,7 +72,7 @@ impl Checker {
         report: Report,
         sometimes: &mut Sometimes,
     ) -> Check {
-        self.clients.on_report(report, &self.reference.model, sometimes)?;
+        self.clients.on_report(report, &self.reference, sometimes)?;
         self.check_holders(now)
     }
 
@@ -101,7 +117,13 @@ impl Checker {
 }
 
 impl Clients {
-    fn on_report(&mut self, report: Report, model: &Model, sometimes: &mut Sometimes) -> Check {
+    fn on_report(
+        &mut self,
+        report: Report,
+        reference: &Reference,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        let model = &reference.model;
         let state = model.state(model.last());
         match report {
             Report::Called(caller, Request::Write { write, .. }) => {
@@ -146,10 +168,36 @@ impl Clients {
                 });
             }
             Report::Unlocking(lease) => _ = self.holder.take_if(|(held, _)| *held == lease),
-            Report::LockLost(place) => {
-                return ensure(!is_in_queue(model, &place), Property::Lock, || {
-                    format!("a client is told that it has lost a lock that it holds: {place:?}")
+            Report::Lock(belief) => {
+                return ensure(belief.is_true(model, sometimes), Property::Lock, || {
+                    format!("a client is told {belief:?}, but the queue says otherwise")
                 });
+            }
+            // A timeout or a compaction would end most such waits, and hide the lost wake-up.
+            Report::Waiting(ids, belief) => {
+                let is_silent = |id| {
+                    self.watches.get(id).is_some_and(|it| it.due(model, state.revision).is_none())
+                };
+                let is_stuck = !belief.is_true(model, sometimes) && ids.iter().all(is_silent);
+                return ensure(!is_stuck, Property::Availability, || {
+                    format!("{belief:?} is no longer true, and no watch will wake its client")
+                });
+            }
+            // A token that is valid now has been valid since it was issued.
+            Report::TokenRefused(caller) => {
+                return ensure(!state.rules.accepts_token(&caller), Property::Access, || {
+                    format!("a write of {caller} is refused although its token is valid")
+                });
+            }
+            Report::Listed { range, result, pages } => {
+                sometimes.hit_if(pages > 1 && result.revision < state.revision, Point::RangePaged);
+                let expected = model.range(&range, result.revision);
+                return ensure(result == expected, Property::Model, || {
+                    format!("the pages of {range:?} add up to {result:?}, expected {expected:?}")
+                });
+            }
+            Report::Archived(archive, moment) => {
+                return archive.check(moment, reference, sometimes);
             }
         }
         Ok(())
@@ -169,11 +217,9 @@ impl Clients {
 /// What all attempts of a call have in common, or `None` for a write that leaders propose too.
 fn identify(caller: &Caller, write: &Write) -> Option<Bytes> {
     use Write::{Auth, Grant, KeepAlive, Revoke, Txn};
+    // A client may log in again between two attempts.
+    let user =
+        caller.name().map(|name| Caller::User { name: name.clone(), password_revision: None });
     matches!(write, Txn(_) | Grant { .. } | KeepAlive { .. } | Revoke { .. } | Auth(_))
-        .then(|| Command::of(caller.clone(), None, write.clone()).encode())
-}
-
-fn is_in_queue(model: &Model, place: &Place) -> bool {
-    let keys = model.keys(model.state(model.last()).revision);
-    keys.get(&place.key).is_some_and(|item| item.create_revision == place.token)
+        .then(|| Command::of(user.unwrap_or_else(|| caller.clone()), None, write.clone()).encode())
 }

@@ -10,7 +10,7 @@ use crate::model::validity::request_flaws;
 use crate::model::{Model, only_reads};
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId, Revision, Ticket};
+use raft_kv_core::id::{Index, NodeId, Revision, Term, Ticket};
 use raft_kv_core::request::{Consistency, Reply, Request, Response};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::{Read, StoreHash, Write};
@@ -20,27 +20,31 @@ use std::collections::BTreeMap;
 /// The requests that nodes have received and not yet answered.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Responses {
-    pending: BTreeMap<Ticket, Pending>,
+    pub(super) pending: BTreeMap<Ticket, Pending>,
     /// The checksum that any node has reported for the history between two revisions.
     hashes: BTreeMap<(Revision, Revision), u32>,
 }
 
 #[derive(Clone, Debug)]
-struct Pending {
-    node: NodeId,
-    caller: Caller,
-    request: Request,
+pub(super) struct Pending {
+    pub(super) node: NodeId,
+    pub(super) caller: Caller,
+    pub(super) request: Request,
     /// The first log position that can explain the response.
     earliest: Index,
     /// The entry that the node had applied when the request arrived.
-    applied: Index,
+    pub(super) applied: Index,
+    /// Its term at that time.
+    pub(super) term: Term,
+    /// Whether the node has been told that the client is gone, and so owes no response.
+    pub(super) is_released: bool,
 }
 
 impl Responses {
     /// Records a request that arrives at a node that has `applied` this many entries.
     pub(super) fn on_request(
         &mut self,
-        (node, applied): (NodeId, Index),
+        (node, term, applied): (NodeId, Term, Index),
         ticket: Ticket,
         caller: &Caller,
         request: &Request,
@@ -56,10 +60,9 @@ impl Responses {
             | Request::Transfer { .. }
             | Request::Finalize { .. } => applied,
         };
-        self.pending.insert(
-            ticket,
-            Pending { node, caller: caller.clone(), request: request.clone(), earliest, applied },
-        );
+        let (caller, request, is_released) = (caller.clone(), request.clone(), false);
+        let pending = Pending { node, caller, request, earliest, applied, term, is_released };
+        self.pending.insert(ticket, pending);
     }
 
     /// Forgets the requests that a node lost in a crash.
@@ -95,6 +98,13 @@ impl Responses {
             pending.earliest = pending.earliest.prev();
         }
         let Pending { node, ref caller, ref request, earliest, .. } = pending;
+        // A node judges by the cluster version that it has applied.
+        if let (Request::Write { write, .. }, Err(Error::Invalid { .. })) = (request, response)
+            && !model.state(pending.applied).supports(write)
+        {
+            sometimes.hit(Point::WriteNeededUpgrade);
+            return Ok(());
+        }
         let flaws = request_flaws(request, view.limits);
         // The limit on a reply is no verdict on the request. The model's response decides it below.
         let is_reply_too_large = matches!(response, Err(Error::TooLarge { limit, .. })

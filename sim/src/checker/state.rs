@@ -90,6 +90,9 @@ impl Reference {
     ) -> Result<bool, CheckFailure> {
         let (index, before) =
             (self.model.last().next(), self.model.state(self.model.last()).revision);
+        ensure(self.model.state(index.prev()).supports(&command.write), Property::Model, || {
+            format!("entry {index} needs a higher cluster version: {:?}", command.write)
+        })?;
         let evictions = self.store.evictions();
         let (_, result) = self.store.apply(index, entry.time, command);
         sometimes.hit_if(self.store.evictions() != evictions, Point::HistoryEvicted);
@@ -116,6 +119,11 @@ impl Reference {
         let compacted = (self.store.compact_revision(), self.model.state(index).compacted);
         ensure(compacted.0 == compacted.1, Property::Model, || {
             format!("entry {index} compacts to revision {}, not {}", compacted.0, compacted.1)
+        })?;
+        let versions =
+            (self.store.settings().cluster_version, self.model.state(index).cluster_version);
+        ensure(versions.0 == versions.1, Property::Model, || {
+            format!("entry {index} leads to cluster version {}, not {}", versions.0, versions.1)
         })?;
         let sessions = (self.store.sessions().len(), self.model.session_count());
         ensure(sessions.0 == sessions.1, Property::Bounds, || {
@@ -191,9 +199,17 @@ impl Reference {
         })
     }
 
-    /// Checks Restore: a store that came from a snapshot answers as the model does, also where it
-    /// relies on indexes that it has rebuilt.
+    /// Checks Restore: a store that came from a snapshot equals one that has not.
     pub(super) fn check_restored(&self, node: NodeId, applied: Index, store: &Store) -> Check {
+        self.check_answers(node, applied, store)?;
+        ensure(self.check_same_state(node, applied, store).is_ok(), Property::Restore, || {
+            format!("a snapshot has changed the state of node {node} at entry {applied}")
+        })
+    }
+
+    /// Checks that such a store answers as the model does, also where it relies on indexes that it
+    /// has rebuilt.
+    pub(super) fn check_answers(&self, node: NodeId, applied: Index, store: &Store) -> Check {
         let state = self.model.state(applied);
         let (oldest, newest) = (state.compacted.0.max(1), state.revision.0);
         let ranges = [oldest - 1, oldest, oldest.midpoint(newest), newest].map(|revision| {
@@ -214,7 +230,7 @@ impl Reference {
         access::check_restored(node, applied, store, &self.model)?;
         let is_same = store.len() == self.model.keys(state.revision).len()
             && store.next_expiry().is_none() == state.leases.is_empty()
-            && self.check_same_state(node, applied, store).is_ok();
+            && store.settings().cluster_version == state.cluster_version;
         ensure(is_same, Property::Restore, || {
             format!("a snapshot has changed the state of node {node} at entry {applied}")
         })

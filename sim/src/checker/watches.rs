@@ -78,11 +78,12 @@ impl Watches {
         self.0.retain(|_, stream| stream.node != node);
     }
 
-    /// Whether the watches at `node` have delivered everything up to `revision`.
+    /// Whether the watches at `node` have started, and have delivered everything up to `revision`.
     pub(super) fn have_caught_up(&self, node: NodeId, revision: Revision, model: &Model) -> bool {
-        let streams = self.0.values().filter(|stream| stream.node == node);
-        let mut cursors = streams.flat_map(|stream| stream.running.values());
+        let mut streams = self.0.values().filter(|stream| stream.node == node);
+        let mut cursors = streams.clone().flat_map(|stream| stream.running.values());
         cursors.all(|cursor| cursor.due(model, revision).is_none())
+            && streams.all(|stream| stream.requested.is_empty())
     }
 
     pub(super) fn check(
@@ -195,7 +196,7 @@ impl Cursor {
     }
 
     /// The next change that the watch must deliver, up to revision `last`, and its position.
-    fn due<'a>(
+    pub(super) fn due<'a>(
         &self,
         model: &'a Model,
         last: Revision,

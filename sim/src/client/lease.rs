@@ -1,7 +1,7 @@
 //! Obtains a lease, and drives its [`LeaseTimer`].
 
-use crate::checker::Report;
-use crate::client::{Context, Requester};
+use crate::checker::{Property, Report, ensure};
+use crate::client::{Action, Context, Requester};
 use raft_kv_core::client::{Call, LeaseTimer};
 use raft_kv_core::id::LeaseId;
 use raft_kv_core::request::Reply;
@@ -44,6 +44,14 @@ impl Lease {
         self.requester.cancel(cx);
     }
 
+    /// Ends the lease, if there is one.
+    pub(crate) fn revoke(&mut self, cx: &mut Context<'_>) {
+        let Some(id) = self.id() else { return };
+        self.abandon(cx);
+        cx.report(Report::LeaseValid(id, cx.now));
+        self.requester.start(cx, Call::new(Write::Revoke { id }.into(), Instant::MAX));
+    }
+
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
         if let Some(call) = self.timer.as_mut().and_then(|timer| timer.renew(cx.now)) {
             self.requester.start(cx, call);
@@ -62,6 +70,10 @@ impl Lease {
         }
         if response.is_some() {
             cx.report(Report::LeaseValid(timer.id(), timer.lost_at()));
+            let is_timely = timer.deadline() <= cx.now + timer.ttl() / 3;
+            cx.actions.push(Action::Check(ensure(is_timely, Property::Availability, || {
+                format!("after {response:?}, a holder does not renew in time: {timer:?}")
+            })));
         }
         cx.wake_at(timer.deadline());
     }

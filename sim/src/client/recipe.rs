@@ -4,6 +4,7 @@ use crate::client::{Context, Requester, Stream};
 use raft_kv_core::client::Call;
 use raft_kv_core::client::lock::{Recipe, Step};
 use raft_kv_core::error::Error;
+use raft_kv_core::store::watch::WatchId;
 use raft_kv_core::time::Instant;
 
 /// The call or the watches of a recipe's current step.
@@ -21,6 +22,11 @@ impl Runner {
     /// Whether the recipe waits for the deletion of a key.
     pub(crate) fn is_waiting(&self) -> bool {
         self.stream.ids().len() > 0
+    }
+
+    /// The watches for which it waits.
+    pub(crate) fn watches(&self) -> Vec<WatchId> {
+        self.stream.ids().collect()
     }
 
     /// Advances `recipe`, and returns its result once it has one.

@@ -1,21 +1,25 @@
 //! Drives one [`Call`] at a time.
 
-use crate::checker::Report;
+use crate::checker::{Property, Report, ensure};
 use crate::client::{Action, Api, Context, Host, Route};
 use crate::node::Node;
 use crate::random::mix;
 use crate::sometimes::Point;
 use raft_kv_core::client::{Call, Next, SessionPool};
-use raft_kv_core::error::Error;
+use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::request::Response;
-use raft_kv_core::store::auth::Caller;
+use raft_kv_core::request::{Request, Response};
+use raft_kv_core::store::auth::{Auth, Caller};
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 
 /// The timeout grows with each attempt, up to this multiple, so that retries do not overload a slow
 /// cluster.
 const TIMEOUT_FACTOR_MAX: u32 = 8;
+
+/// A patient client gives up on a write that needs the history if this attempt has an unknown
+/// outcome. No retry can return a result that has been compacted, or is no longer permitted.
+const UNKNOWN_ATTEMPTS_MAX: u32 = 4;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Requester {
@@ -119,17 +123,24 @@ impl Requester {
     fn receive(&mut self, cx: &mut Context<'_>) -> Option<Response> {
         let current = self.current.as_mut()?;
         let (host, ticket) = current.waiting?;
-        if let Some(response) = cx.connections.mailboxes.get_mut(&ticket)?.response.take() {
+        let mailbox = cx.connections.mailboxes.get_mut(&ticket)?;
+        let (arrives_at, is_reset) = (mailbox.arrives_at, mailbox.is_reset && cx.is_patient);
+        if let Some(response) = mailbox.response.take() {
             cx.connections.mailboxes.remove(&ticket);
             (current.waiting, current.error) = (None, response.as_ref().err().map(Error::code));
             if self.api != Api::Native {
                 cx.sometimes.hit_if(response == Err(Error::Unavailable), Point::CallSentAway);
                 return Some(response);
             }
-            let next = current.call.on_response(cx.now, response);
+            let next = current.on_response(cx, response);
             return self.back_off(cx, next);
         }
-        if cx.now < current.due_at && cx.replica(host).is_some() {
+        let timeout_at = current.due_at.min(current.call.deadline());
+        // The playground's client keeps to its timeout, which the page shows.
+        if (timeout_at..arrives_at).contains(&cx.now) && cx.options.store().is_some() {
+            current.wait_for_transfer(cx, arrives_at + Duration::from_micros(1));
+        }
+        if cx.now < current.due_at && cx.replica(host).is_some() && !is_reset {
             return None;
         }
         current.disconnect(cx);
@@ -170,6 +181,10 @@ impl Requester {
             let next = current.call.on_no_response(cx.now);
             return self.back_off(cx, next);
         };
+        if let Err(error) = current.log_in(cx, cx.replica(host)?.store().auth()) {
+            let next = current.call.on_refused_connection(cx.now, error);
+            return self.back_off(cx, next);
+        }
         let route = Route { client: cx.client, caller: current.caller.clone(), api: self.api };
         let ticket = cx.connections.add_route(route);
         cx.connections.open(ticket, Some(cx.client), host.node);
@@ -182,7 +197,8 @@ impl Requester {
         (current.sent, current.error) = (current.sent + 1, None);
         (current.waiting, self.last_node) = (Some((host, ticket)), host.node);
         let timeout = self.timeout * (current.timeouts + 1).min(TIMEOUT_FACTOR_MAX);
-        current.due_at = if let Api::Local(_) = self.api { Instant::MAX } else { cx.now + timeout };
+        let waits = cx.is_patient || matches!(self.api, Api::Local(_));
+        current.due_at = if waits { Instant::MAX } else { cx.now + timeout };
         None
     }
 
@@ -213,6 +229,46 @@ impl Requester {
 }
 
 impl Current {
+    fn on_response(&mut self, cx: &mut Context<'_>, response: Response) -> Next {
+        let error = response.as_ref().err().cloned();
+        let next = self.call.on_response(cx.now, response);
+        let Request::Write { write, .. } = self.call.request() else { return next };
+        if error == Some(AuthError::InvalidToken.into()) && !self.call.may_be_executed() {
+            cx.report(Report::TokenRefused(self.caller.clone()));
+        }
+        let is_hopeless = error == Some(Error::OutcomeUnknown)
+            && write.needs_history()
+            && self.sent >= UNKNOWN_ATTEMPTS_MAX;
+        if is_hopeless && cx.is_patient { Next::Done(Err(self.call.give_up())) } else { next }
+    }
+
+    /// Gets a new token from a node with these users, if the last attempt has asked for that.
+    fn log_in(&mut self, cx: &mut Context<'_>, auth: &Auth) -> Result<(), Error> {
+        if let Some(error) = self.call.last_error().filter(|error| error.needs_login())
+            && let Caller::User { name, password_revision } = &mut self.caller
+        {
+            let user = auth.user(name).filter(|_| auth.is_enabled());
+            cx.sometimes.hit(if user.is_some() {
+                Point::LoggedInAgain
+            } else {
+                Point::LoginFailed
+            });
+            *password_revision = Some(user.ok_or_else(|| error.clone())?.password_revision);
+        }
+        Ok(())
+    }
+
+    /// Postpones the timeout for a response that is on its way, if the call allows that.
+    fn wait_for_transfer(&mut self, cx: &mut Context<'_>, until: Instant) {
+        if self.call.wait_for_transfer(until) {
+            cx.sometimes.hit(Point::WaitedForTransfer);
+            self.due_at = self.due_at.max(until);
+            let facts = || "a call times out during a transfer that it waits for".to_owned();
+            let check = ensure(self.call.deadline() >= until, Property::Availability, facts);
+            cx.actions.push(Action::Check(check));
+        }
+    }
+
     /// Stops waiting for the attempt in flight, if there is one. The next is due at once.
     pub(crate) fn disconnect(&mut self, cx: &mut Context<'_>) {
         if let Some((host, ticket)) = self.waiting.take() {

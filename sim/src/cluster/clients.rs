@@ -9,12 +9,15 @@ use crate::memory::flow_of;
 use crate::network::{Endpoint, Packet};
 use crate::options::Options;
 use crate::queue::{Event, Key};
-use crate::random::{Purpose, Random};
+use crate::random::{Purpose, Random, mix};
 use crate::sometimes::Point;
 use crate::workload::Completed;
+use crate::workload::archiver::Archiver;
 use crate::workload::attempt::Attempt;
 use crate::workload::contender::Contender;
+use crate::workload::lister::Lister;
 use crate::workload::lock_client::LockClientId;
+use crate::workload::observer::Observer;
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use crate::workload::store_client::{Role, StoreClient};
 use crate::workload::visitor::Visitor;
@@ -24,6 +27,7 @@ use raft_kv_core::replica::Input;
 use raft_kv_core::request::{Consistency, Request, Response};
 use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
@@ -42,7 +46,22 @@ pub(super) enum Client {
     Store(Box<StoreClient>),
     Watch(Box<WatchClient>),
     Lock(Box<Contender>),
+    Observer(Box<Observer>),
+    Lister(Box<Lister>),
+    Archiver(Box<Archiver>),
     Visitor(Box<Visitor>),
+}
+
+impl Client {
+    /// What the client waits for, if it is of a kind that still waits after the fault phase.
+    pub(super) fn awaited(&self) -> Option<&dyn Debug> {
+        match self {
+            Self::Store(it) => Some(it.awaited()?),
+            Self::Lock(it) => Some(it.awaited()?),
+            Self::Observer(it) => Some(it.leader.as_ref()?),
+            Self::Watch(_) | Self::Lister(_) | Self::Archiver(_) | Self::Visitor(_) => None,
+        }
+    }
 }
 
 impl Clients {
@@ -57,7 +76,10 @@ impl Clients {
         let others = (0..store.clients)
             .map(|it| Client::Store(StoreClient::new(role(it), store.think_max, timeout).into()))
             .chain((0..store.watchers).map(|_| Client::Watch(WatchClient::new(store).into())))
-            .chain((0..store.contenders).map(|_| Client::Lock(Contender::new(timeout).into())));
+            .chain((0..store.contenders).map(|_| Client::Lock(Contender::new(timeout).into())))
+            .chain((store.contenders > 0).then(|| Client::Observer(Observer::new(timeout).into())))
+            .chain(store.has_readers.then(|| Client::Lister(Lister::new(timeout).into())))
+            .chain(store.has_readers.then(|| Client::Archiver(Archiver::new(timeout).into())));
         Self {
             connections: Connections::default(),
             others: others.collect(),
@@ -92,13 +114,20 @@ impl Sim {
         }
     }
 
+    /// Whether a client never times out. Only a timeout gets a client away from a sick node.
+    pub(super) fn is_patient(&self, client: u64) -> bool {
+        let ppm = self.options.workload.as_ref().map_or(0, |workload| workload.patient_ppm);
+        self.sick_phase.is_none() && mix(self.options.seed ^ mix(client)) % 1_000_000 < ppm.into()
+    }
+
     pub(super) fn poll_client(&mut self, client: u64) -> Check {
-        let operator = self.workload.operator();
+        let (operator, is_patient) = (self.workload.operator(), self.is_patient(client));
         let Clients { connections, others, key_random, random, .. } = &mut self.clients;
         let mut cx = Context {
             client,
             now: self.now,
             is_stopped: self.is_recovering,
+            is_patient,
             options: &self.options,
             nodes: &self.nodes,
             random: if client < operator { key_random } else { random },
@@ -119,6 +148,9 @@ impl Sim {
                 Client::Store(it) => it.poll(&mut cx),
                 Client::Watch(it) => it.poll(&mut cx),
                 Client::Lock(it) => it.poll(&mut cx),
+                Client::Observer(it) => it.poll(&mut cx),
+                Client::Lister(it) => it.poll(&mut cx),
+                Client::Archiver(it) => it.poll(&mut cx),
                 Client::Visitor(it) => it.poll(&mut cx),
             }
         }
@@ -135,7 +167,13 @@ impl Sim {
 
     fn perform(&mut self, client: u64, action: Action) -> Check {
         match action {
-            Action::Report(report) => self.check_report(report),
+            Action::Report(report) => {
+                if let Report::Locked(_, place) = &report {
+                    self.trigger_on_lock(place);
+                }
+                self.check_report(report)
+            }
+            Action::Check(check) => self.tolerate(check),
             Action::Request(host, ..) | Action::Cancel(host, _) | Action::Watch(host, ..)
                 if host.find(&self.nodes).is_none() =>
             {

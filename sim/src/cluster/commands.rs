@@ -26,7 +26,7 @@ impl Sim {
         if self.options.reports_crashes
             && !self.is_recovering
             && self.random.chance(200_000)
-            && let Some(leader) = self.leader().map(|leader| leader.raft().id())
+            && let Some(leader) = self.leader_id()
         {
             self.coverage.sometimes.hit(Point::FalseCrashReport);
             self.report_crash(leader);

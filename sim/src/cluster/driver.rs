@@ -19,7 +19,6 @@ use raft_kv_core::raft::event::Event as RaftEvent;
 use raft_kv_core::raft::log::LogSize;
 use raft_kv_core::raft::membership::Profile;
 use raft_kv_core::replica::{Effects, Input, Replica};
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_core::wal::Snapshot;
 use std::time::Duration;
@@ -105,11 +104,6 @@ impl Sim {
             let name = format!("start-{}", node.starts / 2);
             replica.set_profile(Profile { name, client_urls: Vec::new() });
         }
-        if self.options.timing.state_check_interval.is_some() {
-            for id in 1..=self.options.nodes + self.options.spares {
-                replica.set_supported_version(NodeId(id), CLUSTER_VERSION_MAX);
-            }
-        }
         let (term, last) = (replica.raft().term(), replica.raft().log().last());
         self.trace.record(
             self.now,
@@ -127,6 +121,7 @@ impl Sim {
         if node.disk_is_full {
             node.receive(Input::DiskFull(true));
         }
+        self.report_builds(index);
         self.start_links(index);
         if let Some(snapshot) = recovered.snapshot {
             self.begin_load(index, snapshot);
@@ -252,6 +247,7 @@ impl Sim {
             recorder.add(index, &effects);
         }
         self.report(index);
+        self.trigger_on_effects(self.nodes[index].id, &effects);
         let Some(replica) = &self.nodes[index].replica else { return Ok(()) };
         let id = self.nodes[index].id;
         for event in &effects.events {

@@ -145,11 +145,13 @@ impl FaultAtlas<'_> {
         let is_change = |request: &Request| matches!(request, Request::Change { .. });
         let mut queued = self.sim.nodes.iter().flat_map(|node| node.inbox());
         let mut in_flight = self.sim.flights();
-        queued.any(|input| matches!(input, Input::Client { request, .. } if is_change(request)))
-            || in_flight.any(|flight| match &flight.packet {
-                Packet::Request { request, .. } => is_change(request),
-                Packet::Peer(_) | Packet::Response { .. } => false,
-            })
+        queued.any(|input| match input {
+            Input::Client { request, .. } | Input::Call { request, .. } => is_change(request),
+            _ => false,
+        }) || in_flight.any(|flight| match &flight.packet {
+            Packet::Request { request, .. } => is_change(request),
+            Packet::Peer(_) | Packet::Response { .. } => false,
+        })
     }
 
     /// Checks condition 3 of the module documentation, assuming that the node at `index` has

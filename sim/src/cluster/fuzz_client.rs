@@ -41,10 +41,31 @@ impl Sim {
             }
             _ => return Ok(()),
         };
-        burst.into_iter().try_for_each(|(caller, request)| self.fuzz_request(node, caller, request))
+        burst
+            .into_iter()
+            .try_for_each(|(caller, request)| self.call_directly(node, caller, request))
     }
 
-    fn fuzz_request(&mut self, node: NodeId, caller: Caller, request: Request) -> Check {
+    /// Makes a call with a single attempt, whose response only the checker reads.
+    pub(super) fn call_directly(
+        &mut self,
+        node: NodeId,
+        caller: Caller,
+        request: Request,
+    ) -> Check {
+        if self.nodes[self.index_of(node)].is_up() {
+            self.check_report(Report::Called(caller.clone(), request.clone()))?;
+        }
+        self.submit_directly(node, caller, request)
+    }
+
+    /// Makes such an attempt for a call of which the checker knows.
+    pub(super) fn submit_directly(
+        &mut self,
+        node: NodeId,
+        caller: Caller,
+        request: Request,
+    ) -> Check {
         if !self.nodes[self.index_of(node)].is_up() {
             return Ok(());
         }
@@ -52,7 +73,6 @@ impl Sim {
         if let Request::Read { consistency: Consistency::Linearizable, .. } = request {
             self.checker.on_read_request(ticket);
         }
-        self.check_report(Report::Called(caller.clone(), request.clone()))?;
         self.checker.on_request(node, ticket, &caller, &request);
         self.deliver(node, Input::Client { ticket, flow: Flow::default(), caller, request })
     }

@@ -14,7 +14,6 @@ use raft_kv_core::id::{NodeId, Process};
 use raft_kv_core::link::{ConnectionId, Failure, Links, Output, Part};
 use raft_kv_core::raft::event::Event as RaftEvent;
 use raft_kv_core::replica::{Envelope, Input};
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wire::{Frame, PeerId};
 use std::time::Duration;
@@ -37,7 +36,7 @@ impl Sim {
             start,
             address: address(node.id),
             requires_tls: false,
-            cluster_version_max: CLUSTER_VERSION_MAX,
+            cluster_version_max: node.cluster_version_max,
             quota_bytes: Some(u64::MAX),
         };
         let mut links = Links::new(self.connections.settings, cluster_id(&self.members), identity);

@@ -5,23 +5,26 @@ use crate::checker::{Check, CheckFailure, Exemption, Property, View, ensure};
 use crate::cluster::Sim;
 use crate::linearizability::certificate::{Effect, certify};
 use crate::linearizability::{self, Operation};
+use crate::network::Endpoint;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
+use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::log::Log;
 use raft_kv_core::raft::membership::{Goal, Member};
 use raft_kv_core::replica::Replica;
 use raft_kv_core::request::StateCheckResult;
 use raft_kv_core::time::ClusterTime;
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
+use std::fmt::{Debug, Write as _};
 
 /// Maximum number of recovery periods. Another period is granted while the slowest member is
 /// catching up, because replicating one entry per message can take long.
 const RECOVERY_PERIODS_MAX: usize = 5;
 
-/// One seed in this many also has its history checked by the linearizability search.
-const SEARCH_EVERY: u64 = 100;
+/// One seed in this many also has its history checked by the linearizability search. A prime number
+/// samples every focus.
+const SEARCH_EVERY: u64 = 101;
 
 impl Sim {
     /// Starts the stability phase once the cluster has recovered.
@@ -31,6 +34,7 @@ impl Sim {
             && self.workload.has_ended()
             && self.has_converged()
             && !self.is_compaction_pending()
+            && self.wait().is_none()
             && self.check_store_settled().is_ok()
         {
             self.begin_stability_phase()
@@ -50,6 +54,17 @@ impl Sim {
         }
         let leases = self.leader().map_or(0, |leader| leader.store().lease_count());
         ensure(leases == 0, Property::Lease, || format!("{leases} abandoned leases never end"))
+    }
+
+    /// A request that a running node has not answered, or else what a client still waits for.
+    fn wait(&self) -> Option<(Endpoint, &dyn Debug)> {
+        for node in self.nodes.iter().filter(|node| node.is_up()) {
+            if let Some(request) = self.checker.unanswered(node.id) {
+                return Some((Endpoint::Node(node.id), request));
+            }
+        }
+        let mut others = (self.workload.operator() + 1..).zip(&self.clients.others);
+        others.find_map(|(number, client)| Some((Endpoint::Client(number), client.awaited()?)))
     }
 
     /// Whether the leader will compact its history, now or when that ages within the run.
@@ -102,6 +117,11 @@ impl Sim {
             return Ok(());
         }
         if self.has_converged() {
+            if let Some((at, wait)) = self.wait() {
+                let facts =
+                    format!("a wait at {at} never ends: {wait:?};{}", self.describe_nodes());
+                return Err(CheckFailure { property: Property::Availability, facts });
+            }
             self.check_store_settled()?;
         }
         let pending =
@@ -231,6 +251,10 @@ impl Sim {
         let is_leader = |index: &usize| !self.nodes[*index].abandoned && self.is_leader(*index);
         let leader = (0..self.nodes.len()).find(is_leader);
         leader.and_then(|index| self.nodes[index].replica())
+    }
+
+    pub(super) fn leader_id(&self) -> Option<NodeId> {
+        self.leader().map(|leader| leader.raft().id())
     }
 
     /// Describes the state of every running node, for failure messages.

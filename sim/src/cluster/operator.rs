@@ -6,14 +6,18 @@ use crate::client::{Api, Route};
 use crate::cluster::{Sim, address};
 use crate::faults::Command;
 use crate::network::{Endpoint, Packet};
+use crate::queue::Event;
+use crate::random::{Purpose, Random};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::raft::membership::{Change, ConfChangeError, Member};
+use raft_kv_core::raft::membership::{Change, ConfChangeError, Goal, Member};
 use raft_kv_core::request::{Reply, Request, Response};
+use std::time::Duration;
 
-/// Results of the operator's requests.
-#[derive(Clone, Debug, Default)]
+/// The operator's state, and the results of its requests.
+#[derive(Clone, Debug)]
 pub(super) struct Operator {
+    pub(super) random: Random,
     pub(super) changes: u64,
     pub(super) transfers: u64,
     /// Campaigns started because a leader transferred its leadership.
@@ -22,7 +26,48 @@ pub(super) struct Operator {
     pub(super) last_rejection: Option<ConfChangeError>,
 }
 
+impl Operator {
+    pub(super) fn new(seed: u64) -> Self {
+        let random = Random::new(seed, Purpose::Operator);
+        Self { random, changes: 0, transfers: 0, transfer_campaigns: 0, last_rejection: None }
+    }
+}
+
 impl Sim {
+    /// Schedules the next call of [`Sim::change_members`], if the run has those.
+    pub(super) fn schedule_change(&mut self) {
+        if let Some(longest) = self.targeted_faults().change_interval {
+            let pause = self.operator.random.duration(Duration::from_millis(1), longest);
+            self.queue.at(self.now + pause, Event::ChangeMembers);
+        }
+    }
+
+    /// Requests a change that suits the leader's configuration. A fault plan cannot know that, so
+    /// most of its changes are refused.
+    pub(super) fn change_members(&mut self) -> Check {
+        let Some(leader) = self.leader().map(|it| it.raft()) else { return Ok(()) };
+        let (id, configuration) = (leader.id(), leader.configuration());
+        let voters = Vec::from_iter(configuration.voters.iter().copied());
+        let learners = Vec::from_iter(configuration.learners.keys().copied());
+        let mut spares = Vec::from_iter(self.nodes.iter().map(|node| node.id));
+        spares.retain(|node| !configuration.members.contains_key(node));
+        let random = &mut self.operator.random;
+        let [voter, learner, spare] =
+            [&voters, &learners, &spares].map(|it| (!it.is_empty()).then(|| random.pick(it)));
+        let voter = voter.filter(|_| random.chance(800_000)).unwrap_or(id);
+        let command = match (random.below(12), learner, spare) {
+            (0..6, _, Some(by)) => Command::Replace { node: voter, by },
+            (6..8, _, Some(node)) => {
+                Command::Add { node, goal: random.pick(&[Goal::Vote, Goal::Stay]) }
+            }
+            (8, Some(node), _) => Command::Remove(node),
+            (9, ..) => Command::Transfer(Some(random.pick(&[voter, learner.unwrap_or(voter)]))),
+            (0..11, Some(node), _) => Command::Promote(node),
+            _ => Command::Remove(voter),
+        };
+        self.execute(command)
+    }
+
     /// Sends the command's request to the leader. Does nothing if there is no leader, or if the
     /// node to add is not part of the simulation.
     pub(super) fn send_operator_request(&mut self, command: Command) -> Check {
@@ -55,7 +100,9 @@ impl Sim {
 
     pub(super) fn operator_ticket(&mut self) -> Ticket {
         let (client, caller) = (self.workload.operator(), self.options.trusted_caller());
-        self.clients.connections.add_route(Route { client, caller, api: Api::Plain })
+        let etcd_ppm = self.options.workload.as_ref().map_or(0, |workload| workload.etcd_ppm);
+        let api = if self.operator.random.chance(etcd_ppm) { Api::Etcd } else { Api::Plain };
+        self.clients.connections.add_route(Route { client, caller, api })
     }
 
     pub(super) fn handle_operator_response(&mut self, response: &Response) {

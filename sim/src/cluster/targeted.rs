@@ -35,7 +35,7 @@ impl Targeted {
 
 impl Sim {
     /// The targeted faults that are enabled now.
-    fn targeted_faults(&self) -> TargetedFaults {
+    pub(super) fn targeted_faults(&self) -> TargetedFaults {
         let faults = self.options.faults.as_ref().filter(|_| !self.is_recovering);
         faults.map(|faults| faults.targeted).unwrap_or_default()
     }
@@ -56,7 +56,7 @@ impl Sim {
 
     /// Triggers the faults that the events of a node's step call for.
     pub(super) fn trigger_faults(&mut self, node: NodeId, events: &[RaftEvent]) {
-        let TargetedFaults { late_reply_ppm, snapshot_over_conflict } = self.targeted_faults();
+        let TargetedFaults { late_reply_ppm, snapshot_over_conflict, .. } = self.targeted_faults();
         for event in events {
             match event {
                 RaftEvent::BecameLeader { .. } if late_reply_ppm > 0 => {
@@ -97,7 +97,10 @@ impl Sim {
         for victim in victims {
             if self.targeted.conflicting.insert(victim, term) != Some(term) {
                 let rejoin = Command::Rejoin([victim].into());
-                self.schedule_faults([(self.now, Command::Snapshot(leader)), (self.now, rejoin)]);
+                self.schedule_faults(vec![
+                    (self.now, Command::Snapshot(leader)),
+                    (self.now, rejoin),
+                ]);
             }
         }
     }
@@ -113,18 +116,18 @@ impl Sim {
             let crash = self.now + random.duration(Duration::ZERO, delay_max);
             let downtime = random.duration(Duration::ZERO, self.options.timing.heartbeat_interval);
             let restart = (crash + downtime, Command::Restart(node));
-            self.schedule_faults([(crash, Command::Crash(node)), restart]);
+            self.schedule_faults(vec![(crash, Command::Crash(node)), restart]);
         }
     }
 
-    /// Schedules both commands, or neither if the fault phase ends first.
-    fn schedule_faults(&mut self, commands: [(Instant, Command); 2]) {
+    /// Schedules all commands, or none if the fault phase ends first. Returns whether it did.
+    pub(super) fn schedule_faults(&mut self, commands: Vec<(Instant, Command)>) -> bool {
         let end = self.options.faults.as_ref().map(|faults| Instant(0) + faults.phase_duration);
-        if commands.iter().all(|(at, _)| Some(*at) < end) {
-            for (at, command) in commands {
-                self.queue.at(at, Event::Command(Box::new(command)));
-            }
+        let is_in_time = commands.iter().all(|(at, _)| Some(*at) < end);
+        for (at, command) in commands.into_iter().filter(|_| is_in_time) {
+            self.queue.at(at, Event::Command(Box::new(command)));
         }
+        is_in_time
     }
 }
 

@@ -98,6 +98,17 @@ impl Rules {
         self.judge(caller, &[Need::Read(keys.clone())])
     }
 
+    /// Whether `caller` may change the members, the leader or the cluster version.
+    pub(crate) fn may_administer(&self, caller: &Caller) -> Verdict {
+        self.judge(caller, &[Need::Role(ROOT.into())])
+    }
+
+    /// Whether `caller` has a valid token.
+    pub(crate) fn accepts_token(&self, caller: &Caller) -> bool {
+        matches!(caller, Caller::User { password_revision: Some(_), .. })
+            && self.judge(caller, &[]).is_ok()
+    }
+
     fn judge(&self, caller: &Caller, needs: &[Need]) -> Verdict {
         let (name, token) = match caller {
             Caller::Untrusted { has_token: false } => return Err(AuthError::LoginRequired),

@@ -16,7 +16,7 @@ impl State {
     pub(super) fn owners(&self) -> Vec<OwnerUsage> {
         let mut counts = BTreeMap::new();
         self.leases.values().for_each(|lease| *counts.entry(&lease.owner).or_insert(0) += 1);
-        let each = if self.has_version_3 { LEASE_BYTES } else { OLD_LEASE_BYTES };
+        let each = if self.has_version_3() { LEASE_BYTES } else { OLD_LEASE_BYTES };
         let owners = counts.into_iter().map(|(owner, leases)| {
             let own = owner.as_ref().map_or(0, |name| OWNER_BYTES + name.len() as u64);
             OwnerUsage { owner: owner.clone(), leases, quota_bytes: own + leases * each }

@@ -1,6 +1,6 @@
 //! The model's answers to reads of the past: changes with their stamps, usage, and the log.
 
-use crate::model::{Model, State, contains, size};
+use crate::model::{Model, State, contains, keys, size};
 use raft_kv_core::archive::{LogPage, Point};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
@@ -9,7 +9,7 @@ use raft_kv_core::raft::message::{Entry, Payload};
 use raft_kv_core::store::auth::AuthChange;
 use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 use raft_kv_core::store::command::{Command, Write};
-use raft_kv_core::store::range::Item;
+use raft_kv_core::store::range::{Item, Range, RangeResult};
 use raft_kv_core::store::usage::{NAME_BYTES_MAX, PrefixUsage, Usage};
 use raft_kv_core::time::UnixTime;
 use std::cmp::Reverse;
@@ -94,6 +94,31 @@ impl Model {
         parts.sort_by_key(|part| Reverse(part.quota_bytes + part.written_bytes));
         parts.truncate(self.limits.list_keys_max);
         Usage { revision: state.revision, since, total, parts, count }
+    }
+
+    /// The last entry from `first` to `last` that belongs to `moment`, and the moment's revision.
+    pub(crate) fn find(&self, moment: Moment, first: Index, last: Index) -> (Index, Revision) {
+        let is_next_beyond = |index: &Index| {
+            let (state, next) = (self.state(*index), self.state(index.next()));
+            let is_auth =
+                next.command.as_ref().is_some_and(|it| matches!(it.0.write, Write::Auth(_)));
+            match moment {
+                Moment::Revision(revision) => next.revision > revision,
+                Moment::Time(time) => {
+                    next.stamp.time > time && (is_auth || next.revision > state.revision)
+                }
+            }
+        };
+        let index = (first.0..last.0).map(Index).find(is_next_beyond).unwrap_or(last);
+        match moment {
+            Moment::Revision(revision) => (index, revision),
+            Moment::Time(_) => (index, self.state(index).revision),
+        }
+    }
+
+    /// The result of `range` while the store was at `revision`, whatever has been compacted.
+    pub(crate) fn range(&self, range: &Range, revision: Revision) -> RangeResult {
+        keys::range(self.keys(range.revision.unwrap_or(revision)), range, revision)
     }
 
     /// Whether `page` has the committed entries `after` an index, without any key for tokens, and

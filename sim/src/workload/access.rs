@@ -21,7 +21,9 @@ pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {
     };
     let token = auth.user(&name).map_or(0, |user| user.password_revision);
     let choices = [None, None, None, Some(token), Some(token), Some(token), Some(1)];
-    Caller::User { name, password_revision: random.pick(&choices) }
+    // No token is valid while authentication is off.
+    let has_token = auth.is_enabled() || random.below(8) == 0;
+    Caller::User { name, password_revision: random.pick(&choices).filter(|_| has_token) }
 }
 
 /// The caller with an administrator's certificate.
@@ -51,8 +53,19 @@ pub(super) fn setup() -> Vec<AuthChange> {
     changes
 }
 
-/// Returns a change. Grants outnumber revocations, so that users keep some permissions.
-pub(super) fn change(random: &mut Random) -> AuthChange {
+/// Returns a change to `auth`. Grants outnumber revocations, so that users keep some permissions.
+pub(super) fn change(auth: &Auth, random: &mut Random) -> AuthChange {
+    // A user is an administrator often but briefly, because an administrator is never denied.
+    let name = user(random);
+    let caller = Caller::User { name: name.clone(), password_revision: None };
+    match random.below(12) {
+        0..8 if auth.is_enabled() && auth.require_root(&caller).is_ok() => {
+            return AuthChange::RevokeRole { user: name, role: ROOT.into() };
+        }
+        0 => return AuthChange::GrantRole { user: name, role: ROOT.into() },
+        1 => return AuthChange::SetPassword { user: name, password_hash: None },
+        _ => {}
+    }
     let user = if random.below(16) == 0 { ROOT.into() } else { user(random) };
     let (user, role) = (or_unusual(user, random), or_unusual(role(random), random));
     let keys = if random.below(6) == 0 { unusual_keys(random) } else { keys(random) };

@@ -112,7 +112,7 @@ impl FuzzClient {
         let mut burst: Vec<_> = (2..=random.between(2, 5)).map(grant).collect();
         burst.push((random.pick(&[holder, other.clone()]), page.into()));
         burst.push((other.clone(), Read::LeaseUsage.into()));
-        if replica.cluster_version() >= OWNERS_VERSION {
+        if replica.cluster_version() >= OWNERS_VERSION || random.chance(500_000) {
             let caller = random.pick(&[other, access::root()]);
             let batch = LeaseBatch::new((0..3).map(|_| LeaseId(random.between(1, 4))).collect());
             burst.extend(batch.map(|it| (caller.clone(), Write::KeepAliveBatch(it).into())));
@@ -143,7 +143,7 @@ impl FuzzClient {
         }
     }
 
-    fn generator(&mut self, store: &Store) -> Generator<'_> {
+    fn generator<'a>(&'a mut self, store: &'a Store) -> Generator<'a> {
         let lease = self.lease.filter(|_| store.lease_count() >= self.options.leases.into());
         Generator { options: self.options, ..Generator::new(&mut self.random, store, lease) }
     }

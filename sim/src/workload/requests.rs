@@ -15,7 +15,7 @@ use raft_kv_core::store::Store;
 use raft_kv_core::store::backups::BackupRecord;
 use raft_kv_core::store::changes::{ChangeQuery, Moment};
 use raft_kv_core::store::command::{Read, Write};
-use raft_kv_core::store::range::{KeyRange, Range, RevisionBounds, SortBy};
+use raft_kv_core::store::range::{Item, KeyRange, Range, RevisionBounds, SortBy};
 use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use raft_kv_core::store::watch::Watch;
 use raft_kv_core::time::UnixTime;
@@ -32,8 +32,7 @@ const UNUSUAL_KEYS: [&[u8]; 9] =
 /// some hit a boundary.
 pub(super) struct Generator<'a> {
     pub(super) random: &'a mut Random,
-    pub(super) revision: Revision,
-    pub(super) compacted: Revision,
+    pub(super) store: &'a Store,
     /// The client's lease, if it has one.
     pub(super) lease: Option<LeaseId>,
     pub(super) options: FuzzOptions,
@@ -41,9 +40,8 @@ pub(super) struct Generator<'a> {
 
 impl<'a> Generator<'a> {
     /// A generator with a few ordinary keys, for a client that has last seen `store`.
-    pub(super) fn new(random: &'a mut Random, store: &Store, lease: Option<LeaseId>) -> Self {
-        let (revision, compacted) = (store.revision(), store.compact_revision());
-        Self { random, revision, compacted, lease, options: FuzzOptions::default() }
+    pub(super) fn new(random: &'a mut Random, store: &'a Store, lease: Option<LeaseId>) -> Self {
+        Self { random, store, lease, options: FuzzOptions::default() }
     }
 
     fn is_unusual(&mut self) -> bool {
@@ -114,7 +112,7 @@ impl<'a> Generator<'a> {
     }
 
     fn revision(&mut self) -> Revision {
-        let (oldest, newest) = (self.compacted.0, self.revision.0);
+        let (oldest, newest) = (self.store.compact_revision().0, self.store.revision().0);
         let between = self.random.between(oldest, newest);
         let choices = [oldest.saturating_sub(2), oldest, between, between, newest, newest + 1];
         Revision(if self.is_unusual() { self.extreme() } else { self.random.pick(&choices).max(1) })
@@ -131,7 +129,7 @@ impl<'a> Generator<'a> {
         RevisionBounds { min, max: self.one_in(8).then(|| self.revision()) }
     }
 
-    fn range(&mut self) -> Range {
+    pub(super) fn range(&mut self) -> Range {
         use SortBy::{CreateRevision, Key, ModRevision, Value, Version};
         Range {
             keys: self.keys(),
@@ -160,7 +158,21 @@ impl<'a> Generator<'a> {
             _ => Target::Lease(if self.one_in(2) { self.lease() } else { LeaseId::NONE }),
         };
         let relation = self.random.pick(&[Equal, NotEqual, Greater, Less]);
-        Compare { keys: self.keys(), relation, target }
+        let keys = self.keys();
+        let item = self.store.get(keys.start()).filter(|_| self.one_in(2));
+        Compare { keys, relation, target: item.map_or(target, |item| self.target_near(item)) }
+    }
+
+    /// A target that `item` meets exactly, or misses by one.
+    fn target_near(&mut self, item: Item) -> Target {
+        let offset = self.random.pick(&[-1, 0, 0, 1]);
+        match self.random.below(5) {
+            0 => Target::Version(item.version.cast_signed() + offset),
+            1 => Target::CreateRevision(item.create_revision.0.cast_signed() + offset),
+            2 => Target::ModRevision(item.mod_revision.0.cast_signed() + offset),
+            3 => Target::Value(item.value.unwrap_or_default()),
+            _ => Target::Lease(item.lease.unwrap_or(LeaseId::NONE)),
+        }
     }
 
     fn put(&mut self) -> Put {

@@ -43,9 +43,18 @@ impl StoreClient {
         Self { role, think_max, requester, current: None, starts_at: Instant(0), lease: None }
     }
 
+    /// The call for which the client waits.
+    pub(crate) fn awaited(&self) -> Option<&Request> {
+        self.requester.current.as_ref().map(|current| current.call.request())
+    }
+
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
         if cx.is_stopped {
-            return self.requester.cancel(cx);
+            return if cx.is_patient {
+                _ = self.requester.poll(cx)
+            } else {
+                self.requester.cancel(cx)
+            };
         }
         if self.current.is_none() && cx.is_due(self.starts_at) {
             self.start_next(cx);
@@ -80,6 +89,11 @@ impl StoreClient {
     fn start(&mut self, cx: &mut Context<'_>, caller: Caller, call: Call) {
         (self.current, self.starts_at) = (Some((caller.clone(), call.request().clone())), cx.now);
         self.requester.api = if cx.random.below(8) == 0 { Api::Plain } else { cx.random_api() };
+        // Without a deadline, a deleted user would try to log in forever.
+        let can_log_in = matches!(caller, Caller::User { password_revision: Some(_), .. })
+            && call.deadline() != Instant::MAX
+            && cx.random.below(4) > 0;
+        let call = if can_log_in { call.with_login() } else { call };
         self.requester.start_as(cx, caller, call);
     }
 
@@ -116,7 +130,8 @@ impl StoreClient {
     fn next_request(&self, mut generator: Generator<'_>) -> Request {
         if let Role::Administrator(step) = self.role {
             let planned = access::setup().into_iter().nth(step);
-            return Write::Auth(planned.unwrap_or_else(|| access::change(generator.random))).into();
+            let any = || access::change(generator.store.auth(), generator.random);
+            return Write::Auth(planned.unwrap_or_else(any)).into();
         }
         let is_user = matches!(self.role, Role::User);
         let consistency = match generator.random.below(5) {
@@ -194,6 +209,9 @@ impl StoreClient {
 }
 
 fn deadline(cx: &mut Context<'_>) -> Instant {
-    let patient = cx.now + cx.options.timing.election_timeout_max * 4;
-    if cx.random.below(8) == 0 { cx.random_deadline() } else { patient }
+    match cx.random.below(8) {
+        _ if cx.is_patient => Instant::MAX,
+        0 => cx.random_deadline(),
+        _ => cx.now + cx.options.timing.election_timeout_max * 4,
+    }
 }

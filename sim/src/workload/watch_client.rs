@@ -6,6 +6,7 @@ use crate::options::StoreOptions;
 use crate::workload::requests::Generator;
 use crate::workload::{THINK_MIN, access};
 use raft_kv_core::error::Error;
+use raft_kv_core::id::NodeId;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::watch::{Watch, WatchRequest};
 
@@ -16,17 +17,19 @@ const WATCHES: usize = 3;
 pub(crate) struct WatchClient {
     options: StoreOptions,
     stream: Stream,
+    /// The node at which the client resumes its watches next.
+    pub(crate) next_node: Option<NodeId>,
 }
 
 impl WatchClient {
     pub(crate) fn new(options: StoreOptions) -> Self {
         let mut stream = Stream::default();
         stream.is_slow = true;
-        Self { options, stream }
+        Self { options, stream, next_node: None }
     }
 
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
-        let Self { options, stream } = self;
+        let Self { options, stream, next_node } = self;
         for (id, result) in stream.receive(cx) {
             if let Err(Error::Compacted { compact_revision }) = result
                 && let Some(watch) = stream.remove(cx, id)
@@ -42,8 +45,8 @@ impl WatchClient {
         let think_time = cx.random.duration(THINK_MIN, options.think_max);
         cx.wake_at(cx.now + think_time);
         let moves = cx.random.below(if stream.is_mid_revision { 8 } else { 32 }) == 0;
-        if moves || stream.host().is_none() {
-            let node = cx.random_node();
+        if moves || next_node.is_some() || stream.host().is_none() {
+            let node = next_node.take().unwrap_or_else(|| cx.random_node());
             stream.move_to(cx, cx.connect(node, Api::Native));
         }
         let Some(replica) = stream.host().and_then(|host| cx.replica(host)) else { return };
