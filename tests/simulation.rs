@@ -15,8 +15,9 @@ use raft_kv_sim::checker::Property;
 use raft_kv_sim::options::{NetworkOptions, TargetedFaults};
 use raft_kv_sim::scenario::{Failure, Outcome, Scenario, play_checked};
 use raft_kv_sim::shrink::{Shrunk, shrink};
-use raft_kv_sim::{Command, Counters, Node, Options, Point, Sim, Sometimes};
+use raft_kv_sim::{Command, Counters, Node, Options, Point, Rates, Sim};
 use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -36,59 +37,31 @@ fn assert_passed(scenario: &Scenario, outcome: &Outcome) {
 #[test]
 fn swarm_seeds_pass() {
     let next = AtomicU64::new(0);
+    let results = Mutex::new((Counters::default(), Rates::default()));
     let run = || {
-        let (mut total, mut points) = (Counters::default(), Sometimes::default());
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= SEEDS {
-                return (total, points);
-            }
+        while let seed @ ..SEEDS = next.fetch_add(1, Ordering::Relaxed) {
             let scenario = Scenario::from_seed(seed);
             let outcome = play_checked(&scenario);
             assert_passed(&scenario, &outcome);
+            let (total, rates) = &mut *results.lock().unwrap();
             total.add(&outcome.counters);
-            points.add(&outcome.sometimes);
+            rates.add(&outcome.sometimes);
         }
     };
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
-    let (mut total, mut points) = (Counters::default(), Sometimes::default());
-    std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..workers).map(|_| scope.spawn(run)).collect();
-        for worker in workers {
-            let (counters, sometimes) = worker.join().expect("every seed passes");
-            total.add(&counters);
-            points.add(&sometimes);
-        }
-    });
+    std::thread::scope(|scope| (0..workers).for_each(|_| _ = scope.spawn(run)));
+    let (total, rates) = results.into_inner().unwrap();
     // Guard against runs that pass because nothing happens in them.
     assert!(total.elections > SEEDS && total.commits > 10 * SEEDS, "{total:?}");
     assert!(total.crashes > SEEDS && total.torn_tails > SEEDS / 20, "{total:?}");
     assert!(total.snapshots_taken > SEEDS && total.snapshots_installed > SEEDS / 10, "{total:?}");
     assert!(total.incarnations_lost > SEEDS, "{total:?}");
     assert!(total.lost > SEEDS && total.operations > 10 * SEEDS, "{total:?}");
-    // Targeted faults and the store clients must keep these states common.
-    for point in [
-        Point::SnapshotOverConflict,
-        Point::CrashWhileReplacingLog,
-        Point::CrashAfterReplacingLog,
-        Point::ReplyInNextLeadership,
-        Point::ReadJobOvertaken,
-        Point::LeaseExpiredAfterFailover,
-        Point::LeaseRenewedAfterFailover,
-        Point::LeaseRevokedByOwner,
-        Point::SnapshotUnderWatches,
-        Point::WatchSplitRevision,
-        Point::WatchOvertakenByCompaction,
-    ] {
-        assert!(points.hits(point) > SEEDS / 60, "{point}: {} times", points.hits(point));
-    }
-    // About 15 of the seeds are large.
-    for point in [Point::ManyKeys, Point::LongHistory, Point::ManyLeases, Point::ManyWatches] {
-        assert!(points.hits(point) > 0, "never: {point}");
-    }
-    // A few hundred seeds reach most coverage points; the rare ones need thousands.
-    let never: Vec<_> = points.unreached().collect();
-    assert!(never.len() < Point::ALL.len() / 10, "{never:?}");
+    assert!(total.standalone_requests > 100 * SEEDS, "{total:?}");
+    assert_eq!(Vec::from_iter(rates.too_rare()), []);
+    // So few seeds cannot judge the rate of a rare point, but they reach nearly all of them.
+    let never = Vec::from_iter(Point::ALL.iter().filter(|point| rates.reached(**point) == 0));
+    assert!(never.len() < Point::ALL.len() / 30, "{never:?}");
 }
 
 #[test]
@@ -198,7 +171,9 @@ fn a_leader_is_not_deposed_while_writes_saturate_its_links() {
         // One request of the fuzz client can be many times a full message.
         workload.store.iter_mut().for_each(|store| store.fuzz = None);
         // Run without any commands: no faults are injected, and the fault phase never ends.
-        options.faults.as_mut().expect("a swarm has faults").phase_duration = timeout * 1_000;
+        let faults = options.faults.as_mut().expect("a swarm has faults");
+        (faults.phase_duration, faults.targeted) = (timeout * 1_000, TargetedFaults::default());
+        options.has_upgrade = false;
         let mut sim = Sim::with_commands(options, []);
         sim.run_until(Instant::default() + timeout * 100);
         assert_eq!(sim.violation(), None);
@@ -276,6 +251,7 @@ fn a_node_is_not_abandoned_if_a_pending_change_needs_it() {
     let faults = options.faults.as_mut().expect("a swarm has faults");
     (faults.phase_duration, faults.recovery_timeout) =
         (Duration::from_secs(600), Duration::from_secs(60));
+    faults.targeted = TargetedFaults::default();
     let mut sim = Sim::with_commands(options, []);
     sim.run_until(Instant(20_000_000));
     let leader = sim.nodes().find_map(|node| node.replica()?.raft().leader());

@@ -462,6 +462,11 @@ impl Checker {
         self.watches.have_caught_up(node, model.state(self.applied(node)).revision, model)
     }
 
+    /// Whether the only stream at a node must answer a request for progress.
+    pub(crate) fn can_report_progress(&self, node: NodeId) -> bool {
+        self.watches.have_begun(node, self.reference.model.state(self.applied(node)).revision)
+    }
+
     /// The committed leases that have this time to live, in seconds.
     pub(crate) fn leases_with_ttl(&self, ttl: u64) -> impl Iterator<Item = LeaseId> {
         let leases = self.reference.model.state(self.committed()).leases.iter();

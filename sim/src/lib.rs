@@ -33,6 +33,7 @@
 //! In reading order: [`options`] configures a run, [`faults`] has its commands, and [`Sim`] is the
 //! event loop. [`checker`] and [`linearizability`] verify safety, and [`trace`] records what
 //! happened. [`scenario`] encodes a run as a string, and [`shrink`] minimizes one that fails.
+//! [`standalone`] tests the store without a cluster.
 
 pub mod checker;
 mod client;
@@ -55,6 +56,7 @@ mod random;
 pub mod scenario;
 pub mod shrink;
 mod sometimes;
+pub mod standalone;
 pub mod trace;
 mod workload;
 
@@ -65,7 +67,7 @@ pub use harm::{Harm, HarmKind};
 pub use network::{Endpoint, Flight, Packet};
 pub use node::Node;
 pub use options::Options;
-pub use sometimes::{Point, Sometimes};
+pub use sometimes::{Point, Rates, Sometimes};
 pub use workload::attempt::{Attempt, Hop};
 pub use workload::scripted_watcher::ScriptedWatcher;
 pub use workload::{PendingOperation, lock_client};

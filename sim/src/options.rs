@@ -1,7 +1,7 @@
 //! The configuration of a run. Fields ending in `_ppm` are rates in parts per million.
 
 mod focus;
-mod limits;
+pub(crate) mod limits;
 
 pub use focus::Focus;
 

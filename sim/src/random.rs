@@ -23,6 +23,7 @@ pub(crate) enum Purpose {
     FocusOptions = 12,
     Operator = 13,
     Triggers = 14,
+    Standalone = 15,
     StoreOptions = 22,
     FuzzOptions = 30,
     FuzzClient = 31,

@@ -8,10 +8,12 @@ use crate::faults::{self, Command, DELAY_MAX};
 use crate::options::{Options, WorkloadOptions};
 use crate::random::mix;
 use crate::sometimes::Sometimes;
+use crate::standalone;
 use crate::trace::{print_report, print_run};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use serde::{Deserialize, Serialize};
+use std::any::Any;
 use std::fmt;
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -61,6 +63,8 @@ pub enum Failure {
     Violation(Violation),
     /// A node panicked with this message, usually from a failed internal assertion.
     Panic(String),
+    /// The cluster has passed, but the [`standalone`] run of its seed has failed in this way.
+    Standalone(Box<Self>),
 }
 
 impl Scenario {
@@ -101,7 +105,7 @@ impl Scenario {
                 (1..counters.events).for_each(|_| _ = sim.step());
                 format!(".at={}-{:016x}", sim.counters().events, sim.trace_hash())
             }
-            Some(Failure::Panic(_)) | None => String::new(),
+            Some(_) | None => String::new(),
         };
         format!("v1.replay={self}{at}")
     }
@@ -131,11 +135,7 @@ impl Scenario {
             let sim = sim.insert(self.start());
             while sim.step() {}
         }));
-        let panicked = panicked.err().map(|panic| {
-            let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-            let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-            Failure::Panic(text.unwrap_or_else(|| "panic without a message".to_owned()))
-        });
+        let panicked = panicked.err().map(Failure::of_panic);
         let violation = || sim.as_ref().and_then(Sim::violation).cloned().map(Failure::Violation);
         Outcome {
             failure: panicked.or_else(violation),
@@ -147,12 +147,21 @@ impl Scenario {
     }
 }
 
-/// Plays a run. For a sample of seeds, plays it again and reports a failure if the results differ.
+/// Plays a scenario, and then the [`standalone`] run of its seed. For a sample of seeds, also plays
+/// the scenario again, and reports a failure if the results differ.
 pub fn play_checked(scenario: &Scenario) -> Outcome {
     let seed = scenario.options.seed;
     let mut outcome = scenario.play();
     if outcome.failure.is_none() && seed % DETERMINISM_CHECK_EVERY == DETERMINISM_CHECK_EVERY / 2 {
         outcome.failure = outcome.differs(&scenario.play(), seed);
+    }
+    if outcome.failure.is_none() {
+        let run = AssertUnwindSafe(|| standalone::run(seed, &mut outcome.sometimes, &mut |_| {}));
+        let result = catch_unwind(run).map_err(Failure::of_panic);
+        match result.and_then(|result| result.map_err(Failure::Violation)) {
+            Ok(requests) => outcome.counters.standalone_requests = requests,
+            Err(failure) => outcome.failure = Some(Failure::Standalone(failure.into())),
+        }
     }
     outcome
 }
@@ -173,6 +182,12 @@ impl Outcome {
 }
 
 impl Failure {
+    fn of_panic(panic: Box<dyn Any + Send>) -> Self {
+        let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
+        let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
+        Self::Panic(text.unwrap_or_else(|| "panic without a message".to_owned()))
+    }
+
     /// Returns whether two failures are of the same kind: the same property, or panic messages that
     /// agree up to the first colon.
     pub fn is_like(&self, other: &Self) -> bool {
@@ -180,7 +195,8 @@ impl Failure {
         match (self, other) {
             (Self::Violation(one), Self::Violation(other)) => one.property == other.property,
             (Self::Panic(one), Self::Panic(other)) => kind(one) == kind(other),
-            (Self::Violation(_), Self::Panic(_)) | (Self::Panic(_), Self::Violation(_)) => false,
+            (Self::Standalone(one), Self::Standalone(other)) => one.is_like(other),
+            _ => false,
         }
     }
 }
@@ -190,6 +206,7 @@ impl fmt::Display for Failure {
         match self {
             Self::Violation(violation) => write!(f, "{violation}"),
             Self::Panic(text) => write!(f, "a node panicked: {text}"),
+            Self::Standalone(failure) => write!(f, "{failure}, in the standalone run"),
         }
     }
 }

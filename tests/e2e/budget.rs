@@ -7,7 +7,7 @@ use crate::browser::Browser;
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
 use raft_kv_sim::Options;
-use raft_kv_sim::options::{FaultOptions, WorkloadOptions};
+use raft_kv_sim::options::{FaultOptions, TargetedFaults, WorkloadOptions};
 use raft_kv_sim::scenario::Scenario;
 use serde_json::json;
 use std::fs;
@@ -65,7 +65,7 @@ fn busy_link(steps: u64) -> String {
     let mut options = Options {
         // No fault is injected, since there are no commands. Setting this option avoids the
         // linearizability check that a run without faults performs after every response.
-        faults: swarm.faults.map(|faults| FaultOptions { phase_duration: secs(1 << 20), ..faults }),
+        faults: swarm.faults.map(|faults| FaultOptions { phase_duration: secs(1 << 20), targeted: TargetedFaults::default(), ..faults }),
         workload: swarm.workload.map(|workload| WorkloadOptions {
             clients: 64,
             keys: 5,
@@ -76,6 +76,7 @@ fn busy_link(steps: u64) -> String {
             read_ppm: 0,
             sessionless_ppm: 0,
             count_replicas_ppm: 0,
+            store: None,
             ..workload
         }),
         ..playground

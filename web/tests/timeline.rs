@@ -3,7 +3,7 @@
 
 use raft_kv_core::id::NodeId;
 use raft_kv_core::time::Instant;
-use raft_kv_sim::options::{FaultOptions, WorkloadOptions};
+use raft_kv_sim::options::{FaultOptions, TargetedFaults, WorkloadOptions};
 use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options};
 use raft_web::render::{self, timeline::Plot, vnode::VNode};
@@ -261,9 +261,11 @@ fn busy(timeout: Duration, give_up_ppm: u32) -> Branches {
         timeout,
         give_up_ppm,
         read_ppm: 0,
+        patient_ppm: 0,
+        store: None,
         ..base
     });
-    let faults = swarm.faults.map(|base| FaultOptions { phase_duration, ..base });
+    let faults = swarm.faults.map(|base| FaultOptions { phase_duration, targeted: TargetedFaults::default(), ..base });
     let options = Options { workload, faults, ..Options::playground(1, 3) };
     played(&format!("v1.replay={}", Scenario { options, commands: vec![] }), 20_000)
 }

@@ -3,14 +3,15 @@
 use crate::run::{self, cargo};
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask soak --minutes M [--seed-from S] [--points] [--beyond]
+usage: cargo xtask soak --minutes M [--seed-from S] [--focus TOPIC] [--points] [--beyond]
 
 Simulates clusters under random faults on all cores and checks every property
 after every event. Stops at the first failing seed, shrinks it, and exits 1.
-Also exits 1 if a coverage point was never reached in 20,000 seeds or more.
+Also exits 1 if a coverage point is clearly below its required rate.
 M is a whole number.
 
-  --points   print how often each coverage point was reached
+  --focus    only seeds for membership, store, coordination, recovery or links
+  --points   print how many seeds reached each coverage point
   --beyond   allow data loss on a majority; the cluster must then halt safely
 
   cargo xtask soak --minutes 5

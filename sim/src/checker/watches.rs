@@ -86,6 +86,13 @@ impl Watches {
             && streams.all(|stream| stream.requested.is_empty())
     }
 
+    /// Whether `node` has watches, and none of them starts after `revision`.
+    pub(super) fn have_begun(&self, node: NodeId, revision: Revision) -> bool {
+        let streams = self.0.values().filter(|stream| stream.node == node);
+        let starts = streams.flat_map(|it| it.running.values()).map(|it| it.watch.from_revision);
+        starts.max().is_some_and(|latest| latest <= Some(revision))
+    }
+
     pub(super) fn check(
         &mut self,
         view: &View<'_>,

@@ -21,6 +21,8 @@ pub struct Counters {
     pub commits: u64,
     /// Client operations started.
     pub operations: u64,
+    /// Requests in standalone runs.
+    pub standalone_requests: u64,
     /// Histories checked for linearizability against the log: one per completed run.
     pub certified: u64,
     /// Histories also checked by the independent linearizability search.
@@ -55,6 +57,7 @@ impl Counters {
         self.elections += elections;
         self.commits += commits;
         self.operations += operations;
+        self.standalone_requests += other.standalone_requests;
         self.certified += other.certified;
         self.searched += other.searched;
         self.syncs += other.syncs;

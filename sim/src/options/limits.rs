@@ -1,7 +1,8 @@
 //! How a seed varies the replicas' size limits.
 
-use crate::random::Random;
+use crate::random::{Purpose, Random};
 use raft_kv_core::config::{Limits, Retention};
+use std::time::Duration;
 
 /// Draws the limits of a run. A seed without store clients leaves those of the store and of the
 /// request path at their defaults.
@@ -81,4 +82,28 @@ pub(super) fn enlarge(limits: Limits, random: &mut Random) -> Limits {
         watch_work_max: random.pick(&[500, 16_384]),
         ..limits
     }
+}
+
+/// Draws the limits of a standalone run. They vary for the store, and hold no request back.
+pub(crate) fn standalone(random: &mut Random, is_large: bool) -> Limits {
+    let (raft, default) =
+        (&mut Random::new(random.below(u64::MAX), Purpose::Options), Limits::default());
+    let drawn = draw(raft, random, true);
+    let (age, bytes) = random.pick(&[
+        (None, None),
+        (None, None),
+        (None, Some(8 << 10)),
+        (Some(Duration::from_secs(2)), None),
+    ]);
+    let limits = Limits {
+        history_retention: Retention { age, age_min: None, bytes },
+        requests_max: default.requests_max,
+        write_window_bytes: default.write_window_bytes,
+        write_bytes_max: default.write_bytes_max,
+        snapshot_log_bytes: default.snapshot_log_bytes,
+        snapshot_log_entries: default.snapshot_log_entries,
+        log_bytes_max: default.log_bytes_max,
+        ..drawn
+    };
+    if is_large { enlarge(limits, random) } else { limits }
 }

@@ -33,7 +33,7 @@ pub(super) fn root() -> Caller {
 
 /// The changes that turn authentication on, with two users who each have some keys that they may
 /// only read or only write.
-pub(super) fn setup() -> Vec<AuthChange> {
+pub(crate) fn setup() -> Vec<AuthChange> {
     let mut changes = Vec::new();
     let (a, b) = (KeyRange::Prefix("a".into()), KeyRange::From("b".into()));
     for (user, role, permissions) in [
@@ -54,7 +54,7 @@ pub(super) fn setup() -> Vec<AuthChange> {
 }
 
 /// Returns a change to `auth`. Grants outnumber revocations, so that users keep some permissions.
-pub(super) fn change(auth: &Auth, random: &mut Random) -> AuthChange {
+pub(crate) fn change(auth: &Auth, random: &mut Random) -> AuthChange {
     // A user is an administrator often but briefly, because an administrator is never denied.
     let name = user(random);
     let caller = Caller::User { name: name.clone(), password_revision: None };
@@ -89,7 +89,7 @@ pub(super) fn change(auth: &Auth, random: &mut Random) -> AuthChange {
     }
 }
 
-pub(super) fn query(random: &mut Random) -> AuthQuery {
+pub(crate) fn query(random: &mut Random) -> AuthQuery {
     match random.below(5) {
         0 => random.pick(&[AuthQuery::Status, AuthQuery::Users, AuthQuery::Roles]),
         1 | 2 => AuthQuery::User(or_unusual(user(random), random)),

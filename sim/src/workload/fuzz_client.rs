@@ -32,6 +32,8 @@ pub(crate) struct FuzzClient {
     last: Option<(Caller, Request)>,
     lease: Option<LeaseId>,
     is_draining: bool,
+    /// Whether the store has no other client.
+    is_alone: bool,
     pub(crate) stream: Option<Stream>,
 }
 
@@ -55,8 +57,14 @@ impl FuzzClient {
             last: None,
             lease: None,
             is_draining: false,
+            is_alone: false,
             stream: None,
         }
+    }
+
+    /// A client that may write every key and end every lease.
+    pub(crate) fn alone(seed: u64, options: FuzzOptions) -> Self {
+        Self { is_alone: true, ..Self::new(!seed, options) }
     }
 
     pub(crate) fn owns(ticket: Ticket) -> bool {
@@ -86,7 +94,7 @@ impl FuzzClient {
             burst.extend(self.last.clone());
         }
         let has_owners = replica.cluster_version() >= OWNERS_VERSION;
-        if self.random.chance(if has_owners { 500_000 } else { 100_000 }) {
+        if self.random.chance(if has_owners && !self.is_alone { 500_000 } else { 100_000 }) {
             burst.extend(self.owner_requests(replica));
         }
         // An alarm stops the other clients too, so it is rare and ends with a later burst.
@@ -133,6 +141,10 @@ impl FuzzClient {
         let consistency = self.random.pick(&[Consistency::Local, Consistency::Linearizable]);
         let mut generator = self.generator(replica.store());
         match generator.random.below(24) {
+            // Requests at the bounds are large, and would take most of a standalone run's time.
+            0..6 if generator.is_alone && generator.random.chance(850_000) => {
+                write(session, generator.write())
+            }
             0 => generator.cluster_request(limits),
             1..3 => Request::Read { read: generator.boundary_read(limits), consistency },
             3..6 => write(session, generator.boundary_write(limits)),
@@ -145,7 +157,13 @@ impl FuzzClient {
 
     fn generator<'a>(&'a mut self, store: &'a Store) -> Generator<'a> {
         let lease = self.lease.filter(|_| store.lease_count() >= self.options.leases.into());
-        Generator { options: self.options, ..Generator::new(&mut self.random, store, lease) }
+        let mut generator = Generator::new(&mut self.random, store, lease);
+        (generator.options, generator.is_alone) = (self.options, self.is_alone);
+        if self.is_alone {
+            generator.lease =
+                generator.existing_lease().filter(|_| generator.random.chance(600_000));
+        }
+        generator
     }
 
     /// Grants many leases once. In a large seed, also keeps filling the store until it has two

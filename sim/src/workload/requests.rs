@@ -36,12 +36,14 @@ pub(super) struct Generator<'a> {
     /// The client's lease, if it has one.
     pub(super) lease: Option<LeaseId>,
     pub(super) options: FuzzOptions,
+    /// Whether the store has no other client, so that any key may be written.
+    pub(super) is_alone: bool,
 }
 
 impl<'a> Generator<'a> {
     /// A generator with a few ordinary keys, for a client that has last seen `store`.
     pub(super) fn new(random: &'a mut Random, store: &'a Store, lease: Option<LeaseId>) -> Self {
-        Self { random, store, lease, options: FuzzOptions::default() }
+        Self { random, store, lease, options: FuzzOptions::default(), is_alone: false }
     }
 
     fn is_unusual(&mut self) -> bool {
@@ -71,6 +73,10 @@ impl<'a> Generator<'a> {
             unusual_key(self.random)
         } else if self.is_bulk() {
             self.bulk_key()
+        } else if self.is_alone && self.one_in(2) {
+            // With so few letters, many keys are prefixes or direct neighbours of others.
+            let length = self.random.pick(&[1, 2, 2, 3]);
+            Vec::from_iter((0..length).map(|_| self.random.pick(b"\0/ab\xff"))).into()
         } else {
             self.random.pick(&KEYS).into()
         }
@@ -84,12 +90,21 @@ impl<'a> Generator<'a> {
         self.random.pick(&["", "x", "y", "a value that is a little longer"]).into()
     }
 
-    /// A range without any key of the single-key clients or of a lock.
+    /// A range without any key of the single-key clients or of a lock, if there are such clients.
     fn writable_keys(&mut self) -> KeyRange {
+        if self.is_alone && self.one_in(4) {
+            return match self.random.below(8) {
+                0 => {
+                    self.random.pick(&[KeyRange::Prefix(Bytes::new()), KeyRange::From("\0".into())])
+                }
+                1 | 2 => KeyRange::From(self.key()),
+                _ => KeyRange::Between { start: self.key(), end: self.key() },
+            };
+        }
         if self.is_unusual() {
             let keys = unusual_keys(self.random);
             // No unusual bound lies among those keys, so a range has all of them or none.
-            if !contains(&keys, &"key".into()) {
+            if self.is_alone || !contains(&keys, &"key".into()) {
                 return keys;
             }
         }
@@ -120,8 +135,19 @@ impl<'a> Generator<'a> {
 
     /// The client's own lease, or one of the IDs that all clients compete for.
     fn lease(&mut self) -> LeaseId {
+        if self.is_alone
+            && self.one_in(2)
+            && let Some(id) = self.existing_lease()
+        {
+            return id;
+        }
         let shared = LeaseId(self.number(1, 2));
         self.lease.filter(|_| !self.one_in(8)).unwrap_or(shared)
+    }
+
+    pub(super) fn existing_lease(&mut self) -> Option<LeaseId> {
+        let position = self.random.below(self.store.lease_count() as u64);
+        self.store.granted_leases().nth(position as usize).map(|(id, _)| id)
     }
 
     fn bounds(&mut self) -> RevisionBounds {
@@ -131,10 +157,11 @@ impl<'a> Generator<'a> {
 
     pub(super) fn range(&mut self) -> Range {
         use SortBy::{CreateRevision, Key, ModRevision, Value, Version};
+        let limit_max = self.random.pick(&[3, 3, self.store.len() as u64 + 1]);
         Range {
             keys: self.keys(),
             revision: self.one_in(4).then(|| self.revision()),
-            limit: self.one_in(2).then(|| self.number(1, 3)),
+            limit: self.one_in(2).then(|| self.number(1, limit_max)),
             sort_by: self.random.pick(&[Key, Key, Version, CreateRevision, ModRevision, Value]),
             descending: self.one_in(3),
             keys_only: self.one_in(6),
@@ -263,6 +290,8 @@ impl<'a> Generator<'a> {
                 time: UnixTime(0),
                 is_continuous: true,
             }),
+            // A standalone run compacts at a rate of its own, so that some have a long history.
+            0 if self.is_alone && !self.one_in(8) => Write::KeepAlive { id: self.lease() },
             0 => Write::Compact { revision: self.revision() },
             1 if self.one_in(3) => Write::Revoke { id: self.lease() },
             2..5 if self.lease.is_none() => Write::Grant {

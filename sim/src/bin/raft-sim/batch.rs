@@ -2,8 +2,9 @@
 
 #![expect(clippy::disallowed_types, reason = "measures how fast this machine runs seeds")]
 
+use raft_kv_sim::options::Focus;
 use raft_kv_sim::scenario::{Failure, Outcome, Scenario, play_checked};
-use raft_kv_sim::{Counters, Sometimes};
+use raft_kv_sim::{Counters, Rates};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Mutex;
@@ -26,10 +27,11 @@ pub(crate) enum Until {
 pub(crate) struct Batch {
     pub(crate) seeds: u64,
     pub(crate) counters: Counters,
-    pub(crate) sometimes: Sometimes,
+    pub(crate) rates: Rates,
     /// The failed seeds. The first failure ends the batch, so only concurrent runs can add more.
     pub(crate) failed: BTreeMap<u64, Failure>,
     next: u64,
+    started_seeds: u64,
     started: Instant,
     progress_at: Instant,
 }
@@ -39,7 +41,8 @@ impl Batch {
         Self {
             seeds: 0,
             counters: Counters::default(),
-            sometimes: Sometimes::default(),
+            started_seeds: 0,
+            rates: Rates::default(),
             failed: BTreeMap::new(),
             next: seed_from,
             started: Instant::now(),
@@ -48,14 +51,20 @@ impl Batch {
     }
 
     /// Runs a batch that consists of one scenario.
-    pub(crate) fn of(scenario: &Scenario) -> Self {
+    pub(crate) fn of(scenario: &Scenario, play: fn(&Scenario) -> Outcome) -> Self {
         let mut batch = Self::new(0);
-        batch.add(scenario.options.seed, scenario.play());
+        batch.add(scenario.options.seed, play(scenario));
         batch
     }
 
-    /// Runs consecutive seeds starting at `seed_from`. `scenario_for` builds the run for a seed.
-    pub(crate) fn run(seed_from: u64, until: Until, scenario_for: fn(u64) -> Scenario) -> Self {
+    /// Runs the seeds from `seed_from` on, or only those with `focus`.
+    /// `scenario_for` builds the run for a seed.
+    pub(crate) fn run(
+        seed_from: u64,
+        until: Until,
+        focus: Option<Focus>,
+        scenario_for: fn(u64) -> Scenario,
+    ) -> Self {
         let batch = Mutex::new(Self::new(seed_from));
         let lock = || batch.lock().expect("no worker panics while it holds the lock");
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
@@ -63,7 +72,7 @@ impl Batch {
             std::thread::scope(|scope| {
                 for _ in 0..workers {
                     scope.spawn(|| {
-                        while let Some(seed) = { lock().take_seed(seed_from, until) } {
+                        while let Some(seed) = { lock().take_seed(until, focus) } {
                             let outcome = play_checked(&scenario_for(seed));
                             lock().add(seed, outcome);
                         }
@@ -74,22 +83,23 @@ impl Batch {
         batch.into_inner().expect("every worker is done")
     }
 
-    fn take_seed(&mut self, seed_from: u64, until: Until) -> Option<u64> {
+    fn take_seed(&mut self, until: Until, focus: Option<Focus>) -> Option<u64> {
         let is_over = match until {
-            Until::Seeds(seeds) => self.next - seed_from >= seeds,
+            Until::Seeds(seeds) => self.started_seeds >= seeds,
             Until::Minutes(minutes) => self.started.elapsed() >= Duration::from_secs(60 * minutes),
         };
         if is_over || !self.failed.is_empty() {
             return None;
         }
-        self.next += 1;
-        Some(self.next - 1)
+        let seed = (self.next..).find(|seed| focus.is_none_or(|it| it == Focus::of(*seed)))?;
+        (self.next, self.started_seeds) = (seed + 1, self.started_seeds + 1);
+        Some(seed)
     }
 
     fn add(&mut self, seed: u64, outcome: Outcome) {
         self.seeds += 1;
         self.counters.add(&outcome.counters);
-        self.sometimes.add(&outcome.sometimes);
+        self.rates.add(&outcome.sometimes);
         self.failed.extend(outcome.failure.map(|failure| (seed, failure)));
         if Instant::now() >= self.progress_at {
             self.progress_at = Instant::now() + PROGRESS_INTERVAL;
@@ -124,7 +134,8 @@ impl fmt::Display for Batch {
             seeds as f64 / elapsed,
             *events as f64 / elapsed
         )?;
-        let Counters { certified, searched, .. } = &self.counters;
-        write!(f, "; {certified} histories certified, {searched} searched as well")
+        let Counters { certified, searched, standalone_requests, .. } = &self.counters;
+        write!(f, "; {certified} histories certified, {searched} searched as well")?;
+        write!(f, "; {standalone_requests} standalone requests")
     }
 }

@@ -4,36 +4,38 @@
 mod batch;
 
 use crate::batch::{Batch, Until, quietly};
-use raft_kv_sim::scenario::{Failure, Scenario};
+use raft_kv_sim::options::Focus;
+use raft_kv_sim::scenario::{Failure, Scenario, play_checked};
 use raft_kv_sim::shrink::{Shrunk, shrink};
-use raft_kv_sim::{Options, Point, Sometimes};
+use raft_kv_sim::{Options, Point, Sometimes, standalone};
 use std::io::{BufWriter, Write as _};
 use std::process::ExitCode;
 
 const HELP: &str = "\
-Runs a simulated cluster under faults and checks its invariants after every event.
+Runs a simulated cluster under faults and checks its invariants after every event. Each seed also
+compares the store with the model in a standalone run, without a cluster.
 
   --seed N        run one seed
   --replay CODE   run a replay code, as printed for a failing seed
   --trace         with --seed or --replay: print every event
   --json          with --seed or --replay: print status reports as JSON lines, for the web page
+  --standalone    with --seed: print the requests and responses of its standalone run
   --seeds COUNT   run this many seeds on all cores
   --minutes M     run seeds on all cores for this long
   --seed-from N   the first seed of a batch (default: 0)
+  --focus TOPIC   run only the seeds of a batch that have this focus: membership, store,
+                  coordination, recovery or links
   --beyond        allow data loss on a majority, after which the cluster must halt
-  --points        print how often a batch reached each coverage point
+  --points        print how many seeds of a batch reached each coverage point
   --brief         for a failing batch: print only the seed and the failure, without shrinking
   --help          print this help
 
 The first failing seed ends the batch and is shrunk to fewer commands, nodes, clients and kinds of
-fault. A batch of 20000 seeds or more must reach every coverage point. The last line is a summary.
+fault. A batch also fails if a coverage point is clearly below its required rate, except with
+--focus, --beyond or --brief. The last line is a summary.
 
 Exit code: 0 if all checks passed, 1 if one failed, 2 for a usage error.
 ";
-
-/// A batch of this size must reach every coverage point. The rarest occur a few times in 1,000
-/// seeds.
-const SEEDS_FOR_ALL_POINTS: u64 = 20_000;
 
 /// The budget for shrinking a failing run, in simulated events: some tens of seconds.
 const SHRINK_EVENTS_MAX: u64 = 40_000_000;
@@ -47,6 +49,8 @@ struct Args {
     seeds: Option<u64>,
     minutes: Option<u64>,
     seed_from: u64,
+    focus: Option<Focus>,
+    standalone: bool,
     beyond: bool,
     points: bool,
     brief: bool,
@@ -69,10 +73,16 @@ fn main() -> ExitCode {
         Scenario::from_seed
     };
     match (args.seed, &args.scenario, many) {
-        (Some(seed), None, None) => run_one(&scenario_for(seed), &args),
+        (.., None) if args.focus.is_some() => usage("--focus requires --seeds or --minutes"),
+        (Some(seed), None, None) if args.standalone => trace_standalone(seed),
+        _ if args.standalone => usage("--standalone requires --seed"),
+        (Some(seed), None, None) => {
+            eprintln!("seed {seed} has the focus {}", Focus::of(seed));
+            run_one(&scenario_for(seed), &args)
+        }
         (None, Some(scenario), None) => run_one(scenario, &args),
         (None, None, Some(until)) if !args.trace && !args.json => {
-            let batch = Batch::run(args.seed_from, until, scenario_for);
+            let batch = Batch::run(args.seed_from, until, args.focus, scenario_for);
             if let Some((seed, failure)) = batch.failed.first_key_value().filter(|_| args.brief) {
                 println!("seed {seed}: {failure}");
                 return ExitCode::FAILURE;
@@ -106,6 +116,12 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
             "--seeds" => args.seeds = Some(number(value()?)?),
             "--minutes" => args.minutes = Some(number(value()?)?),
             "--seed-from" => args.seed_from = number(value()?)?,
+            "--focus" => {
+                let name = value()?;
+                let focus = Focus::ALL.into_iter().find(|focus| focus.to_string() == name);
+                args.focus = Some(focus.ok_or_else(|| format!("unknown focus '{name}'"))?);
+            }
+            "--standalone" => args.standalone = true,
             "--trace" => args.trace = true,
             "--json" => args.json = true,
             "--beyond" => args.beyond = true,
@@ -128,7 +144,8 @@ fn run_one(scenario: &Scenario, args: &Args) -> ExitCode {
         // Standard output was closed, for example by `head`.
         return ExitCode::SUCCESS;
     }
-    let batch = Batch::of(scenario);
+    let batch =
+        Batch::of(scenario, if args.seed.is_some() { play_checked } else { Scenario::play });
     let should_shrink = !args.trace && !args.json;
     let failed =
         batch.failed.values().map(|failure| report(scenario, failure, should_shrink)).count();
@@ -139,6 +156,15 @@ fn run_one(scenario: &Scenario, args: &Args) -> ExitCode {
         println!("{batch}");
     }
     ExitCode::from(u8::from(failed > 0))
+}
+
+fn trace_standalone(seed: u64) -> ExitCode {
+    let mut out = std::io::stdout().lock();
+    let result =
+        standalone::run(seed, &mut Sometimes::default(), &mut |line| _ = writeln!(out, "{line}"));
+    let Err(violation) = result else { return ExitCode::SUCCESS };
+    eprintln!("error: {violation}");
+    ExitCode::FAILURE
 }
 
 fn print_trace(scenario: &Scenario) -> std::io::Result<()> {
@@ -161,18 +187,19 @@ fn print_trace(scenario: &Scenario) -> std::io::Result<()> {
 }
 
 fn summarize(batch: &Batch, scenario_for: fn(u64) -> Scenario, args: &Args) -> ExitCode {
-    let Args { points, beyond, .. } = *args;
+    let Args { points, beyond, brief, focus, .. } = *args;
     let mut passed = true;
     if let Some((seed, failure)) = batch.failed.first_key_value() {
+        eprintln!("seed {seed} has the focus {}", Focus::of(*seed));
         report(&scenario_for(*seed), failure, true);
         passed = false;
     }
     if points {
-        print_points(&batch.sometimes);
+        Point::ALL.iter().for_each(|point| println!("{}", describe_rate(batch, *point)));
     }
-    if passed && !beyond && batch.seeds >= SEEDS_FOR_ALL_POINTS {
-        for point in batch.sometimes.unreached() {
-            eprintln!("error: {} seeds never reached {point:?} ({point})", batch.seeds);
+    if passed && !beyond && !brief && focus.is_none() {
+        for point in batch.rates.too_rare() {
+            eprintln!("error: too rare: {}", describe_rate(batch, point));
             passed = false;
         }
     }
@@ -180,16 +207,19 @@ fn summarize(batch: &Batch, scenario_for: fn(u64) -> Scenario, args: &Args) -> E
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn print_points(sometimes: &Sometimes) {
-    for point in Point::ALL {
-        println!("{:>10} times {point}", sometimes.hits(*point));
-    }
+fn describe_rate(batch: &Batch, point: Point) -> String {
+    let (reached, required) = (batch.rates.reached(point), batch.seeds / point.required_one_in());
+    format!("{reached:>7} seeds, {required:>6} required  {point:?}: {point}")
 }
 
 /// Prints a failure and, if `should_shrink`, the smallest run found that fails the same way.
 fn report(scenario: &Scenario, failure: &Failure, should_shrink: bool) {
     let seed = scenario.options.seed;
     eprintln!("error: seed {seed}: {failure}");
+    if let Failure::Standalone(_) = failure {
+        eprintln!("Replay it: cargo run --release -p raft-kv-sim -- --standalone --seed {seed}");
+        return;
+    }
     if !should_shrink {
         return;
     }

@@ -1,0 +1,224 @@
+//! Drives a replica that is the only voter. Its disk writes and its jobs take no time.
+
+use crate::checker::{Check, CheckFailure, Checker, Property, Report, View, ensure};
+use crate::options::{FuzzOptions, limits};
+use crate::random::{Random, mix};
+use crate::sometimes::{Point, Sometimes};
+use crate::workload::fuzz_client::FuzzClient;
+use raft_kv_core::config::{Config, Extensions, Timing};
+use raft_kv_core::error::Error;
+use raft_kv_core::fair::Flow;
+use raft_kv_core::id::{Incarnation, NodeId, Ticket};
+use raft_kv_core::raft::HardState;
+use raft_kv_core::raft::disk::Durable;
+use raft_kv_core::raft::membership::{Configuration, Member};
+use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::request::{Reply, Request};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_core::store::watch::WatchRequest;
+use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_core::wal::{Snapshot, snapshot};
+use std::fmt;
+use std::time::Duration;
+
+pub(super) const NODE: NodeId = NodeId(1);
+
+/// More steps without time advancing are reported as a livelock.
+const STEPS_MAX: u32 = 100_000;
+
+pub(super) struct Driver<'a> {
+    pub(super) replica: Replica,
+    pub(super) checker: Checker,
+    pub(super) client: FuzzClient,
+    pub(super) sometimes: Sometimes,
+    pub(super) now: Instant,
+    pub(super) requests: u64,
+    config: Config,
+    quota_bytes: Option<u64>,
+    cluster_version_max: u32,
+    last_reply: Option<Reply>,
+    trace: &'a mut dyn FnMut(fmt::Arguments<'_>),
+}
+
+impl<'a> Driver<'a> {
+    /// Draws the settings for a client with these `options`. [`Driver::start`] must follow.
+    pub(super) fn new(
+        random: &mut Random,
+        client: FuzzClient,
+        options: FuzzOptions,
+        trace: &'a mut dyn FnMut(fmt::Arguments<'_>),
+    ) -> Self {
+        let incarnation = Incarnation(1);
+        let config = Config {
+            id: NODE,
+            incarnation,
+            initial_members: vec![Member { id: NODE, address: "node:1".to_owned(), incarnation }],
+            no_duplicates: true,
+            seed: random.below(u64::MAX),
+            extensions: Extensions::default(),
+            timing: Timing::default(),
+            limits: limits::standalone(random, options.bulk_keys > 0),
+        };
+        let mut checker =
+            Checker::new(Configuration::initial(&config.initial_members), config.limits.clone());
+        checker.on_wipe(NODE, incarnation);
+        checker.set_clock_skew(Some(0));
+        let tight = random.pick(&[300, 1_000]) * u64::from(options.bulk_keys.max(15));
+        Self {
+            replica: Replica::restore(config.clone(), Durable::default(), Instant(0)),
+            checker,
+            client,
+            sometimes: Sometimes::default(),
+            now: Instant(0),
+            requests: 0,
+            config,
+            quota_bytes: random.chance(300_000).then_some(tight),
+            cluster_version_max: CLUSTER_VERSION_MAX - random.pick(&[0, 0, 1]),
+            last_reply: None,
+            trace,
+        }
+    }
+
+    /// Starts the replica from `snapshot` or from nothing, and waits until it is the leader.
+    pub(super) fn start(&mut self, snapshot: Option<Snapshot>) -> Check {
+        let (raft, meta) = (self.replica.raft(), snapshot.as_ref().map(|it| it.meta.clone()));
+        let durable = meta.map_or_else(Durable::default, |meta| Durable {
+            hard_state: HardState { term: raft.term(), vote: raft.vote() },
+            commit: meta.last.index,
+            snapshot: Some(meta),
+            entries: Vec::new(),
+        });
+        self.checker.on_blackout();
+        self.checker.on_restore(NODE, &durable);
+        self.checker.on_start(NODE, &durable)?;
+        self.replica = Replica::restore(self.config.clone(), durable, self.now);
+        self.replica.set_supported_version(NODE, self.cluster_version_max);
+        if let Some(bytes) = self.quota_bytes {
+            self.replica.set_quota(NODE, self.config.incarnation, bytes);
+            self.replica.set_disk_quota(bytes);
+        }
+        if let Some(snapshot) = snapshot {
+            self.replica.load_snapshot(self.now, snapshot);
+        }
+        self.sleep(self.config.timing.election_timeout_max)?;
+        ensure(self.replica.raft().leader() == Some(NODE), Property::Liveness, || {
+            "the only voter does not elect itself".to_owned()
+        })
+    }
+
+    /// Encodes and decodes the state, and restarts the replica with the result.
+    pub(super) fn reload(&mut self) -> Check {
+        (self.trace)(format_args!("{}  reload", self.now));
+        let Snapshot { meta, store } = self.replica.clone_state().expect("the state is loaded");
+        let loaded = snapshot::decode(&snapshot::encode(&meta, &store)).map_err(|error| {
+            let facts = format!("the snapshot of entry {} cannot be read: {error}", meta.last);
+            CheckFailure { property: Property::Restore, facts }
+        })?;
+        self.checker.on_snapshot_read(NODE, meta.last.index, &loaded.store)?;
+        let summary = |it: &Store| (it.state_hash(0), it.used_bytes());
+        ensure(summary(&store) == summary(&loaded.store), Property::Restore, || {
+            format!(
+                "a snapshot has changed the hash or the size of the state at entry {}",
+                meta.last
+            )
+        })?;
+        self.sometimes.hit_if(store.lease_count() > 0, Point::SnapshotWithLeases);
+        self.client.stream = None;
+        self.start(Some(loaded))
+    }
+
+    /// Raises the cluster version to the highest, which must succeed.
+    pub(super) fn upgrade(&mut self) -> Check {
+        self.cluster_version_max = CLUSTER_VERSION_MAX;
+        self.replica.set_supported_version(NODE, CLUSTER_VERSION_MAX);
+        let reply = self.call(Request::Finalize { version: CLUSTER_VERSION_MAX })?;
+        ensure(reply.is_some(), Property::Liveness, || "an upgrade cannot be finalized".to_owned())
+    }
+
+    /// Sends a request that is always permitted. Returns its reply if it succeeds.
+    pub(super) fn call(&mut self, request: Request) -> Result<Option<Reply>, CheckFailure> {
+        self.call_all(vec![(Caller::Node, request)]).map(|()| self.last_reply.take())
+    }
+
+    /// Sends the requests in one step, and waits for their responses.
+    pub(super) fn call_all(&mut self, requests: Vec<(Caller, Request)>) -> Check {
+        self.now = self.now + Duration::from_millis(1);
+        // The wall clock runs backwards now and then.
+        self.replica.set_wall_clock(UnixTime(self.now.0 + mix(self.now.0) % 3_000));
+        for (caller, request) in requests {
+            let (ticket, flow) = (self.client.ticket(), Flow::default());
+            (self.trace)(format_args!("{}  {ticket} from {caller}: {request:?}", self.now));
+            self.requests += 1;
+            self.checker.on_request(NODE, ticket, &caller, &request);
+            self.replica.step(self.now, Input::Client { ticket, flow, caller, request });
+        }
+        self.settle()?;
+        let deadline = self.now + self.config.timing.call_timeout();
+        while let Some(request) = self.checker.unanswered(NODE) {
+            let facts = || format!("{request:?} is never answered");
+            ensure(self.replica.deadline() < deadline, Property::Availability, facts)?;
+            self.sleep(self.replica.deadline() - self.now)?;
+        }
+        Ok(())
+    }
+
+    /// Sends a message on a watch stream, as any caller.
+    pub(super) fn watch(&mut self, stream: Ticket, request: WatchRequest) {
+        let (caller, flow) = (self.client.caller(self.replica.store()), Flow::default());
+        (self.trace)(format_args!("{}  {stream} from {caller}: {request:?}", self.now));
+        self.checker.on_watch_request(NODE, stream, &caller, &request);
+        self.replica.step(self.now, Input::Watch { stream, flow, caller, request });
+    }
+
+    pub(super) fn report(&mut self, report: Report) -> Check {
+        self.checker.on_report(self.now, report, &mut self.sometimes)
+    }
+
+    pub(super) fn sleep(&mut self, duration: Duration) -> Check {
+        self.now = self.now + duration;
+        self.replica.step(self.now, Input::Wake);
+        self.settle()
+    }
+
+    /// Checks and executes the replica's effects until it has no work left.
+    pub(super) fn settle(&mut self) -> Check {
+        self.checker.on_true_time(self.now);
+        for _ in 0..STEPS_MAX {
+            let mut effects = self.replica.effects();
+            while self.replica.defragment(false) {}
+            for (ticket, response) in &effects.reply {
+                (self.trace)(format_args!("{}  {ticket} gets {response:?}", self.now));
+                // The checker accepts these errors, but without faults only backpressure has a cause.
+                let is_needless = response.as_ref().is_err_and(|error| {
+                    error.is_retriable() && !matches!(error, Error::Overloaded { .. })
+                });
+                ensure(!is_needless, Property::Availability, || {
+                    format!("a request gets {response:?}")
+                })?;
+            }
+            for (stream, response) in &effects.watch {
+                (self.trace)(format_args!("{}  {stream} gets {response:?}", self.now));
+                self.client.on_watch_response(*stream, response);
+            }
+            self.checker.on_step(&View::of(&self.replica), &effects, &mut self.sometimes)?;
+            if let Some((_, response)) = effects.reply.pop() {
+                self.last_reply = response.ok();
+            }
+            let mut inputs =
+                Vec::from_iter(effects.jobs.into_iter().map(|job| Input::JobDone(job.run())));
+            if let Some(write) = effects.write {
+                self.checker.on_sync(NODE, write.seq)?;
+                inputs.push(Input::Persisted(write.seq));
+            }
+            inputs.extend((self.replica.deadline() <= self.now).then_some(Input::Wake));
+            if inputs.is_empty() {
+                return Ok(());
+            }
+            inputs.into_iter().for_each(|input| self.replica.step(self.now, input));
+        }
+        let facts = format!("livelock: {STEPS_MAX} steps without time advancing");
+        Err(CheckFailure { property: Property::Liveness, facts })
+    }
+}
