@@ -93,7 +93,9 @@ impl Cluster {
                 let envelope = (index < in_flight.len()).then(|| in_flight.remove(index));
                 let (is_duplicated, is_lost) = (kind == 12, kind == 13);
                 in_flight.extend(envelope.clone().filter(|_| is_duplicated));
-                envelope.filter(|_| !is_lost).map(|envelope| self.testbed.deliver(envelope));
+                if let Some(envelope) = envelope.filter(|_| !is_lost) {
+                    self.deliver(envelope);
+                }
             }
             14..=16 => {
                 self.wake(self.testbed.replicas().map(Replica::deadline).min().unwrap_or(now));
@@ -134,7 +136,7 @@ impl Cluster {
 
     /// Delivers a message, which need not have been sent by a node of this cluster.
     pub(crate) fn deliver(&mut self, envelope: Envelope) {
-        self.testbed.step(envelope.to, Input::Peer(envelope));
+        self.testbed.deliver(envelope);
         self.take_effects();
     }
 

@@ -7,7 +7,7 @@ mod bulk;
 
 use crate::model::contains;
 use crate::model::validity::conflict;
-use crate::options::FuzzOptions;
+use crate::options::{FuzzOptions, TTL_MAX};
 use crate::random::Random;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
@@ -15,7 +15,7 @@ use raft_kv_core::store::Store;
 use raft_kv_core::store::backups::BackupRecord;
 use raft_kv_core::store::changes::{ChangeQuery, Moment};
 use raft_kv_core::store::command::{Read, Write};
-use raft_kv_core::store::range::{KeyRange, Range, RevisionBounds, SortBy};
+use raft_kv_core::store::range::{Item, KeyRange, Range, RevisionBounds, SortBy};
 use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use raft_kv_core::store::watch::Watch;
 use raft_kv_core::time::UnixTime;
@@ -28,25 +28,22 @@ const KEYS: [&str; 6] = ["a", "a/1", "a/2", "b", "b/1", "c"];
 const UNUSUAL_KEYS: [&[u8]; 9] =
     [b"", b"\0", b"\0\0", b"a\0", b"a\xff", b"a\xff\xff", b"\xfe\xff", b"\xff", b"\xff\xff"];
 
-/// The longest time to live of a lease that is left to expire, in seconds.
-pub(crate) const TTL_MAX: u64 = 3;
-
 /// Generates requests near the state that a client has last seen, so that most of them succeed and
 /// some hit a boundary.
 pub(super) struct Generator<'a> {
     pub(super) random: &'a mut Random,
-    pub(super) revision: Revision,
-    pub(super) compacted: Revision,
+    pub(super) store: &'a Store,
     /// The client's lease, if it has one.
     pub(super) lease: Option<LeaseId>,
     pub(super) options: FuzzOptions,
+    /// Whether the store has no other client, so that any key may be written.
+    pub(super) is_alone: bool,
 }
 
 impl<'a> Generator<'a> {
     /// A generator with a few ordinary keys, for a client that has last seen `store`.
-    pub(super) fn new(random: &'a mut Random, store: &Store, lease: Option<LeaseId>) -> Self {
-        let (revision, compacted) = (store.revision(), store.compact_revision());
-        Self { random, revision, compacted, lease, options: FuzzOptions::default() }
+    pub(super) fn new(random: &'a mut Random, store: &'a Store, lease: Option<LeaseId>) -> Self {
+        Self { random, store, lease, options: FuzzOptions::default(), is_alone: false }
     }
 
     fn is_unusual(&mut self) -> bool {
@@ -76,6 +73,10 @@ impl<'a> Generator<'a> {
             unusual_key(self.random)
         } else if self.is_bulk() {
             self.bulk_key()
+        } else if self.is_alone && self.one_in(2) {
+            // With so few letters, many keys are prefixes or direct neighbours of others.
+            let length = self.random.pick(&[1, 2, 2, 3]);
+            Vec::from_iter((0..length).map(|_| self.random.pick(b"\0/ab\xff"))).into()
         } else {
             self.random.pick(&KEYS).into()
         }
@@ -89,12 +90,21 @@ impl<'a> Generator<'a> {
         self.random.pick(&["", "x", "y", "a value that is a little longer"]).into()
     }
 
-    /// A range without any key of the single-key clients or of a lock.
+    /// A range without any key of the single-key clients or of a lock, if there are such clients.
     fn writable_keys(&mut self) -> KeyRange {
+        if self.is_alone && self.one_in(4) {
+            return match self.random.below(8) {
+                0 => {
+                    self.random.pick(&[KeyRange::Prefix(Bytes::new()), KeyRange::From("\0".into())])
+                }
+                1 | 2 => KeyRange::From(self.key()),
+                _ => KeyRange::Between { start: self.key(), end: self.key() },
+            };
+        }
         if self.is_unusual() {
             let keys = unusual_keys(self.random);
             // No unusual bound lies among those keys, so a range has all of them or none.
-            if !contains(&keys, &"key".into()) {
+            if self.is_alone || !contains(&keys, &"key".into()) {
                 return keys;
             }
         }
@@ -117,7 +127,7 @@ impl<'a> Generator<'a> {
     }
 
     fn revision(&mut self) -> Revision {
-        let (oldest, newest) = (self.compacted.0, self.revision.0);
+        let (oldest, newest) = (self.store.compact_revision().0, self.store.revision().0);
         let between = self.random.between(oldest, newest);
         let choices = [oldest.saturating_sub(2), oldest, between, between, newest, newest + 1];
         Revision(if self.is_unusual() { self.extreme() } else { self.random.pick(&choices).max(1) })
@@ -125,8 +135,19 @@ impl<'a> Generator<'a> {
 
     /// The client's own lease, or one of the IDs that all clients compete for.
     fn lease(&mut self) -> LeaseId {
+        if self.is_alone
+            && self.one_in(2)
+            && let Some(id) = self.existing_lease()
+        {
+            return id;
+        }
         let shared = LeaseId(self.number(1, 2));
         self.lease.filter(|_| !self.one_in(8)).unwrap_or(shared)
+    }
+
+    pub(super) fn existing_lease(&mut self) -> Option<LeaseId> {
+        let position = self.random.below(self.store.lease_count() as u64);
+        self.store.granted_leases().nth(position as usize).map(|(id, _)| id)
     }
 
     fn bounds(&mut self) -> RevisionBounds {
@@ -134,12 +155,13 @@ impl<'a> Generator<'a> {
         RevisionBounds { min, max: self.one_in(8).then(|| self.revision()) }
     }
 
-    fn range(&mut self) -> Range {
+    pub(super) fn range(&mut self) -> Range {
         use SortBy::{CreateRevision, Key, ModRevision, Value, Version};
+        let limit_max = self.random.pick(&[3, 3, self.store.len() as u64 + 1]);
         Range {
             keys: self.keys(),
             revision: self.one_in(4).then(|| self.revision()),
-            limit: self.one_in(2).then(|| self.number(1, 3)),
+            limit: self.one_in(2).then(|| self.number(1, limit_max)),
             sort_by: self.random.pick(&[Key, Key, Version, CreateRevision, ModRevision, Value]),
             descending: self.one_in(3),
             keys_only: self.one_in(6),
@@ -163,7 +185,21 @@ impl<'a> Generator<'a> {
             _ => Target::Lease(if self.one_in(2) { self.lease() } else { LeaseId::NONE }),
         };
         let relation = self.random.pick(&[Equal, NotEqual, Greater, Less]);
-        Compare { keys: self.keys(), relation, target }
+        let keys = self.keys();
+        let item = self.store.get(keys.start()).filter(|_| self.one_in(2));
+        Compare { keys, relation, target: item.map_or(target, |item| self.target_near(item)) }
+    }
+
+    /// A target that `item` meets exactly, or misses by one.
+    fn target_near(&mut self, item: Item) -> Target {
+        let offset = self.random.pick(&[-1, 0, 0, 1]);
+        match self.random.below(5) {
+            0 => Target::Version(item.version.cast_signed() + offset),
+            1 => Target::CreateRevision(item.create_revision.0.cast_signed() + offset),
+            2 => Target::ModRevision(item.mod_revision.0.cast_signed() + offset),
+            3 => Target::Value(item.value.unwrap_or_default()),
+            _ => Target::Lease(item.lease.unwrap_or(LeaseId::NONE)),
+        }
     }
 
     fn put(&mut self) -> Put {
@@ -254,6 +290,8 @@ impl<'a> Generator<'a> {
                 time: UnixTime(0),
                 is_continuous: true,
             }),
+            // A standalone run compacts at a rate of its own, so that some have a long history.
+            0 if self.is_alone && !self.one_in(8) => Write::KeepAlive { id: self.lease() },
             0 => Write::Compact { revision: self.revision() },
             1 if self.one_in(3) => Write::Revoke { id: self.lease() },
             2..5 if self.lease.is_none() => Write::Grant {

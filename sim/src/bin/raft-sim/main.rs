@@ -4,36 +4,38 @@
 mod batch;
 
 use crate::batch::{Batch, Until, quietly};
-use raft_kv_sim::replay::{Failure, Replay};
+use raft_kv_sim::options::Focus;
+use raft_kv_sim::scenario::{Failure, Scenario, play_checked};
 use raft_kv_sim::shrink::{Shrunk, shrink};
-use raft_kv_sim::{Options, Point, Sometimes};
+use raft_kv_sim::{Options, Point, Sometimes, standalone};
 use std::io::{BufWriter, Write as _};
 use std::process::ExitCode;
 
 const HELP: &str = "\
-Runs a simulated cluster under faults and checks its invariants after every event.
+Runs a simulated cluster under faults and checks its invariants after every event. Each seed also
+compares the store with the model in a standalone run, without a cluster.
 
   --seed N        run one seed
   --replay CODE   run a replay code, as printed for a failing seed
   --trace         with --seed or --replay: print every event
   --json          with --seed or --replay: print status reports as JSON lines, for the web page
+  --standalone    with --seed: print the requests and responses of its standalone run
   --seeds COUNT   run this many seeds on all cores
   --minutes M     run seeds on all cores for this long
   --seed-from N   the first seed of a batch (default: 0)
+  --focus TOPIC   run only the seeds of a batch that have this focus: membership, store,
+                  coordination, recovery or links
   --beyond        allow data loss on a majority, after which the cluster must halt
-  --points        print how often a batch reached each coverage point
+  --points        print how many seeds of a batch reached each coverage point
   --brief         for a failing batch: print only the seed and the failure, without shrinking
   --help          print this help
 
 The first failing seed ends the batch and is shrunk to fewer commands, nodes, clients and kinds of
-fault. A batch of 20000 seeds or more must reach every coverage point. The last line is a summary.
+fault. A batch also fails if a coverage point is clearly below its required rate, except with
+--focus, --beyond or --brief. The last line is a summary.
 
 Exit code: 0 if all checks passed, 1 if one failed, 2 for a usage error.
 ";
-
-/// A batch of this size must reach every coverage point. The rarest occur a few times in 1,000
-/// seeds.
-const SEEDS_FOR_ALL_POINTS: u64 = 20_000;
 
 /// The budget for shrinking a failing run, in simulated events: some tens of seconds.
 const SHRINK_EVENTS_MAX: u64 = 40_000_000;
@@ -41,12 +43,14 @@ const SHRINK_EVENTS_MAX: u64 = 40_000_000;
 #[derive(Default)]
 struct Args {
     seed: Option<u64>,
-    replay: Option<Replay>,
+    scenario: Option<Scenario>,
     trace: bool,
     json: bool,
     seeds: Option<u64>,
     minutes: Option<u64>,
     seed_from: u64,
+    focus: Option<Focus>,
+    standalone: bool,
     beyond: bool,
     points: bool,
     brief: bool,
@@ -63,21 +67,27 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let many = args.seeds.map(Until::Seeds).or(args.minutes.map(Until::Minutes));
-    let replay_for = if args.beyond {
-        |seed| Replay::from_options(Options::with_quorum_loss(seed))
+    let scenario_for = if args.beyond {
+        |seed| Scenario::from_options(Options::with_quorum_loss(seed))
     } else {
-        Replay::from_seed
+        Scenario::from_seed
     };
-    match (args.seed, &args.replay, many) {
-        (Some(seed), None, None) => run_one(&replay_for(seed), &args),
-        (None, Some(replay), None) => run_one(replay, &args),
+    match (args.seed, &args.scenario, many) {
+        (.., None) if args.focus.is_some() => usage("--focus requires --seeds or --minutes"),
+        (Some(seed), None, None) if args.standalone => trace_standalone(seed),
+        _ if args.standalone => usage("--standalone requires --seed"),
+        (Some(seed), None, None) => {
+            eprintln!("seed {seed} has the focus {}", Focus::of(seed));
+            run_one(&scenario_for(seed), &args)
+        }
+        (None, Some(scenario), None) => run_one(scenario, &args),
         (None, None, Some(until)) if !args.trace && !args.json => {
-            let batch = Batch::run(args.seed_from, until, replay_for);
+            let batch = Batch::run(args.seed_from, until, args.focus, scenario_for);
             if let Some((seed, failure)) = batch.failed.first_key_value().filter(|_| args.brief) {
                 println!("seed {seed}: {failure}");
                 return ExitCode::FAILURE;
             }
-            summarize(&batch, replay_for, &args)
+            summarize(&batch, scenario_for, &args)
         }
         _ => usage(
             "expected one of --seed, --replay, --seeds or --minutes; \
@@ -100,10 +110,18 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
         };
         match argument.as_str() {
             "--seed" => args.seed = Some(number(value()?)?),
-            "--replay" => args.replay = Some(value()?.parse()?),
+            "--replay" => {
+                args.scenario = Some(value()?.parse().map_err(|error| format!("{error}"))?)
+            }
             "--seeds" => args.seeds = Some(number(value()?)?),
             "--minutes" => args.minutes = Some(number(value()?)?),
             "--seed-from" => args.seed_from = number(value()?)?,
+            "--focus" => {
+                let name = value()?;
+                let focus = Focus::ALL.into_iter().find(|focus| focus.to_string() == name);
+                args.focus = Some(focus.ok_or_else(|| format!("unknown focus '{name}'"))?);
+            }
+            "--standalone" => args.standalone = true,
             "--trace" => args.trace = true,
             "--json" => args.json = true,
             "--beyond" => args.beyond = true,
@@ -116,20 +134,21 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
     Ok(args)
 }
 
-fn run_one(replay: &Replay, args: &Args) -> ExitCode {
+fn run_one(scenario: &Scenario, args: &Args) -> ExitCode {
     let printed = match (args.json, args.trace) {
-        (true, _) => replay.write_reports(BufWriter::new(std::io::stdout().lock())),
-        (false, true) => print_trace(replay),
+        (true, _) => scenario.write_reports(BufWriter::new(std::io::stdout().lock())),
+        (false, true) => print_trace(scenario),
         (false, false) => Ok(()),
     };
     if printed.is_err() {
         // Standard output was closed, for example by `head`.
         return ExitCode::SUCCESS;
     }
-    let batch = Batch::of(replay);
+    let batch =
+        Batch::of(scenario, if args.seed.is_some() { play_checked } else { Scenario::play });
     let should_shrink = !args.trace && !args.json;
     let failed =
-        batch.failed.values().map(|failure| report(replay, failure, should_shrink)).count();
+        batch.failed.values().map(|failure| report(scenario, failure, should_shrink)).count();
     if args.json {
         // Standard output must contain only JSON.
         eprintln!("{batch}");
@@ -139,9 +158,18 @@ fn run_one(replay: &Replay, args: &Args) -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
-fn print_trace(replay: &Replay) -> std::io::Result<()> {
+fn trace_standalone(seed: u64) -> ExitCode {
+    let mut out = std::io::stdout().lock();
+    let result =
+        standalone::run(seed, &mut Sometimes::default(), &mut |line| _ = writeln!(out, "{line}"));
+    let Err(violation) = result else { return ExitCode::SUCCESS };
+    eprintln!("error: {violation}");
+    ExitCode::FAILURE
+}
+
+fn print_trace(scenario: &Scenario) -> std::io::Result<()> {
     let mut out = BufWriter::new(std::io::stdout().lock());
-    let mut sim = replay.start();
+    let mut sim = scenario.start();
     sim.keep_trace(true);
     let mut printed = 0;
     loop {
@@ -158,19 +186,20 @@ fn print_trace(replay: &Replay) -> std::io::Result<()> {
     }
 }
 
-fn summarize(batch: &Batch, replay_for: fn(u64) -> Replay, args: &Args) -> ExitCode {
-    let Args { points, beyond, .. } = *args;
+fn summarize(batch: &Batch, scenario_for: fn(u64) -> Scenario, args: &Args) -> ExitCode {
+    let Args { points, beyond, brief, focus, .. } = *args;
     let mut passed = true;
     if let Some((seed, failure)) = batch.failed.first_key_value() {
-        report(&replay_for(*seed), failure, true);
+        eprintln!("seed {seed} has the focus {}", Focus::of(*seed));
+        report(&scenario_for(*seed), failure, true);
         passed = false;
     }
     if points {
-        print_points(&batch.sometimes);
+        Point::ALL.iter().for_each(|point| println!("{}", describe_rate(batch, *point)));
     }
-    if passed && !beyond && batch.seeds >= SEEDS_FOR_ALL_POINTS {
-        for point in batch.sometimes.unreached() {
-            eprintln!("error: {} seeds never reached {point:?} ({point})", batch.seeds);
+    if passed && !beyond && !brief && focus.is_none() {
+        for point in batch.rates.too_rare() {
+            eprintln!("error: too rare: {}", describe_rate(batch, point));
             passed = false;
         }
     }
@@ -178,36 +207,39 @@ fn summarize(batch: &Batch, replay_for: fn(u64) -> Replay, args: &Args) -> ExitC
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn print_points(sometimes: &Sometimes) {
-    for point in Point::ALL {
-        println!("{:>10} times {point}", sometimes.hits(*point));
-    }
+fn describe_rate(batch: &Batch, point: Point) -> String {
+    let (reached, required) = (batch.rates.reached(point), batch.seeds / point.required_one_in());
+    format!("{reached:>7} seeds, {required:>6} required  {point:?}: {point}")
 }
 
 /// Prints a failure and, if `should_shrink`, the smallest run found that fails the same way.
-fn report(replay: &Replay, failure: &Failure, should_shrink: bool) {
-    let seed = replay.options.seed;
+fn report(scenario: &Scenario, failure: &Failure, should_shrink: bool) {
+    let seed = scenario.options.seed;
     eprintln!("error: seed {seed}: {failure}");
+    if let Failure::Standalone(_) = failure {
+        eprintln!("Replay it: cargo run --release -p raft-kv-sim -- --standalone --seed {seed}");
+        return;
+    }
     if !should_shrink {
         return;
     }
-    let shrunk = quietly(|| shrink(replay, SHRINK_EVENTS_MAX));
-    let Some(Shrunk { replay, failure, runs }) = shrunk else {
+    let shrunk = quietly(|| shrink(scenario, SHRINK_EVENTS_MAX));
+    let Some(Shrunk { scenario, failure, runs }) = shrunk else {
         eprintln!("The failure does not reproduce, so the simulator is not deterministic.");
         return;
     };
-    let clients = replay.options.workload.as_ref().map_or(0, |workload| workload.clients);
+    let clients = scenario.options.workload.as_ref().map_or(0, |workload| workload.clients);
     eprintln!(
         "\nShrunk in {runs} runs to {} nodes, {clients} clients, {} commands",
-        replay.options.nodes,
-        replay.commands.len()
+        scenario.options.nodes,
+        scenario.commands.len()
     );
-    for (at, command) in &replay.commands {
+    for (at, command) in &scenario.commands {
         eprintln!("  {at}  {command}");
     }
     eprintln!("{failure}");
-    eprintln!("\nReplay it:    cargo run --release -p raft-kv-sim -- --trace --replay {replay}");
-    eprintln!("On the page:  http://localhost:8001/#sandbox/{}", quietly(|| replay.link()));
+    eprintln!("\nReplay it:    cargo run --release -p raft-kv-sim -- --trace --replay {scenario}");
+    eprintln!("On the page:  http://localhost:8001/#sandbox/{}", quietly(|| scenario.link()));
     eprintln!("Build the page from the same code: cargo xtask web --serve 8001");
     if matches!(failure, Failure::Panic(_)) {
         eprintln!("The link opens one event before the node's panic, which also stops the page.");

@@ -7,8 +7,8 @@ use raft_kv_core::id::{Index, NodeId, Term};
 use raft_kv_core::raft::{Event, HardState, Log, Raft, Role, RoleName};
 use raft_kv_core::replica::Replica;
 use raft_kv_sim::linearizability::Outcome;
+use raft_kv_sim::lock_client::LockClientId;
 use raft_kv_sim::trace::TraceEvent;
-use raft_kv_sim::workload::lock_client::LockClientId;
 use raft_kv_sim::{Node, Sim};
 
 /// A conjunction of clauses, such as `elected on 2 and not pending`.
