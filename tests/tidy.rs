@@ -15,18 +15,30 @@ const TEXT: [&str; 9] = ["rs", "js", "css", "html", "toml", "md", "json", "yml",
 const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "node_modules"];
 
 #[test]
-fn raft_does_not_import_the_store_the_replica_or_the_formats() {
-    let named = code_lines("core/src/raft", |line| {
-        ["store", "replica", "request", "wire", "wal"].iter().any(|module| imports(line, module))
+fn parts_of_the_replica_cannot_change_it() {
+    let wiring = "apply duties memory requests responses snapshots status tests";
+    let mut found = code_lines("core/src/replica", |line| {
+        words(line).any(|word| word == "Replica")
+            || ["State", "Raft", "Store", "Effects"].iter().any(|name| {
+                line.split("&mut ").skip(1).any(|rest| words(rest).next() == Some(name))
+            })
     });
-    assert_none(&named, "core::raft carries opaque bytes; only core::replica joins it to the rest");
+    found.retain(|line| {
+        let module = line.split(".rs:").next().and_then(|it| it.strip_prefix("core/src/replica/"));
+        module.is_some_and(|path| !words(path).any(|name| words(wiring).any(|it| it == name)))
+    });
+    assert_none(&found, "take `&State`, and return a decision for the wiring to carry out");
 }
 
 #[test]
 fn the_store_does_not_import_raft_the_replica_or_the_formats() {
-    let named = code_lines("core/src/store", |line| {
-        ["raft", "replica", "request", "wire", "wal"].iter().any(|module| imports(line, module))
-    });
+    let forbidden = ["replica", "request", "wire", "wal"];
+    let mut named = imports_of("core/src/lib.rs");
+    named.retain(|it| it.from == "store" && forbidden.contains(&it.to.as_str()));
+    let mut named = Vec::from_iter(named.iter().map(Import::to_string));
+    named.extend(code_lines("core/src/store", |line| {
+        line.contains("raft::") || line.contains("raft_kv_consensus")
+    }));
     assert_none(&named, "core::store is a state machine: it only applies committed commands");
 }
 
@@ -47,8 +59,9 @@ fn packages_depend_on_each_other_in_one_direction() {
     // Each directory, and the packages that it may use, without the prefix `raft-kv-`.
     let allowed = [
         ("bench", "core etcd-api net client cli launcher"),
-        ("bench/core", "core"),
-        ("core", ""),
+        ("bench/core", "core testbed"),
+        ("consensus", ""),
+        ("core", "consensus"),
         ("sim", "core"),
         ("etcd-api", ""),
         ("native/net", "core"),
@@ -59,7 +72,8 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("native/cli", "core etcd-api net client backup"),
         ("native", "core net client backup server cli"),
         ("web", "core sim"),
-        ("tests", "core etcd-api sim net client backup server cli launcher site"),
+        ("tests", "core etcd-api sim net client backup server cli launcher site testbed"),
+        ("tests/testbed", "core"),
         ("tests/launcher", ""),
         ("tests/site", ""),
         ("xtask", ""),
@@ -198,26 +212,6 @@ fn no_paths_into_home_directories() {
     let paths = [concat!("/ho", "me/"), concat!("/ro", "ot/"), concat!("/Us", "ers/")];
     let found = find(&TEXT, |line| paths.iter().any(|path| line.contains(path)));
     assert_none(&found, "use paths inside the repository");
-}
-
-#[test]
-fn imports_are_found_in_paths_and_groups() {
-    assert!(imports("use crate::store::command;", "store"));
-    assert!(imports("    crate::wal::Write { .. }", "wal"));
-    assert!(imports("use crate::{id, wire};", "wire"));
-    assert!(!imports("use crate::walrus;", "wal"));
-    assert!(!imports("let wal = crate::raft::log;", "wal"));
-}
-
-/// Whether a line of code refers to this top-level module of its crate.
-fn imports(line: &str, module: &str) -> bool {
-    let grouped = line.contains("crate::{") && words(line).any(|word| word == module);
-    grouped
-        || ["crate", "super::super"].iter().any(|from| {
-            line.split(&format!("{from}::{module}"))
-                .skip(1)
-                .any(|rest| !rest.starts_with(is_in_word))
-        })
 }
 
 /// Checks that each module imports only from earlier layers. A layer is a list of modules.

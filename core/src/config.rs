@@ -143,7 +143,7 @@ impl Timing {
 
     /// How long a follower may take to apply a committed entry, or to get an answer from its
     /// leader, before it sends its clients away. An election takes less.
-    pub fn lag_limit(&self) -> Duration {
+    pub(crate) fn lag_limit(&self) -> Duration {
         self.for_raft().lag_limit()
     }
 
@@ -284,7 +284,7 @@ pub struct Retention {
 
 impl Retention {
     /// The default for [`Retention::age_min`].
-    pub const AGE_MIN: Duration = Duration::from_secs(10 * 60);
+    pub(crate) const AGE_MIN: Duration = Duration::from_secs(10 * 60);
 }
 
 impl Default for Retention {

@@ -15,6 +15,7 @@ use std::fmt;
 /// Why a request failed. `Display` gives one line of the form `what happened; what to do`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum Error {
     /// The key does not exist.
     NotFound,
@@ -394,6 +395,7 @@ impl std::error::Error for Error {}
 /// Why a membership change or leadership transfer failed. The `Display` text suggests a remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum ConfChangeError {
     /// Another change is in progress; only one is allowed at a time (§6).
     InProgress,

@@ -1,7 +1,48 @@
-//! Raft, the key-value state machine, and their wire and disk formats.
+//! The logic of raft-kv: the key-value store on top of [`raft`], its clients' retries, and the wire
+//! and disk formats.
+//!
+//! To replicate a state machine of your own, use `raft-kv-consensus` instead. To run a node inside
+//! your program, use `raft-kv-server`.
 //!
 //! The crate is sans-I/O and deterministic: it has no files, sockets, clocks, threads or logging,
 //! and its only randomness is a seeded generator that is part of a node's state.
+//!
+//! # Example
+//!
+//! A cluster of one node elects itself and commits a write. This driver only pretends to have a
+//! disk and a clock.
+//!
+//! ```
+//! use raft_kv_core::config::Config;
+//! use raft_kv_core::id::{Incarnation, NodeId, Ticket};
+//! use raft_kv_core::raft::{Durable, Member};
+//! use raft_kv_core::replica::{Input, Replica};
+//! use raft_kv_core::request::Request;
+//! use raft_kv_core::store::auth::Caller;
+//! use raft_kv_core::store::command::{Condition, Write};
+//! use raft_kv_core::time::Instant;
+//!
+//! let members = vec![Member::new(NodeId(1), "localhost:8001")];
+//! let config = Config::new(NodeId(1), Incarnation(1), members, 42);
+//! let mut now = Instant(0);
+//! let mut replica = Replica::restore(config, Durable::default(), now);
+//!
+//! let request = Request::from(Write::set("city".into(), "Oslo".into(), Condition::Any));
+//! let (ticket, flow, caller) = (Ticket(1), Default::default(), Caller::Anonymous);
+//! replica.step(now, Input::Call { ticket, flow, caller, request });
+//! let response = loop {
+//!     let mut effects = replica.effects();
+//!     if let Some((_, response)) = effects.reply.pop() {
+//!         break response;
+//!     } else if let Some(write) = effects.write {
+//!         replica.step(now, Input::Persisted(write.seq));
+//!     } else {
+//!         now = replica.deadline();
+//!         replica.step(now, Input::Wake);
+//!     }
+//! };
+//! assert!(response.is_ok());
+//! ```
 //!
 //! # The driver contract
 //!
@@ -10,7 +51,6 @@
 //!
 //! ```text
 //! Replica::restore(config, durable, now) -> Replica
-//! replica.load_snapshot(now, snapshot) // if it has one, and for each `load` effect
 //! replica.step(now, input)        // a message, a request, a completed write, or a timer
 //! replica.effects_within(now, accounts) -> Effects // what to write, send, reply and run
 //! replica.deadline() -> Instant   // the latest time to step Input::Wake
@@ -30,15 +70,13 @@
 //!    pause must not campaign while the leader's heartbeat is waiting in its socket.
 //! 5. Read the log before [`restore`](replica::Replica::restore). Read the snapshot, at startup or
 //!    when the `load` effect names one, while the node participates in Raft. Until
-//!    [`load_snapshot`](replica::Replica::load_snapshot), it serves only status requests and the
-//!    node's own leadership transfer.
+//!    `Input::SnapshotLoaded`, it serves only status requests and its own leadership transfer.
 //! 6. Verify who sends each client request, and pass that as its [`Caller`](store::auth::Caller).
 //!    A client must never be able to choose it.
 //! 7. Deliver the `watch` responses of each stream in order, and acknowledge them. Run the `jobs`
 //!    on any thread. Give each request its [`Flow`](fair::Flow), and reserve its memory first.
 //! 8. Act on the node's [`availability`](replica::Replica::availability).
-//! 9. Report the wall clock with [`set_wall_clock`](replica::Replica::set_wall_clock). Without it,
-//!    revisions have no times.
+//! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
 //! `send` into frames, and frames into inputs.
@@ -54,6 +92,7 @@ mod binary;
 pub mod bytes;
 mod checksum;
 pub mod client;
+#[doc(hidden)]
 pub mod collections;
 pub mod config;
 pub mod error;

@@ -84,7 +84,7 @@ impl Settings {
     }
 
     /// The time from a dial to the end of its handshake, which takes five round trips with TLS.
-    pub fn handshake_timeout(&self) -> Duration {
+    pub(crate) fn handshake_timeout(&self) -> Duration {
         2 * self.silence_timeout
     }
 

@@ -110,7 +110,7 @@ pub fn base16(bytes: &[u8]) -> String {
 }
 
 /// The inverse of [`base16`]; `None` if `text` is not pairs of hexadecimal digits.
-pub fn from_base16(text: &str) -> Option<Bytes> {
+pub(crate) fn from_base16(text: &str) -> Option<Bytes> {
     let (pairs, []) = text.as_bytes().as_chunks() else { return None };
     // No early exit, so that the compiler can vectorize the check.
     let are_digits = text.bytes().fold(true, |all, digit| all & digit.is_ascii_hexdigit());

@@ -242,6 +242,7 @@ pub struct Welcome {
 
 /// Why a binary frame cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum DecodeError {
     /// The message is empty.
     Empty,

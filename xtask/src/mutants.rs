@@ -265,7 +265,7 @@ fn print_summary(paths: &[&str], viable: &[String], survivors: &BTreeMap<String,
     for path in paths {
         line(path, path);
     }
-    line("total", "core")
+    line("total", "")
 }
 
 /// Maps each survivor of the last pass from its cargo-mutants name to its [`list_entry`].

@@ -7,6 +7,7 @@ use std::fmt;
 /// executed. Variant order is part of the wire and snapshot formats: only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum AuthError {
     /// Authentication is on, and the request has no credentials.
     LoginRequired,

@@ -137,7 +137,7 @@ impl Replica {
 
     /// Whether this node has stopped, because its state differs from that of a quorum. It then only
     /// reports its status. The driver must not restart it on the same data.
-    pub fn is_diverged(&self) -> bool {
+    pub(crate) fn is_diverged(&self) -> bool {
         self.state.raft.inspect().is_diverged()
     }
 

@@ -52,6 +52,7 @@ pub struct Tail {
 /// Why a WAL is unusable. Every variant but `Unsupported` is corruption: the loss of data that was
 /// once durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ReplayError {
     /// The header of a segment that was in use is unreadable.
     Header {

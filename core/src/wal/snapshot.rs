@@ -37,6 +37,7 @@ struct FirstPart {
 
 /// Why a snapshot cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum SnapshotError {
     /// The magic number is missing.
     NotASnapshot,

@@ -102,6 +102,6 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         | Error::VersionMismatch { .. }
         | Error::NodeTaken { .. }
         | Error::OlderCopy { .. } => 9,
-        Error::Refused { .. } | Error::Compacted { .. } | Error::FutureRevision { .. } => 1,
+        _ => 1,
     }
 }

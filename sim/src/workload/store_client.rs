@@ -51,9 +51,9 @@ impl StoreClient {
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
         if cx.is_stopped {
             return if cx.is_patient {
-                _ = self.requester.poll(cx)
+                _ = self.requester.poll(cx);
             } else {
-                self.requester.cancel(cx)
+                self.requester.cancel(cx);
             };
         }
         if self.current.is_none() && cx.is_due(self.starts_at) {

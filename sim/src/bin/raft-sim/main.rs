@@ -111,7 +111,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
         match argument.as_str() {
             "--seed" => args.seed = Some(number(value()?)?),
             "--replay" => {
-                args.scenario = Some(value()?.parse().map_err(|error| format!("{error}"))?)
+                args.scenario = Some(value()?.parse().map_err(|error| format!("{error}"))?);
             }
             "--seeds" => args.seeds = Some(number(value()?)?),
             "--minutes" => args.minutes = Some(number(value()?)?),

@@ -32,6 +32,7 @@ pub(super) fn unexpected_reply() -> Status {
 }
 
 /// Translates an error of the store or the replica.
+#[warn(clippy::wildcard_enum_match_arm, reason = "each new error needs its own arm")]
 pub(super) fn status(error: Error) -> Status {
     match error {
         Error::NotFound => invalid("key not found"),
@@ -71,9 +72,11 @@ pub(super) fn status(error: Error) -> Status {
         | Error::VersionMismatch { .. }
         | Error::NodeTaken { .. }
         | Error::OlderCopy { .. } => Status::failed_precondition(error.to_string()),
+        _ => Status::unknown(error.to_string()),
     }
 }
 
+#[warn(clippy::wildcard_enum_match_arm, reason = "each new error needs its own arm")]
 fn auth(reason: AuthError) -> Status {
     let failed = |text| etcd(Code::FailedPrecondition, text);
     match reason {
@@ -93,6 +96,7 @@ fn auth(reason: AuthError) -> Status {
         AuthError::RootProtected | AuthError::InvalidRange => invalid("invalid auth management"),
         AuthError::EmptyRoleName => invalid("role name is empty"),
         AuthError::Full => Status::resource_exhausted(reason.to_string()),
+        _ => Status::unknown(reason.to_string()),
     }
 }
 
@@ -110,6 +114,7 @@ pub(super) fn cancel_reason(error: Error) -> String {
 }
 
 /// Translates the refusal of a membership change. A reason that etcd lacks keeps our text.
+#[warn(clippy::wildcard_enum_match_arm, reason = "each new error needs its own arm")]
 fn refusal(reason: ConfChangeError) -> Status {
     let failed = |text| etcd(Code::FailedPrecondition, text);
     match reason {
@@ -134,6 +139,7 @@ fn refusal(reason: ConfChangeError) -> Status {
         | ConfChangeError::NotUpgraded { .. }
         | ConfChangeError::NoOtherVoter
         | ConfChangeError::AlreadyLeader(_) => Status::failed_precondition(reason.to_string()),
+        _ => Status::unknown(reason.to_string()),
     }
 }
 

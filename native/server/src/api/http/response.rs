@@ -30,6 +30,7 @@ pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> HttpRes
 
 /// The response for an error of the store.
 pub(crate) fn rejection(error: &Error) -> HttpResponse {
+    #[warn(clippy::wildcard_enum_match_arm, reason = "each new error needs its own arm")]
     let status = match error {
         Error::Invalid { .. }
         | Error::ClusterMismatch { .. }
@@ -64,6 +65,7 @@ pub(crate) fn rejection(error: &Error) -> HttpResponse {
         Error::DiskFull | Error::QuotaExceeded { .. } | Error::Alarm { .. } => {
             StatusCode::INSUFFICIENT_STORAGE
         }
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
     };
     let mut response = error_response(status, error.code(), &error.to_string());
     if status == StatusCode::UNAUTHORIZED {
