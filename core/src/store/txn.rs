@@ -612,7 +612,7 @@ struct Plan<'a> {
 }
 
 /// Replays a [`TxnOutcome`] against the history.
-struct Replay {
+struct OutcomeReader {
     /// The remaining bits of [`TxnOutcome::path`].
     path: u128,
     /// The transaction's next change.
@@ -802,14 +802,14 @@ impl Store {
         let position = Position::start_of(if changed { revision } else { revision.next() });
         let work_max = budget.spent() + EXTRA_WORK_MAX + OVERLAP_MAX * self.scan_work();
         let mut replay =
-            Replay { path, position, changed, is_ahead, is_single: true, work_max, outcome };
+            OutcomeReader { path, position, changed, is_ahead, is_single: true, work_max, outcome };
         self.replay(txn, &mut replay, budget)
     }
 
     fn replay(
         &self,
         txn: &Txn,
-        replay: &mut Replay,
+        replay: &mut OutcomeReader,
         budget: &mut Budget,
     ) -> Result<TxnResult, ReadError> {
         let succeeded = replay.path & 1 == 1;
@@ -872,7 +872,7 @@ impl Store {
     fn replay_delete(
         &self,
         delete: &Delete,
-        replay: &mut Replay,
+        replay: &mut OutcomeReader,
         budget: &mut Budget,
     ) -> Result<OpResult, ReadError> {
         let (mut deleted, mut previous) = (0, Vec::new());
