@@ -245,7 +245,10 @@ impl Raft {
             }
             Input::Wake => self.wake(),
             Input::Persisted(seq) => self.persisted(seq),
-            Input::Loaded(last) => self.is_loading &= last != self.snapshot_last(),
+            Input::Loaded(last) => {
+                assert!(self.is_loading, "an outdated snapshot was loaded; see `Output::load`");
+                self.is_loading = last != self.snapshot_last();
+            }
             Input::Chunk { request, data, done } => {
                 let next = self.send_chunk(request, data, done);
                 self.output.chunks.extend(next);
@@ -632,7 +635,8 @@ impl Inspection<'_> {
         self.raft.leader_heard_at
     }
 
-    /// The index at which that configuration took effect, or that of a later snapshot.
+    /// The index at which the [configuration](Raft::configuration) took effect, or that of a later
+    /// snapshot.
     pub fn configuration_index(self) -> Index {
         self.raft.configurations.latest().0
     }

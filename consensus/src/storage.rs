@@ -100,8 +100,9 @@ pub struct WriteBatch {
 /// The snapshot in a [`WriteBatch`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotWrite {
-    /// The data is the state at the latest successful [`Raft::compact`](crate::Raft::compact). The
-    /// entries that it covers are obsolete.
+    /// The data is the state that the caller captured when [`Raft::compact`](crate::Raft::compact)
+    /// returned this metadata. If the write is queued, queue that data with it: a later snapshot
+    /// must not take its place. The entries that it covers are obsolete.
     Taken(SnapshotMeta),
     /// The data is the [received](WriteBatch::received) chunks, including those of this write. All
     /// entries of earlier writes are obsolete.

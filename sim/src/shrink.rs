@@ -22,7 +22,7 @@ pub struct Shrunk {
     pub runs: u64,
 }
 
-/// Returns the smallest run found that fails like `scenario`, or `None` if `scenario` does not fail.
+/// Returns the smallest run found that fails like `scenario`, or `None` if that does not fail.
 /// The search stops after simulating about `events_max` events in total.
 pub fn shrink(scenario: &Scenario, events_max: u64) -> Option<Shrunk> {
     let mut search = Search { best: None, runs: 0, events: 0, events_max };

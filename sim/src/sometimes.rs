@@ -1,5 +1,5 @@
-//! "Sometimes" assertions: situations that the seeds must keep reaching. A passing batch says little
-//! about code that it seldom exercised, so each point has a required rate.
+//! "Sometimes" assertions: situations that the seeds must keep reaching. A passing batch says
+//! little about code that it seldom exercised, so each point has a required rate.
 //!
 //! The number after a point's name is that rate, as one in so many seeds. Choose at most half of
 //! what `raft-sim --points` measures. If a point needs more than 1,000, aim a fault at it instead.
@@ -104,7 +104,7 @@ points! {
     SnapshotInstalled 1000: "a leader's snapshot was installed",
     SnapshotOverConflict 1000: "a snapshot replaced a log that extended beyond it",
     CrashWhileReplacingLog 1000: "a node crashed before a snapshot over its longer log was durable",
-    CrashAfterReplacingLog 1000: "a node crashed right after a snapshot over its longer log was durable",
+    CrashAfterReplacingLog 1000: "a node crashed once a snapshot over its longer log was durable",
     SnapshotInChunks 1000: "a snapshot arrived in several chunks",
     SnapshotRedundant 1000: "a snapshot arrived whose entries were already committed",
     SnapshotSuperseded 1000: "a newer snapshot replaced one that was being sent",
@@ -116,7 +116,7 @@ points! {
     VotedBeforeLoaded 1000: "a node voted before it had loaded its snapshot",
     ElectedBeforeLoaded 1000: "a leader was elected before it had loaded its snapshot",
     CommittedBeforeLoaded 1000: "a node learned of new commits before it had loaded its snapshot",
-    LoadedObsoleteSnapshot 1000: "a node finished loading its snapshot after installing a newer one",
+    LoadedObsoleteSnapshot 1000: "a node loaded its snapshot after installing a newer one",
     StateRebuilt 1000: "a starting node applied a part of its log from the disk",
     FalseCrashReport 1000: "nodes were told that a running leader had crashed",
     SnapshotResumed 1000: "a new leader resumed its predecessor's snapshot transfer",
@@ -299,7 +299,7 @@ points! {
     ProbeFailed 1000: "a client moved its watches because a probe failed",
     LockAcquired 1000: "a client was told that it holds the lock",
     LockLostWithLease 1000: "a holder gave up its lock because it could not renew its lease",
-    LockDuringUnlock 1000: "a client locked again while a write of its abandoned unlock was in flight",
+    LockDuringUnlock 1000: "a client locked again while its abandoned unlock was in flight",
     WithdrawalAfterRetry 1000: "an abandoned call withdrew while its retry held the lock",
     Withdrawn 1000: "an abandoned call without a retry left the queue",
     WaiterLostLease 1000: "a lock call without a timeout failed after its lease was lost",
@@ -320,8 +320,8 @@ points! {
     UserWrote 1000: "a user other than root changed keys while authentication was on",
     WriteDenied 1000: "a committed write was denied",
     DeniedBeforeLog 1000: "a user's write was denied without a log entry",
-    PermittedAfterCatchUp 1000: "a write succeeded at a node that did not know its permission at first",
-    WriteServedAsRead 1000: "a transaction without writes was sent as a write, and served as a read",
+    PermittedAfterCatchUp 1000: "a write succeeded at a node that lacked its permission at first",
+    WriteServedAsRead 1000: "a read-only transaction was sent as a write, and served as a read",
     LeaseDenied 1000: "the renewal or revocation of a lease was denied",
     ReadDenied 1000: "a read was denied",
     TokenOutdated 1000: "a write carried the token of an earlier password or a deleted user",

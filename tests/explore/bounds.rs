@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// The size of the largest cluster that can be explored.
+pub(crate) const NODES_MAX: usize = 4;
+
 /// A kind of event that may occur only a limited number of times in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]

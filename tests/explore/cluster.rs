@@ -4,10 +4,10 @@ use crate::bounds::{BUDGET_KINDS, Bounds};
 use crate::fingerprint::{combine, mix};
 use crate::node::{Node, PacketId};
 use crate::space::{CommitId, NodeState, Space};
-use raft_kv_core::id::NodeId;
+use raft_kv_core::id::{NodeId};
+use crate::bounds::{NODES_MAX};
 
 /// Capacities of the fixed-size arrays in a state.
-pub(crate) const NODES_MAX: usize = 4;
 const TERMS_MAX: usize = 8;
 const READS_MAX: usize = 4;
 const NET_MAX: usize = 24;

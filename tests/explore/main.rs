@@ -27,7 +27,7 @@ mod disk;
 mod explorations;
 mod fingerprint;
 mod node;
-mod node_checks;
+mod violation;
 mod search;
 mod space;
 mod steps;

@@ -1,18 +1,18 @@
 //! One node of the model: the real core, its disk, and the driver that feeds it inputs. Each input
-//! is followed by the checks in `node_checks`.
+//! is followed by the checks in `checks`.
+
+pub(crate) mod checks;
 
 use crate::chain::{ChainId, Chains};
 use crate::disk::{Disk, StoredSnapshot, Write};
-use crate::fingerprint::Origin;
-use crate::node_checks::{self, Check, PriorState, violation};
-use raft_kv_core::bytes::Bytes;
+use crate::fingerprint::{Origin};
+use crate::violation::{Check, violation};
+use crate::node::checks::{PriorState};
+use raft_kv_core::bytes::{Bytes};
 use raft_kv_core::id::{Incarnation, Index, NodeId, WriteSeq};
-use raft_kv_core::raft::{
-    self, Change, Chunk, Config, ConfirmedRead, Durable, Envelope, Event, Goal, Hint, Limits,
-    Member, Raft, Role, Timing,
-};
-use raft_kv_core::time::Instant;
-use std::time::Duration;
+use raft_kv_core::raft::{self, Change, Chunk, Config, ConfirmedRead, Durable, Envelope, Event, Goal, Hint, Limits, Member, Raft, Role, Timing};
+use raft_kv_core::time::{Instant};
+use std::time::{Duration};
 
 /// Both the heartbeat interval and the election timeout. A leader steps down after two heartbeats
 /// without a response.
@@ -290,7 +290,7 @@ impl Node {
                 }
             }
             for packet in output.messages {
-                node_checks::check_send(self, packet.to, &packet.message)?;
+                checks::check_send(self, packet.to, &packet.message)?;
                 effects.sent.push(packet);
             }
             effects.reads.extend(output.reads);

@@ -7,11 +7,11 @@
 use crate::chain::{ChainId, Chains};
 use crate::fingerprint::{Origin, Permutation, combine, fingerprint, mix};
 use crate::node::{Effects, Handling, Input, Node, Packet, PacketId};
-use crate::node_checks::{Check, violation};
-use raft_kv_core::id::NodeId;
-use std::collections::HashMap;
+use crate::violation::{Check, violation};
+use raft_kv_core::id::{NodeId};
+use std::collections::{HashMap};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
+use std::rc::{Rc};
 
 /// The id of an interned node state.
 pub(crate) type NodeState = u32;

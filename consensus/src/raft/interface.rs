@@ -92,6 +92,10 @@ pub struct Output {
     /// Asks to replace the state machine with the stored snapshot, which ends at this entry, and to
     /// report that with [`Input::Loaded`]. No entries are delivered meanwhile. This happens after a
     /// restart, and when a leader's snapshot has become durable.
+    ///
+    /// A load in the background can be overtaken by a newer snapshot. Store each snapshot's last
+    /// entry with its data, and discard the result of a load unless that entry is still
+    /// [`Raft::snapshot_last`](crate::Raft::snapshot_last). Another request then follows.
     pub load: Option<EntryId>,
     /// The next entries to apply. After a restart, they begin again after the snapshot.
     pub committed: Committed,
@@ -100,7 +104,9 @@ pub struct Output {
     /// Parts of the latest snapshot that followers need; answer with [`Input::Chunk`]. A request
     /// for a snapshot that is not at hand can be ignored, and is repeated after a timeout.
     pub chunks: Vec<ChunkRequest>,
-    /// What the node did and why, for logs and traces. They need no action.
+    /// What the node did and why, for logs and traces. Alert an operator to
+    /// [`Event::QuorumLost`]. After [`Event::Superseded`] or [`Event::Diverged`], replace the
+    /// node's storage with an empty one.
     pub events: Vec<Event>,
     /// Entries that have left the log. A caller can drop them on another thread.
     pub compacted: Compacted,

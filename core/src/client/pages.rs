@@ -12,6 +12,8 @@ pub struct Pages {
     /// The store's revision and the count of the whole range, from the first page.
     first: Option<(Revision, u64)>,
     keys_max: u64,
+    /// The number of items so far, if the range counts only those.
+    returned: Option<u64>,
 }
 
 impl Pages {
@@ -21,6 +23,7 @@ impl Pages {
         let Range { limit, bytes_max, .. } = Range::page(range.keys.clone(), u64::MAX, limits);
         let is_key_order = range.sort_by == SortBy::Key && !range.descending;
         is_key_order.then_some(Self {
+            returned: range.skip_count.then_some(0),
             rest: Some(Range { bytes_max, ..range }),
             first: None,
             keys_max: limit?,
@@ -45,7 +48,8 @@ impl Pages {
             skip_count: true,
             ..read
         });
-        RangeResult { revision, count, ..page }
+        self.returned = self.returned.map(|count| count + page.count);
+        RangeResult { revision, count: self.returned.unwrap_or(count), ..page }
     }
 }
 

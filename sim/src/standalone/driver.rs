@@ -190,7 +190,7 @@ impl<'a> Driver<'a> {
             while self.replica.defragment(false) {}
             for (ticket, response) in &effects.reply {
                 (self.trace)(format_args!("{}  {ticket} gets {response:?}", self.now));
-                // The checker accepts these errors, but without faults only backpressure has a cause.
+                // The checker accepts these errors, but here only backpressure has a cause.
                 let is_needless = response.as_ref().is_err_and(|error| {
                     error.is_retriable() && !matches!(error, Error::Overloaded { .. })
                 });

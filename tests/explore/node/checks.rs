@@ -2,28 +2,11 @@
 //! membership changes.
 
 use crate::chain::ChainId;
-use crate::cluster::NODES_MAX;
-use crate::node::Node;
+use crate::bounds::{NODES_MAX};
+use crate::node::{Node};
 use raft_kv_core::id::{EntryId, Index, NodeId, Term};
 use raft_kv_core::raft::{AppendResult, Body, Configuration, Log, Message};
-
-/// A violated property and its evidence.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Violation {
-    pub(crate) property: &'static str,
-    pub(crate) facts: String,
-}
-
-pub(crate) type Check<T = ()> = Result<T, Violation>;
-
-pub(crate) fn violation(property: &'static str, facts: String) -> Violation {
-    Violation { property, facts }
-}
-
-/// Fails with `property` unless `holds`.
-pub(crate) fn ensure(holds: bool, property: &'static str, facts: impl FnOnce() -> String) -> Check {
-    if holds { Ok(()) } else { Err(violation(property, facts())) }
-}
+use crate::violation::{Check, ensure};
 
 /// Checks that the term, vote or entries that an outgoing message reports are on the sender's disk.
 pub(crate) fn check_send(node: &Node, to: NodeId, Message { term, body, .. }: &Message) -> Check {
