@@ -426,7 +426,7 @@ impl Checker {
 
     /// Records that a node has been told that the client of a request is gone.
     pub(crate) fn on_release(&mut self, ticket: Ticket) {
-        self.responses.pending.entry(ticket).and_modify(|pending| pending.is_released = true);
+        self.responses.released.insert(ticket);
     }
 
     /// The request with this ticket and its caller, until its response has been checked.
@@ -436,8 +436,9 @@ impl Checker {
 
     /// A request to which `node` owes a response, if there is one.
     pub(crate) fn unanswered(&self, node: NodeId) -> Option<&Request> {
-        let mut pending = self.responses.pending.values();
-        pending.find(|it| it.node == node && !it.is_released).map(|it| &it.request)
+        let Responses { pending, released, .. } = &self.responses;
+        let mut owed = pending.iter().filter(|(ticket, _)| !released.contains(ticket));
+        owed.find(|(_, it)| it.node == node).map(|(_, it)| &it.request)
     }
 
     /// Records that a message on a watch stream arrived at a node.

@@ -10,7 +10,7 @@ use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 
 /// One in this many waits is refused, unless the next release makes room for it.
-const WAITS_PER_TIMEOUT: u64 = 5;
+const WAITS_PER_TIMEOUT: u64 = 2;
 
 /// Spreads clients over three tenants.
 pub(crate) fn flow_of(client: u64) -> Flow {

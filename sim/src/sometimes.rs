@@ -348,6 +348,7 @@ points! {
     FaultAfterRenewal 1000: "a fault followed an acknowledged renewal",
     FaultAfterRevoke 1000: "a fault followed an acknowledged revocation",
     FaultAfterCompaction 1000: "a fault followed an acknowledged compaction",
+    FaultAfterLossOfAccess 1000: "a fault followed the acknowledged loss of a role or a user",
     FaultAfterAuthChange 1000: "a fault followed an acknowledged change to users or roles",
     FaultAfterAlarm 1000: "a fault followed the start or end of an alarm",
     FaultAfterChange 1000: "a fault followed an acknowledged membership change",

@@ -76,9 +76,9 @@ fn build(patches: &Files) -> Result<PathBuf> {
             fs::write(&path, text).map_err(file_error(&path))?;
         }
     }
-    let build = ["build", "--quiet", "--bin", "raft-sim", "--target-dir", "target"];
+    let build = ["build", "--release", "--quiet", "--bin", "raft-sim", "--target-dir", "target"];
     run::run(cargo(build).current_dir(&copy))?;
-    Ok(copy.join("target/debug/raft-sim"))
+    Ok(copy.join("target/release/raft-sim"))
 }
 
 /// Adds a text file, or all text files below a directory.

@@ -256,9 +256,8 @@ impl Raft {
         if !is_leader || latest.is_voter(self.id()) || *index > self.commit || !has_committed() {
             return;
         }
-        // The next output would be too late for the last commit and the reads that it confirms.
+        // The next output would be too late to announce the last commit.
         self.send_entries();
-        self.confirm_reads();
         if let Some(successor) = self.best_transferee() {
             self.send(successor, Body::TimeoutNow);
         }

@@ -15,12 +15,14 @@ use raft_kv_core::request::{Consistency, Reply, Request, Response};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::{Read, StoreHash, Write};
 use raft_kv_core::store::txn::{Txn, TxnResult};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The requests that nodes have received and not yet answered.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Responses {
     pub(super) pending: BTreeMap<Ticket, Pending>,
+    /// The requests whose client is gone, and which need no response. Some have yet to arrive.
+    pub(super) released: BTreeSet<Ticket>,
     /// The checksum that any node has reported for the history between two revisions.
     hashes: BTreeMap<(Revision, Revision), u32>,
 }
@@ -36,8 +38,6 @@ pub(super) struct Pending {
     pub(super) applied: Index,
     /// Its term at that time.
     pub(super) term: Term,
-    /// Whether the node has been told that the client is gone, and so owes no response.
-    pub(super) is_released: bool,
 }
 
 impl Responses {
@@ -60,8 +60,8 @@ impl Responses {
             | Request::Transfer { .. }
             | Request::Finalize { .. } => applied,
         };
-        let (caller, request, is_released) = (caller.clone(), request.clone(), false);
-        let pending = Pending { node, caller, request, earliest, applied, term, is_released };
+        let (caller, request) = (caller.clone(), request.clone());
+        let pending = Pending { node, caller, request, earliest, applied, term };
         self.pending.insert(ticket, pending);
     }
 

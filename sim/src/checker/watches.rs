@@ -175,7 +175,12 @@ impl Stream {
                 {
                     let due = cursor.due(model, *revision);
                     require(due.is_none(), "reports progress beyond a change still to come")?;
-                    cursor.next = cursor.next.max((revision.next(), 0));
+                    // A client resumes after the reported revision (etcd #20221).
+                    require(
+                        (revision.next(), 0) >= cursor.next,
+                        "reports progress that goes back",
+                    )?;
+                    cursor.next = (revision.next(), 0);
                 }
             }
             WatchEvent::Compacted { id, compact_revision } => {

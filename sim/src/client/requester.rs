@@ -40,6 +40,8 @@ pub(crate) struct Requester {
 pub(crate) struct Current {
     pub(crate) call: Call,
     caller: Caller,
+    /// Whether some node accepted the caller when the call began. Clients also make up tokens.
+    was_accepted: bool,
     /// The number of attempts.
     pub(crate) sent: u32,
     /// The attempt that awaits a response.
@@ -75,7 +77,9 @@ impl Requester {
     pub(crate) fn start_as(&mut self, cx: &mut Context<'_>, caller: Caller, call: Call) {
         assert!(self.is_idle(), "a requester makes one call at a time");
         cx.report(Report::Called(caller.clone(), call.request().clone()));
+        let mut replicas = cx.nodes.iter().filter_map(Node::replica);
         self.current = Some(Current {
+            was_accepted: replicas.any(|it| it.store().auth().require_login(&caller).is_ok()),
             call,
             caller,
             sent: 0,
@@ -233,7 +237,10 @@ impl Current {
         let error = response.as_ref().err().cloned();
         let next = self.call.on_response(cx.now, response);
         let Request::Write { write, .. } = self.call.request() else { return next };
-        if error == Some(AuthError::InvalidToken.into()) && !self.call.may_be_executed() {
+        if error == Some(AuthError::InvalidToken.into())
+            && self.was_accepted
+            && !self.call.may_be_executed()
+        {
             cx.report(Report::TokenRefused(self.caller.clone()));
         }
         let is_hopeless = error == Some(Error::OutcomeUnknown)

@@ -104,11 +104,10 @@ impl Sim {
         }
     }
 
-    /// Usually crashes a node whose conflicting log was just replaced, shortly before or after the
-    /// snapshot becomes durable.
+    /// Often crashes a node whose conflicting log was just replaced, at about the time of the sync.
     fn crash_around_snapshot(&mut self, node: NodeId) {
         let Targeted { random, conflicting } = &mut self.targeted;
-        if conflicting.remove(&node).is_some() && random.chance(900_000) {
+        if random.chance(400_000) && conflicting.remove(&node).is_some() {
             // The last chunk may wait for the sync of the others, but most syncs are short.
             let sync_max = self.options.disk.sync_max;
             let delay_max = random.pick(&[sync_max / 4, sync_max * 2, sync_max * 2]);
@@ -116,6 +115,16 @@ impl Sim {
             let downtime = random.duration(Duration::ZERO, self.options.timing.heartbeat_interval);
             let restart = (crash + downtime, Command::Restart(node));
             self.schedule_faults(vec![(crash, Command::Crash(node)), restart]);
+        }
+    }
+
+    /// Usually crashes such a node as soon as the snapshot is durable, while it is the last record.
+    pub(super) fn crash_after_snapshot(&mut self, node: NodeId) {
+        let Targeted { random, conflicting } = &mut self.targeted;
+        if conflicting.remove(&node).is_some() && random.chance(850_000) {
+            self.schedule_faults(
+                [Command::Crash(node), Command::Restart(node)].map(|it| (self.now, it)).into(),
+            );
         }
     }
 

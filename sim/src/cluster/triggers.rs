@@ -8,6 +8,7 @@ use crate::checker::Check;
 use crate::cluster::Sim;
 use crate::cluster::clients::Client;
 use crate::faults::Command;
+use crate::options::Fault;
 use crate::queue::Event;
 use crate::random::{Purpose, Random};
 use crate::sometimes::Point;
@@ -60,6 +61,9 @@ impl Sim {
     /// May inject a fault for the output of a step, which the checker must not have seen yet.
     pub(super) fn trigger_on_effects(&mut self, node: NodeId, effects: &Effects) {
         effects.events.iter().for_each(|event| self.trigger_on_event(node, event));
+        if effects.load.is_some() {
+            self.crash_after_snapshot(node);
+        }
         if self.targeted_faults().acknowledgement_interval.is_none() {
             return;
         }
@@ -96,7 +100,9 @@ impl Sim {
 
     /// Returns whether a fault follows this acknowledgement by `node`.
     fn trigger_on_acknowledgement(&mut self, kind: Point, node: NodeId) -> bool {
-        let interval = self.targeted_faults().acknowledgement_interval;
+        // A run has only a few of these, so that most of them should count.
+        let boost = if kind == Point::FaultAfterLossOfAccess { 16 } else { 1 };
+        let interval = self.targeted_faults().acknowledgement_interval.map(|it| it / boost);
         let fires = self.now >= self.triggers.quiet_until
             && interval.is_some_and(|interval| self.triggers.fires(kind, self.now, interval));
         if fires {
@@ -155,7 +161,19 @@ impl Sim {
             side.extend(self.nodes.iter().map(|it| it.id).filter(|_| random.chance(300_000)));
         }
         let (cut, heal) = ((at, Split(side.clone())), (later + timeout / 4, Rejoin(side)));
+        let weights = self.options.faults.as_ref().map(|faults| &faults.weights);
+        let may_roll_back = weights.is_some_and(|it| it[Fault::RestoreBackup as usize] > 0);
         let commands = match random.below(8) {
+            // No peer can tell the node at its start that its disk is outdated.
+            0 if may_roll_back => vec![
+                (at, Command::BackUp(victim)),
+                (at, Crash(victim)),
+                (soon, Restart(victim)),
+                (later, cut.1),
+                (later, Command::RestoreBackup(victim)),
+                (later, Restart(victim)),
+                heal,
+            ],
             0 | 1 => vec![cut, heal],
             2 => vec![cut, (soon, Crash(victim)), (later, Restart(victim)), heal],
             3 => vec![cut, (at, Pause(victim)), (later, Resume(victim)), heal],
@@ -205,6 +223,7 @@ impl Sim {
             (
                 Point::FaultAfterWatchEvent
                 | Point::FaultAfterCompaction
+                | Point::FaultAfterLossOfAccess
                 | Point::FaultAfterAuthChange,
                 Some((number, Client::Watch(watcher))),
             ) => {

@@ -10,7 +10,7 @@ use raft_kv_core::client::lock::{Place, Tenure};
 use raft_kv_core::id::{LeaseId, NodeId, Revision};
 use raft_kv_core::raft::Change;
 use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::store::auth::{Auth, Caller};
+use raft_kv_core::store::auth::{Auth, AuthChange, Caller, Name};
 use raft_kv_core::store::command::{Read, Write};
 use raft_kv_core::store::range::{KeyRange, Range};
 use raft_kv_core::store::txn::{Op, Put, Txn};
@@ -23,6 +23,7 @@ pub(crate) fn kind_of(request: &Request) -> Option<Point> {
             Write::KeepAlive { .. } | Write::KeepAliveBatch(_) => Point::FaultAfterRenewal,
             Write::Revoke { .. } | Write::RevokeOwned(_) => Point::FaultAfterRevoke,
             Write::Compact { .. } => Point::FaultAfterCompaction,
+            Write::Auth(change) if loser(change).is_some() => Point::FaultAfterLossOfAccess,
             Write::Auth(_) => Point::FaultAfterAuthChange,
             Write::Raise(_) | Write::Disarm(_) => Point::FaultAfterAlarm,
             _ => Point::FaultAfterWrite,
@@ -43,7 +44,9 @@ pub(crate) fn after_reply(
     random: &mut Random,
 ) -> Vec<(Caller, Request)> {
     let mut requests = match (request, reply) {
-        (Request::Write { write: Write::Auth(_), .. }, _) => return as_any_user(auth, random),
+        (Request::Write { write: Write::Auth(change), .. }, _) => {
+            return as_users(loser(change), auth, random);
+        }
         (Request::Read { read, .. }, _) => vec![read.clone().into()],
         (Request::Finalize { .. }, _) => vec![request.clone(), Read::LeaseUsage.into()],
         (Request::Write { write: Write::Compact { revision }, .. }, _) => {
@@ -84,11 +87,21 @@ fn with_lease(id: LeaseId) -> Vec<Request> {
     vec![info.into(), Read::Leases.into(), renewal.into(), put("b", Some(id)).into()]
 }
 
-/// Requests that need each kind of permission.
-fn as_any_user(auth: &Auth, random: &mut Random) -> Vec<(Caller, Request)> {
+/// The user who loses access by this change.
+fn loser(change: &AuthChange) -> Option<&Name> {
+    match change {
+        AuthChange::DeleteUser { user } | AuthChange::RevokeRole { user, .. } => Some(user),
+        _ => None,
+    }
+}
+
+/// Requests that need each kind of permission, from `user` and from random callers.
+fn as_users(user: Option<&Name>, auth: &Auth, random: &mut Random) -> Vec<(Caller, Request)> {
     let mut requests = Vec::new();
+    let mut first = user.map(|name| Caller::User { name: name.clone(), password_revision: None });
     for _ in 0..5 {
-        let (caller, key) = (access::caller(auth, random), random.pick(&["a", "b", "c"]));
+        let caller = first.take().unwrap_or_else(|| access::caller(auth, random));
+        let key = random.pick(&["a", "b", "c"]);
         let preview = Request::Change { change: Change::Remove(NodeId(1)), dry_run: true };
         let finalize = Request::Finalize { version: 0 };
         let all = [Read::get(key.into()).into(), put(key, None).into(), preview, finalize];
