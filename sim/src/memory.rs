@@ -9,8 +9,8 @@ use raft_kv_core::store::Accounts;
 use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 
-/// One in this many waits is refused, unless the next release makes room for it.
-const WAITS_PER_TIMEOUT: u64 = 2;
+/// One in this many waits runs out of patience at once.
+const WAITS_PER_TIMEOUT: u64 = 5;
 
 /// Spreads clients over three tenants.
 pub(crate) fn flow_of(client: u64) -> Flow {
@@ -36,10 +36,19 @@ impl Memory {
     }
 
     /// Releases `shares`, and returns the inputs for the waiters that have room now.
-    pub(crate) fn free(&mut self, shares: Vec<Share>) -> Vec<Input> {
+    /// If `is_flooded`, requests first fill the memory for a moment, and impatient waiters fail.
+    pub(crate) fn free(&mut self, shares: Vec<Share>, is_flooded: bool) -> Vec<Input> {
         shares.into_iter().for_each(|share| self.ledger.release(share));
         let mut inputs = Vec::new();
-        for (holder, share) in self.ledger.poll(Instant(0)) {
+        let mut decided = Vec::new();
+        if let Some(bytes) = self.capacity.filter(|_| is_flooded) {
+            let flood = Share { flow: flow_of(0), purpose: Purpose::Write, bytes };
+            self.ledger.force(flood);
+            decided = self.ledger.poll(Instant(0));
+            self.ledger.release(flood);
+        }
+        decided.extend(self.ledger.poll(Instant(0)));
+        for (holder, share) in decided {
             self.granted.extend(share.map(|share| (holder, share.bytes)));
             self.taken.extend(share);
             let result = share.map(drop).ok_or(Error::Overloaded { retry_after_ms: 1_000 });

@@ -27,7 +27,9 @@ use std::time::Duration;
 const STEPS: [u64; 2] = [150, 600];
 
 /// A standalone run has points of its own, so that it cannot make up for what the clusters miss.
-const POINTS: [(Point, Point); 7] = [
+const POINTS: [(Point, Point); 8] = [
+    // Except for this one: in a cluster, so many leases seldom end within one tick.
+    (Point::TickFull, Point::TickFull),
     (Point::SnapshotWithLeases, Point::StandaloneReloaded),
     (Point::RevisionCompacted, Point::StandaloneCompacted),
     (Point::LeaseExpired, Point::StandaloneExpired),
@@ -56,7 +58,7 @@ pub fn run(
     let options = FuzzOptions {
         unusual_ppm: random.pick(&[5_000, 20_000, 100_000, 300_000]),
         watches: random.pick(&[2, 6, 24]),
-        leases: random.pick(&[3, 3, 20]),
+        leases: random.pick(if is_large { &[3, 3, 20, 1_050] } else { &[3, 3, 3, 20] }),
         bulk_keys: if is_large { random.pick(&[150, 150, 400, 1_600]) } else { 0 },
     };
     let steps = STEPS[usize::from(is_focused)] / if is_large { 6 } else { 1 };

@@ -1,12 +1,12 @@
 //! Checks that involve several nodes. They run after every step, on what the step can have changed.
 
 use crate::bounds::{Bounds, Budget, Start};
-use crate::chain::{ChainId};
-use crate::cluster::{Cluster};
-use crate::node::{Node};
-use crate::violation::{Check, ensure};
-use crate::node::checks::{is_quorum};
+use crate::chain::ChainId;
+use crate::cluster::Cluster;
+use crate::node::Node;
+use crate::node::checks::is_quorum;
 use crate::space::{Commit, Move, NodeState, Space};
+use crate::violation::{Check, ensure};
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
 use raft_kv_core::raft::{Configuration, Role};
 

@@ -27,10 +27,10 @@ mod disk;
 mod explorations;
 mod fingerprint;
 mod node;
-mod violation;
 mod search;
 mod space;
 mod steps;
+mod violation;
 
 use bounds::{Bounds, Start};
 use fingerprint::permutations;

@@ -5,14 +5,17 @@ pub(crate) mod checks;
 
 use crate::chain::{ChainId, Chains};
 use crate::disk::{Disk, StoredSnapshot, Write};
-use crate::fingerprint::{Origin};
+use crate::fingerprint::Origin;
+use crate::node::checks::PriorState;
 use crate::violation::{Check, violation};
-use crate::node::checks::{PriorState};
-use raft_kv_core::bytes::{Bytes};
+use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Incarnation, Index, NodeId, WriteSeq};
-use raft_kv_core::raft::{self, Change, Chunk, Config, ConfirmedRead, Durable, Envelope, Event, Goal, Hint, Limits, Member, Raft, Role, Timing};
-use raft_kv_core::time::{Instant};
-use std::time::{Duration};
+use raft_kv_core::raft::{
+    self, Change, Chunk, Config, ConfirmedRead, Durable, Envelope, Event, Goal, Hint, Limits,
+    Member, Raft, Role, Timing,
+};
+use raft_kv_core::time::Instant;
+use std::time::Duration;
 
 /// Both the heartbeat interval and the election timeout. A leader steps down after two heartbeats
 /// without a response.

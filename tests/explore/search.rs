@@ -1,17 +1,17 @@
 //! The breadth-first search. The first violation it finds has a shortest counterexample.
 
 use crate::bounds::{BUDGET_KINDS, Bounds, Budget, Start};
-use crate::cluster::{Cluster};
-use crate::{counterexample};
-use crate::fingerprint::{Permutation};
-use crate::node::{Input};
+use crate::cluster::Cluster;
+use crate::counterexample;
+use crate::fingerprint::Permutation;
+use crate::node::Input;
+use crate::space::Space;
+use crate::steps::Step;
 use crate::violation::{Check, Violation};
-use crate::space::{Space};
-use crate::steps::{Step};
-use raft_kv_core::id::{NodeId};
-use std::collections::{HashMap};
-use std::collections::hash_map::{Entry};
-use std::{fmt};
+use raft_kv_core::id::NodeId;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fmt;
 use std::time::{Duration, Instant};
 
 /// The state count and the time at which an incomplete search stops.

@@ -8,10 +8,10 @@ use crate::chain::{ChainId, Chains};
 use crate::fingerprint::{Origin, Permutation, combine, fingerprint, mix};
 use crate::node::{Effects, Handling, Input, Node, Packet, PacketId};
 use crate::violation::{Check, violation};
-use raft_kv_core::id::{NodeId};
-use std::collections::{HashMap};
+use raft_kv_core::id::NodeId;
+use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::{Rc};
+use std::rc::Rc;
 
 /// The id of an interned node state.
 pub(crate) type NodeState = u32;

@@ -1,10 +1,10 @@
 //! The transition relation: the steps that a state enables within the bounds, and their successors.
 
 use crate::bounds::{Bounds, Budget};
-use crate::cluster::{Cluster};
+use crate::cluster::Cluster;
 use crate::node::{Handling, Input, PacketId};
-use crate::violation::{Check};
-use crate::space::{Space};
+use crate::space::Space;
+use crate::violation::Check;
 use raft_kv_core::id::{NodeId, Term};
 
 /// One input to one node.

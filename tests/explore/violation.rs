@@ -17,4 +17,3 @@ pub(crate) fn violation(property: &'static str, facts: String) -> Violation {
 pub(crate) fn ensure(holds: bool, property: &'static str, facts: impl FnOnce() -> String) -> Check {
     if holds { Ok(()) } else { Err(violation(property, facts())) }
 }
-

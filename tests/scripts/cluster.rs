@@ -2,17 +2,17 @@
 //! their results in a trace, which becomes the script's output.
 
 use crate::disk::Disk;
-use crate::{show};
+use crate::show;
 use raft_kv_core::config::{Config, Extensions, Limits, Timing};
 use raft_kv_core::fair::{Demand, Flow, Holder};
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::{Durable, Mode};
 use raft_kv_core::replica::{Dropped, Effects, Envelope, Input, Job, Replica};
-use raft_kv_core::request::{Request};
-use raft_kv_core::store::{Accounts};
-use raft_kv_core::store::auth::{Caller};
-use raft_kv_core::store::watch::{WatchRequest};
-use raft_kv_core::time::{Instant};
+use raft_kv_core::request::Request;
+use raft_kv_core::store::Accounts;
+use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::watch::WatchRequest;
+use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{Snapshot, Wal, Write};
 use raft_kv_testbed::{Node, Storage, Testbed, config};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -221,7 +221,8 @@ impl Cluster {
     /// Executes the effects of all steps so far: sends messages and submits writes. Writes to a
     /// disk in automatic mode complete at once.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
-let mut was_polled = false; while let Some(id) = self.stepped.pop_first() {
+        let mut was_polled = false;
+        while let Some(id) = self.stepped.pop_first() {
             let (now, mut memory) = (self.testbed.now, std::mem::take(&mut self.memory));
             let Effects { write, load, send, reply, watch, jobs, events, dropped } =
                 self.replica(id)?.effects_within(now, &mut memory);
@@ -235,10 +236,16 @@ let mut was_polled = false; while let Some(id) = self.stepped.pop_first() {
                 self.record(format!("n{id} {event}"));
             }
             // A replica sends one snapshot chunk per call to `effects`, from the second call on.
-let replica = self.replica(id)?;
-let may_have_chunk = replica.raft().inspect().followers().any(|(_, it)| matches!(it.mode, Mode::Snapshot { .. })) && replica.deadline() <= now;
-was_polled = may_have_chunk && (!was_polled || write.is_some() || !send.is_empty());
-if was_polled { self.stepped.insert(id);
+            let replica = self.replica(id)?;
+            let may_have_chunk = replica
+                .raft()
+                .inspect()
+                .followers()
+                .any(|(_, it)| matches!(it.mode, Mode::Snapshot { .. }))
+                && replica.deadline() <= now;
+            was_polled = may_have_chunk && (!was_polled || write.is_some() || !send.is_empty());
+            if was_polled {
+                self.stepped.insert(id);
             }
             self.send(id, send);
             for (ticket, response) in reply {

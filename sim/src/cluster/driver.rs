@@ -339,8 +339,11 @@ impl Sim {
     pub(super) fn free_memory(&mut self, id: NodeId, start: u64, shares: Vec<Share>) -> Check {
         let index = self.index_of(id);
         let is_running = |sim: &Self| sim.nodes[index].is_up() && sim.nodes[index].starts == start;
-        let inputs =
-            if is_running(self) { self.nodes[index].memory.free(shares) } else { Vec::new() };
+        let inputs = if is_running(self) {
+            self.nodes[index].memory.free(shares, !self.is_recovering)
+        } else {
+            Vec::new()
+        };
         self.schedule_reading(index);
         for input in inputs {
             self.coverage.sometimes.hit(match input {

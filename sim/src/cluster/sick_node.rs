@@ -63,8 +63,12 @@ impl Sim {
         let is_dispensable = |sick: &NodeId| {
             is_healthy(*sick) && configuration.has_quorum(|it| it != *sick && is_healthy(it))
         };
-        let members: Vec<_> =
+        let mut members: Vec<_> =
             configuration.members.keys().copied().filter(is_dispensable).collect();
+        // Few clusters end with a learner, so it is chosen more often.
+        members.extend(
+            Vec::from_iter(configuration.learners.keys().copied().filter(is_dispensable)).repeat(8),
+        );
         (!members.is_empty()).then(|| self.random.pick(&members))
     }
 

@@ -1,12 +1,12 @@
 //! Checks that involve a single node: monotonicity, durability before sending, and the rules for
 //! membership changes.
 
+use crate::bounds::NODES_MAX;
 use crate::chain::ChainId;
-use crate::bounds::{NODES_MAX};
-use crate::node::{Node};
+use crate::node::Node;
+use crate::violation::{Check, ensure};
 use raft_kv_core::id::{EntryId, Index, NodeId, Term};
 use raft_kv_core::raft::{AppendResult, Body, Configuration, Log, Message};
-use crate::violation::{Check, ensure};
 
 /// Checks that the term, vote or entries that an outgoing message reports are on the sender's disk.
 pub(crate) fn check_send(node: &Node, to: NodeId, Message { term, body, .. }: &Message) -> Check {
