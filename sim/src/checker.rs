@@ -67,6 +67,7 @@ use crate::linearizability::certificate::Effect;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::{Limits, Timing};
+use raft_kv_core::fair::Holder;
 use raft_kv_core::id::{
     EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Term, Ticket, WriteSeq,
 };
@@ -422,6 +423,16 @@ impl Checker {
         let term = self.nodes.get(&node).map(|tracked| tracked.term).unwrap_or_default();
         let node = (node, term, self.applied(node));
         self.responses.on_request(node, ticket, caller, request, &self.reference.model);
+    }
+
+    /// Records that a node is refused the memory for which `holder` has waited.
+    pub(crate) fn on_memory_refused(&mut self, holder: Holder) {
+        match holder {
+            Holder::Reply(ticket) => {
+                self.responses.pending.entry(ticket).and_modify(|it| it.lacks_memory = true);
+            }
+            Holder::Changes(stream) => _ = self.watch_access.lacking_memory.insert(stream),
+        }
     }
 
     /// Records that a node has been told that the client of a request is gone.

@@ -27,12 +27,22 @@ pub(crate) struct Memory {
     /// The shares whose release is not scheduled yet.
     pub(crate) taken: Vec<Share>,
     waits: u64,
+    /// Whether a reply may be refused. Most clients rely on small results, which never wait for
+    /// memory with real limits.
+    is_optional: fn(Ticket) -> bool,
 }
 
 impl Memory {
-    pub(crate) fn new(capacity: Option<usize>) -> Self {
+    pub(crate) fn new(capacity: Option<usize>, is_optional: fn(Ticket) -> bool) -> Self {
         let ledger = Ledger::new(capacity.unwrap_or(0));
-        Self { capacity, ledger, granted: BTreeMap::new(), taken: Vec::new(), waits: 0 }
+        Self {
+            capacity,
+            ledger,
+            granted: BTreeMap::new(),
+            taken: Vec::new(),
+            waits: 0,
+            is_optional,
+        }
     }
 
     /// Releases `shares`, and returns the inputs for the waiters that have room now.
@@ -73,7 +83,8 @@ impl Accounts for Memory {
             self.taken.push(share);
         } else if may_wait {
             self.waits += 1;
-            let times_out = self.waits.is_multiple_of(WAITS_PER_TIMEOUT);
+            let may_fail = !matches!(holder, Holder::Reply(ticket) if !(self.is_optional)(ticket));
+            let times_out = may_fail && self.waits.is_multiple_of(WAITS_PER_TIMEOUT);
             self.ledger.wait(holder, share, if times_out { Instant(0) } else { Instant::MAX });
         }
         is_granted

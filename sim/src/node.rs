@@ -85,7 +85,7 @@ impl Node {
             paused: None,
             slow_sync: None,
             starts: 0,
-            memory: Memory::new(None),
+            memory: Memory::new(None, |_| false),
             inbox: Vec::new(),
             loading: None,
             run: None,

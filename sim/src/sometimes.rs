@@ -283,7 +283,7 @@ points! {
     HistoryPaged 100: "the versions of a key did not fit into one page",
     ChangesPaged 50: "the changes to a range did not fit into one page",
     LogPaged 20: "a page of the log ended before the last applied entry",
-    ResultOmitted 500: "the result of a transaction was omitted because of its size",
+    ResultOmitted 500: "the result of a transaction was omitted for its size, or for memory",
     ReplyTooLarge 50: "a read failed because its reply was too large",
     HashesCompared 100: "the hash of the same history was read twice",
 

@@ -15,7 +15,7 @@ use raft_kv_core::store::auth::{Caller, ROOT};
 use raft_kv_core::store::command::Write;
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether `error` rejects the caller, as opposed to a change of users or roles.
 pub(super) fn is_denial(error: &Error) -> bool {
@@ -76,6 +76,8 @@ pub(super) struct WatchAccess {
     requested: BTreeMap<(Ticket, WatchId), Requested>,
     /// Kept apart, because a request may name the ID of a running watch.
     created: BTreeMap<(Ticket, WatchId), Requested>,
+    /// The streams that have waited for memory in vain. Each such wait may end one watch.
+    pub(super) lacking_memory: BTreeSet<Ticket>,
 }
 
 #[derive(Clone, Debug)]
@@ -134,6 +136,11 @@ impl WatchAccess {
                 (id, false, Err(error.clone()))
             }
             WatchEvent::Changes { id, .. } => (id, true, Ok(())),
+            WatchEvent::Ended { error: Error::Overloaded { .. }, .. }
+                if self.lacking_memory.remove(stream) =>
+            {
+                return Ok(());
+            }
             WatchEvent::Ended { id, error } if !(error.is_retriable() && view.is_unavailable) => {
                 sometimes.hit(Point::WatchRevoked);
                 (id, true, Err(error.clone()))

@@ -38,6 +38,8 @@ pub(super) struct Pending {
     pub(super) applied: Index,
     /// Its term at that time.
     pub(super) term: Term,
+    /// Whether its reply has waited for memory in vain.
+    pub(super) lacks_memory: bool,
 }
 
 impl Responses {
@@ -61,7 +63,8 @@ impl Responses {
             | Request::Finalize { .. } => applied,
         };
         let (caller, request) = (caller.clone(), request.clone());
-        let pending = Pending { node, caller, request, earliest, applied, term };
+        let pending =
+            Pending { node, caller, request, earliest, applied, term, lacks_memory: false };
         self.pending.insert(ticket, pending);
     }
 
@@ -198,6 +201,14 @@ fn check_write(
     if let Ok(Reply::Txn(TxnResult { receipt: Some(receipt), .. })) = &mut response {
         receipt.replicas = None;
     }
+    let allows = |expected: &Response| match (expected, &response) {
+        (Ok(Reply::Txn(txn)), Err(Error::ResultOmitted { revision, succeeded }))
+            if pending.lacks_memory =>
+        {
+            (txn.revision, txn.succeeded) == (*revision, *succeeded)
+        }
+        _ => model.allows(expected, &response),
+    };
     // A node that forwards a write without a session lends it one.
     let entry = |at| {
         let (command, expected) = model.state(at).command.as_deref()?;
@@ -209,7 +220,7 @@ fn check_write(
     };
     let mut entries = (earliest.0..=model.last().0).map(Index).filter_map(entry);
     let first = entries.clone().next().map(|(_, expected)| expected);
-    let found = entries.find(|(_, expected)| model.allows(expected, &response));
+    let found = entries.find(|(_, expected)| allows(expected));
     let is_user = |at| model.read_as(caller, at, &Read::Txn(Txn::default())).is_ok();
     let found = match (found, &response) {
         // A denial needs no entry, but must be as recent as a linearizable read.
@@ -223,7 +234,7 @@ fn check_write(
         (None, _) if session.is_some() && !write.needs_history() && denials.next().is_some() => {
             sometimes.hit(Point::RetryDenied);
             let mut earlier = (1..earliest.0).map(Index).filter_map(entry);
-            earlier.find(|(_, it)| it.is_ok() && model.allows(it, &response))
+            earlier.find(|(_, it)| it.is_ok() && allows(it))
         }
         (found, _) => found,
     };

@@ -117,7 +117,7 @@ impl Sim {
         let capacities = [Some(4 << 10), Some(64 << 10), None];
         let capacity = capacities[(mix(self.options.seed ^ node.starts << 32) % 3) as usize];
         let has_store_clients = self.options.store().is_some_and(|store| store.clients > 0);
-        node.memory = Memory::new(capacity.filter(|_| has_store_clients));
+        node.memory = Memory::new(capacity.filter(|_| has_store_clients), FuzzClient::owns);
         if node.disk_is_full {
             node.receive(Input::DiskFull(true));
         }
@@ -346,6 +346,9 @@ impl Sim {
         };
         self.schedule_reading(index);
         for input in inputs {
+            if let Input::Room { holder, result: Err(_) } = input {
+                self.checker.on_memory_refused(holder);
+            }
             self.coverage.sometimes.hit(match input {
                 Input::Room { result: Err(_), .. } => Point::MemoryRefused,
                 Input::Room { holder: Holder::Reply(_), .. } => Point::ReplyAwaitedMemory,

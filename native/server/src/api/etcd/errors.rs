@@ -55,9 +55,7 @@ pub(super) fn status(error: Error) -> Status {
         | Error::SequencePassed => etcd(Code::Unavailable, "request timed out"),
         Error::Overloaded { .. } => etcd(Code::ResourceExhausted, "too many requests"),
         Error::Alarm { kind: AlarmKind::Corrupt } => etcd(Code::DataLoss, "corrupt cluster"),
-        Error::DiskFull
-        | Error::QuotaExceeded { .. }
-        | Error::Alarm { kind: AlarmKind::NoSpace } => {
+        Error::DiskFull | Error::QuotaExceeded { .. } | Error::Alarm { .. } => {
             etcd(Code::ResourceExhausted, "mvcc: database space exceeded")
         }
         Error::Denied { .. } => etcd(Code::PermissionDenied, "permission denied"),
