@@ -226,7 +226,7 @@ fn link_labels_cover_neither_nodes_nor_each_other() {
 #[test]
 fn dense_mode_draws_each_message_once_with_its_position_and_symbol() {
     let (mut run, mut total) = (played("seed=8.run=swarm", 0), 0);
-    for _ in 0..600 {
+    for _ in 0..1_500 {
         run.step();
         let (scene, mut drawn) = (scene(&run), Vec::new());
         let markup = draw(&scene, StageOptions::default(), MessageMode::DenseStill);

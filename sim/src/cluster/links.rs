@@ -55,6 +55,11 @@ impl Sim {
                 self.close_socket(socket, None);
             }
             self.connections.sockets.remove(&socket);
+            // An end that never gets its hello is unknown to the core. A real listener times out.
+            let other = self.connections.sockets.get(&socket.other());
+            if other.is_some_and(|it| it.connection.is_none() && it.incoming.is_empty()) {
+                self.connections.sockets.remove(&socket.other());
+            }
         }
     }
 
