@@ -609,7 +609,7 @@ impl Options {
         if let Some(faults) = &mut options.faults {
             faults.allow_quorum_loss = true;
             for fault in [Fault::Wipe, Fault::Corruption] {
-                faults.weights[fault as usize] = faults.weights[fault as usize].max(1);
+                faults.weights[fault as usize] = faults.weights[fault as usize].max(4);
             }
         }
         options

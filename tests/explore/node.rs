@@ -326,7 +326,9 @@ impl Node {
         let Disk { hard_state, commit, .. } = self.disk;
         let durable = Durable { hard_state, snapshot: meta, entries: self.disk.read()?, commit };
         self.raft = Raft::restore(self.config.clone(), durable, self.now);
-        self.raft.step(self.now, raft::Input::Loaded(self.raft.snapshot_last()));
+        if self.raft.inspect().is_loading() {
+            self.raft.step(self.now, raft::Input::Loaded(self.raft.snapshot_last()));
+        }
         self.submitted = WriteSeq(0);
         self.needs_flush = false;
         self.update_history(chains);
