@@ -39,7 +39,7 @@ use recording::{Record, Recording};
 use tape::Tape;
 
 /// The first seed, chosen because the runs from here on take many snapshots and recycle segments.
-const FIRST_RUN: u64 = 282;
+const FIRST_RUN: u64 = 295;
 const RUNS: u64 = 3;
 
 /// The length of a run's tape. One cluster action consumes about three bytes.

@@ -8,7 +8,7 @@ use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
 use raft_kv_sim::Options;
 use raft_kv_sim::options::{FaultOptions, TargetedFaults, WorkloadOptions};
-use raft_kv_sim::scenario::Scenario;
+use raft_kv_sim::scenario;
 use serde_json::json;
 use std::fs;
 use std::thread::{available_parallelism, sleep};
@@ -86,7 +86,7 @@ fn busy_link(steps: u64) -> String {
         ..playground
     };
     (options.limits.snapshot_log_entries, options.limits.log_keep_entries) = (100, 950);
-    let scenario = Scenario { options, commands: Vec::new() };
+    let scenario = scenario::Scenario { options, commands: Vec::new() };
     let mut sim = scenario.start();
     (0..steps).for_each(|_| assert!(sim.step(), "the run ended early"));
     format!("/#sandbox/v1.replay={scenario}.at={steps}-{:016x}", sim.trace_hash())

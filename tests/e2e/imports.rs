@@ -2,7 +2,7 @@
 
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
-use raft_kv_sim::scenario::Scenario;
+use raft_kv_sim::scenario;
 use serde_json::Value;
 
 pub(crate) const FULL: &[Scenario] =
@@ -37,7 +37,7 @@ fn recorded_trace_can_be_replayed(page: &Page) {
 
 fn simulator_trace() -> String {
     let mut bytes = Vec::new();
-    Scenario::from_seed(1).write_reports(&mut bytes).expect("writing to memory succeeds");
+    scenario::Scenario::from_seed(1).write_reports(&mut bytes).expect("writing to memory succeeds");
     String::from_utf8(bytes).expect("a trace is text")
 }
 
