@@ -9,7 +9,7 @@ use raft_kv_core::store::Accounts;
 use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 
-/// One in this many waits runs out of patience at once.
+/// One in this many waits times out at once.
 const WAITS_PER_TIMEOUT: u64 = 5;
 
 /// Spreads clients over three tenants.
