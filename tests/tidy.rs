@@ -71,7 +71,7 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("native/server", "core etcd-api net client backup"),
         ("native/cli", "core etcd-api net client backup"),
         ("native", "core net client backup server cli"),
-        ("web", "core sim"),
+        ("web", "core sim testbed"),
         ("tests", "core etcd-api sim net client backup server cli launcher site testbed"),
         ("tests/testbed", "core"),
         ("tests/launcher", ""),
@@ -105,6 +105,27 @@ fn libraries_build_nothing_that_only_others_need() {
                 "{package} must not build {name}; see `cargo tree -p {package} -i {name}`"
             );
         }
+    }
+}
+
+/// Cargo enables the features that the selected packages need, and builds a crate again whenever
+/// those of a dependency differ. A selection has at least the features of a library alone, and at
+/// most those of the whole workspace, so it is enough to compare these two.
+#[test]
+fn the_core_and_the_simulator_are_built_alike_for_any_selection_of_packages() {
+    let crates = |selection: &str| {
+        let tree = cargo(&format!("tree --locked --prefix none --format {{p}}:{{f}} {selection}"));
+        Vec::from_iter(tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()))
+    };
+    let (workspace, wasm) = ("--workspace", "--target wasm32-unknown-unknown -p raft-kv-web");
+    for (least, most) in
+        [("-p raft-kv-core", workspace), ("-p raft-kv-sim", workspace), (wasm, wasm)]
+    {
+        let most = crates(most);
+        let mut different = crates(&format!("{least} --edges normal,build"));
+        different.retain(|line| !most.contains(line));
+        let advice = "other packages enable more features of these; see core/Cargo.toml";
+        assert_none(&different, &format!("with `{least}`: {advice}"));
     }
 }
 

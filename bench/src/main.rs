@@ -32,7 +32,7 @@ use std::time::Duration;
 #[command(args_override_self = true)]
 struct Arguments {
     /// The raft-kv executable
-    #[arg(long, value_name = "FILE", default_value = "target/dist/raft-kv")]
+    #[arg(long, value_name = "FILE", default_value = "target/release/raft-kv")]
     ours: PathBuf,
     /// The etcd executable
     #[arg(long, value_name = "FILE", default_value = "etcd", env = "ETCD")]

@@ -2,6 +2,7 @@
 
 mod archive;
 mod config_file;
+mod demo;
 mod etcd;
 mod offline;
 mod ports;
@@ -9,6 +10,8 @@ mod restore_target;
 mod retention;
 mod sources;
 mod tls;
+
+pub use demo::DemoArgs;
 
 use crate::error::ExitError;
 use clap::error::ErrorKind;
@@ -32,6 +35,8 @@ const DEFAULT_ADDRESS: &str = "localhost:8001";
 
 const EXAMPLES: &str = "\
 Examples:
+  Three nodes and their web page, to try it out:
+    raft-kv demo
   A one-node cluster on localhost:8001:
     raft-kv
   Three nodes on one machine, each in its own terminal:
@@ -190,6 +195,10 @@ struct Args {
     #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
     test_cluster_version: u32,
 
+    /// For the nodes of `raft-kv demo`: stop when the demo releases its lock on this file
+    #[arg(long, hide = true, value_name = "FILE")]
+    demo_lock: Option<PathBuf>,
+
     #[command(flatten)]
     ports: ports::PortArgs,
 
@@ -199,6 +208,15 @@ struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
+    /// Run three nodes on localhost until Ctrl-C, and print the address of their web page
+    #[command(after_help = demo::EXAMPLES)]
+    Demo(DemoArgs),
+    #[command(flatten)]
+    Task(TaskCommand),
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum TaskCommand {
     /// Permit a node with --no-bootstrap to create a new cluster, this one time
     ///
     /// Run it on every initial member, before the node starts or while it waits. The permission is
@@ -246,8 +264,17 @@ impl Args {
 #[derive(Debug)]
 pub enum Parsed {
     /// Run a node.
-    Run(Box<NodeOptions>, Logging),
-    /// Run a subcommand.
+    Run {
+        /// The node's settings.
+        options: Box<NodeOptions>,
+        /// What the process logs.
+        logging: Logging,
+        /// If the node belongs to a demo, the file on which the demo holds a lock.
+        demo_lock: Option<PathBuf>,
+    },
+    /// Run `raft-kv demo`.
+    Demo(DemoArgs),
+    /// Run another subcommand.
     Task(Task),
     /// Print the help text or the version.
     Print(clap::Error),
@@ -255,7 +282,7 @@ pub enum Parsed {
 
 /// A subcommand, which runs without a node.
 #[derive(Debug)]
-pub struct Task(Command);
+pub struct Task(TaskCommand);
 
 impl Task {
     /// Runs the subcommand, and prints its result on standard output.
@@ -264,19 +291,21 @@ impl Task {
     /// A file or directory is unusable.
     pub fn run(self) -> Result<(), ExitError> {
         match self.0 {
-            Command::Init { data_dir } => init(&data_dir),
-            Command::Etcd => {
+            TaskCommand::Init { data_dir } => init(&data_dir),
+            TaskCommand::Etcd => {
                 Err(ExitError::usage("etcd is not the first argument; put it first".to_owned()))
             }
-            Command::Offline(command) => command.run(),
-            Command::Completions { shell } => {
+            TaskCommand::Offline(command) => command.run(),
+            TaskCommand::Completions { shell } => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut Args::command(), "raft-kv", &mut script);
                 // The reader may have closed the pipe.
                 let _ = io::stdout().write_all(&script);
                 Ok(())
             }
-            Command::Man { dir } => write_manual(Args::command(), &dir).map_err(ExitError::other),
+            TaskCommand::Man { dir } => {
+                write_manual(Args::command(), &dir).map_err(ExitError::other)
+            }
         }
     }
 }
@@ -330,7 +359,7 @@ pub fn parse_with_environment(
     }
     let settings = Settings::collect(&Args::command(), &command_line, environment.clone())?;
     let parsed = parse(settings.apply(command_line)).map_err(|error| settings.attribute(error))?;
-    if let Parsed::Run(..) = parsed {
+    if let Parsed::Run { .. } = parsed {
         etcd::refuse_variables(&environment)?;
     }
     Ok(parsed)
@@ -353,8 +382,10 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
             return Err(ExitError::usage(usage_message(&error, "raft-kv")));
         }
     };
-    if let Some(command) = args.command {
-        return Ok(Parsed::Task(Task(command)));
+    match args.command {
+        Some(Command::Demo(demo)) => return Ok(Parsed::Demo(demo)),
+        Some(Command::Task(task)) => return Ok(Parsed::Task(Task(task))),
+        None => {}
     }
     let timing = args.timing();
     let history_retention = retention::combine(&args.history_retention).ok_or_else(|| {
@@ -398,7 +429,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     options.profile = args.ports.profile(&options);
     options.validate()?;
     let logging = Logging { format: args.log_format, level: Level::INFO, notices: Vec::new() };
-    Ok(Parsed::Run(Box::new(options), logging))
+    Ok(Parsed::Run { options: Box::new(options), logging, demo_lock: args.demo_lock })
 }
 
 #[cfg(test)]
@@ -416,7 +447,7 @@ mod tests {
     }
 
     fn options(args: &[&str]) -> NodeOptions {
-        let Ok(Parsed::Run(options, _)) = parse_args(args) else { panic!("{args:?}") };
+        let Ok(Parsed::Run { options, .. }) = parse_args(args) else { panic!("{args:?}") };
         *options
     }
 

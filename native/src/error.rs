@@ -20,7 +20,8 @@ impl ExitError {
         Self::other(format!("cannot start threads and timers ({error}); free some resources"))
     }
 
-    pub(crate) fn other(message: String) -> Self {
+    /// An error without an exit code of its own.
+    pub fn other(message: String) -> Self {
         Self { exit: EXIT_OTHER, message }
     }
 

@@ -6,5 +6,5 @@
 mod command_line;
 mod error;
 
-pub use command_line::{LogFormat, Logging, Parsed, Task, parse, parse_with_environment};
+pub use command_line::{DemoArgs, LogFormat, Logging, Parsed, Task, parse, parse_with_environment};
 pub use error::ExitError;

@@ -8,6 +8,7 @@ mod bench;
 mod cli;
 mod connections;
 mod coordination;
+mod demo;
 mod deployment;
 mod divergence;
 mod etcd;

@@ -92,7 +92,7 @@ fn line(program: &str, own: &[&str], tape: &mut Tape) -> Vec<OsString> {
 
 fn node(line: &[OsString]) {
     match raft_kv::parse(line.to_vec()) {
-        Ok(raft_kv::Parsed::Run(options, _)) => {
+        Ok(raft_kv::Parsed::Run { options, .. }) => {
             assert!(options.id.0 > 0, "{line:?}");
             if let BootstrapMode::Cluster(addresses) = options.mode {
                 let position = addresses.iter().position(|it| *it == options.address);
@@ -100,7 +100,7 @@ fn node(line: &[OsString]) {
                 assert_eq!(position, index, "{line:?}");
             }
         }
-        Ok(raft_kv::Parsed::Task(_)) => {}
+        Ok(raft_kv::Parsed::Demo(_) | raft_kv::Parsed::Task(_)) => {}
         Ok(raft_kv::Parsed::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
         Err(error) => {
             assert_eq!(error.exit, EXIT_USAGE, "{line:?}: {error:?}");

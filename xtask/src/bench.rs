@@ -51,10 +51,10 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     }
     let etcd = tools::etcd()?;
     let ours = dist::build_binary("raft-kv")?;
-    run::run(&mut cargo(["build", "--profile=dist", "--package=raft-kv-bench"]))?;
+    run::run(&mut cargo(["build", "--release", "--package=raft-kv-bench"]))?;
     let target = run::target_dir()?;
     run::run(
-        Command::new(target.join("dist/raft-bench"))
+        Command::new(target.join("release/raft-bench"))
             .arg("--ours")
             .arg(ours)
             .arg("--etcd")

@@ -3,8 +3,21 @@
 use crate::run::{self, Result, cargo};
 use crate::steps::{Step, run_steps};
 use crate::web::Profile;
-use crate::{chaos, compat, deny, explore, injected, mutants, soak, store_bugs, tools, web};
+use crate::{
+    chaos, compat, deny, explore, host_tests, injected, mutants, soak, store_bugs, tools, web,
+};
 use std::process::Command;
+
+pub(crate) const QUICK_HELP: &str = "\
+usage: cargo xtask quick [STEP]...
+
+Runs the checks that find most mistakes soonest. They build only consensus, the
+core and the simulator, in the same way as `cargo xtask test` does.
+
+  unit       the unit tests of consensus and the core
+  scripts    the golden scripts, and the golden files of the formats
+  seeds      20 simulated seeds
+";
 
 pub(crate) const TEST_HELP: &str = "\
 usage: cargo xtask test [STEP]...
@@ -39,7 +52,7 @@ change to the core, and before a release.
   wasm-lints      clippy for wasm
   macos-lints     clippy for macOS; nothing is linked or run
   fuzz-targets    the fuzz targets compile
-  crash-images    recovery from every crash point of 16 runs
+  sweeps          in full, the seeds, states and crash points that `test` samples
   seeds           2 minutes of simulated seeds
   explore         1 minute of the large explorations
   injected-bugs   the simulator and the page catch every injected bug
@@ -58,6 +71,12 @@ change to the core, and before a release.
   cargo xtask verify chaos browser
 ";
 
+const QUICK: &[Step] = &[
+    Step { name: "unit", run: unit_tests },
+    Step { name: "scripts", run: golden_tests },
+    Step { name: "seeds", run: few_seeds },
+];
+
 const TEST: &[Step] = &[
     Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) },
     Step { name: "tests", run: host_tests },
@@ -73,7 +92,7 @@ const VERIFY: &[Step] = &[
     Step { name: "wasm-lints", run: wasm_lints },
     Step { name: "macos-lints", run: macos_lints },
     Step { name: "fuzz-targets", run: check_fuzz_targets },
-    Step { name: "crash-images", run: crash_images },
+    Step { name: "sweeps", run: full_sweeps },
     Step { name: "seeds", run: || soak::run(&["--minutes", "2"]) },
     Step { name: "explore", run: || explore::run(&["--minutes", "1"]) },
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
@@ -87,7 +106,15 @@ const VERIFY: &[Step] = &[
     Step { name: "compat", run: || compat::run(&[]) },
 ];
 
+pub(crate) fn quick(arguments: &[&str]) -> Result {
+    run_steps(QUICK, arguments)
+}
+
 pub(crate) fn test(arguments: &[&str]) -> Result {
+    if arguments.is_empty() {
+        println!("On two cores, the first run takes about 25 minutes after the demo.");
+        println!("`cargo xtask quick` is for the time between two edits.");
+    }
     run_steps(TEST, arguments)
 }
 
@@ -95,9 +122,24 @@ pub(crate) fn verify(arguments: &[&str]) -> Result {
     run_steps(VERIFY, arguments)
 }
 
+fn unit_tests() -> Result {
+    let packages = ["--package=raft-kv-consensus", "--package=raft-kv-core"];
+    run::run(cargo(["test", "--lib"]).args(packages).args(["--", "--quiet"]))
+}
+
+fn golden_tests() -> Result {
+    // The default features would build the node.
+    let mut command = cargo(["test", "--package=raft-kv-tests", "--no-default-features"]);
+    run::run(command.args(["--test=scripts", "--test=formats", "--", "--quiet"]))
+}
+
+fn few_seeds() -> Result {
+    run::run(&mut cargo(["run", "--package=raft-kv-sim", "--", "--seeds", "20"]))
+}
+
 fn host_tests() -> Result {
     run::both(tools::fault_injection, || run::run(cargo_test().arg("--no-run")))?;
-    run::run(cargo_test().arg("--no-fail-fast"))
+    host_tests::run()
 }
 
 fn clippy(selection: &[&str]) -> Command {
@@ -161,8 +203,10 @@ fn check_fuzz_targets() -> Result {
     )
 }
 
-fn crash_images() -> Result {
-    run::run(cargo_test().args(["--test", "images"]).env("IMAGES_RUNS", "16"))
+fn full_sweeps() -> Result {
+    let tests = ["explore", "formats", "images", "properties", "simulation", "view"];
+    let tests = tests.map(|name| format!("--test={name}"));
+    run::run(cargo_test().args(tests).env("RAFT_FULL_SWEEPS", "1"))
 }
 
 fn full_store() -> Result {

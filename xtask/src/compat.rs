@@ -188,7 +188,7 @@ fn chart() -> Result {
 fn with_artifacts<const N: usize>(name: &str, programs: [(&str, PathBuf); N]) -> Result {
     tools::fault_injection()?;
     dist::run(&[])?;
-    let mut command = script_on(&tools::python()?, name, "dist")?;
+    let mut command = script_on(&tools::python()?, name)?;
     command.args(["--store", "raft-kv"]).envs(programs).env("ARTIFACTS", dist::output_dir()?);
     command.env("MINIO", tools::minio()?);
     run::run(command.env("AGE_KEYGEN", tools::age("AGE_KEYGEN", "age-keygen")?))
@@ -213,14 +213,14 @@ fn consumer<const N: usize>(name: &str, flags: &[&str], programs: [(&str, PathBu
 /// Builds the programs, and returns the command that runs a script of tests/compat on them.
 fn script(python: &Path, name: &str) -> Result<Command> {
     run::run(&mut cargo(["build", "--release", "--package", "raft-kv", "--bins"]))?;
-    script_on(python, name, "release")
+    script_on(python, name)
 }
 
-/// Returns the command that runs a script of tests/compat on the programs of a `profile`.
-fn script_on(python: &Path, name: &str, profile: &str) -> Result<Command> {
+/// Returns the command that runs a script of tests/compat on the programs as they are.
+fn script_on(python: &Path, name: &str) -> Result<Command> {
     let mut command = Command::new(python);
     // -B keeps bytecode files out of the source tree.
     command.arg("-B").arg(Path::new("tests/compat").join(name));
-    command.env("RAFT_BIN", run::target_dir()?.join(profile).join("raft-kv"));
+    command.env("RAFT_BIN", run::target_dir()?.join("release/raft-kv"));
     Ok(command)
 }

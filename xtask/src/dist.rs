@@ -93,13 +93,13 @@ pub(crate) fn output_dir() -> Result<PathBuf> {
 /// On Linux it is linked statically with glibc. The alternative, musl, compares memory byte by
 /// byte, and the store does little else than compare keys.
 pub(crate) fn build_binary(name: &str) -> Result<PathBuf> {
-    let mut command = cargo(["rustc", "--profile=dist", "--locked", "--package=raft-kv"]);
+    let mut command = cargo(["rustc", "--release", "--locked", "--package=raft-kv"]);
     command.args(["--bin", name]);
     if OS == "linux" {
         command.args(["--", "-C", "target-feature=+crt-static"]);
     }
     run::run(&mut command)?;
-    Ok(run::target_dir()?.join("dist").join(name))
+    Ok(run::target_dir()?.join("release").join(name))
 }
 
 fn stage_files(stage: &Path) -> Result {
@@ -108,8 +108,6 @@ fn stage_files(stage: &Path) -> Result {
     for binary in BINARIES {
         let path = stage.join("bin").join(binary);
         copy(&build_binary(binary)?, &path)?;
-        // This removes the debug information but keeps the symbols, which backtraces need.
-        run::run(Command::new("strip").arg("-S").arg(&path))?;
         run::run(Command::new(&path).arg("man").arg(stage.join("man")).env_clear())?;
         write_completions(&path, binary, &stage.join("completions"))?;
     }

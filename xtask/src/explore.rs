@@ -21,7 +21,7 @@ const TEST: &str = "large_bounds";
 pub(crate) fn run(arguments: &[&str]) -> run::Result {
     // Without default features, cargo builds neither the node nor the simulator.
     let mut command =
-        cargo(["test", "--profile=dist", "-q", "-p", "raft-kv-tests", "--no-default-features"]);
+        cargo(["test", "--release", "-q", "-p", "raft-kv-tests", "--no-default-features"]);
     command.args(["--test", "explore", "--", TEST, "--ignored", "--nocapture"]);
     for pair in arguments.chunks(2) {
         match pair {

@@ -30,6 +30,7 @@ pub(crate) fn in_page() -> run::Result {
 fn run_with_bugs(command: &mut Command) -> run::Result {
     run::run(
         command
+            .env("RAFT_FULL_SWEEPS", "1")
             .env("RUSTFLAGS", "--cfg injected_bugs")
             .env("CARGO_TARGET_DIR", run::target_dir()?.join("injected")),
     )

@@ -22,8 +22,8 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         return Err(run::bad_arguments(arguments));
     }
     tools::valgrind()?;
-    run::run(&mut cargo(["build", "--profile=dist", "--package", "raft-kv-core-bench"]))?;
-    let program = run::target_dir()?.join("dist/raft-kv-core-bench");
+    run::run(&mut cargo(["build", "--release", "--package", "raft-kv-core-bench"]))?;
+    let program = run::target_dir()?.join("release/raft-kv-core-bench");
     for workload in ["puts", "updates", "gets"] {
         let [short, long] = REQUESTS.map(|requests| count(&program, workload, requests));
         let per_request = (long? - short?) / (REQUESTS[1] - REQUESTS[0]);

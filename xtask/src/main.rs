@@ -10,6 +10,7 @@ mod deny;
 mod dist;
 mod explore;
 mod fuzz;
+mod host_tests;
 mod injected;
 mod instructions;
 mod mutants;
@@ -28,7 +29,8 @@ const HELP: &str = "\
 usage: cargo xtask COMMAND
 
   demo           build everything and run three nodes on localhost:8001..8003
-  test           the quick checks; this is what CI runs
+  quick          between two edits: unit tests, golden scripts and a few seeds
+  test           before a commit: everything that CI runs
   verify         the long checks: a bounded run of most commands below
   web            build the page into web/dist
   dist           build the binaries, the Debian package and the image into target/archive
@@ -58,6 +60,7 @@ struct Command {
 
 const COMMANDS: &[Command] = &[
     Command { name: "demo", help: demo::HELP, run: demo::run },
+    Command { name: "quick", help: checks::QUICK_HELP, run: checks::quick },
     Command { name: "test", help: checks::TEST_HELP, run: checks::test },
     Command { name: "verify", help: checks::VERIFY_HELP, run: checks::verify },
     Command { name: "web", help: web::HELP, run: web::run },

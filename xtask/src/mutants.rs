@@ -177,6 +177,7 @@ impl Pass {
         named: &[String],
     ) -> Result {
         let mut command = tools::tool("cargo", ["mutants", "--no-default-features", "--features"])?;
+        command.env("RAFT_FULL_SWEEPS", "1");
         command.args([self.features, "--profile", self.profile, "--output"]).arg(dir);
         command.args(self.packages.iter().map(|package| format!("--test-package={package}")));
         command.args(self.targets.iter().map(|target| format!("--cargo-arg={target}")));

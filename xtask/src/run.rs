@@ -25,6 +25,14 @@ pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     command
 }
 
+/// Returns the command that builds `raft-kv` and `raft-cli` into target/debug.
+///
+/// It selects a test of their package in the whole workspace. Cargo then chooses the same features
+/// as for all tests, so the demo and the tests share one build.
+pub(crate) fn build_binaries() -> Command {
+    cargo(["test", "--workspace", "--no-run", "--test", "binaries"])
+}
+
 /// Runs two tasks at the same time and waits for both. One build alone leaves cores idle while it
 /// compiles its last crates, which depend on each other.
 pub(crate) fn both(

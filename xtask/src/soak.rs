@@ -25,6 +25,6 @@ pub(crate) fn run(arguments: &[&str]) -> run::Result {
         );
     }
     let mut command =
-        cargo(["run", "--profile=dist", "-q", "-p", "raft-kv-sim", "--bin", "raft-sim", "--"]);
+        cargo(["run", "--release", "-q", "-p", "raft-kv-sim", "--bin", "raft-sim", "--"]);
     run::run(command.args(arguments))
 }

@@ -182,8 +182,8 @@ fn gzip(content: &[u8], profile: Profile) -> Vec<u8> {
 /// Builds the page and runs tests/e2e with these test harness arguments.
 pub(crate) fn end_to_end(profile: Profile, arguments: &[&str]) -> Result {
     run::both(|| tools::browser().and_then(|()| tools::axe()), || build(profile))?;
-    // Selecting a test of raft-kv makes cargo build the node binaries, with the current page.
-    run::run(&mut cargo(["test", "--workspace", "--no-run", "--test", "binaries"]))?;
+    // The binaries embed the page.
+    run::run(&mut run::build_binaries())?;
     run::run(cargo(["test", "--workspace", "--test", "e2e", "--"]).args(arguments))
 }
 

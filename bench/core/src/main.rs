@@ -1,7 +1,7 @@
 //! A fixed workload for counting instructions: puts, updates or gets on three in-memory nodes.
 //! `cargo xtask instructions` runs it.
 //!
-//!     cargo run --profile dist -p raft-kv-core-bench -- puts 100000
+//!     cargo run --release -p raft-kv-core-bench -- puts 100000
 
 use raft_kv_core_bench::{Cluster, gets, puts, updates};
 use std::process::ExitCode;

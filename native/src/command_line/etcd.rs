@@ -97,7 +97,7 @@ pub(super) fn parse(
     let translated = Settings::collect(arguments, environment).and_then(translate);
     let (options, logging) = translated.map_err(ExitError::usage)?;
     options.validate()?;
-    Ok(Parsed::Run(Box::new(options), logging))
+    Ok(Parsed::Run { options: Box::new(options), logging, demo_lock: None })
 }
 
 /// Wraps `text` like clap's own help.

@@ -249,7 +249,7 @@ mod tests {
         let command_line = ["raft-kv"].iter().chain(flags).map(OsString::from);
         let variable = |(name, value): &(&str, &str)| (OsString::from(name), OsString::from(value));
         match parse_with_environment(command_line, variables.iter().map(variable))? {
-            Parsed::Run(options, _) => Ok(*options),
+            Parsed::Run { options, .. } => Ok(*options),
             other => panic!("{other:?}"),
         }
     }

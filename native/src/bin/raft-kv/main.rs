@@ -5,6 +5,7 @@
 
 mod allocator;
 mod console;
+mod demo;
 #[path = "../resolver/mod.rs"]
 mod resolver;
 
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use std::{env, io};
 use tokio::runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::oneshot;
 
 include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
@@ -44,17 +46,23 @@ async fn run() -> Result<(), ExitError> {
             Ok(())
         }
         Parsed::Task(task) => task.run(),
-        Parsed::Run(options, logging) => {
+        Parsed::Demo(arguments) => demo::run(arguments).await,
+        Parsed::Run { options, logging, demo_lock } => {
+            let demo_end = demo_lock.as_deref().map(demo::wait_for_end).transpose()?;
             let console = Console::start(&logging).map_err(ExitError::cannot_start)?;
-            let result = serve(*options, console.clone()).await;
+            let result = serve(*options, console.clone(), demo_end).await;
             console.flush();
             result
         }
     }
 }
 
-/// Runs a node until a signal or an error stops it.
-async fn serve(options: NodeOptions, console: Console) -> Result<(), ExitError> {
+/// Runs a node until a signal, an error or the end of its demo stops it.
+async fn serve(
+    options: NodeOptions,
+    console: Console,
+    mut demo_end: Option<oneshot::Receiver<()>>,
+) -> Result<(), ExitError> {
     let mut stop = StopSignals::new().map_err(ExitError::cannot_start)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(ExitError::cannot_start)?;
     let hooks = Hooks {
@@ -67,6 +75,8 @@ async fn serve(options: NodeOptions, console: Console) -> Result<(), ExitError> 
     loop {
         tokio::select! {
             () = stop.received() => break,
+            // All nodes stop, so there is none to which a leader could hand over.
+            Some(_) = async { Some(demo_end.as_mut()?.await) } => return Ok(()),
             _ = hangup.recv() => node.reload_certificates(),
             // Do not wait for the node's threads, which a failed disk may block.
             error = node.failed() => return Err(error.into()),

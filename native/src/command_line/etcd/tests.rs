@@ -12,7 +12,7 @@ fn run(line: &str) -> Result<(NodeOptions, Vec<String>), String> {
     let variables = variables.iter().filter_map(|word| word.split_once('='));
     let variables = variables.map(|(name, value)| (name.into(), value.into()));
     match parse_with_environment(words.iter().map(OsString::from), variables) {
-        Ok(Parsed::Run(options, logging)) => Ok((*options, logging.notices)),
+        Ok(Parsed::Run { options, logging, .. }) => Ok((*options, logging.notices)),
         Ok(other) => panic!("{other:?}"),
         Err(error) => Err(error.message),
     }

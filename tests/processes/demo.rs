@@ -1,0 +1,97 @@
+//! `raft-kv demo`: its nodes can be killed and started again, and none outlives it.
+
+use crate::harness::{CommandOutput, Node, Port, binary, cli_command, is_committed, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+
+/// A running demo on ports of its own.
+struct Demo {
+    process: Node,
+    ports: [Port; 3],
+}
+
+fn demo_command(ports: &[Port]) -> Command {
+    let numbers = Vec::from_iter(ports.iter().map(|port| port.number().to_string()));
+    let mut command = Command::new(binary("raft-kv"));
+    command.args(["demo", "--ports", &numbers.join(",")]).env("BROWSER", "");
+    // The settings of a real node must not apply.
+    command.env("RAFT_KV_NO_BOOTSTRAP", "true");
+    command
+}
+
+impl Demo {
+    fn start(dir: Option<&Path>) -> Self {
+        let ports = [(); 3].map(|()| Port::claim());
+        let mut command = demo_command(&ports);
+        if let Some(dir) = dir {
+            command.arg("--dir").arg(dir);
+        }
+        let process = Node::spawn(&mut command);
+        process.lines.wait_for("the instructions", |line| line.starts_with("Ctrl-C"));
+        Self { process, ports }
+    }
+
+    /// Returns the rest of the line that contains `label`.
+    fn after(&self, label: &str) -> String {
+        let line = self.process.lines.wait_for(label, |line| line.contains(label));
+        line.split_once(label).unwrap().1.trim().to_owned()
+    }
+
+    fn wait_until_no_node_listens(&self) {
+        let listens = |port: &Port| TcpStream::connect(port.address()).is_ok();
+        wait_until("all nodes have stopped", || !self.ports.iter().any(listens));
+    }
+}
+
+#[test]
+fn a_killed_node_starts_again_and_no_node_outlives_a_killed_demo() {
+    // The printed command must quote this name.
+    let dir = tempfile::TempDir::with_prefix("Ann's demo").unwrap();
+    let demo = Demo::start(Some(dir.path()));
+    assert!(demo.after("The page:").starts_with(&format!("http://{}/", demo.ports[0].address())));
+    let addresses = Vec::from_iter(demo.ports.iter().map(Port::address)).join(",");
+    let cli = |cluster: &str, arguments: &[&str]| {
+        CommandOutput::run(
+            cli_command().args(["--timeout=50", "--cluster", cluster]).args(arguments),
+        )
+    };
+    assert!(is_committed(&cli(&addresses, &["set", "name", "Alice"])));
+
+    let pid = demo.after("kill -9").split(' ').next().unwrap().parse().unwrap();
+    kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
+    demo.after("Node 1 exited");
+    let restart = demo.process.lines.wait_for("the command", |line| line.contains(" --id 1 "));
+    let shell = || {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("exec {restart}")]);
+        shell
+    };
+    let mut restarted = Node::spawn(&mut shell());
+    restarted
+        .lines
+        .wait_for("the leader", |line| line.contains("Leader is") || line.contains("Elected"));
+    assert_eq!(cli(&demo.ports[0].address(), &["get", "name"]).stdout, "Alice\n");
+
+    demo.process.signal(Signal::KILL);
+    assert_eq!(restarted.wait(), 0);
+    demo.wait_until_no_node_listens();
+    let late = CommandOutput::run(&mut shell());
+    assert!(late.code == 1 && late.stderr.contains("demo has ended"), "{late:?}");
+}
+
+#[test]
+fn an_interrupted_demo_stops_its_nodes_and_deletes_its_temporary_data() {
+    let mut demo = Demo::start(None);
+    let data = demo.after("Data:");
+    let dir = Path::new(data.split_once(" (").unwrap().0);
+    assert!(dir.join("node-1").exists() || dir.join("node-2").exists());
+    let second = CommandOutput::run(&mut demo_command(&demo.ports));
+    assert!(second.code == 1 && second.stderr.contains("is in use"), "{second:?}");
+
+    demo.process.signal(Signal::INT);
+    assert_eq!(demo.process.wait(), 0);
+    assert!(!dir.exists());
+    demo.wait_until_no_node_listens();
+}
