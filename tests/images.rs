@@ -5,8 +5,8 @@
 //! fully reached the disk. After corruption, it must return the original state or an error. The
 //! only exception is corruption at the very end of the log, which looks like a torn write.
 //!
-//! The writes come from runs of a small cluster with fixed seeds. The default number of runs takes
-//! about 10 seconds; `IMAGES_RUNS=N` overrides it.
+//! The writes come from runs of a small cluster with fixed seeds. A [sample](sweep) has one run,
+//! and a full sweep 16.
 
 #[path = "common/cluster.rs"]
 mod cluster;
@@ -33,6 +33,7 @@ use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::{Entry, HardState, Payload};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::Write;
+use raft_kv_testbed::sweep;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use recording::{Record, Recording};
@@ -40,7 +41,6 @@ use tape::Tape;
 
 /// The first seed, chosen because the runs from here on take many snapshots and recycle segments.
 const FIRST_RUN: u64 = 295;
-const RUNS: u64 = 3;
 
 /// The length of a run's tape. One cluster action consumes about three bytes.
 const RUN_BYTES: usize = 1000;
@@ -57,9 +57,12 @@ struct Run {
 }
 
 fn runs() -> impl Iterator<Item = Run> {
-    let count = std::env::var("IMAGES_RUNS").ok().and_then(|count| count.parse().ok());
+    first_runs(sweep::size(1, 16))
+}
+
+fn first_runs(count: u64) -> impl Iterator<Item = Run> {
     let segment_bytes = |seed: u64| SEGMENT_BYTES[seed as usize % SEGMENT_BYTES.len()];
-    let seeds = FIRST_RUN..FIRST_RUN + count.unwrap_or(RUNS);
+    let seeds = FIRST_RUN..FIRST_RUN + count;
     seeds
         .flat_map(move |seed| run(seed, RUN_BYTES, segment_bytes(seed)))
         .chain([conflicts(), installation()])
@@ -107,7 +110,7 @@ fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
 #[test]
 fn runs_cover_every_kind_of_write_and_file_operation() {
     let mut count = [0; 9];
-    for run in runs() {
+    for run in first_runs(3) {
         let mut log = DurableState::default();
         for write in &run.writes {
             let last = last(&log);
@@ -147,7 +150,7 @@ fn crash_recovers_all_durable_state_and_nothing_unwritten() {
         });
     }
     println!("{images} images, {torn} of them torn");
-    assert!(images > 100_000, "only {images} images: the runs are too short");
+    assert!(images > sweep::size(20_000, 100_000), "only {images} images: the runs are too short");
 }
 
 #[test]
@@ -175,7 +178,7 @@ fn crash_during_repair_recovers_the_same_state() {
         });
     }
     println!("{images} images");
-    assert!(images > 100_000, "only {images} images");
+    assert!(images > sweep::size(20_000, 100_000), "only {images} images");
 }
 
 /// Yields the directory and its state at every `every`-th sync point, with a sync marker appended.
@@ -212,7 +215,7 @@ fn bit_flip_before_a_sync_marker_is_detected_or_harmless() {
     }
     println!("{detected} flips detected, {harmless} harmless");
     assert!(
-        detected > 100_000,
+        detected > sweep::size(20_000, 100_000),
         "only {detected} flips were detected: the directories hold too little data"
     );
 }
@@ -244,7 +247,10 @@ fn bit_flip_without_a_sync_marker_loses_at_most_the_newest_record() {
         });
     }
     println!("{detected} flips detected, {harmless} harmless, {cut} lost the newest record");
-    assert!(cut > 1_000, "only {cut} flips lost a record: the test misses the newest record");
+    assert!(
+        cut > sweep::size(300, 1_000),
+        "only {cut} flips lost a record: the test misses the newest record"
+    );
 }
 
 #[test]
@@ -327,7 +333,7 @@ fn second_crash_recovers_what_was_durable_after_the_restart() {
         });
     }
     println!("{images} images, {revived} with writes from before the first crash");
-    assert!(images > 100_000, "only {images} images");
+    assert!(images > sweep::size(20_000, 100_000), "only {images} images");
 }
 
 /// Checks only a sample of the images, because a real file system is slow.
@@ -365,7 +371,10 @@ fn real_node_recovers_and_repairs_crash_images() {
         });
     }
     println!("{images} images, {repaired} of them repaired");
-    assert!(images > 100 && repaired > 30, "only {images} images, {repaired} of them repaired");
+    assert!(
+        images > sweep::size(30, 100) && repaired > sweep::size(10, 30),
+        "only {images} images, {repaired} of them repaired"
+    );
 }
 
 #[cfg(feature = "nodes")]

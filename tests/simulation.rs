@@ -16,16 +16,11 @@ use raft_kv_sim::options::{NetworkOptions, TargetedFaults};
 use raft_kv_sim::scenario::{Failure, Outcome, Scenario, play_checked};
 use raft_kv_sim::shrink::{Shrunk, shrink};
 use raft_kv_sim::{Command, Counters, Node, Options, Point, Rates, Sim};
+use raft_kv_testbed::sweep;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-
-/// Few enough for every test run. `cargo run --release -p raft-kv-sim -- --seeds N` runs more.
-const SEEDS: u64 = 300;
-
-/// The number of runs that allow data loss on a majority. Their expected behaviour is simpler.
-const MAJORITY_LOSS_SEEDS: u64 = 150;
 
 /// Panics if the run failed, with a link that opens the failure on the web page.
 fn assert_passed(scenario: &Scenario, outcome: &Outcome) {
@@ -36,10 +31,12 @@ fn assert_passed(scenario: &Scenario, outcome: &Outcome) {
 
 #[test]
 fn swarm_seeds_pass() {
-    let next = AtomicU64::new(0);
+    let (seeds, next) = (sweep::size(60, 300), AtomicU64::new(0));
     let results = Mutex::new((Counters::default(), Rates::default()));
     let run = || {
-        while let seed @ ..SEEDS = next.fetch_add(1, Ordering::Relaxed) {
+        while let seed = next.fetch_add(1, Ordering::Relaxed)
+            && seed < seeds
+        {
             let scenario = Scenario::from_seed(seed);
             let outcome = play_checked(&scenario);
             assert_passed(&scenario, &outcome);
@@ -52,39 +49,36 @@ fn swarm_seeds_pass() {
     std::thread::scope(|scope| (0..workers).for_each(|_| _ = scope.spawn(run)));
     let (total, rates) = results.into_inner().unwrap();
     // Guard against runs that pass because nothing happens in them.
-    assert!(total.elections > SEEDS && total.commits > 10 * SEEDS, "{total:?}");
-    assert!(total.crashes > SEEDS && total.torn_tails > SEEDS / 20, "{total:?}");
-    assert!(total.snapshots_taken > SEEDS && total.snapshots_installed > SEEDS / 10, "{total:?}");
-    assert!(total.incarnations_lost > SEEDS / 2, "{total:?}");
-    assert!(total.lost > SEEDS && total.operations > 10 * SEEDS, "{total:?}");
-    assert!(total.standalone_requests > 100 * SEEDS, "{total:?}");
+    assert!(total.elections > seeds && total.commits > 10 * seeds, "{total:?}");
+    assert!(total.crashes > seeds && total.torn_tails > seeds / 20, "{total:?}");
+    assert!(total.snapshots_taken > seeds && total.snapshots_installed > seeds / 10, "{total:?}");
+    assert!(total.incarnations_lost > seeds / 2, "{total:?}");
+    assert!(total.lost > seeds && total.operations > 10 * seeds, "{total:?}");
+    assert!(total.standalone_requests > 100 * seeds, "{total:?}");
     assert_eq!(Vec::from_iter(rates.too_rare()), []);
     // So few seeds cannot judge the rate of a rare point, but they reach nearly all of them.
     let never = Vec::from_iter(Point::ALL.iter().filter(|point| rates.reached(**point) == 0));
-    assert!(never.len() < Point::ALL.len() / 30, "{never:?}");
+    assert!(never.len() < Point::ALL.len() / sweep::size(6, 30), "{never:?}");
 }
 
 #[test]
 fn a_cluster_that_loses_data_on_a_majority_halts_safely() {
+    let seeds = sweep::size(20, 150);
     let (mut total, mut recovered) = (Counters::default(), 0);
-    for seed in 0..MAJORITY_LOSS_SEEDS {
+    for seed in 0..seeds {
         let scenario = Scenario::from_options(Options::with_quorum_loss(seed));
         let outcome = play_checked(&scenario);
         assert_passed(&scenario, &outcome);
         recovered += u64::from(outcome.counters.halts == 0);
         total.add(&outcome.counters);
     }
-    assert!(
-        total.halts > MAJORITY_LOSS_SEEDS / 10 && recovered > MAJORITY_LOSS_SEEDS / 10,
-        "{} halts of {MAJORITY_LOSS_SEEDS}",
-        total.halts
-    );
-    assert!(total.incarnations_lost > 2 * MAJORITY_LOSS_SEEDS, "{total:?}");
+    assert!(total.halts > seeds / 10 && recovered > seeds / 10, "{} halts of {seeds}", total.halts);
+    assert!(total.incarnations_lost > 2 * seeds, "{total:?}");
 }
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    for seed in 0..20 {
+    for seed in 0..sweep::size(5, 20) {
         let run = || {
             let mut sim = Sim::new(Options::swarm(seed));
             while sim.step() {}
@@ -150,7 +144,7 @@ fn a_fault_free_cluster_elects_once_and_keeps_its_leader() {
 /// election timeout.
 #[test]
 fn a_leader_is_not_deposed_while_writes_saturate_its_links() {
-    for seed in 0..100 {
+    for seed in 0..sweep::size(10, 100) {
         let mut options = Options::swarm(seed);
         let timeout = options.timing.election_timeout_min;
         // Transmitting one full message takes a quarter of the timeout. Other delays are minimal.
@@ -185,7 +179,7 @@ fn a_leader_is_not_deposed_while_writes_saturate_its_links() {
 /// fast, as long as each quorum needs a slow one.
 #[test]
 fn a_cluster_with_slow_disks_elects_leaders_keeps_them_and_commits() {
-    for seed in 0..120 {
+    for seed in (0..120).step_by(sweep::size(7, 1)) {
         let nodes = [1, 2, 3, 5][seed as usize % 4];
         let mut options = Options::playground(seed, nodes);
         options.known_incarnations = seed % 3 == 0;

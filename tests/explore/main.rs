@@ -34,6 +34,7 @@ mod violation;
 
 use bounds::{Bounds, Start};
 use fingerprint::permutations;
+use raft_kv_testbed::sweep;
 use search::{Limit, Report, search};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -44,11 +45,13 @@ const HOUR: Duration = Duration::from_secs(60 * 60);
 
 #[test]
 fn small_bounds_have_no_violation() {
-    let limit = Limit { states: usize::MAX, until: Instant::now() + HOUR };
+    // A sample has the states that are nearest to the start.
+    let limit = Limit { states: sweep::size(2_000, usize::MAX), until: Instant::now() + HOUR };
     let reports = explore(&explorations::small(), limit);
-    assert!(reports.iter().all(|report| report.is_complete), "{reports:?}");
+    assert!(reports.iter().all(|report| report.is_complete || !sweep::is_full()), "{reports:?}");
     // Guard against explorations that pass because they reach almost nothing.
-    assert!(reports.iter().map(|report| report.states).sum::<usize>() > 200_000, "{reports:?}");
+    let states: usize = reports.iter().map(|report| report.states).sum();
+    assert!(states > sweep::size(15_000, 200_000), "{reports:?}");
 }
 
 /// Run by `cargo xtask explore`. `RAFT_EXPLORE_STATES` limits the states of each exploration, and

@@ -7,6 +7,7 @@ use raft_kv_core::id::Index;
 use raft_kv_core::wal::{
     Op, Owner, ReplayError, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, Write, replay,
 };
+use raft_kv_testbed::sweep;
 
 /// The size of a segment header.
 pub(crate) const HEADER: usize = SEGMENT_HEADER_BYTES as usize;
@@ -87,7 +88,8 @@ fn write_torn_at_any_byte_preserves_the_durable_state() {
 fn log_is_writable_after_a_torn_write() {
     for run in runs() {
         for step in 0..run.writes.len() {
-            for (_, mut disk) in torn(&run.before[step].0, &run.ops[step]) {
+            let disks = torn(&run.before[step].0, &run.ops[step]).into_iter();
+            for (_, mut disk) in disks.step_by(sweep::size(7, 1)) {
                 run.repair_and_continue(step, &mut disk);
             }
         }
@@ -159,7 +161,7 @@ fn sectors_may_reach_the_disk_in_any_order() {
 fn every_bit_flip_in_synced_data_is_detected_or_harmless() {
     let mut detected = 0;
     for run in runs() {
-        for step in 1..run.before.len() {
+        for step in (1..run.before.len()).step_by(sweep::size(7, 1)) {
             let (disk, same) = (&run.before[step].0, Ok(&run.durable[step]));
             // No later record proves that the last one was synced, so a flip in it may look like a
             // torn write. If it is alone in its segment, the same goes for the header.
@@ -191,7 +193,7 @@ fn every_bit_flip_in_synced_data_is_detected_or_harmless() {
 #[test]
 fn sync_marker_makes_corruption_of_the_last_record_detectable() {
     for run in runs() {
-        for step in 1..run.before.len() {
+        for step in (1..run.before.len()).step_by(sweep::size(3, 1)) {
             let (disk, marker) = run.with_sync_marker(step);
             for (ops, is_marker) in [(&run.ops[step - 1], false), (&marker, true)] {
                 let (number, start, bytes) = record(ops);

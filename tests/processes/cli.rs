@@ -109,8 +109,7 @@ fn list_paginates_in_key_order() {
     crate::load::block_on(async {
         use raft_kv_client::Client;
         let clients = (0..16).map(async |first| {
-            let client =
-                Client::new(cluster.addresses().to_vec(), std::time::Duration::from_secs(20));
+            let client = Client::new(cluster.addresses().to_vec(), crate::harness::WAIT_TIMEOUT);
             for number in (first..KEYS).step_by(16) {
                 let key = format!("user/{number:05}");
                 crate::load::set(&client, &key, &number.to_string()).await.unwrap();
@@ -162,7 +161,9 @@ fn json_output_has_stable_fields() {
     let delete = cluster.cli(["delete", "name", "--json"]).json();
     assert_eq!(delete["existed"], true);
     let status = cluster.cli(["--json", "status"]).json();
-    assert_eq!(status["problem"], Value::Null);
+    // Beside other tests, fsyncs can really be slow.
+    let problem = &status["problem"];
+    assert!(problem.is_null() || problem.as_str().unwrap().starts_with("Slow disk"), "{problem}");
     assert_eq!(status["nodes"].as_array().map(Vec::len), Some(3));
     for (index, node) in status["nodes"].as_array().unwrap().iter().enumerate() {
         assert_eq!(node["node"], index + 1);

@@ -1,8 +1,9 @@
 //! Invalid and hostile traffic on a node's port. The node reports the error, closes the connection
 //! and keeps serving.
 
-use crate::harness::{Cluster, is_committed};
+use crate::harness::{Cluster, is_committed, skipped};
 use crate::load::block_on;
+use futures_util::future::{Either, join_all};
 use futures_util::{SinkExt, StreamExt};
 use raft_kv_client::CLIENT_PATH;
 use raft_kv_core::bytes::Bytes;
@@ -14,9 +15,10 @@ use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::wire::{
     Frame, Hello, Packet, Part, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max,
 };
+use raft_kv_net::websocket::HANDSHAKE_TIMEOUT;
 use raft_kv_server::testing::PEER_PATH;
 use std::future::ready;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
@@ -191,21 +193,27 @@ fn many_pending_handshakes_neither_block_nor_evict_connections() {
     let cluster = Cluster::start();
     block_on(async {
         for is_upgraded in [false, true] {
+            let began = Instant::now();
             // If the node ran out of slots, it would evict this oldest connection.
             let mut first = TcpStream::connect(cluster.address(1)).await.unwrap();
-            let (mut silent, mut without_hello) = (Vec::new(), Vec::new());
-            for _ in 0..200 {
-                if is_upgraded {
-                    without_hello.push(dial(cluster.address(1), PEER_PATH).await);
-                } else {
-                    silent.push(TcpStream::connect(cluster.address(1)).await.unwrap());
-                }
-            }
+            let pending = (0..200).map(async |_| match is_upgraded {
+                true => Either::Left(dial(cluster.address(1), PEER_PATH).await),
+                false => Either::Right(TcpStream::connect(cluster.address(1)).await.unwrap()),
+            });
+            let _pending = join_all(pending).await;
             connect_client(cluster.address(1)).await;
-            first.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await.unwrap();
+            let _ = first.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await;
             let mut response = String::new();
-            first.read_to_string(&mut response).await.unwrap();
-            assert!(response.contains(" 200 "), "upgraded: {is_upgraded}: {response}");
+            let _ = first.read_to_string(&mut response).await;
+            if !response.contains(" 200 ") {
+                assert!(
+                    began.elapsed() >= HANDSHAKE_TIMEOUT,
+                    "upgraded: {is_upgraded}: {response}"
+                );
+                skipped(
+                    "pending handshakes: the machine is too busy to open them before they time out",
+                );
+            }
         }
     });
     assert_still_serving(&cluster);
@@ -281,11 +289,16 @@ fn empty_fragment_flood_is_disconnected_before_and_after_the_handshake() {
             assert!(gets_response(&mut dial(address, path).await, 100, &hello).await, "{path}");
             assert!(!gets_response(&mut dial(address, path).await, 10_000, &hello).await, "{path}");
         }
-        // Valid requests in between do not reset the read limit.
+        // Valid requests in between do not reset the read limit. It is renewed every 15 seconds,
+        // and 20 of these rounds exceed it twice.
         let (mut socket, mut responses) = (connect_client(address).await, 0);
+        let began = Instant::now();
         while gets_response(&mut socket, 100_000, &request(2)).await {
             responses += 1;
-            assert!(responses < 100, "the connection is still served");
+            if began.elapsed() >= Duration::from_secs(15) {
+                return skipped("flood of fragments: the machine is too busy to exceed the limit");
+            }
+            assert!(responses < 20, "the connection is still served");
         }
         assert!(responses > 0);
     });

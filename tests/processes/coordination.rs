@@ -15,7 +15,6 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::process::Stdio;
-use std::time::Duration;
 
 /// Starts `raft-cli` in the background.
 fn spawn(list: &str, arguments: &[&str]) -> Node {
@@ -43,7 +42,7 @@ pub(crate) fn txn(cluster: &Cluster, input: &str) -> CommandOutput {
 }
 
 fn client(cluster: &Cluster) -> Client {
-    Client::new(cluster.addresses().to_vec(), Duration::from_secs(20))
+    Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT)
 }
 
 /// The addresses of a three-node cluster, starting with that of node `first`.

@@ -1,6 +1,6 @@
 //! A node with a full disk is read-only until space is freed, and loses no acknowledged write.
 
-use crate::harness::{Cluster, Node, cli_command, skipped, wait_until};
+use crate::harness::{Cluster, Node, WAIT_TIMEOUT, cli_command, skipped, wait_until};
 use crate::load::{Load, block_on, set};
 use raft_kv_client::{Client, ClientError};
 use raft_kv_core::error::Error;
@@ -8,7 +8,6 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 /// The active segment and three preallocated ones take 64 MiB.
 const DISK_BYTES: &str = "size=128m";
@@ -18,7 +17,7 @@ const VALUE_BYTES: usize = 1 << 19;
 /// Writes large values until one is rejected for lack of space. Returns how many were written.
 fn fill_store(cluster: &Cluster) -> usize {
     block_on(async {
-        let client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(20));
+        let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
         let value = "x".repeat(VALUE_BYTES);
         for number in 0..1_000 {
             match set(&client, &format!("key-{number}"), &value).await {
@@ -108,7 +107,7 @@ fn leader_with_full_disk_transfers_leadership_and_catches_up_later() {
     }
     let load = Load::start(cluster.addresses());
     block_on(async {
-        let client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(20));
+        let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
         let value = "x".repeat(VALUE_BYTES);
         let is_full = |line: &String| line.contains("] Disk full: ");
         let mut number = 0;

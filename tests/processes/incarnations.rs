@@ -336,7 +336,7 @@ fn node_with_corrupt_snapshot_rejoins_unless_it_is_the_sole_initial_member() {
     assert!(ran.code == 1 && suggests_join, "{ran:?}");
     flip_a_bit(&file);
     cluster.start_node(1);
-    cluster.leader();
+    cluster.wait_until_ready();
     for id in [2, 3] {
         start_joining(&mut cluster, id);
         let address = cluster.address(id).to_owned();

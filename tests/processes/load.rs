@@ -1,6 +1,6 @@
 //! Concurrent clients that keep a cluster busy and record a history for the linearizability check.
 
-use crate::harness::wait_until;
+use crate::harness::{WAIT_TIMEOUT, wait_until};
 use futures_util::future::join_all;
 use raft_kv_client::{Client, ClientError};
 use raft_kv_core::bytes::Bytes;
@@ -46,14 +46,14 @@ pub(crate) fn get_request(key: &str) -> Request {
     Request::Read { read, consistency: Consistency::Linearizable }
 }
 
-/// Writes enough to trigger a snapshot (80 to 128 MiB of log, depending on the node), in more
-/// entries than compaction retains.
+/// Writes enough to trigger a snapshot (80 to 128 MiB of log, depending on the node)). That is more
+/// than compaction retains.
 pub(crate) fn write_enough_for_snapshot(addresses: &[String]) {
     block_on(async {
-        let clients = (0..128).map(async |first| {
-            let client = Client::new(addresses.to_vec(), LONG_TIMEOUT);
-            let value = "x".repeat(3_600);
-            for number in (first..44_000).step_by(128) {
+        let clients = (0..16).map(async |first| {
+            let client = Client::new(addresses.to_vec(), WAIT_TIMEOUT);
+            let value = "x".repeat(128 << 10);
+            for number in (first..1_200).step_by(16) {
                 set(&client, &format!("key-{number}"), &value).await.unwrap();
             }
         });

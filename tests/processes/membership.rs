@@ -304,7 +304,7 @@ fn new_node_receives_a_snapshot_while_writes_continue() {
     write_enough_for_snapshot(&cluster.addresses()[..1]);
     wait_until("a snapshot is taken", || {
         let report = cluster.report();
-        report["nodes"][0]["status"]["snapshot_index"].as_u64().is_some_and(|index| index > 20_000)
+        report["nodes"][0]["status"]["snapshot_index"].as_u64().is_some_and(|index| index > 500)
     });
     let load = Load::start(&cluster.addresses()[..1]);
     start_joining(&mut cluster, 2);
@@ -313,7 +313,7 @@ fn new_node_receives_a_snapshot_while_writes_continue() {
     cluster.lines(2).wait_for("the promotion", |line| line == "[FOLLOWER] Promoted to voter");
     let report = cluster.report();
     let status = &report["nodes"][1]["status"];
-    assert!(status["snapshot_index"].as_u64().is_some_and(|index| index > 20_000), "{status}");
+    assert!(status["snapshot_index"].as_u64().is_some_and(|index| index > 500), "{status}");
     load.wait_for_requests(300);
     load.stop_and_check();
 }

@@ -1,10 +1,9 @@
 //! The README's three-terminal transcript, checked line by line.
 
-use crate::harness::{Cluster, wait_until};
+use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
 use crate::load::{block_on, set};
 use raft_kv_client::Client;
 use std::collections::HashSet;
-use std::time::Duration;
 
 #[test]
 fn three_nodes_elect_serve_survive_kill_9_and_catch_up() {
@@ -50,7 +49,7 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up() {
     assert!(status.stdout.contains(&down), "{status:?}");
 
     block_on(async {
-        let client = Client::new(cluster.running_addresses(), Duration::from_secs(10));
+        let client = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
         for number in 0..100 {
             set(&client, &format!("key-{number}"), "value").await.unwrap();
         }

@@ -12,13 +12,12 @@ use raft_kv_core::raft::{
 use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::time::{ClusterTime, Instant};
-use raft_kv_testbed::{Testbed, config, member};
+use raft_kv_testbed::{Testbed, config, member, sweep};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const SEEDS: u64 = 300;
 const TICK_MS: u64 = 10;
 
 /// How long peers take to reconnect to a restarted node.
@@ -149,8 +148,9 @@ fn race(seed: u64) -> bool {
 
 #[test]
 fn younger_cluster_stops_and_older_cluster_never_does() {
-    let second_clusters = (0..SEEDS).filter(|seed| race(*seed)).count() as u64;
-    assert!(second_clusters > SEEDS / 5, "only {second_clusters} races had a second cluster");
+    let seeds = sweep::size(50, 300);
+    let second_clusters = (0..seeds).filter(|seed| race(*seed)).count() as u64;
+    assert!(second_clusters > seeds / 5, "only {second_clusters} races had a second cluster");
 }
 
 /// A leader can lack a committed entry if its directory was restored from a backup.

@@ -245,9 +245,14 @@ impl Cluster {
         serde_json::from_str(&status.stdout).unwrap_or_else(|error| panic!("{error}: {status:?}"))
     }
 
-    /// Runs `raft-cli` with the addresses of this cluster.
+    /// Runs `raft-cli` with the addresses of this cluster. Unless the arguments have a timeout, it
+    /// gets one that is long enough for a busy machine.
     pub fn cli<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> CommandOutput {
-        CommandOutput::run(cli_command().envs(self.environment()).args(arguments))
+        let (mut command, arguments) = (cli_command(), Vec::from_iter(arguments));
+        if !arguments.iter().any(|argument| argument.as_ref() == "--timeout") {
+            command.arg("--timeout=20");
+        }
+        CommandOutput::run(command.envs(self.environment()).args(arguments))
     }
 
     /// Makes [`Cluster::cli`] log in with `NAME:PASSWORD`.

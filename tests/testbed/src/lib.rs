@@ -3,6 +3,8 @@
 //!
 //! Unlike the simulator, it has no schedule of its own and checks nothing.
 
+pub mod sweep;
+
 use raft_kv_core::config::Config;
 use raft_kv_core::id::{Incarnation, NodeId, Ticket, WriteSeq};
 use raft_kv_core::raft::{Durable, Member};

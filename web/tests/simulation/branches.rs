@@ -4,6 +4,7 @@ use crate::support::{Rng, position};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::Command;
+use raft_kv_testbed::sweep;
 use raft_web::simulation::branches::{BRANCHES_MAX, Branch, Branches};
 use raft_web::simulation::link::Link;
 use raft_web::simulation::run::Run;
@@ -104,7 +105,7 @@ fn summaries(branches: &Branches) -> Vec<String> {
 #[test]
 fn link_restores_all_branches() {
     let mut with_eviction = 0;
-    for seed in 0..40 {
+    for seed in (0..40).step_by(sweep::size(7, 1)) {
         let branches = random_branches(seed, 12 + seed / 2);
         let link = Link::parse(&Link::to_moment(&branches).to_string()).unwrap();
         let (restored, warning) = link.restore();
@@ -114,7 +115,7 @@ fn link_restores_all_branches() {
         with_eviction +=
             usize::from(branches.all().last().is_some_and(|last| last.number >= BRANCHES_MAX));
     }
-    assert!((5..35).contains(&with_eviction), "{with_eviction} of 40 evicted a branch");
+    assert!(sweep::size(1..6, 5..35).contains(&with_eviction), "{with_eviction} evicted a branch");
 }
 
 #[test]
@@ -132,7 +133,7 @@ fn branches_with_a_changed_digit_are_rejected_or_consistent() {
     let branches = random_branches(1, 8);
     let (session, text) = (branches.run().session(), branches.to_link().unwrap());
     let mut accepted = 0;
-    for (index, _) in text.match_indices(|c: char| c.is_ascii_digit()) {
+    for (index, _) in text.match_indices(|c: char| c.is_ascii_digit()).step_by(sweep::size(7, 1)) {
         for digits in ["0", "7", "9999999999"] {
             let changed = format!("{}{digits}{}", &text[..index], &text[index + 1..]);
             let Some(mut restored) = Branches::from_link(session, &changed) else { continue };
@@ -152,7 +153,7 @@ fn branches_with_a_changed_digit_are_rejected_or_consistent() {
             accepted += 1;
         }
     }
-    assert!(accepted > 20, "only {accepted} were accepted");
+    assert!(accepted > sweep::size(2, 20), "only {accepted} were accepted");
 }
 
 #[test]

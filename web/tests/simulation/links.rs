@@ -5,6 +5,7 @@ use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::time::Instant;
 use raft_kv_sim::scenario::Scenario;
 use raft_kv_sim::{Command, Options, Property};
+use raft_kv_testbed::sweep;
 use raft_web::simulation::branches::Branches;
 use raft_web::simulation::link::{self, Link, STEPS_MAX};
 use raft_web::simulation::run::Run;
@@ -142,12 +143,11 @@ fn link_to_a_failed_test_run_opens_at_the_failure() {
 
 #[test]
 fn mutated_links_are_rejected_or_playable() {
-    const LINKS: u64 = 3_000;
     /// Enough steps to issue the commands of the corpus.
     const STEPS: u64 = 400;
 
-    let (mut rng, mut accepted) = (Rng(1), 0);
-    for _ in 0..LINKS {
+    let (links, mut rng, mut accepted) = (sweep::size(300, 3_000), Rng(1), 0);
+    for _ in 0..links {
         match Link::parse(&mutated_link(&mut rng)) {
             Ok(link) => {
                 assert_eq!(Link::parse(&link.to_string()).as_ref(), Ok(&link), "{link}");
@@ -159,7 +159,7 @@ fn mutated_links_are_rejected_or_playable() {
             Err(error) => assert!(error.ends_with('.') && error.len() < 300, "{error}"),
         }
     }
-    assert!((LINKS / 10..LINKS).contains(&accepted), "{accepted} of {LINKS} links were accepted");
+    assert!((links / 10..links).contains(&accepted), "{accepted} of {links} links were accepted");
 }
 
 /// A link from the corpus with up to 3 mutations.

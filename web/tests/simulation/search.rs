@@ -5,6 +5,7 @@ use raft_kv_core::raft::{Event, StepDownReason, VoteRejection};
 use raft_kv_core::replica::Replica;
 use raft_kv_sim::trace::Line;
 use raft_kv_sim::{Node, Sim};
+use raft_kv_testbed::sweep;
 use raft_web::simulation::link::Link;
 use raft_web::simulation::play::Play;
 use raft_web::simulation::search::{
@@ -181,7 +182,8 @@ fn is_reached(name: &str, observed: &Observation) -> bool {
 
 #[test]
 fn every_target_is_found_and_survives_shrinking() {
-    for target in search::TARGETS.iter().filter(|target| target.name != "check-fails") {
+    let targets = search::TARGETS.iter().filter(|target| target.name != "check-fails");
+    for (number, target) in targets.enumerate() {
         let found = find(target);
         assert!(
             is_reached(target.name, &Observation::of(&found)),
@@ -189,6 +191,9 @@ fn every_target_is_found_and_survives_shrinking() {
             target.name,
             found.link()
         );
+        if number > 0 && !sweep::is_full() {
+            continue;
+        }
         let shrunk = shrink(found.clone(), target, |_| {});
         assert!(
             is_reached(target.name, &Observation::of(&shrunk)),
@@ -204,7 +209,7 @@ fn every_target_is_found_and_survives_shrinking() {
 /// A cluster with fewer nodes may take longer to reach the target. Shrinking must reject it.
 #[test]
 fn shrunk_run_is_never_longer() {
-    for seed in (1..=8).map(|number| number * 10_000 + 1) {
+    for seed in (1..=sweep::size(1, 8)).map(|number| number * 10_000 + 1) {
         let mut search = new_search("split-vote", seed);
         let found = (0..WITHIN_SEEDS).find_map(|_| search.try_next_seed()).expect("a split vote");
         let shrunk = shrink(found.clone(), search::target("split-vote").unwrap(), |_| {});

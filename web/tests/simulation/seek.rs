@@ -4,6 +4,7 @@ use crate::support::{Rng, position};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::Command;
+use raft_kv_testbed::sweep;
 use raft_web::simulation::event::{EventKind, PauseWhen};
 use raft_web::simulation::run::Run;
 use raft_web::simulation::session::{Cluster, Session};
@@ -19,7 +20,7 @@ fn seek_to_the_start_resets_the_clock_even_without_steps() {
 
 #[test]
 fn rewind_equals_replay() {
-    for seed in 0..40 {
+    for seed in 0..sweep::size(8, 40) {
         let mut rng = Rng(seed);
         let session = match seed % 4 {
             0 => Session::new(seed, Cluster::Swarm),

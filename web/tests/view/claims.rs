@@ -10,6 +10,7 @@ use raft_kv_core::id::{Index, NodeId, Term};
 use raft_kv_core::raft::{Event, Raft, RoleName, VoteRejection};
 use raft_kv_core::replica::Replica;
 use raft_kv_sim::{Endpoint, Node, Packet};
+use raft_kv_testbed::sweep;
 use raft_web::simulation::event::{EventKind, RunEvent};
 use raft_web::simulation::run::Run;
 use raft_web::view::input::Input;
@@ -398,7 +399,8 @@ fn check(run: &Run, report: &mut dyn FnMut(String, Option<bool>)) {
 /// `CLAIM_SEEDS` sets the number of runs.
 #[test]
 fn every_derived_sentence_agrees_with_the_run() {
-    let seeds = std::env::var("CLAIM_SEEDS").map_or(200, |seeds| seeds.parse().unwrap());
+    let seeds =
+        std::env::var("CLAIM_SEEDS").map_or(sweep::size(12, 200), |seeds| seeds.parse().unwrap());
     let (mut seen, mut problems) = (BTreeSet::new(), BTreeMap::new());
     for seed in 0..seeds {
         let (mut user, mut run) = (RandomUser(seed), varied_playground(seed, 2 + seed % 5));
@@ -440,5 +442,5 @@ fn every_derived_sentence_agrees_with_the_run() {
     });
     let problems: String = problems.collect();
     assert!(problems.is_empty(), "\n{problems}");
-    assert!(seen.len() >= 70, "only {} kinds of sentences appeared", seen.len());
+    assert!(seen.len() >= sweep::size(25, 70), "only {} kinds of sentences appeared", seen.len());
 }

@@ -3,6 +3,7 @@
 use crate::fixture::*;
 use raft_kv_core::id::Index;
 use raft_kv_core::time::Instant;
+use raft_kv_testbed::sweep;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::search;
 use raft_web::simulation::selection::Selection;
@@ -70,7 +71,7 @@ fn facts_are_dated_from_their_last_change() {
 fn dated_facts_already_held_at_their_date_under_random_faults() {
     let target = search::target("check-fails").expect("a target with every kind of fault");
     let mut compared = 0;
-    for seed in 0..8 {
+    for seed in 0..sweep::size(2, 8) {
         let mut run = Run::new(search::random_session(seed, 5, target));
         for (seconds, id) in (5..60).step_by(4).zip((1..=5).cycle()) {
             run.seek_time(Instant(seconds * 1_000_000));
@@ -86,7 +87,7 @@ fn dated_facts_already_held_at_their_date_under_random_faults() {
             }
         }
     }
-    assert!(compared > 50, "{compared}");
+    assert!(compared > sweep::size(10, 50), "{compared}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use crate::fixture::*;
 use raft_kv_core::time::Instant;
+use raft_kv_testbed::sweep;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
 use raft_web::simulation::session::{Cluster, Session};
@@ -64,7 +65,7 @@ pub(crate) fn location(run: &Run) -> String {
 #[test]
 fn checks_pass_headlines_are_short_and_the_link_replays_the_run() {
     let mut links = String::new();
-    for seed in 0..60 {
+    for seed in 0..sweep::size(6, 60) {
         let (mut user, mut run) = (RandomUser(seed), varied_playground(seed, 1 + seed % 9));
         for _ in 0..100 {
             user.wait(&mut run);
@@ -105,7 +106,7 @@ fn checks_pass_at_the_limits_of_the_timing() {
 #[test]
 fn pending_request_always_has_a_specific_and_true_reason() {
     let mut patterns = BTreeSet::new();
-    for seed in 0..200 {
+    for seed in 0..sweep::size(15, 200) {
         let (mut user, mut run) = (RandomUser(seed), varied_playground(seed, 3 + seed % 3));
         play(&mut run, "6 set-x-1 get-x set-x-2 get-x set-x-3");
         for _ in 0..12 {
@@ -122,7 +123,7 @@ fn pending_request_always_has_a_specific_and_true_reason() {
             }
         }
     }
-    assert!(patterns.len() >= 18, "{patterns:?}");
+    assert!(patterns.len() >= sweep::size(8, 18), "{patterns:?}");
 }
 
 fn pattern(status: &str) -> String {
@@ -165,7 +166,7 @@ fn needs_retry(run: &Run) -> bool {
 
 #[test]
 fn swarm_runs_can_be_described() {
-    for seed in 0..20 {
+    for seed in 0..sweep::size(2, 20) {
         let mut run = Run::new(Session::new(seed, Cluster::Swarm));
         for _ in 0..300 {
             run.seek(run.steps() + 10);

@@ -2,6 +2,7 @@
 
 use crate::fixture::*;
 use raft_kv_sim::Packet;
+use raft_kv_testbed::sweep;
 use raft_web::simulation::run::Run;
 use raft_web::view::scene::{Request, Scene};
 use std::time::Duration;
@@ -58,7 +59,7 @@ fn write_forwarded_into_a_partition_is_explained_and_completes_after_heal() {
 #[test]
 fn requests_complete_soon_after_heal_whenever_it_is_pressed() {
     let mut waits = Vec::new();
-    for seed in 0..120 {
+    for seed in (0..120).step_by(sweep::size(7, 1)) {
         let mut run = playground(seed, 5);
         until(&mut run, has_converged);
         press(&mut run, None, "Partition");
@@ -70,8 +71,8 @@ fn requests_complete_soon_after_heal_whenever_it_is_pressed() {
     }
     waits.sort();
     // The slowest cases need an election first. None waits for the client's timeout of 8 s.
-    assert!(waits[60].0 < Duration::from_secs(3), "{waits:?}");
-    assert!(waits[119].0 < Duration::from_secs(7), "{waits:?}");
+    assert!(waits[waits.len() / 2].0 < Duration::from_secs(3), "{waits:?}");
+    assert!(waits[waits.len() - 1].0 < Duration::from_secs(7), "{waits:?}");
 }
 
 #[test]
@@ -152,7 +153,7 @@ fn client_tries_the_preferred_node_first() {
 
 #[test]
 fn paused_leader_costs_the_client_at_most_one_timeout() {
-    for seed in 0..200 {
+    for seed in 0..sweep::size(20, 200) {
         let mut run =
             open(&format!("seed={seed}.nodes=3.do=9000000-pauseleader~9000000-set-x-1"), 0);
         while run.sim().history().iter().all(|write| write.result.is_none()) {

@@ -3,6 +3,7 @@
 use crate::fixture::*;
 use crate::random::RandomUser;
 use raft_kv_core::id::NodeId;
+use raft_kv_testbed::sweep;
 use raft_web::simulation::rule::Rule::{self, *};
 use raft_web::simulation::rule::SECTIONS;
 use raft_web::simulation::run::Run;
@@ -82,7 +83,7 @@ fn main_rule_of_a_vote_is_the_vote_and_not_the_new_term() {
 #[test]
 fn every_rule_occurs_only_where_it_is_listed_and_a_fork_records_the_same() {
     let mut seen = BTreeSet::new();
-    for seed in 0..40 {
+    for seed in 0..sweep::size(6, 40) {
         let (mut user, mut run) = (RandomUser(seed), varied_playground(seed, 3 + seed % 3));
         for _ in 0..40 {
             user.wait(&mut run);
@@ -99,5 +100,6 @@ fn every_rule_occurs_only_where_it_is_listed_and_a_fork_records_the_same() {
         replay.seek(run.steps());
         assert!(replay.record().rules_until(run.steps()) == applied, "seed {seed}");
     }
-    assert_eq!(seen, SECTIONS.iter().flat_map(|(_, rules)| *rules).copied().collect());
+    let all = BTreeSet::from_iter(SECTIONS.iter().flat_map(|(_, rules)| *rules).copied());
+    assert!(seen.len() >= sweep::size(all.len() * 2 / 3, all.len()), "{seen:?}");
 }
