@@ -5,10 +5,13 @@ use raft_kv_core::id::Revision;
 use raft_kv_sim::linearizability::certificate::{Effect, certify};
 use raft_kv_sim::linearizability::{Call, Operation, Outcome, check};
 use raft_kv_sim::{Options, Sim};
+use raft_kv_testbed::sweep;
 use std::collections::BTreeSet;
 
 /// Enough histories for each mutation to apply in many places.
-const SEEDS: u64 = 60;
+fn seeds() -> u64 {
+    sweep::size(10, 60)
+}
 
 #[test]
 fn both_checkers_accept_real_histories() {
@@ -147,7 +150,7 @@ fn created_revision(operation: &Operation) -> Option<Revision> {
 
 /// The seed, client history and committed writes of each run.
 fn histories() -> impl Iterator<Item = (u64, Vec<Operation>, Vec<Effect>)> {
-    (0..SEEDS).map(|seed| {
+    (0..seeds()).map(|seed| {
         let mut sim = Sim::new(Options::swarm(seed));
         while sim.step() {}
         let history: Vec<Operation> = sim.history().iter().cloned().collect();
@@ -174,5 +177,5 @@ fn assert_rejected(mutate: impl Fn(&mut Vec<Operation>, usize) -> Option<()>) {
             mutations += 1;
         }
     }
-    assert!(mutations > SEEDS / 2, "only {mutations} mutations applied");
+    assert!(mutations > seeds() / 2, "only {mutations} mutations applied");
 }
