@@ -47,6 +47,7 @@
 //!   gone 2 1                     tells node 2 that the process of node 1 has ended
 //!   linked 2 1                   tells node 2 that it has a new link to node 1
 //!   busy 2 1                     tells node 2 that a large message holds up its link to node 1
+//!   outpaced 1 2                 tells node 1 that node 2 has a much faster network
 //!   heal                         restores all links
 //!
 //! Disks and processes

@@ -208,6 +208,11 @@ pub enum StepDownReason {
     },
     /// Its state differs from that of a quorum.
     Diverged,
+    /// The leader could not send its entries, and a follower has a much faster network.
+    Outpaced {
+        /// That follower.
+        by: NodeId,
+    },
 }
 
 impl fmt::Display for RoleName {
@@ -232,6 +237,7 @@ impl fmt::Display for StepDownReason {
             Self::DiskStalled => write!(f, "its disk stalled for an election timeout"),
             Self::NotAdmitted { by } => write!(f, "node {by} reports that it is not admitted"),
             Self::Diverged => write!(f, "its state differs from the majority's"),
+            Self::Outpaced { by } => write!(f, "its network is much slower than node {by}'s"),
             Self::Removed => write!(f, "it is no longer a voter (thesis §4.2.2)"),
         }
     }

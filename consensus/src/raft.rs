@@ -263,6 +263,7 @@ impl Raft {
             Hint::PeerGone(node) => self.peer_gone(node),
             Hint::PeerLinked(node) => self.peer_linked(node),
             Hint::PeerBusy(node, incarnation) => self.peer_busy(node, incarnation),
+            Hint::Outpaced(node) => self.yield_to(node),
             Hint::DiskFull(is_full) => self.disk_full(is_full),
             Hint::HoldAcknowledgements(is_held) => self.hold_acknowledgements(is_held),
             Hint::AnnounceCommits(node, until) => self.announce_commits_to(node, until),

@@ -1,8 +1,10 @@
 //! Postcard encoding helpers, used for everything that is sent or stored in binary form.
 
 use crate::bytes::Bytes;
+use postcard::de_flavors::{self, Slice};
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Encodes `value` after `prefix`. Measures the value first, so that the buffer is allocated once
 /// and has no spare capacity.
@@ -28,6 +30,48 @@ pub(crate) fn encode_shared(value: &impl Serialize) -> Bytes {
 /// The encoded size of `value` in bytes.
 pub(crate) fn length(value: &impl Serialize) -> usize {
     postcard::experimental::serialized_size(value).expect("encoding is infallible")
+}
+
+/// Decodes exactly one value, of which at most `structure_bytes_max` are outside its strings and
+/// byte strings. That bounds all its lists, whose elements can be much larger in memory than on the
+/// wire.
+pub(crate) fn decode_bounded<T: DeserializeOwned>(
+    bytes: &[u8],
+    structure_bytes_max: usize,
+) -> Option<T> {
+    let input = Metered { slice: Slice::new(bytes), allowance: structure_bytes_max };
+    let mut deserializer = postcard::Deserializer::from_flavor(input);
+    let value = T::deserialize(&mut deserializer).ok()?;
+    deserializer.finalize().ok()?.is_empty().then_some(value)
+}
+
+/// A postcard input that allows only so many reads of single bytes: of tags, lengths and numbers.
+struct Metered<'a> {
+    slice: Slice<'a>,
+    allowance: usize,
+}
+
+impl<'a> de_flavors::Flavor<'a> for Metered<'a> {
+    type Remainder = &'a [u8];
+    type Source = &'a [u8];
+
+    fn pop(&mut self) -> postcard::Result<u8> {
+        self.allowance =
+            self.allowance.checked_sub(1).ok_or(postcard::Error::DeserializeBadEncoding)?;
+        self.slice.pop()
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.slice.size_hint()
+    }
+
+    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'a [u8]> {
+        self.slice.try_take_n(count)
+    }
+
+    fn finalize(self) -> postcard::Result<&'a [u8]> {
+        self.slice.finalize()
+    }
 }
 
 /// A postcard output that appends to an existing vector.

@@ -10,6 +10,7 @@
 //! | [`WatchCursor`], [`Probe`] | Which changes to deliver, where to resume, and when to move on |
 //! | [`Pages`] | Which reads make up a large range |
 //! | [`LeaseTimer`] | When to renew a lease, and when it counts as lost |
+//! | [`RenewalStream`] | What a stream of overlapping renewals reports |
 //! | [`revert`] | What differs from an earlier state, and which transactions put it back |
 //! | [`lock`] | Who holds a lock or leads an election |
 
@@ -21,6 +22,6 @@ pub mod revert;
 mod watch;
 
 pub use call::{Backoff, Call, Next, SessionPool};
-pub use lease::LeaseTimer;
+pub use lease::{LeaseTimer, OpenRenewal, RenewalStream};
 pub use pages::Pages;
 pub use watch::{Probe, ProbeAction, WatchCursor};

@@ -27,27 +27,44 @@
 //! Raft is unsafe if two processes act as one node, or if a node runs on an old copy of its data
 //! directory. A second process is therefore refused while the first one responds, and one that has
 //! been started no more often than its predecessor is told that its directory is stale.
+//!
+//! # Strangers
+//!
+//! A *stranger* is a peer that this node's configuration does not list. It gets a link, because it
+//! may be a leader that the node has yet to learn of. But it cannot declare the node's directory
+//! stale, and all strangers together may take only the memory of one large message.
+//!
+//! # The order of forwarded writes
+//!
+//! Forwarded writes overtake each other: the small ones the large, and those of a light tenant
+//! those of a heavy one. None overtakes an earlier [`PeerBody::Withdraw`]. A write that its client
+//! has given up therefore never takes effect after a later write through the same node.
 
 mod channel;
 mod lane;
 mod peer;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod window;
 
 use crate::config::Timing;
 use crate::error::{ConfChangeError, Error};
 use crate::id::{ClusterId, NodeId, Term};
 use crate::raft::{Configuration, Raft};
-use crate::replica::{Envelope, Input};
+use crate::replica::{Envelope, Input, PeerBody};
+use crate::store::write_bytes_max;
 use crate::time::Instant;
-use crate::wire::{Frame, Hello, PeerId, VERSION, negotiate};
+use crate::wire::{
+    Frame, Hello, MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES, PeerId, VERSION, negotiate,
+};
 use peer::Peer;
 use rand_core::SeedableRng as _;
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
+use trial::Trial;
 
 /// Maximum number of peers that are tracked. It exceeds the size of any cluster.
 const PEERS_MAX: usize = 64;
@@ -68,6 +85,8 @@ pub struct Settings {
     pub forward_wait_max: Duration,
     /// The size of a piece on a slow or idle link, in bytes.
     pub piece_bytes_min: usize,
+    /// The size of the largest message that this node receives, in bytes.
+    pub message_bytes_max: usize,
 }
 
 impl Settings {
@@ -80,7 +99,15 @@ impl Settings {
             backoff_max: Duration::from_millis(250),
             forward_wait_max: timing.request_timeout / 2,
             piece_bytes_min: 4 << 10,
+            message_bytes_max: MESSAGE_BYTES_MAX,
         }
+    }
+
+    /// Bounds the messages by what a node with this quota can hold. The cluster's quota is no
+    /// larger, so no node admits a write that this one cannot receive.
+    #[must_use]
+    pub fn with_quota(self, bytes: u64) -> Self {
+        Self { message_bytes_max: write_bytes_max(Some(bytes)) + MESSAGE_OVERHEAD_BYTES, ..self }
     }
 
     /// The time from a dial to the end of its handshake, which takes five round trips with TLS.
@@ -140,8 +167,8 @@ pub enum Output {
     Unlinked(NodeId, Failure),
     /// A peer has answered a ping after this time.
     RoundTrip(NodeId, Duration),
-    /// A peer has seen a later start of this node's data directory. The node must discard its data,
-    /// and start over as a new incarnation.
+    /// A member has seen a later start of this node's data directory. The node must discard its
+    /// data, and start over as a new incarnation.
     StaleDirectory,
 }
 
@@ -153,6 +180,7 @@ pub struct Links {
     peers: BTreeMap<NodeId, Peer>,
     /// The term of the queued messages, and whether this node sent them as its leader.
     role: (Term, bool),
+    trial: Trial,
 }
 
 /// What the links to all peers share.
@@ -179,7 +207,7 @@ impl Links {
             last_connection: 0,
             outputs: Vec::new(),
         };
-        Self { local, peers: BTreeMap::new(), role: (Term(0), false) }
+        Self { local, peers: BTreeMap::new(), role: (Term(0), false), trial: Trial::default() }
     }
 
     /// Sets whom to dial. A link outlasts a removal or a change of address, so that the peer can
@@ -187,7 +215,7 @@ impl Links {
     pub fn set_members(&mut self, configuration: &Configuration) {
         let own_id = self.local.identity.node;
         for id in configuration.members.keys().filter(|id| **id != own_id) {
-            self.peers.entry(*id).or_insert_with(|| Peer::new(*id));
+            self.peers.entry(*id).or_insert_with(|| Peer::new(*id, self.local.settings));
         }
         for (id, peer) in &mut self.peers {
             peer.address = configuration.members.get(id).map(|member| member.address.clone());
@@ -200,20 +228,26 @@ impl Links {
     }
 
     /// Queues the messages of the node whose consensus state is `raft`. Those for a peer without a
-    /// link are dropped.
+    /// link are dropped. Call it with all effects of the replica, even without messages.
     ///
     /// A change of term or leadership cancels the entries and writes that are still queued. Their
     /// recipient would ignore them, or would keep following a leader that has stepped down.
     pub fn send(&mut self, now: Instant, raft: &Raft, envelopes: Vec<Envelope>) {
         let role = (raft.term(), raft.leader() == Some(raft.id()));
         if std::mem::replace(&mut self.role, role) != role {
-            self.peers.values_mut().filter_map(Peer::channel).for_each(|it| it.cancel_data());
+            self.peers.values_mut().for_each(Peer::cancel_data);
+            self.trial = Trial::default();
         }
         for Envelope { to, body, .. } in envelopes {
-            if let Some(channel) = self.peers.get_mut(&to).and_then(Peer::channel) {
-                channel.push(now, body);
+            let Some(peer) = self.peers.get_mut(&to) else { continue };
+            match (peer.channel(), body) {
+                (Some(channel), body) => channel.push(now, body),
+                // The next link would continue that write.
+                (None, PeerBody::Withdraw { ticket }) => peer.withdraw(ticket),
+                (None, _) => {}
             }
         }
+        self.trial.poll(now, &self.local.settings, raft, &mut self.peers);
     }
 
     /// Returns the process that `hello` claims to be from. The driver must check that claim against
@@ -240,23 +274,40 @@ impl Links {
     /// Takes over a connection on which `process` has sent a [valid](Self::check_hello) hello.
     ///
     /// # Errors
-    /// As for [`Links::check_process`], or [`Error::Overloaded`] if there are too many peers.
+    /// [`Error::NodeTaken`] as for [`Links::check_process`], or [`Error::Overloaded`] if there are
+    /// too many peers.
     pub fn accept(&mut self, now: Instant, process: PeerId) -> Result<ConnectionId, Error> {
-        self.check_process(now, &process)?;
         let id = process.node;
+        self.peers.get_mut(&id).map_or(Ok(()), |peer| peer.check_vacancy(now, &process))?;
         if !self.peers.contains_key(&id) && self.peers.len() >= PEERS_MAX {
             // A long-lived cluster goes through many node IDs.
             let evicted = self.peers.extract_if(.., |_, peer| peer.is_unused()).next();
             evicted.ok_or(Error::Overloaded { retry_after_ms: 1_000 })?;
         }
-        let peer = self.peers.entry(id).or_insert_with(|| Peer::new(id));
+        let peer = self.peers.entry(id).or_insert_with(|| Peer::new(id, self.local.settings));
         Ok(peer.accept(&mut self.local, now, process))
     }
 
     /// Handles a frame that has arrived on `connection`.
     pub fn receive(&mut self, now: Instant, connection: ConnectionId, frame: Frame) {
-        if let Some(peer) = self.peers.get_mut(&connection.peer) {
-            peer.receive(&mut self.local, now, connection, frame);
+        let Some(peer) = self.peers.get_mut(&connection.peer) else { return };
+        peer.receive(&mut self.local, now, connection, frame);
+        if peer.stranger_memory() == 0 {
+            return;
+        }
+        // The limit leaves room for the small lanes.
+        let memory: usize = self.peers.values().map(Peer::stranger_memory).sum();
+        if memory > self.local.settings.message_bytes_max + (1 << 20)
+            && let Some(peer) = self.peers.get_mut(&connection.peer)
+        {
+            let error = Error::Overloaded { retry_after_ms: 1_000 };
+            peer.end(
+                &mut self.local,
+                now,
+                connection,
+                Failure::Rejected(error.clone()),
+                Some(error),
+            );
         }
     }
 
@@ -311,8 +362,13 @@ impl Local {
         ConnectionId { peer, number: self.last_connection }
     }
 
+    /// How this process introduces itself to the node `to`.
+    fn process(&self, to: NodeId) -> PeerId {
+        PeerId { to, ..self.identity.clone() }
+    }
+
     fn hello(&self, to: NodeId) -> Frame {
-        let peer = Some(PeerId { to, ..self.identity.clone() });
+        let peer = Some(self.process(to));
         Frame::Hello(Hello { version: VERSION, cluster: Some(self.cluster), peer })
     }
 

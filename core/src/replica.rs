@@ -32,6 +32,7 @@ mod pending;
 mod profile;
 mod queries;
 mod quota;
+mod renewals;
 mod state;
 mod state_check;
 mod ticks;
@@ -43,7 +44,7 @@ mod tests;
 
 pub use availability::Availability;
 pub use jobs::{Job, JobResult};
-pub use message::{Envelope, Lane, PeerBody};
+pub use message::{Envelope, PeerBody};
 pub use quota::QuotaMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 
@@ -75,7 +76,7 @@ use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
 use crate::store::auth::Caller;
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
-use crate::store::{Accounts, Store, Unlimited};
+use crate::store::{Accounts, Store, Unlimited, command};
 use crate::time::{Instant, UnixTime};
 use crate::wal::{Snapshot, Write};
 use rand_core::{Rng as _, SeedableRng as _};
@@ -95,6 +96,11 @@ pub enum Input {
     /// A large message to or from this incarnation of a peer is moving slowly. The peer counts as
     /// alive, although its heartbeats or replies may be late.
     PeerBusy(NodeId, Incarnation),
+    /// The large [`PeerBody::Forward`] with this ticket is moving. Its request does not time out
+    /// meanwhile, because another attempt would start the transfer over.
+    Forwarding(Ticket),
+    /// This peer would be a much faster leader; see [`Hint::Outpaced`].
+    Outpaced(NodeId),
     /// One attempt of a client that retries by itself. The response appears in [`Effects::reply`]
     /// with the same ticket.
     Client {
@@ -121,7 +127,9 @@ pub enum Input {
         request: Request,
     },
     /// The client of a request has gone. The node stops working on it, though a write may still
-    /// take effect, and a response may still follow.
+    /// take effect, and a response may still follow. If the driver uses
+    /// [links](crate::link#the-order-of-forwarded-writes), the write never takes effect after one
+    /// that is stepped later. The same holds for a write that has failed.
     Release(Ticket),
     /// Ends the [wait](crate::fair::Demand::may_wait) for a reservation.
     Room {
@@ -281,13 +289,24 @@ impl Replica {
             Input::PeerGone(node) => self.hint(Hint::PeerGone(node)),
             Input::PeerLinked(node) => {
                 self.hint(Hint::PeerLinked(node));
-                if self.state.raft.leader() == Some(node) {
-                    for inquiry in self.inquiries.inquire(&self.state, &self.pending, true) {
-                        self.send(node, inquiry);
-                    }
+                // Their withdrawals may have been lost with the old link, or with the old process.
+                for origin in self.writes.take_forwards(node) {
+                    self.respond(origin, Err(admission::OVERLOADED));
+                }
+                if self.state.raft.leader() == Some(node)
+                    && let Some(inquiry) = self.inquiries.inquire(&self.state, &self.pending, true)
+                {
+                    self.send(node, inquiry);
                 }
             }
             Input::PeerBusy(node, incarnation) => self.hint(Hint::PeerBusy(node, incarnation)),
+            Input::Forwarding(ticket) => {
+                let until = self.state.now + self.state.config.timing.request_timeout;
+                if let Some(ticket) = self.pending.wait_for_transfer(ticket, until) {
+                    self.calls.wait_for_transfer(ticket, until);
+                }
+            }
+            Input::Outpaced(node) => self.hint(Hint::Outpaced(node)),
             Input::Client { ticket, flow, caller, request } => {
                 let attempt = Attempt { ticket, flow, caller, request };
                 let attempt = self.calls.once(&self.state, attempt);
@@ -400,7 +419,7 @@ impl Replica {
         //    because it would wait for the next call.
         self.serve_reads();
         for count in self.pending.finish_counts(&self.state) {
-            self.complete_write(count.origin, count.applied, Some(count.txn));
+            self.complete_write(count.origin, count.applied, command::Write::Txn(count.txn));
         }
         self.serve_queries(accounts);
         self.release_snapshot();
@@ -425,7 +444,10 @@ impl Replica {
 
     fn on_envelope(&mut self, envelope: Envelope) {
         let Envelope { from, incarnation, to, body } = envelope;
-        if to != self.state.config.id {
+        // Raft must accept a leader that it does not know yet. No other stranger has a say here.
+        let is_known = self.state.raft.configuration().members.contains_key(&from)
+            || self.state.raft.leader() == Some(from);
+        if to != self.state.config.id || !(is_known || matches!(body, PeerBody::Raft(_))) {
             return;
         }
         match body {
@@ -436,7 +458,11 @@ impl Replica {
                 self.tracker.on_message(self.state.now, &message);
                 self.on_raft_message(raft::Envelope { from, incarnation, to, message });
             }
-            PeerBody::Forward { ticket, caller, request, flow } => {
+            PeerBody::Forward { ticket, term, .. } if term != self.state.raft.term() => {
+                let response = Err(Error::NotLeader { hint: self.state.raft.leader() });
+                self.send(from, PeerBody::Forwarded { ticket, response });
+            }
+            PeerBody::Forward { ticket, caller, request, flow, .. } => {
                 // The follower responds to its client once it has applied the write itself.
                 self.hint(Hint::AnnounceCommits(from, self.state.now + SUBSCRIPTION));
                 self.on_request(Origin::Peer { node: from, ticket, flow }, caller, *request);
@@ -448,7 +474,8 @@ impl Replica {
                     self.reply(ticket, response);
                 }
             }
-            PeerBody::Inquire { tickets, .. } => {
+            PeerBody::Withdraw { ticket } => self.writes.cancel_forward(from, ticket),
+            PeerBody::Inquire { tickets } => {
                 for ticket in inquiries::lost(from, tickets, &self.writes, &self.pending) {
                     let response = Err(Error::OutcomeUnknown);
                     self.send(from, PeerBody::Forwarded { ticket, response });

@@ -16,7 +16,7 @@ use crate::store::auth::AuthInfo;
 use crate::store::backups::Backups;
 use crate::store::changes::ChangePage;
 use crate::store::command::{History, LeaseList, Outcome, Read, Session, StoreHash, Write};
-use crate::store::lease::{LeaseInfo, LeasePage, LeaseUsage};
+use crate::store::lease::{LeaseInfo, LeasePage, LeaseUsage, Renewed};
 use crate::store::range::RangeResult;
 use crate::store::txn::{Receipt, ReplicaCount, Txn, TxnResult};
 use crate::store::usage::Usage;
@@ -132,6 +132,8 @@ pub enum Reply {
     LeasePage(LeasePage),
     /// The result of [`Read::LeaseUsage`].
     LeaseUsage(LeaseUsage),
+    /// The result of [`Write::KeepAliveBatch`].
+    Renewed(Renewed),
 }
 
 /// The result or preview of a membership change.
@@ -429,6 +431,7 @@ typed_replies! {
     LeaseList: Reply::Leases(leases) => leases,
     LeasePage: Reply::LeasePage(page) => page,
     LeaseUsage: Reply::LeaseUsage(usage) => usage,
+    Renewed: Reply::Renewed(batch) => batch,
     StoreHash: Reply::Hash(hash) => hash,
     AuthInfo: Reply::Auth(info) => info,
     ChangePage: Reply::Changes(page) => *page,

@@ -246,8 +246,7 @@ impl Store {
                 return Ok(Outcome::Lease { revision: self.revision(), id: *id, ttl });
             }
             Write::KeepAliveBatch(batch) => {
-                let ttl = self.leases.renew_batch(batch).ok_or(Failure::LeaseNotFound)?;
-                return Ok(Outcome::Lease { revision: self.revision(), id: batch.ids()[0], ttl });
+                batch.ids().iter().for_each(|id| _ = self.leases.renew(*id));
             }
             Write::Revoke { id } => {
                 self.leases.get(*id).ok_or(Failure::LeaseNotFound)?;

@@ -144,6 +144,7 @@ impl SentMessage {
             PeerBody::Forward { .. }
             | PeerBody::Forwarded { .. }
             | PeerBody::Inquire { .. }
+            | PeerBody::Withdraw { .. }
             | PeerBody::Subscribe
             | PeerBody::Profile(_)
             | PeerBody::Quota(_) => MessageKind::Forwarded,

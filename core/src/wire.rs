@@ -10,8 +10,10 @@
 
 mod packet;
 
-pub(crate) use packet::{LANE_PARTS_MAX, MESSAGE_BYTES_MAX, PIECE_BYTES_MAX};
-pub use packet::{PACKET_BYTES_MAX, Packet, Part};
+pub(crate) use packet::{
+    LANE_PARTS_MAX, MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES, PIECE_BYTES_MAX,
+};
+pub use packet::{Lane, PACKET_BYTES_MAX, Packet, Part, Prefix};
 
 use crate::archive::{Lineage, Point};
 use crate::bytes::Bytes;
@@ -78,7 +80,8 @@ pub enum Frame {
     Welcome(Welcome),
     /// Gives the reason for closing the connection.
     Goodbye(Error),
-    /// Messages between replicas, or pieces of them.
+    /// Messages between replicas, or pieces of them. The binary frame ends with a CRC-32, because
+    /// TCP's checksum lets damage through (etcd #12850), and the log's is computed too late.
     Peer(Packet),
     /// A client request.
     Request {
@@ -252,6 +255,8 @@ pub enum DecodeError {
     Malformed,
     /// Extra bytes follow the frame.
     Trailing,
+    /// The checksum of a packet does not match.
+    Damaged,
 }
 
 impl fmt::Display for DecodeError {
@@ -263,6 +268,7 @@ impl fmt::Display for DecodeError {
             }
             Self::Malformed => write!(f, "a malformed frame"),
             Self::Trailing => write!(f, "a frame with trailing bytes"),
+            Self::Damaged => write!(f, "a packet that the network has damaged"),
         }
     }
 }
@@ -294,15 +300,21 @@ impl Frame {
 
     /// Encodes the frame as a binary message.
     pub fn encode(&self) -> Vec<u8> {
-        binary::encode(&[self.version()], self)
+        self.encode_with_headroom(0)
     }
 
     /// Encodes the frame after `headroom` zero bytes, where the caller can put a header without
     /// copying the frame.
     pub fn encode_with_headroom(&self, headroom: usize) -> Vec<u8> {
-        let mut prefix = vec![0; headroom + 1];
-        prefix[headroom] = self.version();
-        binary::encode(&prefix, self)
+        let checksum_bytes = if matches!(self, Self::Peer(_)) { size_of::<u32>() } else { 0 };
+        let mut bytes = Vec::with_capacity(headroom + 1 + binary::length(self) + checksum_bytes);
+        bytes.resize(headroom, 0);
+        bytes.push(self.version());
+        binary::append(self, &mut bytes);
+        if checksum_bytes > 0 {
+            bytes.extend(crc32fast::hash(&bytes[headroom..]).to_le_bytes());
+        }
+        bytes
     }
 
     /// Decodes a binary message. Memory use is proportional to the length of `bytes`.
@@ -318,6 +330,10 @@ impl Frame {
         }
         match postcard::take_from_bytes::<Self>(body) {
             Ok((frame, _)) if frame.version() != *version => Err(DecodeError::Malformed),
+            Ok((frame @ Self::Peer(_), checksum)) => {
+                let expected = crc32fast::hash(&bytes[..bytes.len() - checksum.len()]);
+                (checksum == expected.to_le_bytes()).then_some(frame).ok_or(DecodeError::Damaged)
+            }
             Ok((frame, [])) => Ok(frame),
             Ok(_) => Err(DecodeError::Trailing),
             Err(_) => Err(DecodeError::Malformed),

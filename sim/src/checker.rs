@@ -30,6 +30,7 @@ pub(crate) mod frames;
 mod leases;
 mod locks;
 mod membership;
+mod order;
 mod promises;
 mod queries;
 mod responses;
@@ -58,6 +59,7 @@ pub(crate) use crate::checker::foreign_leader::check_foreign_leader;
 use crate::checker::leases::Leases;
 pub(crate) use crate::checker::locks::{LOCK_NAME, LockReport};
 pub(crate) use crate::checker::membership::check_quorum_active;
+use crate::checker::order::Order;
 use crate::checker::responses::Responses;
 use crate::checker::state::Reference;
 pub(crate) use crate::checker::violation::ensure;
@@ -98,6 +100,7 @@ pub struct Checker {
     watch_access: WatchAccess,
     leases: Leases,
     clients: Clients,
+    order: Order,
     upgrade: Upgrade,
     /// The size of the largest store that any node has had, in bytes.
     store_bytes_max: usize,
@@ -164,6 +167,7 @@ impl Checker {
             watch_access: WatchAccess::default(),
             leases: Leases::default(),
             clients: Clients::default(),
+            order: Order::default(),
             upgrade: Upgrade::default(),
             store_bytes_max: 0,
             is_mid_step: false,
@@ -261,6 +265,9 @@ impl Checker {
     /// Fails unless the state equals the synced writes plus some prefix of the unsynced ones.
     pub fn on_start(&mut self, node: NodeId, found: &Durable) -> Result<Restart, CheckFailure> {
         self.evidence.on_start(node);
+        for lost in self.responses.pending.values().filter(|pending| pending.node == node) {
+            self.order.on_end(&lost.caller, &lost.request);
+        }
         self.responses.on_start(node);
         self.watches.on_start(node);
         self.watch_access.on_start(node);
@@ -309,6 +316,7 @@ impl Checker {
                 PeerBody::Raft(message) => self.check_message(view, *to, message)?,
                 PeerBody::Forward { .. }
                 | PeerBody::Inquire { .. }
+                | PeerBody::Withdraw { .. }
                 | PeerBody::Subscribe
                 | PeerBody::Profile(_)
                 | PeerBody::Quota(_)
@@ -384,6 +392,12 @@ impl Checker {
         for reply in &effects.reply {
             if let Some(pending) = self.responses.pending.get(&reply.0) {
                 self.check_administration(view, pending, &reply.1, sometimes)?;
+                self.order.on_end(&pending.caller, &pending.request);
+                if let (Request::Write { write, .. }, Ok(answer)) = (&pending.request, &reply.1)
+                    && pending.is_call
+                {
+                    self.leases.on_answer(self.chains.now, write, answer, sometimes)?;
+                }
             }
             self.responses.check(view, reply, model, sometimes)?;
         }
@@ -420,9 +434,20 @@ impl Checker {
         } else if let Request::Finalize { version } = request {
             self.upgrade.requested = self.upgrade.requested.max(*version);
         }
+        self.order.on_request(node, caller, request);
         let term = self.nodes.get(&node).map(|tracked| tracked.term).unwrap_or_default();
         let node = (node, term, self.applied(node));
         self.responses.on_request(node, ticket, caller, request, &self.reference.model);
+    }
+
+    /// Records that the node retries the request with this ticket for its client.
+    pub(crate) fn on_call(&mut self, ticket: Ticket) {
+        self.responses.pending.entry(ticket).and_modify(|pending| pending.is_call = true);
+    }
+
+    /// Records that the nodes talk through the core's links, which order forwarded writes.
+    pub(crate) fn on_links(&mut self) {
+        self.order.has_links = true;
     }
 
     /// Records that a node is refused the memory for which `holder` has waited.
@@ -437,6 +462,9 @@ impl Checker {
 
     /// Records that a node has been told that the client of a request is gone.
     pub(crate) fn on_release(&mut self, ticket: Ticket) {
+        if let Some(pending) = self.responses.pending.get(&ticket) {
+            self.order.on_end(&pending.caller, &pending.request);
+        }
         self.responses.released.insert(ticket);
     }
 
@@ -679,7 +707,7 @@ impl Checker {
                         sometimes,
                     )?;
                     self.check_cluster_version(id, sometimes)?;
-                    self.check_entry_for_clients(is_executed)?;
+                    self.check_entry_for_clients(is_executed, sometimes)?;
                     if index == view.commit {
                         self.check_commit_rule(tracked, view, in_term, id)?;
                     }

@@ -5,9 +5,9 @@ use crate::options::Options;
 use crate::random::{Purpose, Random};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::link::{ConnectionId, Failure, Settings};
-use raft_kv_core::replica::{Envelope, Lane, PeerBody};
+use raft_kv_core::replica::{Envelope, PeerBody};
 use raft_kv_core::time::Instant;
-use raft_kv_core::wire::Frame;
+use raft_kv_core::wire::{Frame, Lane};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// One end of a connection. The two ends differ in their lowest bit.
@@ -53,10 +53,13 @@ pub(crate) struct Connections {
     opened: u64,
     /// The bandwidth of each direction of a connection, unless it is unlimited.
     pub(crate) bytes_per_heartbeat: Option<u32>,
+    /// A node whose outgoing directions have a lower bandwidth, and that bandwidth.
+    pub(crate) slow_uplink: Option<(NodeId, u32)>,
     /// The pairs in which the first node cannot dial the second, as behind a firewall.
     pub(crate) blocked: BTreeSet<(NodeId, NodeId)>,
-    /// The messages that have not arrived, by sending process, recipient and lane.
-    sent: BTreeMap<(NodeId, u64, NodeId, u8), VecDeque<Sent>>,
+    /// The messages that have not arrived, by sending process, recipient and lane. Forwarded writes
+    /// have no lane here, because they may overtake each other.
+    sent: BTreeMap<(NodeId, u64, NodeId, Option<u8>), VecDeque<Sent>>,
 }
 
 impl Connections {
@@ -80,8 +83,25 @@ impl Connections {
             }
         }
         let bytes_per_heartbeat = random.pick(&[None, Some(10_000), Some(1_000)]);
+        let slow = (NodeId(random.between(1, options.nodes)), random.pick(&[300, 1_000]));
+        let slow_uplink = random.pick(&[None, None, Some(slow)]);
         let (sockets, sent) = Default::default();
-        Self { random, settings, sockets, opened: 0, bytes_per_heartbeat, blocked, sent }
+        Self {
+            random,
+            settings,
+            sockets,
+            opened: 0,
+            bytes_per_heartbeat,
+            slow_uplink,
+            blocked,
+            sent,
+        }
+    }
+
+    /// The bandwidth from `node` to each peer in bytes per heartbeat, unless it is unlimited.
+    pub(crate) fn bandwidth_from(&self, node: NodeId) -> Option<u32> {
+        let slow = self.slow_uplink.filter(|(slow, _)| *slow == node);
+        slow.map(|(_, rate)| rate).or(self.bytes_per_heartbeat)
     }
 
     /// Opens a connection between two processes, and returns the dialing end.
@@ -125,7 +145,9 @@ impl Connections {
 
     fn lane(&mut self, envelope: &Envelope, start: u64) -> &mut VecDeque<Sent> {
         let Envelope { from, to, body, .. } = envelope;
-        self.sent.entry((*from, start, *to, Lane::of(body) as u8)).or_default()
+        // The size decides only the lane of a forwarded write.
+        let lane = (!matches!(body, PeerBody::Forward { .. })).then(|| Lane::of(body, 0) as u8);
+        self.sent.entry((*from, start, *to, lane)).or_default()
     }
 
     /// Records that the process with the count `start` has given a message to its link.
@@ -149,6 +171,15 @@ impl Connections {
     /// duplicated, or overtaken in its lane.
     pub(crate) fn on_delivered(&mut self, envelope: &Envelope, start: u64) -> Option<Sent> {
         let lane = self.lane(envelope, start);
-        std::iter::from_fn(|| lane.pop_front()).find(|sent| sent.body == envelope.body)
+        if let PeerBody::Forward { .. } = envelope.body {
+            return lane.remove(lane.iter().position(|sent| sent.body == envelope.body)?);
+        }
+        std::iter::from_fn(|| lane.pop_front()).find(|sent| match (&sent.body, &envelope.body) {
+            // The link leaves out the writes that it still holds.
+            (PeerBody::Inquire { tickets: all }, PeerBody::Inquire { tickets }) => {
+                tickets.iter().all(|ticket| all.contains(ticket))
+            }
+            (sent, delivered) => sent == delivered,
+        })
     }
 }

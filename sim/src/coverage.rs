@@ -278,7 +278,7 @@ impl Coverage {
                     StepDownReason::LeaderHeard { .. } => s.hit(Point::CandidateHeardLeader),
                     StepDownReason::NoQuorum => s.hit(Point::LeaderLostQuorum),
                     StepDownReason::DiskStalled => s.hit(Point::LeaderLostDisk),
-                    StepDownReason::Diverged => {}
+                    StepDownReason::Outpaced { .. } => s.hit(Point::LeaderOutpaced),
                     StepDownReason::Removed => s.hit(Point::RemovedLeaderSteppedDown),
                     _ => {}
                 }

@@ -125,6 +125,7 @@ impl fmt::Display for DisplayResponse<'_> {
             },
             Ok(Reply::History(history)) => write!(f, "{} versions", history.items.len()),
             Ok(Reply::Lease(lease)) => write!(f, "lease {}", lease.id),
+            Ok(Reply::Renewed(batch)) => write!(f, "seconds left: {:?}", batch.remaining),
             Ok(Reply::Leases(leases)) => write!(f, "{} leases", leases.ids.len()),
             Ok(Reply::Hash(hash)) => write!(f, "hash {:08x}", hash.hash),
             Ok(Reply::Changes(page)) => write!(f, "{} changes", page.changes.len()),

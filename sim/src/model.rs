@@ -24,7 +24,7 @@ use raft_kv_core::request::{Reply, Response};
 use raft_kv_core::store::alarm::{Alarm, AlarmKind};
 use raft_kv_core::store::auth::{Caller, Name};
 use raft_kv_core::store::command::{Command, History, LeaseList, Read, StoreHash, Write};
-use raft_kv_core::store::lease::{LeaseInfo, OwnedLeases};
+use raft_kv_core::store::lease::{LeaseBatch, LeaseInfo, OwnedLeases, Renewed};
 use raft_kv_core::store::range::{Item, KeyRange};
 use raft_kv_core::store::stamp::{Author, Stamp};
 use raft_kv_core::store::txn::{Op, OpResult, Receipt, Target, Txn, TxnResult};
@@ -239,15 +239,12 @@ impl Model {
                 return Ok(state.start_lease(*id, ttl, owner));
             }
             Write::KeepAliveBatch(batch) => {
-                let leases: Result<Vec<_>, _> =
-                    batch.ids().iter().map(|id| state.lease(*id)).collect();
-                let leases = leases?;
-                if leases.iter().any(|lease| lease.ttl != leases[0].ttl) {
-                    return Err(Error::LeaseNotFound);
+                for id in batch.ids() {
+                    if let Ok(Lease { ttl, owner, .. }) = state.lease(*id) {
+                        state.start_lease(*id, ttl, owner);
+                    }
                 }
-                let renew = |(id, it): (&LeaseId, Lease)| state.start_lease(*id, it.ttl, it.owner);
-                let mut replies: Vec<_> = batch.ids().iter().zip(leases).map(renew).collect();
-                return Ok(replies.remove(0));
+                return Ok(Reply::Renewed(state.renewed(batch)));
             }
             Write::RevokeOwned(OwnedLeases { owner, first, last }) => {
                 let mut ids: Vec<LeaseId> = state.leases.keys().copied().collect();
@@ -560,6 +557,12 @@ impl State {
 
     fn lease(&self, id: LeaseId) -> Result<Lease, Error> {
         self.leases.get(&id).cloned().ok_or(Error::LeaseNotFound)
+    }
+
+    /// The reply to a batch of renewals, from a node that has applied it and has this state.
+    pub(crate) fn renewed(&self, batch: &LeaseBatch) -> Renewed {
+        let remaining = batch.ids().iter().map(|id| self.leases.get(id).map_or(0, |it| it.ttl));
+        Renewed { revision: self.revision, remaining: remaining.collect() }
     }
 
     fn start_lease(&mut self, id: LeaseId, ttl: u64, owner: Option<Name>) -> Reply {

@@ -373,6 +373,9 @@ impl fmt::Display for Packet {
                 write!(f, "Inquire")?;
                 tickets.iter().try_for_each(|ticket| write!(f, " #{ticket}"))
             }
+            Self::Peer(Envelope { body: PeerBody::Withdraw { ticket }, .. }) => {
+                write!(f, "Withdraw #{ticket}")
+            }
             Self::Peer(Envelope { body: PeerBody::Profile(it), .. }) => {
                 write!(f, "profile {}", it.name)
             }

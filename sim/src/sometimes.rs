@@ -237,7 +237,7 @@ points! {
     TxnResultFromHistory 10: "a transaction's result was derived after later revisions",
     LeaseExpired 5: "a lease expired",
     LeaseExpiredAfterFailover 10: "a lease expired under a later leader than that of its renewal",
-    LeasesRenewedTogether 50: "one entry renewed several leases",
+    LeasesRenewedTogether 50: "one entry renewed leases that differed, or some that were missing",
     LeaseRenewedAfterFailover 10: "a lease was renewed under a later leader",
     LeaseOutlivedOutage 10: "a lease was renewed after an outage had outlasted its time to live",
     LeaseRevokedByOwner 50: "an administrator revoked the leases of a user",
@@ -403,6 +403,14 @@ points! {
     TransferCanceled 200: "a change of leader canceled an incomplete message",
     ForwardLostSilently 50: "a forwarded write or its response was lost on a healthy link",
     CommittedOverSlowLinks 50: "an entry was committed that took longer to send than any timeout",
+    LeaderOutpaced 100: "a leader with a slow uplink yielded to a follower that had won a trial",
+    TransferResumed 100: "a new link offered to continue an incomplete message",
+    PacketDamaged 50: "a bit of a packet was flipped",
+    StrangerIgnored 20: "a stranger linked, forwarded a write, and declared a directory stale",
+    ForwardWithdrawn 20: "a leader was told that a forwarded write had been given up",
+    AbandonedWriteExecuted 20: "a write took effect after its client had given it up",
+    RenewalAnsweredSlowly 1000: "renewals were so slow that an answer deducted its delay",
+    RenewalOvertaken 1000: "a stream held back an answer for a lease that it had reported as gone",
 }
 
 /// How often one run has reached each point.

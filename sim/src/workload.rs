@@ -16,6 +16,7 @@ pub(crate) mod fuzz_client;
 pub(crate) mod lister;
 pub mod lock_client;
 pub(crate) mod observer;
+pub(crate) mod renewer;
 pub(crate) mod requests;
 pub(crate) mod scripted_watcher;
 pub(crate) mod store_client;

@@ -11,7 +11,7 @@ use raft_kv_core::raft::{
     AppendResult, Body, Change, Configuration, DiskHealth, Entry, Event, Goal, Member, Message,
     NotReady, Payload, Profile, RoleName, SnapshotMeta, StepDownReason, VoteRejection,
 };
-use raft_kv_core::replica::{Lane, PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
+use raft_kv_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
 use raft_kv_core::request::{
     Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,
     StateCheckResult, StateCheckStatus, Status, StoreStatus, TxnLimits,
@@ -26,7 +26,8 @@ use raft_kv_core::store::command::{
     Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
 };
 use raft_kv_core::store::lease::{
-    LeaseBatch, LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter, OwnerUsage,
+    LeaseBatch, LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter,
+    OwnerUsage, Renewed,
 };
 use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
 use raft_kv_core::store::stamp::{Author, Stamp};
@@ -42,7 +43,9 @@ use raft_kv_core::telemetry::history::{
 };
 use raft_kv_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
-use raft_kv_core::wire::{Credentials, Frame, Hello, Packet, Part, PeerId, VERSION, Welcome};
+use raft_kv_core::wire::{
+    Credentials, Frame, Hello, Lane, Packet, Part, PeerId, Prefix, VERSION, Welcome,
+};
 
 const ALARM: alarm::Alarm = alarm::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
 
@@ -61,7 +64,11 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
         frames.push((format!("peer {name}"), packet(vec![Part::Message(body)])));
     }
     let piece = Part::Piece { lane: Lane::Bulk, remaining_bytes: 5, data: "abc".into() };
-    frames.push(("peer piece".to_owned(), packet(vec![Part::Cancel(Lane::Writes), piece])));
+    frames.push(("peer piece".to_owned(), packet(vec![Part::Cancel(Lane::Clients), piece])));
+    let start = Part::Start { process_checksum: 9, received: Prefix { bytes: 3, checksum: 7 } };
+    frames.push(("peer start".to_owned(), packet(vec![start])));
+    let trial = vec![Part::Trial { bytes: 4096 }, Part::Padding("abc".into()), Part::TrialWon];
+    frames.push(("peer trial".to_owned(), packet(trial)));
     frames.push(("peer nothing".to_owned(), packet(Vec::new())));
     for (name, request) in requests() {
         frames.push((format!("request {name}"), Frame::Request { id: 7, request }));
@@ -275,6 +282,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     let forward = PeerBody::Forward {
         flow: Flow { tenant: 5, connection: 6 },
         ticket: Ticket(12),
+        term: Term(3),
         caller: Caller::Anonymous,
         request: Box::new(request),
     };
@@ -295,7 +303,8 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
         ));
     }
     let tickets = vec![Ticket(7), Ticket(9)];
-    bodies.push(("inquire".to_owned(), PeerBody::Inquire { lane: Lane::Urgent, tickets }));
+    bodies.push(("inquire".to_owned(), PeerBody::Inquire { tickets }));
+    bodies.push(("withdraw".to_owned(), PeerBody::Withdraw { ticket: Ticket(12) }));
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
     bodies.push(("disk quota".to_owned(), PeerBody::Quota(QuotaMessage::Disk(8192))));
@@ -563,7 +572,7 @@ fn stamp(author: Author) -> Stamp {
 }
 
 /// The replies to reads of the past.
-fn past_replies() -> [(&'static str, Response); 5] {
+fn past_replies() -> [(&'static str, Response); 6] {
     let Point { revision, time, .. } = POINT;
     let (previous, stamp) = (Some(item(Some("Bob"))), stamp(Author::LeaseExpiry));
     let changes = ChangePage {
@@ -602,6 +611,7 @@ fn past_replies() -> [(&'static str, Response); 5] {
             Ok(Reply::LeasePage(LeasePage { revision, leases, next: Some(LEASE), count: 2 })),
         ),
         ("lease usage", Ok(Reply::LeaseUsage(LeaseUsage { owners, count: 1 }))),
+        ("renewed", Ok(Reply::Renewed(Renewed { revision, remaining: vec![60, 0] }))),
         ("usage", Ok(Reply::Usage(Box::new(usage)))),
         ("log", Ok(Reply::Log(Box::new(log)))),
     ]

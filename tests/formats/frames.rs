@@ -76,11 +76,16 @@ fn truncated_frames_and_trailing_bytes_are_rejected() {
     assert_eq!(Frame::decode(&[]), Err(DecodeError::Empty));
     for (name, frame) in frames() {
         let mut bytes = frame.encode();
+        let is_packet = matches!(frame, Frame::Peer(_));
+        let checksum_start = bytes.len() - if is_packet { size_of::<u32>() } else { 0 };
         for length in 1..bytes.len() {
-            assert_eq!(Frame::decode(&bytes[..length]), Err(DecodeError::Malformed), "{name}");
+            let error =
+                if length < checksum_start { DecodeError::Malformed } else { DecodeError::Damaged };
+            assert_eq!(Frame::decode(&bytes[..length]), Err(error), "{name}");
         }
         bytes.push(0);
-        assert_eq!(Frame::decode(&bytes), Err(DecodeError::Trailing), "{name}");
+        let error = if is_packet { DecodeError::Damaged } else { DecodeError::Trailing };
+        assert_eq!(Frame::decode(&bytes), Err(error), "{name}");
     }
 }
 
@@ -172,6 +177,8 @@ fn many_tiny_elements_are_decoded_in_bounded_memory() {
         let mut bytes = [head, count(many), small.repeat(many)].concat();
         if matches!(name, "items" | "operations") {
             bytes.extend([0, 0]);
+        } else {
+            bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         }
         let frame = decode_within_bounds(name, &bytes);
         if name == "parts" {

@@ -1,15 +1,23 @@
 //! Nodes that run with etcd's flags.
 
+use crate::connections::peer_id;
 use crate::files::contents;
-use crate::harness::{self, Cluster, CommandOutput, Port, WAIT_TIMEOUT, binary, wait_until};
+use crate::harness::{self, Cluster, CommandOutput, Node, Port, WAIT_TIMEOUT, binary, wait_until};
+use crate::load::block_on;
+use futures_util::{SinkExt as _, StreamExt as _};
+use raft_kv_core::id::ClusterId;
+use raft_kv_core::wire::{Frame, Hello, VERSION};
 use raft_kv_net::certificates;
 use raft_kv_net::tls::issue::Authority;
+use raft_kv_server::testing::PEER_PATH;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
+use tokio_tungstenite::client_async;
+use tokio_tungstenite::tungstenite::Message;
 
 /// Members named `m1` and so on. The addresses of the cluster are those for clients.
 struct Members {
@@ -132,6 +140,31 @@ fn restored_members_refill_one_that_was_not_restored() {
     fs::remove_dir_all(members.cluster.data_dir(1)).unwrap();
     let alone = CommandOutput::run(members.command(1, &[1], "new").arg("--election-timeout=30000"));
     assert!(alone.code == 9 && alone.stderr.contains("a running cluster"), "{alone:?}");
+}
+
+/// A cluster keeps dialing the last IP address of a member whose name is gone.
+#[test]
+fn new_cluster_ignores_a_dial_that_is_meant_for_another_address() {
+    let members = Members::prepare(1);
+    let mut node = Node::spawn(members.command(1, &[1], "new").arg("--election-timeout=50000"));
+    let address = members.peer_ports[0].address();
+    wait_until("the node listens", || TcpStream::connect(&address).is_ok());
+    let is_refused_as = async |name: &str| {
+        let stream = tokio::net::TcpStream::connect(&address).await.unwrap();
+        let (mut socket, _) =
+            client_async(format!("ws://{name}{PEER_PATH}"), stream).await.unwrap();
+        let hello =
+            Hello { version: VERSION, cluster: Some(ClusterId(7)), peer: Some(peer_id(2, 3)) };
+        socket.send(Message::Binary(Frame::Hello(hello).encode().into())).await.unwrap();
+        matches!(socket.next().await, Some(Ok(Message::Binary(_))))
+    };
+    block_on(async {
+        for _ in 0..20 {
+            assert!(is_refused_as("192.0.2.1:2380").await, "the node has stopped");
+        }
+        is_refused_as(&address).await;
+    });
+    assert_eq!(node.wait(), 9);
 }
 
 #[test]

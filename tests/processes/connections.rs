@@ -9,11 +9,10 @@ use raft_kv_client::CLIENT_PATH;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId};
-use raft_kv_core::replica::Lane;
 use raft_kv_core::request::Request;
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::wire::{
-    Frame, Hello, Packet, Part, PeerId, VERSION, VERSION_MIN, client_frame_bytes_max,
+    Frame, Hello, Lane, Packet, Part, PeerId, Prefix, VERSION, VERSION_MIN, client_frame_bytes_max,
 };
 use raft_kv_net::websocket::HANDSHAKE_TIMEOUT;
 use raft_kv_server::testing::PEER_PATH;
@@ -146,16 +145,23 @@ fn invalid_peer_handshakes_are_rejected_with_a_reason() {
 #[test]
 fn invalid_packet_closes_the_link() {
     let cluster = Cluster::start();
+    let start = start_of(peer_id(4, 1));
     let piece = |remaining_bytes| {
-        let parts = vec![Part::Piece { lane: Lane::Bulk, remaining_bytes, data: "junk".into() }];
+        let parts = vec![
+            start.clone(),
+            Part::Piece { lane: Lane::Bulk, remaining_bytes, data: "junk".into() },
+        ];
         Frame::Peer(Packet { parts, ..Packet::default() })
     };
-    let acknowledgement = Frame::Peer(Packet { acknowledged: u64::MAX, ..Packet::default() });
+    let parts = vec![start.clone()];
+    let acknowledgement =
+        Frame::Peer(Packet { acknowledged: u64::MAX, parts, ..Packet::default() });
     block_on(async {
         for (what, frame, code) in [
             ("a malformed message", piece(0), "invalid"),
             ("an oversized message", piece(u32::MAX), "too_large"),
             ("a false acknowledgement", acknowledgement, "invalid"),
+            ("an unconfirmed hello", Frame::Peer(Packet::default()), "invalid"),
             ("a client's frame", Frame::Observe, "invalid"),
         ] {
             // Unknown peers are accepted: this could be a leader that is about to add the receiver.
@@ -401,10 +407,20 @@ pub(crate) fn peer_id(node: u64, to: u64) -> PeerId {
     }
 }
 
+/// Only a probe has no quota.
+fn with_quota(peer: PeerId) -> PeerId {
+    PeerId { quota_bytes: Some(1 << 30), ..peer }
+}
+
+/// The part with which the first packet after [`greet_as_peer`] must begin.
+pub(crate) fn start_of(peer: PeerId) -> Part {
+    Part::start(&with_quota(peer), Prefix::default())
+}
+
 /// Exchanges hellos with a node. The next packet makes the connection its link to `peer`.
 pub(crate) async fn greet_as_peer(cluster: ClusterId, address: &str, peer: PeerId) -> Socket {
     let mut socket = dial(address, PEER_PATH).await;
-    let peer = Some(PeerId { quota_bytes: Some(1 << 30), ..peer });
+    let peer = Some(with_quota(peer));
     let hello = Frame::Hello(Hello { version: VERSION, cluster: Some(cluster), peer });
     socket.send(Message::Binary(hello.encode().into())).await.unwrap();
     assert!(matches!(next_frame(&mut socket).await, Some(Frame::Hello(_))));

@@ -1,7 +1,7 @@
 //! Wiped, corrupt, rolled-back and duplicated data directories. A node that lost state never acts
 //! as its old incarnation. It rejoins as a new one and catches up from the leader automatically.
 
-use crate::connections::{greet_as_peer, next_frame, peer_id};
+use crate::connections::{greet_as_peer, next_frame, peer_id, start_of};
 use crate::files::{copy, files, flip_a_bit, segments, write_a_few};
 use crate::harness::{Cluster, CommandOutput, is_committed, join_command, wait_until};
 use crate::http::call;
@@ -368,11 +368,16 @@ impl DuplicateNode {
         let (connected, is_connected) = channel();
         std::thread::spawn(move || {
             block_on(async {
-                let packet = || Message::Binary(Frame::Peer(Packet::default()).encode().into());
+                let packet = |parts| {
+                    Message::Binary(
+                        Frame::Peer(Packet { parts, ..Packet::default() }).encode().into(),
+                    )
+                };
                 let mut sockets = Vec::new();
                 for (id, address) in addresses {
                     let mut socket = greet_as_peer(cluster_id, &address, peer_id(2, id)).await;
-                    socket.send(packet()).await.unwrap();
+                    let start = start_of(peer_id(2, id));
+                    socket.send(packet(vec![start])).await.unwrap();
                     assert!(matches!(next_frame(&mut socket).await, Some(Frame::Peer(_))));
                     sockets.push(socket);
                 }
@@ -381,7 +386,7 @@ impl DuplicateNode {
                 for _ in 0..600 {
                     for socket in &mut sockets {
                         if !silent.load(Ordering::Relaxed) {
-                            socket.send(packet()).await.unwrap();
+                            socket.send(packet(Vec::new())).await.unwrap();
                         }
                     }
                     tokio::time::sleep(Duration::from_millis(100)).await;

@@ -11,7 +11,7 @@ use raft_kv_etcd_api::etcdserverpb as pb;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::watch_client::WatchClient;
 use raft_kv_etcd_api::etcdserverpb::watch_request::RequestUnion;
-use raft_kv_server::{Hooks, MemoryGauge, MemoryReading, Node, NodeOptions};
+use raft_kv_server::{Console, Hooks, MemoryGauge, MemoryReading, Node, NodeOptions};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tonic::Streaming;
@@ -121,4 +121,18 @@ fn revision_beyond_the_largest_charge_is_streamed_and_such_json_is_refused() {
         KvClient::new(channel.clone()).compact(compact).await.unwrap();
         wait_until("the kernel no longer counts the values", || held() + KEYS / 2 < before);
     });
+}
+
+#[test]
+fn nodes_without_free_memory_still_link() {
+    let (cluster, (sender, lines)) = (Cluster::with_size(2, 0), std::sync::mpsc::channel());
+    let nodes = [1, 2].map(|id| {
+        let options = NodeOptions::initial_member(id, cluster.addresses(), cluster.data_dir(id));
+        let sender = sender.clone();
+        let console = Console::new(move |line| _ = sender.send(line.to_owned()));
+        let memory = Some(Arc::new(Percent(100.into())) as _);
+        Node::spawn(options, Hooks { console, memory, ..Hooks::default() }).unwrap()
+    });
+    while !lines.recv_timeout(WAIT_TIMEOUT).unwrap().contains("Elected") {}
+    nodes.into_iter().for_each(|node| block_on(node.shutdown()).unwrap());
 }

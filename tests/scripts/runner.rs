@@ -88,6 +88,10 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let (id, peer) = (args.node()?, args.node()?);
                 cluster.step(id, Input::PeerBusy(peer, Incarnation(peer.0)))?;
             }
+            "outpaced" => {
+                let (id, peer) = (args.node()?, args.node()?);
+                cluster.step(id, Input::Outpaced(peer))?;
+            }
             "done" => {
                 let (id, ticket) = (args.node()?, Ticket(parse(args.word("a request's number")?)?));
                 cluster.step(id, Input::Release(ticket))?;

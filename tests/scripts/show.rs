@@ -122,6 +122,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
             format!("Forwarded applied at index {index}{failed}{}", replica_count(*replicas))
         }
         PeerBody::Inquire { tickets, .. } => format!("Inquire writes={}", tickets.len()),
+        PeerBody::Withdraw { .. } => "Withdraw".to_owned(),
         PeerBody::Subscribe => "Subscribe".to_owned(),
         PeerBody::Profile(profile) => format!("Profile {}", profile.name),
         PeerBody::Quota(message) => format!("Quota {message:?}"),
@@ -273,6 +274,7 @@ pub(crate) fn response(request: &Request, response: &Response) -> String {
             let keys = lease.keys.iter().map(|key| format!(", holds {}", display(key)));
             format!("{} of {} s left{}", lease.remaining, lease.ttl, keys.collect::<String>())
         }
+        Ok(Reply::Renewed(batch)) => format!("seconds left: {:?}", batch.remaining),
         Ok(reply) => format!("{reply:?}"),
     }
 }

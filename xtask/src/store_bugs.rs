@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask store-bugs [--seeds COUNT]
+usage: cargo xtask store-bugs [--seeds COUNT] [BUG]...
 
 Applies the patches in tests/store-bugs to a copy of the source, builds the
 simulator once, enables the bugs one at a time, and prints which check caught
 each and after how many seeds. Exits 1 if a bug is not caught within COUNT
-seeds (default: 2000), or if a patch no longer applies.
+seeds (default: 2000), or if a patch no longer applies. A BUG is the name of a
+patch, such as S08; without one, all are tried.
 ";
 
 const PATCHES: &str = "tests/store-bugs";
@@ -21,18 +22,20 @@ const PATCHES: &str = "tests/store-bugs";
 type Files = BTreeMap<PathBuf, String>;
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
-    let seeds = match arguments {
-        [] => "2000",
-        ["--seeds", count] if count.parse::<u64>().is_ok() => count,
-        _ => return Err(run::bad_arguments(arguments)),
+    let (seeds, bugs) = match arguments {
+        ["--seeds", count, bugs @ ..] if count.parse::<u64>().is_ok() => (*count, bugs),
+        bugs => ("2000", bugs),
     };
+    if !bugs.iter().all(|bug| Path::new(&format!("{PATCHES}/{bug}.patch")).exists()) {
+        return Err(run::bad_arguments(arguments));
+    }
     let mut patches = Files::new();
     read(Path::new(PATCHES), &mut patches)?;
     let simulator = build(&patches)?;
     let mut missed = Vec::new();
     for (path, patch) in &patches {
         let bug = path.file_stem().unwrap_or_default().to_string_lossy();
-        if bug == "switch" {
+        if bug == "switch" || !(bugs.is_empty() || bugs.contains(&&*bug)) {
             continue;
         }
         println!("{bug}  {}", patch.lines().next().unwrap_or_default());

@@ -75,6 +75,12 @@ impl<K: Ord, V> Queue<K, V> {
         self.0.push_back((key, value));
     }
 
+    /// An element with this key.
+    pub fn get(&self, key: K) -> Option<&V> {
+        let index = self.0.binary_search_by(|(other, _)| other.cmp(&key)).ok()?;
+        self.0.get(index).map(|(_, value)| value)
+    }
+
     /// Removes an element with this key. Takes constant time if it is at the front.
     pub fn take(&mut self, key: K) -> Option<V> {
         if let Some((_, first)) = self.0.pop_front_if(|(other, _)| *other == key) {

@@ -54,6 +54,10 @@ pub enum Hint {
     /// This only postpones an election or a leader's resignation. It confirms no read and extends
     /// no read lease. The transport must stop sending the entries of a node that no longer leads.
     PeerBusy(NodeId, Incarnation),
+    /// This leader's entries are stuck in its own network, and the peer has shown that it reaches a
+    /// quorum much faster. The leader steps down, asks the peer to campaign, and sits out that
+    /// election. The entries that no follower has received are lost.
+    Outpaced(NodeId),
     /// Whether the disk is out of space for commands. The caller must keep a reserve for the writes
     /// in flight, and for small ones without commands.
     DiskFull(bool),

@@ -113,7 +113,7 @@ impl Inspection<'_> {
             (disk == DiskHealth::Full, NotReady::DiskFull),
             (disk == DiskHealth::Hung, NotReady::DiskHung),
             (
-                self.raft.commit_wait(self.raft.now) > self.raft.config.timing.request_timeout,
+                self.commit_wait(self.raft.now) > self.raft.config.timing.request_timeout,
                 NotReady::CannotCommit,
             ),
             (self.is_unanswered(), NotReady::Unanswered),

@@ -97,14 +97,6 @@ impl Raft {
         Ok(id)
     }
 
-    /// The age of this leader's oldest uncommitted entry. Zero without one, or in another role.
-    pub(super) fn commit_wait(&self, now: Instant) -> Duration {
-        let Role::Leader(leader) = &self.role else { return Duration::ZERO };
-        let oldest = self.log.entry(self.commit.next().max(leader.term_start));
-        let age_us = |entry: &Entry| leader.cluster_time(now).0.saturating_sub(entry.time.0);
-        Duration::from_micros(oldest.map_or(0, age_us))
-    }
-
     /// Appends an entry with the current term to the leader's log.
     pub(super) fn append(&mut self, payload: Payload) -> EntryId {
         let (now, term) = (self.now, self.term());
@@ -443,6 +435,14 @@ impl<'a> Inspection<'a> {
         Some(leader.cluster_time(now))
     }
 
+    /// The age of this leader's oldest uncommitted entry. Zero without one, or in another role.
+    pub fn commit_wait(self, now: Instant) -> Duration {
+        let Role::Leader(leader) = &self.raft.role else { return Duration::ZERO };
+        let oldest = self.raft.log.entry(self.raft.commit.next().max(leader.term_start));
+        let age_us = |entry: &Entry| leader.cluster_time(now).0.saturating_sub(entry.time.0);
+        Duration::from_micros(oldest.map_or(0, age_us))
+    }
+
     /// Whether an entry of this term has been uncommitted for over half the request timeout. A new
     /// proposal would probably time out and be retried, and the retries alone can sustain the
     /// overload. The time of one fsync does not count, because a slow disk is no sign of overload.
@@ -452,7 +452,7 @@ impl<'a> Inspection<'a> {
         let delay_max = self.raft.config.timing.request_timeout / 2 + self.raft.disk.latency;
         matches!(&self.raft.role, Role::Leader(_))
             && (self.raft.log.unstable_bytes() > self.raft.config.limits.unwritten_bytes_max
-                || self.raft.commit_wait(now) > delay_max)
+                || self.commit_wait(now) > delay_max)
     }
 
     /// How many times longer than it should the latest commit took, rounded down. Beyond the disk's

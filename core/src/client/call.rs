@@ -3,6 +3,9 @@
 //! Every attempt of a write has the same session and sequence number, so the write takes effect at
 //! most once (thesis §6.3). A call is *in doubt* once an attempt may have been executed. From then
 //! on it reports only results that hold for all its attempts, or [`Error::OutcomeUnknown`].
+//!
+//! Renewals are the exception. Repeating one is harmless, whereas a cached result could report a
+//! lease that has ended since, so each attempt is executed afresh.
 
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
@@ -35,17 +38,19 @@ impl Backoff {
 #[derive(Clone, Debug)]
 pub struct SessionPool {
     idle: Vec<Session>,
+    /// The sessions whose last write may still take effect. They are used first, to fence it.
+    unfenced: Vec<Session>,
     rng: Pcg32,
 }
 
 impl SessionPool {
     /// Creates an empty pool. `seed` determines the sessions' IDs, so no other pool may have it.
     pub fn new(seed: u64) -> Self {
-        Self { idle: Vec::new(), rng: Pcg32::seed_from_u64(seed) }
+        Self { idle: Vec::new(), unfenced: Vec::new(), rng: Pcg32::seed_from_u64(seed) }
     }
 
     fn take(&mut self) -> Session {
-        let session = self.idle.pop().unwrap_or_else(|| Session {
+        let session = self.unfenced.pop().or_else(|| self.idle.pop()).unwrap_or_else(|| Session {
             client: ClientId(self.rng.next_u64()),
             opened: Index(0),
             sequence: Sequence(0),
@@ -56,7 +61,8 @@ impl SessionPool {
 
     /// Takes back the session of a call that has ended or is abandoned.
     pub fn release(&mut self, call: Call) {
-        self.idle.extend(call.lent);
+        let sessions = if call.may_be_executed() { &mut self.unfenced } else { &mut self.idle };
+        sessions.extend(call.lent);
     }
 }
 
@@ -120,11 +126,15 @@ impl Call {
     pub fn attempt(&mut self, sessions: &mut SessionPool, known_commit: Index) -> Request {
         self.in_doubt = self.may_be_executed();
         self.is_unanswered = true;
+        let is_renewal = self.is_renewal();
         let mut request = self.request.clone();
         if let Request::Write { session: session @ None, .. } = &mut request {
+            if let Some(lent) = self.lent.as_mut().filter(|_| is_renewal) {
+                lent.sequence = lent.sequence.next();
+            }
             let lent = self.lent.get_or_insert_with(|| sessions.take());
             // Until the write may have been executed, an evicted session can be opened again.
-            if !self.in_doubt {
+            if !self.in_doubt || is_renewal {
                 lent.opened = lent.opened.max(known_commit);
             }
             *session = Some(*lent);
@@ -141,7 +151,7 @@ impl Call {
                 self.in_doubt |= self.has_effects();
                 true
             }
-            Error::SessionExpired => self.lent.is_some() && !self.in_doubt,
+            Error::SessionExpired => self.lent.is_some() && (!self.in_doubt || self.is_renewal()),
             error if error.needs_login() && self.can_log_in => {
                 // The session may have cached the refusal.
                 if let Some(lent) = self.lent.as_mut().filter(|_| !self.in_doubt) {
@@ -174,7 +184,7 @@ impl Call {
     /// large message. If so, the deadline is extended: another attempt would start the transfer
     /// over. A renewal does not wait, because it is small and its lease runs out meanwhile.
     pub fn wait_for_transfer(&mut self, until: Instant) -> bool {
-        let waits = !matches!(&self.request, Request::Write { write, .. } if write.is_renewal());
+        let waits = !self.is_renewal();
         if waits {
             self.deadline = self.deadline.max(until);
         }
@@ -213,6 +223,11 @@ impl Call {
     /// these, so an attempt without a response is the last.
     pub fn is_at_most_once(&self) -> bool {
         matches!(self.request, Request::Change { dry_run: false, .. } | Request::Transfer { .. })
+    }
+
+    /// Whether the request renews leases.
+    pub fn is_renewal(&self) -> bool {
+        matches!(&self.request, Request::Write { write, .. } if write.is_renewal())
     }
 
     fn has_effects(&self) -> bool {
@@ -317,6 +332,26 @@ mod tests {
         let refused = || Some(AuthError::InvalidToken.into());
         let (sessions, _) = run(write().with_login(), &[refused(), None, refused(), None]);
         assert_eq!(sessions, [(1, 1), (2, 2), (2, 2), (2, 2)]);
+    }
+
+    #[test]
+    fn each_attempt_of_a_renewal_is_executed_afresh() {
+        let renewal = Call::new(Write::KeepAlive { id: LeaseId(1) }.into(), Instant::MAX);
+        let (sessions, result) = run(renewal, &[None, Some(Error::SessionExpired), None]);
+        assert_eq!((sessions, result), (vec![(1, 1), (2, 2), (3, 3)], None));
+    }
+
+    #[test]
+    fn next_write_fences_the_abandoned_one() {
+        let (mut pool, mut calls) = (SessionPool::new(0), [write(), write(), write()]);
+        calls[..2].iter_mut().for_each(|call| _ = call.attempt(&mut pool, Index(1)));
+        let [abandoned, mut failed, mut next] = calls;
+        let session = abandoned.lent.unwrap();
+        let _ = failed.on_response(NOW, Err(Error::LeaseNotFound));
+        pool.release(abandoned);
+        pool.release(failed);
+        next.attempt(&mut pool, Index(1));
+        assert_eq!(next.lent, Some(Session { sequence: session.sequence.next(), ..session }));
     }
 
     #[test]

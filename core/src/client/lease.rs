@@ -11,6 +11,7 @@ use crate::request::Response;
 use crate::store::command::Write;
 use crate::store::lease::{LeaseInfo, TTL_MAX, TTL_MIN};
 use crate::time::Instant;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Schedules a renewal every third of the time to live. Its clock must count suspended time.
@@ -81,11 +82,60 @@ impl LeaseTimer {
     }
 }
 
+/// Keeps the answers on a stream of renewals consistent.
+///
+/// The renewals of a stream run side by side, so an older answer can arrive after a newer one. Once
+/// the stream has reported a lease as gone, that also goes for the renewals that were in flight.
+#[derive(Clone, Debug, Default)]
+pub struct RenewalStream {
+    /// How many renewals have begun.
+    begun: u64,
+    /// For each lease with renewals in flight: their number, and `begun` when it was reported gone.
+    leases: BTreeMap<LeaseId, (usize, u64)>,
+}
+
+/// A renewal of a [`RenewalStream`] that has no answer yet.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct OpenRenewal {
+    id: LeaseId,
+    number: u64,
+}
+
+impl RenewalStream {
+    /// Notes a renewal of the lease `id` before it is sent.
+    pub fn begin(&mut self, id: LeaseId) -> OpenRenewal {
+        self.begun += 1;
+        self.leases.entry(id).or_default().0 += 1;
+        OpenRenewal { id, number: self.begun }
+    }
+
+    /// Returns the seconds to report for a renewal that has found `remaining` left. 0 means that
+    /// the lease is gone. Call it in the order in which the client gets the answers.
+    pub fn answer(&mut self, OpenRenewal { id, number }: OpenRenewal, remaining: u64) -> u64 {
+        let Some((count, gone_at)) = self.leases.remove(&id) else { return remaining };
+        if count > 1 {
+            self.leases.insert(id, (count - 1, if remaining == 0 { self.begun } else { gone_at }));
+        }
+        if number <= gone_at { 0 } else { remaining }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::id::Revision;
     use crate::request::Reply;
+
+    #[test]
+    fn lease_that_was_reported_gone_is_alive_only_for_later_renewals() {
+        let mut stream = RenewalStream::default();
+        let [first, other, second] = [1, 2, 1].map(|id| stream.begin(LeaseId(id)));
+        assert_eq!(stream.answer(second, 0), 0);
+        let after_new_grant = stream.begin(LeaseId(1));
+        let answers = [first, other, after_new_grant].map(|it| stream.answer(it, 5));
+        assert_eq!((answers, stream.leases.len()), ([0, 5, 5], 0));
+    }
 
     #[test]
     fn renewal_counts_from_its_start_and_does_not_revive_a_lost_lease() {

@@ -3,24 +3,65 @@
 use crate::binary;
 use crate::bytes::Bytes;
 use crate::error::Error;
-use crate::id::{EntryId, StreamId};
+use crate::fair::{FairQueue, Flow};
+use crate::id::{EntryId, Index, StreamId, Ticket};
 use crate::link::violation;
 use crate::raft::{Body, Message};
-use crate::replica::{Lane, PeerBody};
+use crate::replica::PeerBody;
+use crate::request::Request;
 use crate::time::Instant;
-use crate::wire::{LANE_PARTS_MAX, MESSAGE_BYTES_MAX, Part};
+use crate::wire::{LANE_PARTS_MAX, Lane, MESSAGE_BYTES_MAX, Part, Prefix};
 use std::collections::VecDeque;
+
+/// A forwarded write takes [`Lane::Bulk`] if its encoding has more bytes than this.
+const SMALL_WRITE_BYTES_MAX: usize = 16 << 10;
+
+/// The size of the largest message outside [`Lane::Bulk`], in bytes. It fits a full inquiry.
+pub(super) const SMALL_MESSAGE_BYTES_MAX: usize = 256 << 10;
 
 /// A lane drops new messages while it holds this much memory, in bytes. That is above the windows
 /// for entries and for writes, so only a peer that has stopped reading loses messages here.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
+
+/// The same for [`Lane::Urgent`], which any peer can fill by sending requests.
+const URGENT_QUEUE_BYTES_MAX: usize = 1 << 20;
+
+impl Lane {
+    /// The lane that carries `body`, whose encoding has `bytes`.
+    pub fn of(body: &PeerBody, bytes: usize) -> Self {
+        match body {
+            PeerBody::Raft(message) => match &message.body {
+                // Index 0 matches every log, so this heartbeat may overtake entries.
+                Body::AppendEntries { prev, entries, .. }
+                    if prev.index == Index(0) && entries.is_empty() =>
+                {
+                    Self::Urgent
+                }
+                Body::AppendEntries { .. } | Body::InstallSnapshot { .. } => Self::Bulk,
+                _ => Self::Urgent,
+            },
+            PeerBody::Forward { .. } if bytes > SMALL_WRITE_BYTES_MAX => Self::Bulk,
+            PeerBody::Forward { .. }
+            | PeerBody::Forwarded { .. }
+            | PeerBody::Inquire { .. }
+            | PeerBody::Withdraw { .. } => Self::Clients,
+            PeerBody::Subscribe
+            | PeerBody::StateCheck(_)
+            | PeerBody::Quota(_)
+            | PeerBody::Profile(_) => Self::Urgent,
+        }
+    }
+}
 
 /// The sending end. A message is encoded only when its turn comes. Until then it shares its values
 /// with the log.
 #[derive(Clone, Debug)]
 pub(super) struct Sender {
     lane: Lane,
+    /// All messages but forwarded writes, in order. They go first.
     queue: VecDeque<Queued>,
+    /// The forwarded writes. A tenant's renewals wait neither for other tenants nor for its puts.
+    forwards: FairQueue<Ticket, Queued>,
     queue_bytes: usize,
     current: Option<Transfer>,
     owes_cancel: bool,
@@ -38,12 +79,14 @@ struct Queued {
 
 /// A message that is being sent in pieces.
 #[derive(Clone, Debug)]
-struct Transfer {
+pub(super) struct Transfer {
     encoded: Bytes,
     sent_bytes: usize,
     topic: Option<Topic>,
-    /// When the first piece was sent, if these are entries or a chunk.
-    replicating_since: Option<Instant>,
+    /// When the first piece was sent.
+    pub(super) since: Instant,
+    /// The message's ticket, if it is a forwarded write.
+    pub(super) forward: Option<Ticket>,
 }
 
 /// Identifies a message that the replica repeats after a timeout. The replica cannot tell a slow
@@ -78,6 +121,7 @@ impl Sender {
         Self {
             lane,
             queue: VecDeque::new(),
+            forwards: FairQueue::default(),
             queue_bytes: 0,
             current: None,
             owes_cancel: false,
@@ -86,20 +130,24 @@ impl Sender {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.queue.is_empty() && self.current.is_none() && !self.owes_cancel
+        self.queue.is_empty()
+            && self.forwards.is_empty()
+            && self.current.is_none()
+            && !self.owes_cancel
     }
 
-    /// How much of an incomplete message has been sent, in bytes.
-    pub(super) fn partial_bytes(&self) -> usize {
-        self.current.as_ref().map_or(0, |transfer| transfer.sent_bytes)
+    /// Whether a message other than a forwarded write has yet to begin.
+    pub(super) fn has_queue(&self) -> bool {
+        !self.queue.is_empty()
     }
 
-    /// When the incomplete message began, if it is one of a leader.
-    pub(super) fn replicating_since(&self) -> Option<Instant> {
-        self.current.as_ref()?.replicating_since
+    /// The incomplete message.
+    pub(super) fn current(&self) -> Option<&Transfer> {
+        self.current.as_ref()
     }
 
-    pub(super) fn push(&mut self, now: Instant, body: PeerBody) {
+    /// Queues a message whose encoding has `bytes`.
+    pub(super) fn push(&mut self, now: Instant, body: PeerBody, bytes: usize) {
         if Topic::of(&body).is_some_and(|topic| self.is_on_its_way(topic)) {
             return;
         }
@@ -109,9 +157,23 @@ impl Sender {
         {
             self.queue_bytes -= outdated.memory();
         }
-        let queued = Queued { bytes: 1 + binary::length(&body), body, since: now };
-        if self.queue_bytes < QUEUE_BYTES_MAX && queued.bytes <= MESSAGE_BYTES_MAX {
-            self.queue_bytes += queued.memory();
+        let queue_bytes_max = match (self.lane, &body) {
+            // The order of writes depends on it, and there is at most one for each that was sent.
+            (_, PeerBody::Withdraw { .. }) => usize::MAX,
+            (Lane::Urgent, _) => URGENT_QUEUE_BYTES_MAX,
+            _ => QUEUE_BYTES_MAX,
+        };
+        let queued = Queued { bytes: 1 + bytes, body, since: now };
+        if self.queue_bytes >= queue_bytes_max || queued.bytes > MESSAGE_BYTES_MAX {
+            return;
+        }
+        self.queue_bytes += queued.memory();
+        if let PeerBody::Forward { ticket, flow, request, .. } = &queued.body {
+            let is_renewal =
+                matches!(&**request, Request::Write { write, .. } if write.is_renewal());
+            let flow = Flow { tenant: flow.tenant << 1 | u64::from(is_renewal), ..*flow };
+            self.forwards.push(*ticket, flow, queued.bytes, queued);
+        } else {
             self.queue.push_back(queued);
         }
     }
@@ -122,10 +184,35 @@ impl Sender {
             || self.queue.iter().any(|queued| Topic::of(&queued.body) == Some(topic))
     }
 
+    /// Whether any of this forwarded write has yet to be sent.
+    pub(super) fn holds(&self, ticket: Ticket) -> bool {
+        self.forwards.contains(ticket)
+            || self.current().is_some_and(|it| it.forward == Some(ticket))
+    }
+
+    /// Drops a forwarded write, also an incomplete one. Returns whether the lane had it.
+    pub(super) fn withdraw(&mut self, ticket: Ticket) -> bool {
+        let queued = self.forwards.remove(ticket);
+        self.queue_bytes -= queued.as_ref().map_or(0, Queued::memory);
+        self.cancel_current_if(|it| it.forward == Some(ticket)) || queued.is_some()
+    }
+
+    fn cancel_current_if(&mut self, condition: impl FnOnce(&mut Transfer) -> bool) -> bool {
+        let is_canceled = self.current.take_if(condition).is_some();
+        self.owes_cancel |= is_canceled;
+        is_canceled
+    }
+
     /// Drops the forwarded writes that were queued before `limit`, and have not begun.
     pub(super) fn drop_forwards_before(&mut self, limit: Instant) {
-        self.queue.retain(|it| it.since >= limit || !matches!(it.body, PeerBody::Forward { .. }));
-        self.queue_bytes = self.queue.iter().map(Queued::memory).sum();
+        let old = self.forwards.iter().filter(|(_, it)| it.since < limit).map(|(ticket, _)| ticket);
+        Vec::from_iter(old).into_iter().for_each(|ticket| _ = self.withdraw(ticket));
+    }
+
+    /// Drops all forwarded writes, including an incomplete one.
+    pub(super) fn cancel_forwards(&mut self) {
+        self.drop_forwards_before(Instant::MAX);
+        self.cancel_current_if(|it| it.forward.is_some());
     }
 
     /// Drops all messages, including an incomplete one.
@@ -134,17 +221,37 @@ impl Sender {
         *self = Self { owes_cancel, ..Self::new(self.lane) };
     }
 
+    /// Drops all messages but the incomplete one, because the connection has ended.
+    pub(super) fn interrupt(&mut self) {
+        *self = Self { current: self.current.take(), ..Self::new(self.lane) };
+    }
+
+    /// Continues the incomplete message on a new connection, if the peer has `received` its
+    /// beginning. Otherwise both ends drop theirs.
+    pub(super) fn resume(&mut self, received: Prefix) {
+        let length = received.bytes as usize;
+        self.current = self.current.take().filter(|it| {
+            (1..it.encoded.len()).contains(&length) && Prefix::of(&it.encoded[..length]) == received
+        });
+        match &mut self.current {
+            Some(transfer) => transfer.sent_bytes = length,
+            None => self.owes_cancel = length > 0,
+        }
+    }
+
     pub(super) fn on_acknowledged(&mut self, position: u64) {
         while self.unacknowledged.pop_front_if(|(before, _)| *before < position).is_some() {}
     }
 
-    /// Adds up to `piece_bytes` to the packet that starts at `position`. Returns how many it added.
+    /// Adds up to `piece_bytes` to the packet that starts at `position`, and returns how many it
+    /// added. It begins a forwarded write only if `may_forward` is set.
     pub(super) fn fill(
         &mut self,
         now: Instant,
         parts: &mut Vec<Part>,
         position: u64,
         piece_bytes: usize,
+        may_forward: bool,
     ) -> usize {
         let parts_max = parts.len() + LANE_PARTS_MAX;
         if std::mem::take(&mut self.owes_cancel) {
@@ -165,8 +272,15 @@ impl Sender {
                 continue;
             }
             // A message that fits into the next packet is not cut, which saves two copies.
-            let may_start = |next: &mut Queued| next.bytes <= room || next.bytes > piece_bytes;
-            let Some(next) = self.queue.pop_front_if(may_start) else { break };
+            let may_start = |next: &Queued| next.bytes <= room || next.bytes > piece_bytes;
+            let (next, forward) = if self.has_queue() {
+                (self.queue.pop_front_if(|next| may_start(next)), None)
+            } else {
+                let head = self.forwards.heads().next();
+                let ticket = head.filter(|it| may_forward && may_start(it.1)).map(|it| it.0);
+                (ticket.and_then(|ticket| self.forwards.serve(ticket)), ticket)
+            };
+            let Some(next) = next else { break };
             self.queue_bytes -= next.memory();
             let topic = Topic::of(&next.body);
             if next.bytes <= room {
@@ -175,8 +289,8 @@ impl Sender {
                 self.unacknowledged.extend(topic.map(|topic| (position, topic)));
             } else {
                 let encoded = binary::encode_shared(&next.body);
-                let replicating_since = matches!(next.body, PeerBody::Raft(_)).then_some(now);
-                self.current = Some(Transfer { encoded, sent_bytes: 0, topic, replicating_since });
+                self.current =
+                    Some(Transfer { encoded, sent_bytes: 0, topic, since: now, forward });
             }
         }
         piece_bytes - room
@@ -193,20 +307,27 @@ fn is_heartbeat(body: &PeerBody) -> bool {
 pub(super) struct Receiver(Vec<u8>);
 
 impl Receiver {
-    /// How much of an incomplete message has arrived, in bytes.
-    pub(super) fn partial_bytes(&self) -> usize {
-        self.0.len()
+    /// The memory that the incomplete message takes, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        self.0.capacity()
     }
 
-    /// Adds a piece, and returns the message if that was its last.
+    /// What has arrived of the incomplete message.
+    pub(super) fn prefix(&self) -> Prefix {
+        Prefix::of(&self.0)
+    }
+
+    /// Adds a piece of a message of at most `bytes_max`, and returns the message if that piece was
+    /// its last.
     pub(super) fn add(
         &mut self,
         data: &[u8],
         remaining_bytes: u32,
+        bytes_max: usize,
     ) -> Result<Option<PeerBody>, Error> {
         let length = self.0.len() + data.len();
         let total = length.saturating_add(remaining_bytes as usize);
-        Error::check_size(MESSAGE_BYTES_MAX, total)?;
+        Error::check_size(bytes_max, total)?;
         // A declared length costs the peer nothing, so the buffer grows only as data arrives.
         if length > self.0.capacity() {
             self.0.reserve_exact((4 * length).min(total) - self.0.len());
@@ -215,9 +336,7 @@ impl Receiver {
         if remaining_bytes > 0 {
             return Ok(None);
         }
-        match postcard::take_from_bytes(&std::mem::take(&mut self.0)) {
-            Ok((body, [])) => Ok(Some(body)),
-            _ => Err(violation("the pieces do not form a message")),
-        }
+        let body = PeerBody::decode(&std::mem::take(&mut self.0));
+        body.map(Some).ok_or_else(|| violation("the pieces do not form a message"))
     }
 }

@@ -1,9 +1,9 @@
 //! The connections with one peer: dialing, the handshake, and the replacement of the link.
 
 use crate::error::Error;
-use crate::id::NodeId;
+use crate::id::{NodeId, Ticket};
 use crate::link::channel::Channel;
-use crate::link::{ConnectionId, Failure, Local, Output, violation};
+use crate::link::{ConnectionId, Failure, Local, Output, Settings, violation};
 use crate::replica::Input;
 use crate::time::{Instant, micros};
 use crate::wire::{Frame, Hello, Packet, PeerId, VERSION, Welcome};
@@ -21,6 +21,8 @@ pub(super) struct Peer {
     /// The process of the latest link.
     process: Option<PeerId>,
     link: Option<Link>,
+    /// Between two links, it holds only their incomplete bulk messages.
+    channel: Box<Channel>,
     /// The handshakes in progress, by who has begun them.
     dialed: Option<Handshake>,
     accepted: Option<Handshake>,
@@ -32,7 +34,6 @@ pub(super) struct Peer {
 #[derive(Clone, Debug)]
 struct Link {
     connection: ConnectionId,
-    channel: Box<Channel>,
     since: Instant,
 }
 
@@ -52,12 +53,13 @@ enum Step {
 }
 
 impl Peer {
-    pub(super) fn new(id: NodeId) -> Self {
+    pub(super) fn new(id: NodeId, settings: Settings) -> Self {
         Self {
             id,
             address: None,
             process: None,
             link: None,
+            channel: Box::new(Channel::new(settings, Instant(0))),
             dialed: None,
             accepted: None,
             dial_at: Instant(0),
@@ -77,8 +79,26 @@ impl Peer {
         self.process.as_ref()
     }
 
+    /// The channel of the link, if there is one.
     pub(super) fn channel(&mut self) -> Option<&mut Channel> {
-        self.link.as_mut().map(|link| &mut *link.channel)
+        self.link.is_some().then_some(&mut *self.channel)
+    }
+
+    pub(super) fn cancel_data(&mut self) {
+        self.channel.cancel_data();
+    }
+
+    pub(super) fn withdraw(&mut self, ticket: Ticket) {
+        self.channel.withdraw(ticket);
+    }
+
+    pub(super) fn has_padding(&self) -> bool {
+        self.channel.has_padding()
+    }
+
+    /// The memory of the peer's incomplete messages in bytes, or 0 if it is a member.
+    pub(super) fn stranger_memory(&self) -> usize {
+        if self.address.is_some() { 0 } else { self.channel.received_memory() }
     }
 
     fn handshakes(&self) -> impl Iterator<Item = &Handshake> {
@@ -92,17 +112,23 @@ impl Peer {
     /// A process at the address of its predecessor takes over as soon as that one misses a ping.
     /// One at another address may be a copy that was started by mistake, so it must wait until the
     /// link has failed.
-    pub(super) fn check_process(&mut self, now: Instant, new: &PeerId) -> Result<(), Error> {
-        let Some(old) = self.process.as_ref().filter(|old| old.process() != new.process()) else {
-            return Ok(());
-        };
-        if let Some(Link { channel, .. }) = &mut self.link
-            && !(old.address == new.address && channel.is_overdue(now))
+    pub(super) fn check_vacancy(&mut self, now: Instant, new: &PeerId) -> Result<(), Error> {
+        if let Some(old) = self.process.as_ref().filter(|old| old.process() != new.process())
+            && self.link.is_some()
+            && !(old.address == new.address && self.channel.is_overdue(now))
         {
-            channel.ping(now);
+            self.channel.ping(now);
             return Err(Error::NodeTaken { node: self.id });
         }
-        if new.process().is_stale_copy_of(old.process()) {
+        Ok(())
+    }
+
+    /// Also checks for a stale directory. That verdict makes the peer discard its data, so a
+    /// handshake postpones it until a packet has shown that the hello was not damaged.
+    pub(super) fn check_process(&mut self, now: Instant, new: &PeerId) -> Result<(), Error> {
+        self.check_vacancy(now, new)?;
+        let old = self.process.as_ref().map(PeerId::process).filter(|old| *old != new.process());
+        if old.is_some_and(|old| new.process().is_stale_copy_of(old)) {
             return Err(Error::OlderCopy { node: self.id });
         }
         Ok(())
@@ -146,7 +172,8 @@ impl Peer {
         }
         let handled = match frame {
             Frame::Goodbye(error) => {
-                if error == (Error::OlderCopy { node: local.identity.node }) {
+                let is_member = self.address.is_some();
+                if is_member && error == (Error::OlderCopy { node: local.identity.node }) {
                     local.outputs.push(Output::StaleDirectory);
                 }
                 return self.end(local, now, connection, Failure::Rejected(error), None);
@@ -179,7 +206,7 @@ impl Peer {
                 format!("the address belongs to node {}; check the addresses", process.node);
             return Err(Error::Denied { reason });
         }
-        self.check_process(now, &process)?;
+        self.check_vacancy(now, &process)?;
         let handshake = self.handshake(connection).filter(|it| it.process.is_none());
         let handshake = handshake.ok_or_else(|| violation("a second hello"))?;
         (handshake.process, handshake.owes) = (Some(process), Some(Step::Offer));
@@ -196,6 +223,9 @@ impl Peer {
     ) -> Result<(), Error> {
         let process = self.handshake(connection).and_then(|it| it.process.clone());
         let process = process.ok_or_else(|| violation("a packet before the hello"))?;
+        let received = packet.start_of(&process);
+        let received =
+            received.ok_or_else(|| violation("the first packet contradicts the hello"))?;
         let offers_cross = self.dialed.as_ref().is_some_and(|own| {
             own.connection != connection && own.process.as_ref() == Some(&process)
         });
@@ -206,8 +236,8 @@ impl Peer {
         }
         self.check_process(now, &process)?;
 
-        let channel = Box::new(Channel::new(local.settings, now));
-        let replaced = self.link.replace(Link { connection, channel, since: now });
+        self.channel.resume(now, &local.process(self.id), received);
+        let replaced = self.link.replace(Link { connection, since: now });
         let handshakes = [self.dialed.take(), self.accepted.take()].into_iter().flatten();
         let ended = handshakes.map(|it| it.connection).chain(replaced.map(|it| it.connection));
         local
@@ -220,15 +250,15 @@ impl Peer {
     }
 
     fn on_packet(&mut self, local: &mut Local, now: Instant, packet: Packet) -> Result<(), Error> {
-        let (Some(link), Some(process)) = (&mut self.link, &self.process) else { return Ok(()) };
-        link.channel.receive(now, process, packet, &mut local.outputs)?;
+        let Some(process) = &self.process else { return Ok(()) };
+        self.channel.receive(now, process, packet, &mut local.outputs)?;
         self.vouch(local, now);
         Ok(())
     }
 
     fn vouch(&mut self, local: &mut Local, now: Instant) {
-        if let (Some(link), Some(process)) = (&mut self.link, &self.process)
-            && link.channel.vouches(now)
+        if let (Some(_), Some(process)) = (&self.link, &self.process)
+            && self.channel.vouches(now)
         {
             local.outputs.push(Output::Step(Input::PeerBusy(self.id, process.incarnation)));
         }
@@ -251,6 +281,10 @@ impl Peer {
             return;
         }
         local.outputs.push(Output::Close(connection, goodbye));
+        if link.is_some() {
+            self.channel.interrupt(now);
+            self.forget_stranger(local, now);
+        }
 
         let backoff_max = local.settings.backoff_max;
         let backoff = match &link {
@@ -270,8 +304,15 @@ impl Peer {
         }
     }
 
+    /// A stranger may never return to complete its messages.
+    fn forget_stranger(&mut self, local: &Local, now: Instant) {
+        if self.address.is_none() && self.link.is_none() {
+            *self.channel = Channel::new(local.settings, now);
+        }
+    }
+
     pub(super) fn ready(&self) -> impl Iterator<Item = ConnectionId> {
-        let link = self.link.iter().filter(|it| it.channel.has_packet()).map(|it| it.connection);
+        let link = self.link.iter().filter(|_| self.channel.has_packet()).map(|it| it.connection);
         link.chain(self.handshakes().filter(|it| it.owes.is_some()).map(|it| it.connection))
     }
 
@@ -281,12 +322,15 @@ impl Peer {
         now: Instant,
         connection: ConnectionId,
     ) -> Option<Frame> {
-        if let Some(link) = self.link.as_mut().filter(|link| link.connection == connection) {
-            return link.channel.next_packet(now).map(Frame::Peer);
+        if self.link.as_ref().is_some_and(|link| link.connection == connection) {
+            return self.channel.next_packet(now).map(Frame::Peer);
         }
         Some(match self.handshake(connection)?.owes.take()? {
             Step::Hello => local.hello(self.id),
-            Step::Offer => Frame::Peer(Packet::default()),
+            Step::Offer => {
+                let parts = vec![self.channel.start(&local.process(self.id))];
+                Frame::Peer(Packet { parts, ..Packet::default() })
+            }
         })
     }
 
@@ -295,12 +339,13 @@ impl Peer {
     }
 
     pub(super) fn wake(&mut self, local: &mut Local, now: Instant) {
-        if let Some(link) = &mut self.link
-            && !link.channel.wake(now)
+        if let Some(link) = &self.link
+            && !self.channel.wake(now)
         {
             let (connection, reason) = (link.connection, "the peer is silent".to_owned());
             self.end(local, now, connection, Failure::Network(reason), None);
         }
+        self.forget_stranger(local, now);
         self.vouch(local, now);
         let late = self.handshakes().filter(|it| now >= it.deadline).map(|it| it.connection);
         for connection in late.collect::<Vec<_>>() {
@@ -316,7 +361,7 @@ impl Peer {
 
     pub(super) fn deadline(&self) -> Instant {
         let own = match &self.link {
-            Some(link) => link.channel.deadline(),
+            Some(_) => self.channel.deadline(),
             None => self.address_to_dial().map_or(Instant::MAX, |_| self.dial_at),
         };
         self.handshakes().map(|it| it.deadline).fold(own, Instant::min)

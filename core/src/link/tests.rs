@@ -1,14 +1,16 @@
 use super::channel::Channel;
 use super::*;
-use crate::id::{EntryId, Incarnation, Index, Round, StartId, StreamId};
+use crate::fair::Flow;
+use crate::id::{EntryId, Incarnation, Index, Round, StartId, StreamId, Ticket};
 use crate::raft::{Body, Entry, Member, Message, Payload};
-use crate::replica::PeerBody;
+use crate::store::auth::Caller;
+use crate::store::command::{Condition, Write};
 use crate::time::ClusterTime;
-use crate::wire::Packet;
+use crate::wire::{DecodeError, Lane, Packet, Part, Prefix};
 use std::collections::VecDeque;
 
 fn settings() -> Settings {
-    Settings::new(&Timing::default())
+    Settings::new(&Timing::default()).with_quota(100 << 20)
 }
 
 fn at(millis: u64) -> Instant {
@@ -102,9 +104,84 @@ fn simultaneous_dials_settle_on_one_connection_in_every_order() {
 }
 
 fn link_to(links: &mut Links, now: Instant, peer: PeerId) -> Result<ConnectionId, Error> {
-    let connection = links.accept(now, peer)?;
-    links.receive(now, connection, Frame::Peer(Packet::default()));
+    let connection = links.accept(now, peer.clone())?;
+    links.receive(now, connection, packet(Part::start(&peer, Prefix::default())));
     Ok(connection)
+}
+
+fn packet(part: Part) -> Frame {
+    Frame::Peer(Packet { parts: vec![part], ..Packet::default() })
+}
+
+/// Node `id`, which is no member, as it greets node 1.
+fn stranger(id: u64) -> PeerId {
+    PeerId { node: NodeId(id), ..process(2, 1) }
+}
+
+#[test]
+fn only_a_member_can_declare_a_directory_stale() {
+    for (peer, is_heeded) in [(process(2, 1), true), (stranger(9), false)] {
+        let mut links = links(1);
+        let connection = link_to(&mut links, at(0), peer).unwrap();
+        links.receive(at(0), connection, Frame::Goodbye(Error::OlderCopy { node: NodeId(1) }));
+        assert_eq!(links.take_outputs().any(|it| it == Output::StaleDirectory), is_heeded);
+    }
+}
+
+#[test]
+fn damaged_hello_gets_neither_a_link_nor_the_verdict_that_its_sender_is_stale() {
+    let mut links = links(1);
+    let first = link_to(&mut links, at(0), process(2, 5)).unwrap();
+    links.closed(at(0), first, Failure::Refused);
+    let mut goodbye_for = |hello, sent: PeerId| {
+        let connection = links.accept(at(0), hello).unwrap();
+        links.receive(at(0), connection, packet(Part::start(&sent, Prefix::default())));
+        links.take_outputs().find_map(|it| if let Output::Close(_, it) = it { it } else { None })
+    };
+    assert!(matches!(goodbye_for(process(2, 4), process(2, 5)), Some(Error::Invalid { .. })));
+    let stale = Some(Error::OlderCopy { node: NodeId(2) });
+    assert_eq!(goodbye_for(process(2, 4), process(2, 4)), stale);
+}
+
+#[test]
+fn no_flipped_bit_leaves_a_packet_that_decodes() {
+    let bytes = packet(Part::Message(append(100))).encode();
+    for bit in 0..8 * bytes.len() {
+        let mut damaged = bytes.clone();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        assert!(Frame::decode(&damaged).is_err(), "bit {bit}");
+    }
+    assert_eq!(Frame::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Damaged));
+}
+
+#[test]
+fn each_member_and_all_strangers_together_may_fill_the_memory_of_one_message() {
+    let (mut links, bytes_max) = (links(1), settings().message_bytes_max);
+    let mut keeps_link = |peer: PeerId, lane, bytes: usize, remaining_bytes| {
+        let (node, data) = (peer.node, vec![0; bytes].into());
+        let connection = link_to(&mut links, at(0), peer).unwrap();
+        links.receive(at(0), connection, packet(Part::Piece { lane, remaining_bytes, data }));
+        links.is_linked(node)
+    };
+    assert!(!keeps_link(process(2, 1), Lane::Bulk, 1, bytes_max as u32));
+    assert!(!keeps_link(process(2, 1), Lane::Clients, 1, 1 << 20));
+    assert!(keeps_link(process(2, 1), Lane::Bulk, bytes_max - 1, 1));
+    assert!(keeps_link(stranger(8), Lane::Bulk, bytes_max - 1, 1));
+    assert!(!keeps_link(stranger(9), Lane::Bulk, bytes_max / 2, 1));
+}
+
+#[test]
+fn message_is_rejected_if_it_would_be_much_larger_in_memory() {
+    let decodes = |body: &PeerBody| PeerBody::decode(&crate::binary::encode(&[], body)).is_some();
+    let entries = |count| {
+        let entry = Entry { term: Term(1), time: ClusterTime(0), payload: Payload::Noop };
+        let (stream, round, prev, commit) = Default::default();
+        message(Body::AppendEntries { stream, round, prev, commit, entries: vec![entry; count] })
+    };
+    let inquiry = |count| PeerBody::Inquire { tickets: vec![Ticket(1); count] };
+    assert!([entries(10_000), inquiry(10_000), append(2 << 20)].iter().all(decodes));
+    assert!(![entries(1_000_000), inquiry(20_000)].iter().any(decodes));
+    assert!(decodes(&forward(1, 1, 2 << 20)));
 }
 
 #[test]
@@ -198,8 +275,8 @@ fn large_entry_fills_a_slow_link_and_urgent_messages_pass_it() {
 
 #[test]
 fn window_opens_on_a_link_whose_round_trip_has_grown() {
-    // The initial window alone would need nine minutes.
-    let (total_ms, urgent_ms) = transfer(30_000_000, 3_000, 150);
+    // The initial window alone would need six minutes.
+    let (total_ms, urgent_ms) = transfer(20_000_000, 3_000, 150);
     assert!(total_ms < 20_000 && urgent_ms < 1_000, "{total_ms} ms and {urgent_ms} ms");
 }
 
@@ -218,4 +295,95 @@ fn chunk_is_not_repeated_until_it_has_arrived() {
     channel.receive(at(0), &process(2, 1), acknowledgement, &mut Vec::new()).unwrap();
     channel.push(at(0), chunk);
     assert!(channel.has_packet());
+}
+
+/// A forwarded put with a value of `bytes`.
+fn forward(ticket: u64, tenant: u64, bytes: usize) -> PeerBody {
+    let write = Write::set("key".into(), vec![0; bytes].into(), Condition::Any);
+    PeerBody::Forward {
+        ticket: Ticket(ticket),
+        term: Term(1),
+        caller: Caller::Anonymous,
+        request: Box::new(write.into()),
+        flow: Flow { tenant, connection: 0 },
+    }
+}
+
+/// Lets the first channel send up to `packets`, each acknowledged if it asks for that. Returns the
+/// messages that arrive.
+fn exchange([from, to]: &mut [Channel; 2], packets: usize) -> Vec<PeerBody> {
+    let mut outputs = Vec::new();
+    for _ in 0..packets {
+        let Some(packet) = from.next_packet(at(0)) else { break };
+        to.receive(at(0), &process(1, 1), packet, &mut outputs).unwrap();
+        while let Some(packet) = to.next_packet(at(0)) {
+            from.receive(at(0), &process(2, 1), packet, &mut Vec::new()).unwrap();
+        }
+    }
+    let body = |it| if let Output::Step(Input::Peer(it)) = it { Some(it.body) } else { None };
+    outputs.into_iter().filter_map(body).collect()
+}
+
+fn channels() -> [Channel; 2] {
+    [(); 2].map(|()| Channel::new(settings(), at(0)))
+}
+
+#[test]
+fn withdrawn_write_never_arrives_and_no_later_write_overtakes_a_withdrawal() {
+    let (mut channels, withdraw) = (channels(), |it| PeerBody::Withdraw { ticket: Ticket(it) });
+    channels[0].push(at(0), forward(1, 1, 10));
+    channels[0].push(at(0), forward(2, 1, 100_000));
+    channels[0].push(at(0), forward(3, 1, 100_000));
+    assert_eq!(exchange(&mut channels, 2), [forward(1, 1, 10)]);
+    // These withdrawals fill many packets, in which the large write could have been sent.
+    let mut expected = Vec::from_iter((10..20_000).chain([1]).map(withdraw));
+    for body in [withdraw(2), withdraw(3)].into_iter().chain(expected.clone()) {
+        channels[0].push(at(0), body);
+    }
+    expected.push(forward(4, 1, 20_000));
+    channels[0].push(at(0), forward(4, 1, 20_000));
+    assert!(exchange(&mut channels, usize::MAX) == expected);
+}
+
+#[test]
+fn flood_of_one_tenant_delays_neither_raft_nor_another_tenant() {
+    let mut channels = channels();
+    (1..1_000).for_each(|ticket| channels[0].push(at(0), forward(ticket, 1, 1_000)));
+    let others = [forward(1_000, 2, 1_000), message(Body::ReadIndex { number: 1 })];
+    others.iter().for_each(|body| channels[0].push(at(0), body.clone()));
+    let first = exchange(&mut channels, 1);
+    assert!(others.iter().all(|body| first.contains(body)));
+}
+
+#[test]
+fn inquiry_leaves_out_the_writes_that_have_not_been_sent() {
+    let (mut channels, inquiry) = (channels(), |tickets| PeerBody::Inquire { tickets });
+    channels[0].push(at(0), forward(2, 1, 100_000));
+    channels[0].push(at(0), inquiry(vec![Ticket(1), Ticket(2)]));
+    assert_eq!(exchange(&mut channels, 1), [inquiry(vec![Ticket(1)])]);
+}
+
+#[test]
+fn silent_link_fails_on_time_and_the_next_one_continues_its_large_message() {
+    for has_restarted in [false, true] {
+        let mut channels = channels();
+        channels[0].push(at(0), append(1_000_000));
+        assert_eq!(exchange(&mut channels, 25), []);
+        let sent = channels[0].next_packet(at(0)).expect("this packet is lost").position;
+        assert!(sent > 100_000, "{sent}");
+        assert!(channels.iter_mut().all(|it| it.wake(at(2_400)) && !it.wake(at(3_000))));
+        if has_restarted {
+            channels[1] = Channel::new(settings(), at(0));
+        }
+        let received = channels.each_ref().map(|it| match it.start(&process(1, 1)) {
+            Part::Start { received, .. } => received,
+            _ => unreachable!("it is a start"),
+        });
+        channels[0].resume(at(0), &process(1, 1), received[1]);
+        channels[1].resume(at(0), &process(2, 1), received[0]);
+        let expected = Vec::from_iter((!has_restarted).then(|| append(1_000_000)));
+        assert!(exchange(&mut channels, usize::MAX) == expected);
+        channels[0].ping(at(0));
+        assert!(channels[0].next_packet(at(0)).unwrap().position < 1_000_000 - sent / 2);
+    }
 }

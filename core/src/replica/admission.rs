@@ -10,7 +10,7 @@ use crate::replica::state::State;
 use crate::replica::version::Versions;
 use crate::request::{Consistency, Request};
 use crate::store::auth::Caller;
-use crate::store::command::Command;
+use crate::store::command::{Command, Write};
 use crate::store::write_bytes_max;
 
 /// The backpressure response when too many requests are pending.
@@ -46,8 +46,9 @@ pub(super) fn check(
         }
         // Catching up can take long, so redirect the read to the leader.
         Request::Read { consistency: Consistency::Linearizable, .. } if is_blocked => redirect(),
-        // The same goes for a result that this node would have to derive from its history.
+        // The same goes for a result that this node would have to derive from its store.
         Request::Write { write, .. } if is_blocked && write.needs_history() => redirect(),
+        Request::Write { write: Write::KeepAliveBatch(_), .. } if is_blocked => redirect(),
         _ => Ok(()),
     }
 }

@@ -150,8 +150,7 @@ impl Replica {
                     (id.index, self.state.now + self.state.config.timing.replica_count_timeout);
                 self.pending.add_count(PendingCount { origin, index, applied, txn, deadline });
             }
-            Write::Txn(txn) => self.complete_write(origin, applied, Some(txn)),
-            _ => self.complete_write(origin, applied, None),
+            write => self.complete_write(origin, applied, write),
         }
     }
 }

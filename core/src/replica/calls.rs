@@ -7,9 +7,9 @@
 use crate::client::{Call, Next, SessionPool};
 use crate::fair::Flow;
 use crate::id::{NodeId, Term, Ticket};
-use crate::replica::Lane;
 use crate::replica::availability::{Availability, AvailabilityTracker};
 use crate::replica::queries::Queries;
+use crate::replica::renewals::Renewals;
 use crate::replica::state::State;
 use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
@@ -28,6 +28,7 @@ pub(super) struct Calls {
     /// When to look for writes in flight that have passed their deadline.
     sweep_at: Instant,
     conditions: Conditions,
+    renewals: Renewals,
 }
 
 /// The leader, term and availability, and whether the state is complete. A change makes all retries
@@ -55,6 +56,17 @@ struct NodeCall {
     may_retry: bool,
     /// Set between two attempts.
     retry_at: Option<Instant>,
+    /// When the latest attempt began.
+    attempted_at: Instant,
+    /// Whether the call is a renewal that has been repeated because its answer was late.
+    was_late: bool,
+}
+
+impl NodeCall {
+    fn new(call: Call, flow: Flow, caller: Caller, may_retry: bool) -> Self {
+        let (retry_at, attempted_at) = (None, Instant(0));
+        Self { call, flow, caller, may_retry, retry_at, attempted_at, was_late: false }
+    }
 }
 
 impl Calls {
@@ -65,6 +77,7 @@ impl Calls {
             sessions: SessionPool::new(seed),
             sweep_at: Instant::MAX,
             conditions: Default::default(),
+            renewals: Renewals::default(),
         }
     }
 
@@ -81,17 +94,14 @@ impl Calls {
             None => {}
         }
         if let Some(NodeCall { call, .. }) = entry {
-            self.release_session(call);
+            self.sessions.release(call);
         }
     }
 
-    /// The session's next write would fence a large one that is still on its way. That one would
-    /// then occupy the links and the log only to be ignored, so its session is not used again.
-    fn release_session(&mut self, call: Call) {
-        let is_large = matches!(call.request(), Request::Write { write, .. }
-            if Lane::of_write(write) == Lane::Bulk);
-        if !(is_large && call.may_be_executed()) {
-            self.sessions.release(call);
+    /// Extends the deadline of a call whose write is still being sent to the leader.
+    pub(super) fn wait_for_transfer(&mut self, ticket: Ticket, until: Instant) {
+        if let Some(Some(entry)) = self.by_ticket.get_mut(&ticket) {
+            entry.call.wait_for_transfer(until);
         }
     }
 
@@ -104,8 +114,7 @@ impl Calls {
         }
         let Attempt { ticket, flow, caller, request } = attempt;
         let call = Call::new(request, Instant::MAX);
-        let entry = NodeCall { call, flow, caller, may_retry: false, retry_at: None };
-        self.attempt(state, ticket, entry)
+        self.attempt(state, ticket, NodeCall::new(call, flow, caller, false))
     }
 
     /// The first attempt of a request that this node retries.
@@ -115,14 +124,15 @@ impl Calls {
         self.sweep_at = self.sweep_at.min(call.deadline());
         // Only the leader executes these, so a retry at this node would not help.
         let may_retry = !call.is_at_most_once();
-        self.attempt(state, ticket, NodeCall { call, flow, caller, may_retry, retry_at: None })
+        self.attempt(state, ticket, NodeCall::new(call, flow, caller, may_retry))
     }
 
     fn attempt(&mut self, state: &State, ticket: Ticket, mut entry: NodeCall) -> Attempt {
         // This node's own log may lag so far that a session opened at its end counts as evicted.
         let request = entry.call.attempt(&mut self.sessions, state.raft.inspect().known_commit());
         let (flow, caller) = (entry.flow, entry.caller.clone());
-        self.by_ticket.insert(ticket, Some(NodeCall { retry_at: None, ..entry }));
+        (entry.retry_at, entry.attempted_at) = (None, state.now);
+        self.by_ticket.insert(ticket, Some(entry));
         Attempt { ticket, flow, caller, request }
     }
 
@@ -143,7 +153,7 @@ impl Calls {
         Some(self.attempt(state, ticket, entry))
     }
 
-    /// Ends the writes that have timed out, and returns their errors.
+    /// Returns the writes that have timed out, with their errors. The caller must release them.
     ///
     /// A leader may never learn the fate of a proposal. A read has a deadline of its own, and a
     /// result that is being built is worth waiting for.
@@ -169,7 +179,6 @@ impl Calls {
             }
         }
         self.sweep_at = next.max(state.now + state.config.timing.heartbeat_interval);
-        expired.iter().for_each(|(ticket, _)| self.cancel(*ticket, true));
         expired
     }
 
@@ -183,6 +192,13 @@ impl Calls {
     ) -> Option<Response> {
         let Some(entry) = self.by_ticket.remove(&ticket) else { return Some(response) };
         let mut entry = entry?;
+        // A client that retries by itself counts a lease's time from its request.
+        let response = match response {
+            Ok(reply) if entry.may_retry && entry.call.is_renewal() => {
+                self.renewals.check(reply, state.now - entry.attempted_at, &mut entry.was_late)
+            }
+            response => response,
+        };
         let response = match entry.call.on_response(state.now, response) {
             Next::Done(response) => response,
             Next::Retry { same_node_at: at, .. } if self.may_retry(state, tracker, &entry, at) => {
@@ -204,7 +220,7 @@ impl Calls {
                 })
             }
         };
-        self.release_session(entry.call);
+        self.sessions.release(entry.call);
         Some(response)
     }
 

@@ -6,10 +6,11 @@
 //! it with the same session.
 
 use crate::id::{NodeId, Ticket};
+use crate::replica::PeerBody;
+use crate::replica::message::INQUIRY_LEN_MAX;
 use crate::replica::pending::{Origin, Pending};
 use crate::replica::state::State;
 use crate::replica::writes::Writes;
-use crate::replica::{Lane, PeerBody};
 use crate::time::Instant;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use std::time::Duration;
 /// After this many heartbeat intervals without a response, a follower inquires.
 const INQUIRY_HEARTBEATS: u32 = 3;
 
-/// Such an inquiry names at most this many writes of a lane, so that it suits a slow link.
+/// Such an inquiry names at most this many writes, so that it suits a slow link.
 const INQUIRY_TICKETS_MAX: usize = 128;
 
 /// When a follower has last inquired.
@@ -33,27 +34,23 @@ impl Inquiries {
         oldest.sent_at.max(self.sent_at) + delay(state)
     }
 
-    /// The inquiries after the writes whose response is late, or after all if the link to the
+    /// The inquiry after the writes whose response is late, or after all if the link to the
     /// leader `is_new`.
     pub(super) fn inquire(
         &mut self,
         state: &State,
         pending: &Pending,
         is_new: bool,
-    ) -> Vec<PeerBody> {
+    ) -> Option<PeerBody> {
         self.sent_at = state.now;
         let (sent_by, tickets_max) = if is_new {
-            (state.now, usize::MAX)
+            (state.now, INQUIRY_LEN_MAX)
         } else {
             (state.now - delay(state), INQUIRY_TICKETS_MAX)
         };
-        let inquiry = |lane| {
-            let late = pending.forwards().take_while(|(_, it)| it.sent_at <= sent_by);
-            let late = late.filter(|(_, it)| it.lane == lane).take(tickets_max);
-            let tickets: Vec<Ticket> = late.map(|(ticket, _)| *ticket).collect();
-            (!tickets.is_empty()).then_some(PeerBody::Inquire { lane, tickets })
-        };
-        Lane::ALL.into_iter().filter_map(inquiry).collect()
+        let late = pending.forwards().take_while(|(_, it)| it.sent_at <= sent_by);
+        let tickets = Vec::from_iter(late.take(tickets_max).map(|(ticket, _)| *ticket));
+        (!tickets.is_empty()).then_some(PeerBody::Inquire { tickets })
     }
 }
 

@@ -1,17 +1,26 @@
 //! The messages between replicas.
 
+use crate::binary;
+use crate::collections::bounded;
 use crate::error::Error;
 use crate::fair::Flow;
-use crate::id::{Incarnation, Index, NodeId, Ticket};
-use crate::raft::{Body, Message, Profile};
+use crate::id::{Incarnation, NodeId, Term, Ticket};
+use crate::raft::{Message, Profile};
 use crate::replica::{QuotaMessage, StateCheckMessage};
 use crate::request::{Applied, Request};
 use crate::store::auth::Caller;
-use crate::store::command::Write;
-use serde::{Deserialize, Serialize};
+use crate::store::command::{Session, Write};
+use serde::{Deserialize, Deserializer, Serialize};
 
-/// A forwarded write with more bytes of keys and values takes [`Lane::Bulk`].
-const SMALL_WRITE_BYTES_MAX: usize = 16 << 10;
+/// The most tickets in an inquiry.
+pub(super) const INQUIRY_LEN_MAX: usize = 16_384;
+
+/// The most bytes of a message that are not in commands, chunks or names. A full AppendEntries has
+/// less than a fifth of that.
+const STRUCTURE_BYTES_MAX: usize = 512 << 10;
+
+/// The first byte of an encoded [`PeerBody::Forward`].
+const FORWARD_TAG: u8 = 1;
 
 /// A message between replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,9 +45,13 @@ pub enum PeerBody {
     Forward {
         /// The forwarding node's ID for the request.
         ticket: Ticket,
+        /// The forwarding node's term. The leader proposes the write in no later one, because the
+        /// node may have given up on it and sent later writes to another leader.
+        term: Term,
         /// Who sent the request, as verified by the forwarding node.
         caller: Caller,
         /// The request, boxed to keep the other variants small.
+        #[serde(deserialize_with = "deserialize_write")]
         request: Box<Request>,
         /// Whose share of the leader it takes.
         flow: Flow,
@@ -62,63 +75,42 @@ pub enum PeerBody {
     /// A follower asks after forwarded writes that have had no response. The leader answers
     /// [`Error::OutcomeUnknown`] for each that it is not working on.
     Inquire {
-        /// The lane of those writes. The inquiry takes it too, so it cannot overtake them.
-        lane: Lane,
         /// The tickets of their [`PeerBody::Forward`] messages.
+        #[serde(deserialize_with = "deserialize_tickets")]
         tickets: Vec<Ticket>,
+    },
+    /// A follower has given up on a forwarded write. The leader drops it unless it is in the log,
+    /// so that it cannot take effect after the writes that follow this message.
+    Withdraw {
+        /// The ticket of the [`PeerBody::Forward`] message.
+        ticket: Ticket,
     },
 }
 
-/// A class of messages. Those of one lane arrive in order, and never wait for a message in another
-/// lane to be complete.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Lane {
-    /// Entries, snapshots and large forwarded writes.
-    Bulk,
-    /// Small forwarded writes.
-    Writes,
-    /// Heartbeats, votes, replies and renewals of leases. Flow control never holds them back.
-    Urgent,
+impl PeerBody {
+    /// Decodes a message that has arrived in pieces. However large it is, the result takes at most
+    /// a few tens of megabytes more than `bytes`.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        // A transaction can have more structure, and bounds its own lists.
+        let is_forward = bytes.first() == Some(&FORWARD_TAG);
+        binary::decode_bounded(bytes, if is_forward { usize::MAX } else { STRUCTURE_BYTES_MAX })
+    }
 }
 
-impl Lane {
-    /// In the order of a packet's parts. A reply comes after the entries to which it may refer.
-    pub(crate) const ALL: [Self; 3] = [Self::Bulk, Self::Writes, Self::Urgent];
-
-    /// The lane that carries `body`.
-    pub fn of(body: &PeerBody) -> Self {
-        match body {
-            PeerBody::Raft(message) => match &message.body {
-                // Index 0 matches every log, so this heartbeat may overtake entries.
-                Body::AppendEntries { prev, entries, .. }
-                    if prev.index == Index(0) && entries.is_empty() =>
-                {
-                    Self::Urgent
-                }
-                Body::AppendEntries { .. } | Body::InstallSnapshot { .. } => Self::Bulk,
-                _ => Self::Urgent,
-            },
-            PeerBody::Forward { request, .. } => match &**request {
-                Request::Write { write, .. } => Self::of_write(write),
-                _ => Self::Writes,
-            },
-            PeerBody::Inquire { lane, .. } => *lane,
-            PeerBody::Forwarded { .. }
-            | PeerBody::Subscribe
-            | PeerBody::StateCheck(_)
-            | PeerBody::Quota(_)
-            | PeerBody::Profile(_) => Self::Urgent,
-        }
+/// Only writes are forwarded. Any other request is rejected before its content is read.
+fn deserialize_write<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<Request>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    enum Forwardable {
+        Write { session: Option<Session>, write: Write, count_replicas: bool },
     }
+    let Forwardable::Write { session, write, count_replicas } =
+        Forwardable::deserialize(deserializer)?;
+    Ok(Box::new(Request::Write { session, write, count_replicas }))
+}
 
-    /// The lane in which `write` is forwarded.
-    pub(crate) fn of_write(write: &Write) -> Self {
-        if write.is_renewal() {
-            Self::Urgent
-        } else if write.size() > SMALL_WRITE_BYTES_MAX {
-            Self::Bulk
-        } else {
-            Self::Writes
-        }
-    }
+fn deserialize_tickets<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<Ticket>, D::Error> {
+    bounded::list(deserializer, INQUIRY_LEN_MAX)
 }

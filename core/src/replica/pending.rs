@@ -5,11 +5,10 @@ use crate::error::{ConfChangeError, Error};
 use crate::fair::Flow;
 use crate::id::{EntryId, Index, NodeId, Revision, Term, Ticket};
 use crate::raft::{ChangePreview, ConfirmedRead, ReadToken, Role};
-use crate::replica::Lane;
 use crate::replica::state::State;
 use crate::request::{Applied, Reply, Response};
 use crate::store::auth::Caller;
-use crate::store::command::{Command, Read};
+use crate::store::command::{Command, Read, Write};
 use crate::store::txn::{ReplicaCount, Txn};
 use crate::time::Instant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -68,12 +67,10 @@ pub(super) struct PendingForward {
     pub(super) leader: (NodeId, Term),
     pub(super) flow: Flow,
     pub(super) slot: Slot,
-    /// The lane of the link that carries it.
-    pub(super) lane: Lane,
     pub(super) sent_at: Instant,
     pub(super) deadline: Instant,
-    /// The write, if it is a transaction. This node derives the result from its own store.
-    pub(super) txn: Option<Txn>,
+    /// This node derives the write's result from its own store.
+    pub(super) write: Write,
     /// The compacted revision when the write was forwarded. The result may need any later one.
     pub(super) compact_revision: Revision,
 }
@@ -153,6 +150,10 @@ pub(super) struct Pending {
     counts: Vec<PendingCount>,
     /// Forwarded writes by this node's own ticket, which is also deadline order.
     forwarded: Queue<Ticket, PendingForward>,
+    /// Their tickets, by those of their clients.
+    forward_tickets: BTreeMap<Ticket, Ticket>,
+    /// None of them times out before this, because a large one is still being sent.
+    transfer_until: Instant,
     /// In the order of the leader's responses.
     confirmed_forwards: VecDeque<ConfirmedForward>,
     window: Window,
@@ -181,7 +182,7 @@ impl Pending {
     /// The earliest deadline of any pending request.
     pub(super) fn deadline(&self) -> Instant {
         let counts = self.counts.iter().map(|count| count.deadline).min();
-        let forwarded = self.forwarded.front().map(|(_, forwarded)| forwarded.deadline);
+        let forwarded = self.forwarded.front().map(|(_, it)| it.deadline.max(self.transfer_until));
         let transfers = self.transfers.iter().map(|transfer| transfer.deadline).min();
         let reads = self.reads.front().map(|(_, read)| read.deadline);
         let confirmed = self.confirmed_forwards.front().map(|it| it.forward.deadline);
@@ -385,8 +386,25 @@ impl Pending {
     pub(super) fn add_forward(&mut self, forwarded: PendingForward) -> Ticket {
         self.last_forward_ticket = self.last_forward_ticket.next();
         self.window.add(forwarded.slot);
+        self.forward_tickets.insert(forwarded.ticket, self.last_forward_ticket);
         self.forwarded.push(self.last_forward_ticket, forwarded);
         self.last_forward_ticket
+    }
+
+    /// Removes the forwarded write of a client that has gone, and returns it with its own ticket.
+    pub(super) fn take_forward(&mut self, client: Ticket) -> Option<(Ticket, PendingForward)> {
+        let ticket = self.forward_tickets.remove(&client)?;
+        let forward = self.forwarded.take(ticket)?;
+        self.window.remove(forward.slot);
+        Some((ticket, forward))
+    }
+
+    /// Postpones the timeouts while the write with `ticket` is being sent. Returns its client's
+    /// ticket.
+    pub(super) fn wait_for_transfer(&mut self, ticket: Ticket, until: Instant) -> Option<Ticket> {
+        let client = self.forwarded.get(ticket)?.ticket;
+        self.transfer_until = until;
+        Some(client)
     }
 
     /// The forwarded writes that have had no response, oldest first.
@@ -405,8 +423,10 @@ impl Pending {
         response: Result<Applied, Error>,
         no_duplicates: bool,
     ) -> Option<(Ticket, Response)> {
-        let forward = self.forwarded.take(ticket)?;
+        let mut forward = self.forwarded.take(ticket)?;
+        forward.deadline = forward.deadline.max(self.transfer_until);
         let PendingForward { ticket, slot, .. } = forward;
+        self.forward_tickets.remove(&ticket);
         if response.is_err() {
             self.window.remove(slot);
         }
@@ -446,22 +466,16 @@ impl Pending {
         confirmed.chain(oldest).map(|forward| forward.compact_revision).min()
     }
 
-    /// Removes the forwarded writes that have timed out or were sent to another leader or term.
-    pub(super) fn take_expired_forwards(
-        &mut self,
+    /// The clients' tickets of the forwarded writes that have timed out, or were sent to another
+    /// leader or in another term. These are the oldest ones.
+    pub(super) fn expired_forwards(
+        &self,
         leader: Option<(NodeId, Term)>,
         now: Instant,
-    ) -> Vec<PendingForward> {
-        let oldest = self.forwarded.front();
-        if oldest.is_none_or(|(_, oldest)| oldest.deadline > now && Some(oldest.leader) == leader) {
-            return Vec::new();
-        }
-        let is_expired = |forwarded: &PendingForward| {
-            forwarded.deadline <= now || Some(forwarded.leader) != leader
+    ) -> Vec<Ticket> {
+        let is_expired = |it: &&PendingForward| {
+            it.deadline.max(self.transfer_until) <= now || Some(it.leader) != leader
         };
-        let taken: Vec<_> = self.forwarded.values().filter(|it| is_expired(it)).cloned().collect();
-        taken.iter().for_each(|forwarded| self.window.remove(forwarded.slot));
-        self.forwarded.retain(|forwarded| !is_expired(forwarded));
-        taken
+        self.forwarded.values().take_while(is_expired).map(|it| it.ticket).collect()
     }
 }

@@ -9,7 +9,7 @@ use crate::replica::admission::{self, OVERLOADED};
 use crate::replica::calls::Attempt;
 use crate::replica::pending::{ClientRead, Origin, PendingForward, PendingTransfer};
 use crate::replica::writes::{Load, Waiting};
-use crate::replica::{Availability, Lane, PeerBody, Replica};
+use crate::replica::{Availability, PeerBody, Replica};
 use crate::request::{Consistency, Reply, Request};
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Read, Write};
@@ -27,7 +27,10 @@ impl Replica {
                 self.attempt(attempt);
             }
         }
-        self.effects.reply.extend(self.calls.expire(&self.state, &self.writes, &self.queries));
+        for (ticket, response) in self.calls.expire(&self.state, &self.writes, &self.queries) {
+            self.release(ticket);
+            self.effects.reply.push((ticket, response));
+        }
     }
 
     /// Handles a request from a client, or one forwarded by a peer.
@@ -68,7 +71,9 @@ impl Replica {
             Request::Read { .. } => self.pending.read_count() + self.queries.len(),
             _ => self.pending.non_read_count() + self.writes.len(),
         };
-        if pending_count >= self.state.config.limits.requests_max {
+        let is_flood = matches!(origin, Origin::Peer { node, .. }
+            if self.writes.is_flooded_by(&self.state, node));
+        if pending_count >= self.state.config.limits.requests_max || is_flood {
             return self.respond(origin, Err(OVERLOADED));
         }
         let hint = self.state.raft.leader();
@@ -114,12 +119,11 @@ impl Replica {
         #[cfg(injected_bugs)]
         if self.state.raft.inspect().has_committed_by_counting()
             && let Request::Write { session: Some(session), write, .. } = &request
-            && let Write::Txn(txn) = write
             && write.as_key_write().is_some_and(|it| it.value.is_some())
             && let Some((index, outcome)) = self.state.store.cached_outcome(session, &caller, write)
         {
             let applied = crate::request::Applied { index, outcome, replicas: None };
-            return self.complete_write(origin, applied, Some(txn.clone()));
+            return self.complete_write(origin, applied, write.clone());
         }
         match request {
             Request::Write { session, write, count_replicas } => {
@@ -179,8 +183,13 @@ impl Replica {
         }
     }
 
-    fn start_write(&mut self, Waiting { origin, command, count_replicas, slot, .. }: Waiting) {
+    fn start_write(&mut self, write: Waiting) {
+        let Waiting { origin, command, count_replicas, slot, term: arrived_in, .. } = write;
+        let term = self.state.raft.term();
         match (self.state.raft.leader(), origin) {
+            (hint, Origin::Peer { .. }) if arrived_in != term => {
+                self.respond(origin, Err(Error::NotLeader { hint }));
+            }
             (Some(leader), _) if leader == self.state.config.id => {
                 if self.quotas.is_short_of_disk(&self.state) && command.write.can_put() {
                     return self.respond(origin, Err(Error::DiskFull));
@@ -196,16 +205,15 @@ impl Replica {
                 let ticket = self.pending.add_forward(PendingForward {
                     ticket,
                     flow,
-                    leader: (leader, self.state.raft.term()),
+                    leader: (leader, term),
                     slot,
-                    lane: Lane::of_write(&write),
                     sent_at: self.state.now,
                     deadline: self.state.now + self.state.config.timing.request_timeout,
-                    txn: if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None },
+                    write: write.clone(),
                     compact_revision: self.state.store.compact_revision(),
                 });
                 let request = Box::new(Request::Write { session, write, count_replicas });
-                self.send(leader, PeerBody::Forward { ticket, caller, request, flow });
+                self.send(leader, PeerBody::Forward { ticket, term, caller, request, flow });
             }
             // A write is forwarded at most one hop, and only with a session.
             (hint, _) => self.respond(origin, Err(Error::NotLeader { hint })),
@@ -228,9 +236,23 @@ impl Replica {
 
     /// Drops whatever has not begun of a request whose client has gone.
     pub(super) fn release(&mut self, ticket: Ticket) {
-        let is_dropped = self.queries.remove(ticket).is_some() || self.writes.cancel(ticket);
+        let is_dropped = self.queries.remove(ticket).is_some()
+            || self.writes.cancel(ticket)
+            || self.withdraw(ticket);
         self.calls.cancel(ticket, !is_dropped);
         self.pending.release(ticket);
+    }
+
+    /// Ends a client's attempt if it has been forwarded and has had no response, and tells the
+    /// leader to drop the write. Returns whether there was such an attempt.
+    pub(super) fn withdraw(&mut self, client: Ticket) -> bool {
+        let Some((ticket, forward)) = self.pending.take_forward(client) else { return false };
+        let (leader, term) = forward.leader;
+        // A write of an earlier term comes before all later ones in any log.
+        if term == self.state.raft.term() {
+            self.send(leader, PeerBody::Withdraw { ticket });
+        }
+        true
     }
 
     /// Handles a message on a watch stream.

@@ -13,7 +13,6 @@ use crate::replica::{PeerBody, Replica};
 use crate::request::{Applied, Reply, Response};
 use crate::store::command::{Command, Outcome, Write};
 use crate::store::lease::LeaseInfo;
-use crate::store::txn::Txn;
 use crate::store::{Accounts, Store};
 
 impl Replica {
@@ -38,6 +37,10 @@ impl Replica {
         match read {
             ClientRead::Read(caller, read) => {
                 self.run_query(ticket, flow, Query::Read(caller, read));
+            }
+            // The call has timed out, and later writes may have begun.
+            ClientRead::Permission { .. } if self.calls.is_abandoned(ticket) => {
+                self.calls.cancel(ticket, false);
             }
             ClientRead::Permission { command, count_replicas } => {
                 self.recheck_write(origin, *command, count_replicas);
@@ -66,8 +69,7 @@ impl Replica {
             None => self.respond(origin, Err(reason.into())),
             Some(_) if write.needs_history() => self.respond(origin, Err(Error::OutcomeUnknown)),
             Some((index, outcome)) => {
-                let txn = if let Write::Txn(txn) = write { Some(txn) } else { None };
-                self.complete_write(origin, Applied { index, outcome, replicas: None }, txn);
+                self.complete_write(origin, Applied { index, outcome, replicas: None }, write);
             }
         }
     }
@@ -106,15 +108,15 @@ impl Replica {
     }
 
     /// Responds to a write that has been applied. A client gets the full reply.
-    pub(super) fn complete_write(&mut self, origin: Origin, applied: Applied, txn: Option<Txn>) {
+    pub(super) fn complete_write(&mut self, origin: Origin, applied: Applied, write: Write) {
         let ticket = match origin {
             Origin::Client(ticket, _) => ticket,
             Origin::Peer { node, ticket, .. } => {
                 return self.send(node, PeerBody::Forwarded { ticket, response: Ok(applied) });
             }
         };
-        let response = match (applied.outcome, txn) {
-            (Outcome::Txn(outcome), Some(txn)) => {
+        let response = match (applied.outcome, write) {
+            (Outcome::Txn(outcome), Write::Txn(txn)) => {
                 let receipt = outcome.receipt(applied.index, applied.replicas);
                 return self.run_query(
                     ticket,
@@ -122,12 +124,19 @@ impl Replica {
                     Query::TxnResult(txn, outcome, receipt),
                 );
             }
-            (Outcome::Lease { revision, id, ttl }, None) => {
+            // The outcome is the cached one of a different kind of write with the same digest.
+            (Outcome::Txn(_), _) | (_, Write::Txn(_)) => Err(Error::SequencePassed),
+            // A follower that cannot apply the batch does not know which of its leases exist.
+            (_, Write::KeepAliveBatch(_)) if applied.index > self.state.applied.index => {
+                Err(Error::OutcomeUnknown)
+            }
+            (_, Write::KeepAliveBatch(batch)) => {
+                Ok(Reply::Renewed(self.state.store.renewed(&batch)))
+            }
+            (Outcome::Lease { revision, id, ttl }, _) => {
                 Ok(Reply::Lease(LeaseInfo { revision, id, ttl, remaining: ttl, keys: Vec::new() }))
             }
-            (Outcome::Done { revision }, None) => Ok(Reply::Done { revision }),
-            // The outcome is the cached one of a different kind of write with the same digest.
-            _ => Err(Error::SequencePassed),
+            (Outcome::Done { revision }, _) => Ok(Reply::Done { revision }),
         };
         self.reply(ticket, response);
     }
@@ -145,9 +154,9 @@ impl Replica {
                 has_state && self.pending.has_confirmed_forward(self.state.applied.index);
             let is_due = |it: &PendingForward| is_applied || is_blocked || it.deadline <= now;
             let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
-            let PendingForward { ticket, flow, txn, .. } = confirmed.forward;
+            let PendingForward { ticket, flow, write, .. } = confirmed.forward;
             if is_applied || is_blocked {
-                self.complete_write(Origin::Client(ticket, flow), confirmed.applied, txn);
+                self.complete_write(Origin::Client(ticket, flow), confirmed.applied, write);
             } else {
                 self.reply(ticket, Err(Error::OutcomeUnknown));
             }
@@ -172,7 +181,7 @@ impl Replica {
             }
             for PendingCount { origin, applied, txn, .. } in self.pending.take_counts() {
                 // The write succeeded, but only a leader can count its replicas.
-                self.complete_write(origin, applied, Some(txn));
+                self.complete_write(origin, applied, Write::Txn(txn));
             }
         }
         let read_leader = current_leader.filter(|_| !self.tracker.is_apply_blocked(&self.state));
@@ -180,13 +189,12 @@ impl Replica {
             let error = if is_leader { Error::NoQuorum } else { Error::NotLeader { hint } };
             self.respond(origin, Err(error));
         }
-        for PendingForward { ticket, .. } in
-            self.pending.take_expired_forwards(current_leader, self.state.now)
-        {
+        for ticket in self.pending.expired_forwards(current_leader, self.state.now) {
+            self.withdraw(ticket);
             self.reply(ticket, Err(Error::OutcomeUnknown));
         }
         if self.state.now >= self.inquiries.deadline(&self.state, &self.pending) {
-            for inquiry in self.inquiries.inquire(&self.state, &self.pending, false) {
+            if let Some(inquiry) = self.inquiries.inquire(&self.state, &self.pending, false) {
                 self.send_to_leader(inquiry);
             }
             // A leader that is working on the writes says nothing, and nor does one that is deaf.

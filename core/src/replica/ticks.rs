@@ -1,7 +1,7 @@
 //! Drives the [lease clock](crate::store::lease), so that it runs exactly while holders can renew.
 //!
 //! The leader does not wait for one tick before it proposes the next, so slow disks do not slow the
-//! clock. It pauses only while a tick takes much longer than the previous one did.
+//! clock. It pauses only while a tick takes much longer than the previous ones did.
 
 use crate::id::{EntryId, Term};
 use crate::replica::state::State;
@@ -37,9 +37,10 @@ struct Schedule {
     in_flight: VecDeque<(EntryId, Instant)>,
     /// When the next regular tick is due, if there are leases.
     due: Option<Instant>,
-    /// How long the latest tick took to be applied.
-    latency: Duration,
-    /// No lease ends before this time, so that its holder can renew it after a stall.
+    /// How long the last two ticks took to be applied. One stall does not make slow ticks usual.
+    latencies: [Duration; 2],
+    /// No lease ends before this time, so that its holder can renew it after a stall. The commands
+    /// that were proposed during the stall have advanced the clock, so this lasts about as long.
     grace_until: Instant,
 }
 
@@ -90,13 +91,13 @@ impl Ticks {
 impl Schedule {
     /// Forgets the proposals that are applied. Returns whether the oldest was or is overdue.
     fn update(&mut self, now: Instant, applied: EntryId) -> bool {
-        let timeout = GAP_MAX + 2 * self.latency;
+        let timeout = GAP_MAX + 2 * self.latencies[0].min(self.latencies[1]);
         let Some(&(oldest, at)) = self.in_flight.front() else { return false };
         if now - at > timeout {
-            self.grace_until = now + GAP_MAX;
+            self.grace_until = now + (now - at).min(OUTAGE);
         }
         if oldest <= applied {
-            self.latency = now - at;
+            self.latencies = [self.latencies[1], now - at];
             self.in_flight.retain(|(id, _)| *id > applied);
         }
         now - at > timeout || self.in_flight.len() >= IN_FLIGHT_MAX

@@ -13,13 +13,14 @@
 
 use crate::error::Error;
 use crate::fair::{FairQueue, Flow};
-use crate::id::{NodeId, Ticket};
+use crate::id::{NodeId, Term, Ticket};
 use crate::replica::pending::{Origin, Pending, Slot};
 use crate::replica::state::State;
 use crate::store::command::{Command, Write};
 use crate::store::txn::Shape;
 use crate::time::{Instant, micros};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 /// What an entry, and each of its comparisons and operations, costs of the window, in bytes.
@@ -30,6 +31,9 @@ const WORK_COST: usize = 8;
 
 /// A lane is guaranteed this fraction of the window, and one scan costs at most twice as much.
 const GUARANTEE_DIVISOR: usize = 64;
+
+/// With the guarantees, the writes in flight may fill this many windows.
+const WINDOWS_MAX: usize = 3;
 
 /// Slow commits shrink the window by at most this factor.
 const SLOWDOWN_MAX: usize = 8;
@@ -46,6 +50,8 @@ pub(super) struct Writes {
     queue: FairQueue<(Option<NodeId>, Ticket), Waiting>,
     /// When to look for writes that have waited too long.
     sweep_at: Instant,
+    /// The cost of the queued writes of each forwarding node.
+    forwarded_costs: BTreeMap<NodeId, usize>,
     /// Until when the puts that each lane has made last, at its pace.
     paced_until: BTreeMap<u64, Instant>,
 }
@@ -72,6 +78,8 @@ pub(super) struct Waiting {
     /// What the write counts for in the fair queue.
     turn_cost: usize,
     since: Instant,
+    /// The term in which the write arrived.
+    pub(super) term: Term,
 }
 
 impl Waiting {
@@ -87,8 +95,8 @@ impl Waiting {
         let cost = cost_of(state, &command.write);
         let slot = Slot { lane, cost: cost.min(state.config.limits.write_window_bytes) };
         let (put_bytes, duration) = turnover_of(state, &command.write);
-        let (turn_cost, since) = (cost.max(put_bytes), state.now);
-        Self { origin, command, count_replicas, can_put, duration, slot, turn_cost, since }
+        let (turn_cost, since, term) = (cost.max(put_bytes), state.now, state.raft.term());
+        Self { origin, command, count_replicas, can_put, duration, slot, turn_cost, since, term }
     }
 }
 
@@ -114,13 +122,52 @@ impl Writes {
             Origin::Client(ticket, _) => (None, ticket),
             Origin::Peer { node, ticket, .. } => (Some(node), ticket),
         };
+        if let (Some(node), _) = key
+            && !self.queue.contains(key)
+        {
+            *self.forwarded_costs.entry(node).or_default() += write.slot.cost;
+        }
         let flow = Flow { tenant: write.slot.lane, ..write.origin.flow() };
         self.queue.push(key, flow, write.turn_cost, write);
     }
 
+    /// Accounts for a write that has left the queue.
+    fn on_removed(&mut self, write: Waiting) -> Waiting {
+        if let Origin::Peer { node, .. } = write.origin
+            && let Entry::Occupied(mut cost) = self.forwarded_costs.entry(node)
+        {
+            *cost.get_mut() -= write.slot.cost;
+            if *cost.get() == 0 {
+                cost.remove();
+            }
+        }
+        write
+    }
+
+    fn remove(&mut self, key: (Option<NodeId>, Ticket)) -> Option<Waiting> {
+        self.queue.remove(key).map(|write| self.on_removed(write))
+    }
+
+    /// Whether more writes of `node` are waiting than its own window lets it forward.
+    pub(super) fn is_flooded_by(&self, state: &State, node: NodeId) -> bool {
+        let cost_max = (WINDOWS_MAX + 1) * state.config.limits.write_window_bytes;
+        self.forwarded_costs.get(&node).is_some_and(|cost| *cost > cost_max)
+    }
+
     /// Drops a client's write. Returns whether it was waiting.
     pub(super) fn cancel(&mut self, ticket: Ticket) -> bool {
-        self.queue.remove((None, ticket)).is_some()
+        self.remove((None, ticket)).is_some()
+    }
+
+    /// Drops a write that the node `from` has forwarded, if it is waiting.
+    pub(super) fn cancel_forward(&mut self, from: NodeId, ticket: Ticket) {
+        self.remove((Some(from), ticket));
+    }
+
+    /// Removes all writes that the node `from` has forwarded.
+    pub(super) fn take_forwards(&mut self, from: NodeId) -> Vec<Origin> {
+        let keys = self.queue.iter().map(|(key, _)| key).filter(|(node, _)| *node == Some(from));
+        Vec::from_iter(keys).into_iter().filter_map(|key| Some(self.remove(key)?.origin)).collect()
     }
 
     /// Returns a write if it may start at once, and otherwise queues it.
@@ -151,7 +198,7 @@ impl Writes {
         let (window, (total, own)) =
             (limits.write_window_bytes, pending.in_flight(write.slot.lane));
         let is_small = own + write.slot.cost <= (window / GUARANTEE_DIVISOR).max(2 * ELEMENT_COST);
-        let is_guaranteed = is_small && total < 3 * window;
+        let is_guaranteed = is_small && total < WINDOWS_MAX * window;
         if state.raft.inspect().is_congested(state.now) {
             // Deletes go one at a time, or their retries alone could sustain the backlog.
             let is_renewal = write.command.write.is_renewal();
@@ -175,19 +222,19 @@ impl Writes {
         let is_late = |write: &Waiting| state.now - write.since >= timing.request_timeout / 2;
         let late = self.queue.iter().filter(|(_, write)| is_late(write));
         let late: Vec<_> = late.map(|(key, _)| key).collect();
-        let removed = late.into_iter().filter_map(|key| self.queue.remove(key));
+        let removed = late.into_iter().filter_map(|key| self.remove(key));
         removed.map(|write| (write.origin, Error::Overloaded { retry_after_ms })).collect()
     }
 
     /// Takes the next write for which the window has room.
     pub(super) fn next(&mut self, load: Load<'_>) -> Option<Waiting> {
         let (key, _) = self.queue.heads().find(|(_, write)| self.may_start(load, write))?;
-        self.queue.serve(key)
+        self.queue.serve(key).map(|write| self.on_removed(write))
     }
 
     /// Takes the next write, whether or not the window has room.
     pub(super) fn pop(&mut self) -> Option<Waiting> {
-        self.queue.pop().map(|(_, write)| write)
+        self.queue.pop().map(|(_, write)| self.on_removed(write))
     }
 
     /// Counts a write that the leader proposes against the pace of its lane.

@@ -92,9 +92,7 @@ pub enum Write {
     /// Ends these leases and deletes their keys in one revision. A client bounds the work by taking
     /// the range from a [page](Read::LeasePage).
     RevokeOwned(OwnedLeases),
-    /// Renews several leases, with the result of the first. A result has room for one time to live,
-    /// so unless all exist and have the same, it renews none and fails with
-    /// [`Error::LeaseNotFound`]. The caller then renews them one by one.
+    /// Renews those of several leases that exist.
     KeepAliveBatch(LeaseBatch),
 }
 

@@ -12,7 +12,7 @@
 mod batch;
 mod owners;
 
-pub use batch::LeaseBatch;
+pub use batch::{LeaseBatch, Renewed};
 pub use owners::{LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter, OwnerUsage};
 
 use crate::bytes::Bytes;

@@ -1,10 +1,14 @@
 //! What a link carries after its hellos.
 
+use crate::binary;
 use crate::bytes::Bytes;
 use crate::collections::bounded;
 use crate::config::REQUEST_BYTES_CEILING;
-use crate::replica::{Lane, PeerBody};
+use crate::replica::PeerBody;
+use crate::wire::PeerId;
 use serde::{Deserialize, Deserializer, Serialize};
+
+const LANES: usize = 3;
 
 /// The most that one lane adds to a packet, in bytes.
 pub(crate) const PIECE_BYTES_MAX: usize = 128 << 10;
@@ -13,11 +17,26 @@ pub(crate) const PIECE_BYTES_MAX: usize = 128 << 10;
 pub(crate) const LANE_PARTS_MAX: usize = 1024;
 
 /// The size of the largest frame between peers, in bytes.
-pub const PACKET_BYTES_MAX: usize = (Lane::ALL.len() + 1) * PIECE_BYTES_MAX;
+pub const PACKET_BYTES_MAX: usize = (LANES + 1) * PIECE_BYTES_MAX;
 
-/// The size of the largest message in bytes: the largest request, and the other fields of all its
-/// operations.
-pub(crate) const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_CEILING + (8 << 20);
+/// The most that a message adds to the keys and values of a write, in bytes: the other fields of
+/// all its operations.
+pub(crate) const MESSAGE_OVERHEAD_BYTES: usize = 8 << 20;
+
+/// The size of the largest message in bytes.
+pub(crate) const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_CEILING + MESSAGE_OVERHEAD_BYTES;
+
+/// A class of messages. A message never waits for one in another lane to be complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Lane {
+    /// Entries and snapshots, in order, and large forwarded writes.
+    Bulk,
+    /// Small forwarded writes, and the responses, inquiries and withdrawals for all of them.
+    Clients,
+    /// Heartbeats, votes and Raft's replies, in order. Flow control never holds them back, so
+    /// nothing in this lane grows with what clients send.
+    Urgent,
+}
 
 /// One frame of a link. Without parts, it is a ping or an acknowledgement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +53,7 @@ pub struct Packet {
 }
 
 fn deserialize_parts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Part>, D::Error> {
-    bounded::list(deserializer, Lane::ALL.len() * LANE_PARTS_MAX)
+    bounded::list(deserializer, (LANES + 1) * LANE_PARTS_MAX)
 }
 
 /// A message or a piece of one. It names no sender, because the handshake has established that.
@@ -53,4 +72,59 @@ pub enum Part {
     },
     /// The lane's incomplete message will not be continued.
     Cancel(Lane),
+    /// Begins the first packet from each side.
+    Start {
+        /// The CRC-32 of the [`PeerId`] in the sender's hello, which has no checksum of its own.
+        process_checksum: u32,
+        /// What the sender has received of a message in [`Lane::Bulk`] on earlier connections.
+        received: Prefix,
+    },
+    /// A leader that cannot send its entries asks a follower to send padding to the other voters.
+    Trial {
+        /// How much padding, in bytes.
+        bytes: u64,
+    },
+    /// Bytes that only measure the link.
+    Padding(Bytes),
+    /// The follower's padding has reached a quorum in time.
+    TrialWon,
+}
+
+impl Part {
+    /// The [`Part::Start`] of the process whose hello has named `process`.
+    pub fn start(process: &PeerId, received: Prefix) -> Self {
+        Self::Start { process_checksum: process_checksum(process), received }
+    }
+}
+
+impl Packet {
+    /// What the sender has received on earlier connections, if this is a first packet that confirms
+    /// the hello of `process`.
+    pub(crate) fn start_of(&self, process: &PeerId) -> Option<Prefix> {
+        match self.parts.first()? {
+            Part::Start { process_checksum: found, received } => {
+                (*found == process_checksum(process)).then_some(*received)
+            }
+            _ => None,
+        }
+    }
+}
+
+fn process_checksum(process: &PeerId) -> u32 {
+    crc32fast::hash(&binary::encode(&[], process))
+}
+
+/// Identifies the beginning of an encoded message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prefix {
+    /// Its length.
+    pub bytes: u32,
+    /// Its CRC-32.
+    pub checksum: u32,
+}
+
+impl Prefix {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        Self { bytes: bytes.len() as u32, checksum: crc32fast::hash(bytes) }
+    }
 }

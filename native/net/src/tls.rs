@@ -19,7 +19,7 @@ mod stream;
 pub use certificate::{RemoteCertificate, Validity};
 pub use connector::Connector;
 pub use error::{TlsError, explain};
-pub use node::{Audience, Expiry, NodeTls};
+pub use node::{Audience, Expiry, NodeTls, TrustWatch};
 pub use pem::install_provider;
 pub use pem::{KeyPairPem, NodeFiles, Pem, PemFiles};
 pub use policy::{Policy, Version};

@@ -318,9 +318,9 @@ impl Driver {
             }
         }
         if self.shared.inbox.take_abandoned() {
-            // An administrative change runs to its end, so that the audit log gets its outcome.
-            let abandoned = self.clients.take_abandoned(|ticket| self.audit.contains(ticket));
-            for (ticket, kind) in abandoned {
+            let abandoned = self.clients.take_abandoned(|ticket| self.audit.must_finish(ticket));
+            for (ticket, kind) in abandoned.collect::<Vec<_>>() {
+                self.audit.on_response(ticket, &Err(Error::OutcomeUnknown));
                 self.instruments.on_abandoned(kind);
                 self.replica.step(now, Input::Release(ticket));
             }

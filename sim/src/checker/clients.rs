@@ -77,12 +77,17 @@ impl Checker {
     }
 
     /// Checks the model's last entry against what clients have asked for and been told.
-    pub(super) fn check_entry_for_clients(&mut self, is_executed: bool) -> Check {
+    pub(super) fn check_entry_for_clients(
+        &mut self,
+        is_executed: bool,
+        sometimes: &mut Sometimes,
+    ) -> Check {
         let model = &self.reference.model;
-        if let Some((Command { write, caller, .. }, Ok(_))) =
+        if let Some((command @ Command { write, caller, .. }, Ok(_))) =
             model.state(model.last()).command.as_deref()
             && is_executed
         {
+            self.order.on_executed(model.last(), command, sometimes)?;
             ensure(self.clients.close_call(caller, write), Property::ExactlyOnce, || {
                 format!(
                     "entry {} executes a call that has taken effect before, or was reported as not \
@@ -214,12 +219,13 @@ impl Clients {
     }
 }
 
-/// What all attempts of a call have in common, or `None` for a write that leaders propose too.
-fn identify(caller: &Caller, write: &Write) -> Option<Bytes> {
-    use Write::{Auth, Grant, KeepAlive, Revoke, Txn};
+/// What all attempts of a call have in common, or `None` for a write that leaders propose too, and
+/// for a renewal, which may be executed more than once.
+pub(super) fn identify(caller: &Caller, write: &Write) -> Option<Bytes> {
+    use Write::{Auth, Grant, Revoke, Txn};
     // A client may log in again between two attempts.
     let user =
         caller.name().map(|name| Caller::User { name: name.clone(), password_revision: None });
-    matches!(write, Txn(_) | Grant { .. } | KeepAlive { .. } | Revoke { .. } | Auth(_))
+    matches!(write, Txn(_) | Grant { .. } | Revoke { .. } | Auth(_))
         .then(|| Command::of(user.unwrap_or_else(|| caller.clone()), None, write.clone()).encode())
 }

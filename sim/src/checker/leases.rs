@@ -6,6 +6,8 @@
 //! service time, so it never ends early and an outage does not count against it. It must also end
 //! soon after that, so a failover does not give it its time again.
 //! A restart of all nodes does, and so may a leader that has not seen a recent tick.
+//!
+//! The answer to a renewal must be true as well: it may promise at most a second more than is left.
 
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
@@ -20,6 +22,8 @@ use raft_kv_core::store::command::Write;
 use raft_kv_core::store::lease::OwnedLeases;
 use raft_kv_core::time::{Instant, micros};
 use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+use std::time::Duration;
 
 /// Allows for clocks that round to whole microseconds.
 const ROUNDING_US: u64 = 100;
@@ -39,6 +43,8 @@ pub(super) struct Leases {
     /// The same for revocations by owner.
     pub(super) selected_by_clients: Vec<OwnedLeases>,
     renewals: BTreeMap<LeaseId, Renewal>,
+    /// The time up to which the committed grants and renewals of each lease justify a promise.
+    promised_until: BTreeMap<LeaseId, Instant>,
     /// The term and true creation time of the last committed entry.
     last_entry: (Term, Instant),
     /// The service time since the last command.
@@ -94,6 +100,59 @@ impl Leases {
         }
     }
 
+    /// Notes a grant or a renewal for `ttl` seconds, which a leader of `term` created at `at`.
+    fn on_renewed(
+        &mut self,
+        id: LeaseId,
+        ttl: u64,
+        (term, at): (Term, Instant),
+        sometimes: &mut Sometimes,
+    ) {
+        let ttl_us = ttl * 1_000_000;
+        let until = self.promised_until.entry(id).or_default();
+        *until = Instant::max(*until, at + Duration::from_micros(ttl_us));
+        let renewal = Renewal { term, at, ttl_us, served_us: 0, counted_us: 0 };
+        if let Some(old) = self.renewals.insert(id, renewal) {
+            let is_overdue = micros(at - old.at) > ttl_us;
+            sometimes.hit_if(old.term < term, Point::LeaseRenewedAfterFailover);
+            sometimes.hit_if(old.term < term && is_overdue, Point::LeaseOutlivedOutage);
+        }
+    }
+
+    /// Checks the `reply` that a node gives at true time `now` to a call for `write`.
+    pub(super) fn on_answer(
+        &self,
+        now: Instant,
+        write: &Write,
+        reply: &Reply,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        let (ids, remaining) = match (write, reply) {
+            (Write::KeepAlive { id }, Reply::Lease(it)) => {
+                (slice::from_ref(id), slice::from_ref(&it.remaining))
+            }
+            (Write::KeepAliveBatch(batch), Reply::Renewed(it)) => (batch.ids(), &it.remaining[..]),
+            _ => return Ok(()),
+        };
+        let skew = u64::from(self.clock_skew_ppm.unwrap_or(0));
+        let is_exempt = Exemption::ClockSetByCommand.applies_if(self.clock_skew_ppm.is_none());
+        for (id, seconds) in ids.iter().zip(remaining).filter(|it| *it.1 > 0 && !is_exempt) {
+            let until = self.promised_until.get(id).copied().unwrap_or_default();
+            let is_deducted =
+                self.renewals.get(id).is_some_and(|it| it.ttl_us > seconds * 1_000_000);
+            sometimes.hit_if(is_deducted, Point::RenewalAnsweredSlowly);
+            // The node has measured a delay of up to `seconds + 1` on its own clock.
+            let drift_us = (seconds + 1) * 1_000_000 / (TRUE_RATE_PPM - skew) * skew;
+            let excess = (now + Duration::from_secs(*seconds)) - until;
+            ensure(
+                micros(excess) <= 1_000_000 + 2 * drift_us + ROUNDING_US,
+                Property::Lease,
+                || format!("an answer gives lease {id} {seconds} s, which is {excess:?} too much"),
+            )?;
+        }
+        Ok(())
+    }
+
     /// Checks the model's last entry, which a leader of `term` created at true time `at`.
     pub(super) fn on_commit(
         &mut self,
@@ -116,16 +175,13 @@ impl Leases {
         }
         match (&command.write, response) {
             (_, Ok(Reply::Lease(lease))) if is_executed => {
-                let ttl_us = lease.ttl * 1_000_000;
-                let renewal = Renewal { term, at, ttl_us, served_us: 0, counted_us: 0 };
-                if let Some(old) = self.renewals.insert(lease.id, renewal) {
-                    let is_overdue = micros(at - old.at) > ttl_us;
-                    sometimes.hit_if(old.term < term, Point::LeaseRenewedAfterFailover);
-                    sometimes.hit_if(old.term < term && is_overdue, Point::LeaseOutlivedOutage);
-                }
-                if let Write::KeepAliveBatch(batch) = &command.write {
-                    sometimes.hit(Point::LeasesRenewedTogether);
-                    self.renewals.extend(batch.ids().iter().map(|id| (*id, renewal)));
+                self.on_renewed(lease.id, lease.ttl, (term, at), sometimes);
+            }
+            (Write::KeepAliveBatch(batch), Ok(Reply::Renewed(found))) if is_executed => {
+                let ttls = BTreeSet::from_iter(&found.remaining);
+                sometimes.hit_if(ttls.len() > 1, Point::LeasesRenewedTogether);
+                for (id, ttl) in batch.ids().iter().zip(&found.remaining).filter(|it| *it.1 > 0) {
+                    self.on_renewed(*id, *ttl, (term, at), sometimes);
                 }
             }
             (Write::Revoke { id }, Ok(_)) if is_executed => {

@@ -14,6 +14,7 @@ use raft_kv_core::id::{Index, NodeId, Revision, Term, Ticket};
 use raft_kv_core::request::{Consistency, Reply, Request, Response};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::{Read, StoreHash, Write};
+use raft_kv_core::store::lease::LeaseInfo;
 use raft_kv_core::store::txn::{Txn, TxnResult};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +41,8 @@ pub(super) struct Pending {
     pub(super) term: Term,
     /// Whether its reply has waited for memory in vain.
     pub(super) lacks_memory: bool,
+    /// Whether the node retries it for its client.
+    pub(super) is_call: bool,
 }
 
 impl Responses {
@@ -63,8 +66,9 @@ impl Responses {
             | Request::Finalize { .. } => applied,
         };
         let (caller, request) = (caller.clone(), request.clone());
+        let (lacks_memory, is_call) = (false, false);
         let pending =
-            Pending { node, caller, request, earliest, applied, term, lacks_memory: false };
+            Pending { node, caller, request, earliest, applied, term, lacks_memory, is_call };
         self.pending.insert(ticket, pending);
     }
 
@@ -201,7 +205,22 @@ fn check_write(
     if let Ok(Reply::Txn(TxnResult { receipt: Some(receipt), .. })) = &mut response {
         receipt.replicas = None;
     }
-    let allows = |expected: &Response| match (expected, &response) {
+    // A call deducts the delay of a renewal's answer. The Lease check judges by how much.
+    let is_left_of =
+        |left: u64, ttl: u64| left == ttl || (pending.is_call && (1..ttl).contains(&left));
+    let allows = |at: Index, expected: &Response| match (expected, &response) {
+        (Ok(Reply::Lease(expected)), Ok(Reply::Lease(found))) => {
+            is_left_of(found.remaining, expected.ttl)
+                && *expected == LeaseInfo { remaining: expected.ttl, ..found.clone() }
+        }
+        // The node reads this reply from its store, which may have moved on.
+        (Ok(Reply::Renewed(_)), Ok(Reply::Renewed(found))) => (at.0..=view.applied.0).any(|at| {
+            let Write::KeepAliveBatch(batch) = write else { return false };
+            let expected = model.state(Index(at)).renewed(batch);
+            let pairs = found.remaining.iter().zip(&expected.remaining);
+            (found.revision, found.remaining.len()) == (expected.revision, batch.ids().len())
+                && pairs.into_iter().all(|(left, ttl)| is_left_of(*left, *ttl))
+        }),
         (Ok(Reply::Txn(txn)), Err(Error::ResultOmitted { revision, succeeded }))
             if pending.lacks_memory =>
         {
@@ -220,7 +239,7 @@ fn check_write(
     };
     let mut entries = (earliest.0..=model.last().0).map(Index).filter_map(entry);
     let first = entries.clone().next().map(|(_, expected)| expected);
-    let found = entries.find(|(_, expected)| allows(expected));
+    let found = entries.find(|(at, expected)| allows(*at, expected));
     let is_user = |at| model.read_as(caller, at, &Read::Txn(Txn::default())).is_ok();
     let found = match (found, &response) {
         // A denial needs no entry, but must be as recent as a linearizable read.
@@ -234,7 +253,7 @@ fn check_write(
         (None, _) if session.is_some() && !write.needs_history() && denials.next().is_some() => {
             sometimes.hit(Point::RetryDenied);
             let mut earlier = (1..earliest.0).map(Index).filter_map(entry);
-            earlier.find(|(_, it)| it.is_ok() && allows(it))
+            earlier.find(|(at, it)| it.is_ok() && allows(*at, it))
         }
         (found, _) => found,
     };

@@ -316,6 +316,7 @@ fn agrees(result: &Result<Applied, Error>, expected: &Response) -> bool {
             *outcome == Applied::Lease { revision: it.revision, id: it.id, ttl: it.ttl }
         }
         (Ok(Applied::Done { revision }), Ok(Reply::Done { revision: it })) => revision == it,
+        (Ok(Applied::Done { revision }), Ok(Reply::Renewed(it))) => *revision == it.revision,
         _ => false,
     }
 }

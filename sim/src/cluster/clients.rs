@@ -18,6 +18,7 @@ use crate::workload::contender::Contender;
 use crate::workload::lister::Lister;
 use crate::workload::lock_client::LockClientId;
 use crate::workload::observer::Observer;
+use crate::workload::renewer::Renewer;
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use crate::workload::store_client::{Role, StoreClient};
 use crate::workload::visitor::Visitor;
@@ -50,6 +51,7 @@ pub(super) enum Client {
     Lister(Box<Lister>),
     Archiver(Box<Archiver>),
     Visitor(Box<Visitor>),
+    Renewer(Box<Renewer>),
 }
 
 impl Client {
@@ -59,7 +61,11 @@ impl Client {
             Self::Store(it) => Some(it.awaited()?),
             Self::Lock(it) => Some(it.awaited()?),
             Self::Observer(it) => Some(it.leader.as_ref()?),
-            Self::Watch(_) | Self::Lister(_) | Self::Archiver(_) | Self::Visitor(_) => None,
+            Self::Watch(_)
+            | Self::Lister(_)
+            | Self::Archiver(_)
+            | Self::Visitor(_)
+            | Self::Renewer(_) => None,
         }
     }
 }
@@ -73,13 +79,16 @@ impl Clients {
             0 => Role::Administrator(0),
             _ => Role::User,
         };
+        let has_renewer =
+            store.contenders > 0 || (store.clients > 0 && options.network.has_connections);
         let others = (0..store.clients)
             .map(|it| Client::Store(StoreClient::new(role(it), store.think_max, timeout).into()))
             .chain((0..store.watchers).map(|_| Client::Watch(WatchClient::new(store).into())))
             .chain((0..store.contenders).map(|_| Client::Lock(Contender::new(timeout).into())))
             .chain((store.contenders > 0).then(|| Client::Observer(Observer::new(timeout).into())))
             .chain(store.has_readers.then(|| Client::Lister(Lister::new(timeout).into())))
-            .chain(store.has_readers.then(|| Client::Archiver(Archiver::new(timeout).into())));
+            .chain(store.has_readers.then(|| Client::Archiver(Archiver::new(timeout).into())))
+            .chain(has_renewer.then(|| Client::Renewer(Renewer::new(timeout).into())));
         Self {
             connections: Connections::default(),
             others: others.collect(),
@@ -152,6 +161,7 @@ impl Sim {
                 Client::Lister(it) => it.poll(&mut cx),
                 Client::Archiver(it) => it.poll(&mut cx),
                 Client::Visitor(it) => it.poll(&mut cx),
+                Client::Renewer(it) => it.poll(&mut cx),
             }
         }
         let Context { actions, timer, .. } = cx;
@@ -230,6 +240,7 @@ impl Sim {
                 Input::Client { ticket, flow: flow_of(client), caller, request }
             }
             Api::Etcd | Api::Local(_) => {
+                self.checker.on_call(ticket);
                 Input::Call { ticket, flow: flow_of(client), caller, request }
             }
         };

@@ -481,6 +481,7 @@ impl Sim {
         self.for_each_node(|_, _| true, Self::resume)?;
         if self.options.faults.is_some() && !self.is_recovering {
             self.is_recovering = true;
+            self.connections.slow_uplink = None;
             self.begin_recovery_period();
             for key in self.workload.keys().collect::<Vec<_>>() {
                 let value = Bytes::from("after all");

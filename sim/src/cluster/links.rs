@@ -1,7 +1,8 @@
 //! The simulated driver of the core's [`Links`], for the runs whose network has connections.
 //!
 //! The ordinary faults apply to connections as they do to TCP. A cut holds frames back until it is
-//! healed. A loss mostly delays a frame and all that follow, and sometimes breaks the connection.
+//! healed. A loss mostly delays a frame and all that follow, and sometimes breaks the connection or
+//! damages the frame.
 
 use crate::checker::{Check, CheckFailure, Property, ensure};
 use crate::cluster::{Sim, address, cluster_id};
@@ -10,12 +11,14 @@ use crate::network::{Endpoint, Flight, Packet};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::error::Error;
-use raft_kv_core::id::{NodeId, Process};
+use raft_kv_core::fair::Flow;
+use raft_kv_core::id::{Incarnation, NodeId, Process, StartId, Ticket};
 use raft_kv_core::link::{ConnectionId, Failure, Links, Output};
 use raft_kv_core::raft::Event as RaftEvent;
-use raft_kv_core::replica::{Envelope, Input};
+use raft_kv_core::replica::{Envelope, Input, PeerBody};
+use raft_kv_core::request::Request;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wire::{Frame, Part, PeerId};
+use raft_kv_core::wire::{self, Frame, Part, PeerId, Prefix};
 use std::time::Duration;
 
 /// The fraction of the losses that break their connection.
@@ -42,6 +45,7 @@ impl Sim {
         let mut links = Links::new(self.connections.settings, cluster_id(&self.members), identity);
         links.set_members(replica.raft().configuration());
         node.links = Some(links);
+        self.checker.on_links();
     }
 
     /// Closes the sockets of a node that has crashed. Unless crashes are reported, its whole host
@@ -145,6 +149,13 @@ impl Sim {
                 }
                 Output::Step(input) => self.deliver(id, input)?,
                 Output::Linked(peer) => {
+                    let known = self.nodes[index].peer_processes.get(&peer.node);
+                    let is_stale = known.is_some_and(|it| {
+                        *it != peer.process() && peer.process().is_stale_copy_of(*it)
+                    });
+                    ensure(!is_stale, Property::Frames, || {
+                        format!("node {id} links with a stale copy of node {}", peer.node)
+                    })?;
                     let is_one_way = self.connections.blocked.contains(&(id, peer.node));
                     self.coverage.sometimes.hit_if(is_one_way, Point::LinkedOneWay);
                     self.nodes[index].peer_processes.insert(peer.node, peer.process());
@@ -154,6 +165,45 @@ impl Sim {
             }
         }
         self.flush_links(index);
+        Ok(())
+    }
+
+    /// Lets a process that is no member link with a node, forward a write, and say that the node's
+    /// directory is stale. Neither may have an effect. The checker notices the write, since no
+    /// client has asked for it.
+    pub(super) fn visit_as_stranger(&mut self, id: NodeId, request: Request) -> Check {
+        let (index, caller) = (self.index_of(id), self.options.trusted_caller());
+        let node = &mut self.nodes[index];
+        let now = node.time(self.now);
+        let (Some(links), Some(replica)) = (&node.links, &node.replica) else { return Ok(()) };
+        let (from, incarnation) = (NodeId(99), Incarnation(99));
+        let stranger = PeerId {
+            node: from,
+            to: id,
+            incarnation,
+            start: StartId::new(1, 0),
+            address: address(from),
+            requires_tls: false,
+            cluster_version_max: u32::MAX,
+            quota_bytes: Some(u64::MAX),
+        };
+        let (ticket, term, flow) = (Ticket(1), replica.raft().term(), Flow::default());
+        let forward = PeerBody::Forward { ticket, term, caller, request: Box::new(request), flow };
+        let parts = vec![Part::start(&stranger, Prefix::default()), Part::Message(forward)];
+        // The stranger has no socket, so it visits a copy of the links.
+        let mut links = links.clone();
+        let connection = links.accept(now, stranger).expect("a stranger may be a new leader");
+        links.receive(now, connection, Frame::Peer(wire::Packet { parts, ..Default::default() }));
+        links.receive(now, connection, Frame::Goodbye(Error::OlderCopy { node: id }));
+        for output in links.take_outputs() {
+            ensure(output != Output::StaleDirectory, Property::NoLoss, || {
+                format!("node {id} discards its data on the word of a stranger")
+            })?;
+            if let Output::Step(input @ Input::Peer(_)) = output {
+                self.coverage.sometimes.hit(Point::StrangerIgnored);
+                self.deliver(id, input)?;
+            }
+        }
         Ok(())
     }
 
@@ -224,14 +274,16 @@ impl Sim {
     }
 
     /// Sends a frame to the socket `to`.
-    fn transmit(&mut self, to: SocketId, frame: Frame) {
+    fn transmit(&mut self, to: SocketId, mut frame: Frame) {
+        let sender = self.connections.sockets.get(&to).map(|socket| socket.remote.0);
+        let rate = sender.and_then(|sender| self.connections.bandwidth_from(sender));
         let socket = self.connections.sockets.get_mut(&to);
         let Some(socket) = socket.filter(|socket| !socket.is_black_hole) else { return };
         let (ends, heartbeat) =
             ((socket.remote.0, socket.node), self.options.timing.heartbeat_interval);
         let (from, node) = (Endpoint::Node(ends.0), Endpoint::Node(ends.1));
         socket.busy_until = socket.busy_until.max(self.now);
-        if let Some(rate) = self.connections.bytes_per_heartbeat {
+        if let Some(rate) = rate {
             socket.busy_until = socket.busy_until + heartbeat * frame.encode().len() as u32 / rate;
         }
         let mut at = socket.busy_until + self.network.draw_delay(from, node);
@@ -240,7 +292,18 @@ impl Sim {
             let delay = random.duration(Duration::ZERO, heartbeat * 2);
             if random.chance(BREAK_PPM) {
                 let told = random.pick(&[0, 1, 1, 2, 2, 2]);
-                return self.break_connection(to, told, delay);
+                if told < 2 || !matches!(frame, Frame::Peer(_)) {
+                    return self.break_connection(to, told, delay);
+                }
+                // A driver resets the connection if it cannot decode a frame.
+                let mut bytes = frame.encode();
+                let bit = random.below(8 * bytes.len() as u64) as usize;
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                self.coverage.sometimes.hit(Point::PacketDamaged);
+                match Frame::decode(&bytes) {
+                    Ok(damaged) => frame = damaged,
+                    Err(_) => return self.break_connection(to, told, delay),
+                }
             }
             at = at + delay;
         }
@@ -280,6 +343,12 @@ impl Sim {
                     sometimes.hit_if(is_mixed, Point::MessageBesidePiece);
                     sometimes
                         .hit_if(has(|it| matches!(it, Part::Cancel(_))), Point::TransferCanceled);
+                    let resumes =
+                        has(|it| matches!(it, Part::Start { received, .. } if received.bytes > 0));
+                    sometimes.hit_if(resumes, Point::TransferResumed);
+                    let withdraws =
+                        has(|it| matches!(it, Part::Message(PeerBody::Withdraw { .. })));
+                    sometimes.hit_if(withdraws, Point::ForwardWithdrawn);
                 }
                 let is_offer = matches!(&frame, Frame::Peer(packet) if packet.position == 0);
                 let linked = |links: &Links| {

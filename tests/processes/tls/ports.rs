@@ -145,3 +145,35 @@ fn peers_dial_without_hosts_and_restart_without_their_urls() {
         [1, 2].into_iter().for_each(|id| cluster.kill(id));
     }
 }
+
+#[test]
+fn revoking_the_certificate_with_which_a_member_dials_ends_its_link() {
+    let mut cluster = Cluster::with_size(2, 0);
+    cluster.use_tls();
+    let (dir, ports) = (cluster.certs_dir(), [(); 2].map(|()| Port::claim()));
+    let urls = ports.each_ref().map(|port| format!("https://{}", port.address()));
+    let server = authority(&cluster).sign(foreign("localhost", &[ServerAuth])).unwrap();
+    certificates::write_pair(&dir, "server", &server).unwrap();
+    revoke(&dir.join("crl"), 99);
+    for (id, url) in (1..).zip(&urls) {
+        certificates::write_pair(&dir, &id.to_string(), &named(&authority(&cluster), "a", id))
+            .unwrap();
+        let mut command = Command::new(binary("raft-kv"));
+        command.current_dir(&dir).args(["etcd", "--name", &id.to_string(), "--log-format=console"]);
+        command.args(["--peer-cert-file=server.crt", "--peer-key-file=server.key"]);
+        command.args(["--peer-trusted-ca-file=ca.crt", "--peer-crl-file=crl"]);
+        command.arg(format!("--peer-client-cert-file={id}.crt"));
+        command.arg(format!("--peer-client-key-file={id}.key"));
+        command.arg(format!("--listen-client-urls=http://{}", cluster.address(id)));
+        command.args(["--listen-peer-urls", url, "--initial-advertise-peer-urls", url]);
+        command.arg(format!("--initial-cluster=1={},2={}", urls[0], urls[1]));
+        cluster.start_as(id, command);
+    }
+    let is_ready = || http(cluster.address(1), None, "GET /readyz", "", "").contains(" 200 ");
+    cluster.diagnostics(1).wait_for("the link", |line| line.contains("connected to peer"));
+    wait_until("the cluster serves", is_ready);
+    revoke(&dir.join("crl"), 2);
+    // Node 1 can still dial node 2, whose other certificate is valid.
+    cluster.diagnostics(1).wait_for("the refusal", |line| line.contains("has not dialed with one"));
+    wait_until("node 1 is alone", || !is_ready());
+}

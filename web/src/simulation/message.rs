@@ -67,6 +67,7 @@ pub fn classify(sim: &Sim, flight: &Flight) -> (MessageKind, Option<bool>, Term)
             PeerBody::Forwarded { response, .. } => Some(response.is_ok()),
             PeerBody::Forward { .. }
             | PeerBody::Inquire { .. }
+            | PeerBody::Withdraw { .. }
             | PeerBody::Subscribe
             | PeerBody::Profile(_)
             | PeerBody::Quota(_)

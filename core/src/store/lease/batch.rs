@@ -1,8 +1,8 @@
 //! Renews many leases with one log entry. Most of the cost of a renewal is that of any request.
 
 use crate::collections::bounded;
-use crate::id::LeaseId;
-use crate::store::lease::Leases;
+use crate::id::{LeaseId, Revision};
+use crate::store::Store;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -28,15 +28,21 @@ impl LeaseBatch {
     }
 }
 
-impl Leases {
-    /// Renews the leases and returns their time to live, if all exist and have the same one.
-    pub(crate) fn renew_batch(&mut self, LeaseBatch(ids): &LeaseBatch) -> Option<u64> {
-        let ttl = self.get(ids[0])?.ttl;
-        if !ids.iter().all(|id| self.get(*id).is_some_and(|lease| lease.ttl == ttl)) {
-            return None;
-        }
-        ids.iter().for_each(|id| _ = self.renew(*id));
-        Some(ttl)
+/// The result of renewing a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Renewed {
+    /// The store's revision.
+    pub revision: Revision,
+    /// The seconds that each lease of the batch has left, or 0 if it does not exist.
+    pub remaining: Vec<u64>,
+}
+
+impl Store {
+    /// The result of a batch that this store has applied. A session has no room for it, so it is
+    /// read from the leases: one that exists now has been renewed by the batch, or granted since.
+    pub(crate) fn renewed(&self, LeaseBatch(ids): &LeaseBatch) -> Renewed {
+        let ttl = |id: &LeaseId| self.leases.get(*id).map_or(0, |lease| lease.ttl);
+        Renewed { revision: self.revision(), remaining: ids.iter().map(ttl).collect() }
     }
 }
 

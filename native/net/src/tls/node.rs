@@ -120,11 +120,23 @@ impl NodeTls {
     }
 
     /// Whether the certificate of a node that this one has dialed would also let that node dial in.
-    /// Where nodes have a second certificate for dialing, the first needs no usage for that.
+    /// Where nodes have a second certificate for dialing, the first needs no usage for that,
+    /// unless the second may be among the revoked ones.
     pub fn may_be_dialed_peer(&self, certificate: &RemoteCertificate) -> bool {
         let Loaded { trust, has_dialing_pair, .. } = &*self.current();
         (!trust.policy.restricts_names() || trust.policy.allows_names(certificate))
-            && (*has_dialing_pair || (certificate.may_dial && self.may_be_peer(certificate)))
+            && ((*has_dialing_pair && trust.revoked.is_empty())
+                || (certificate.may_dial && self.may_be_peer(certificate)))
+    }
+
+    /// Whether this node dials with another certificate than the one with which it accepts.
+    pub fn has_dialing_certificate(&self) -> bool {
+        self.current().has_dialing_pair
+    }
+
+    /// Watches for changes from now on that can make a certificate untrusted.
+    pub fn watch_trust(&self) -> TrustWatch {
+        TrustWatch(self.removals.subscribe())
     }
 
     /// Whether `certificate` names no host, like the one with which this node dials. The hosts of
@@ -167,6 +179,22 @@ impl NodeTls {
 
     fn current(&self) -> Arc<Loaded> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Notices when a CA is removed, or the revocation lists change.
+#[derive(Debug)]
+pub struct TrustWatch(watch::Receiver<Arc<Trust>>);
+
+impl TrustWatch {
+    /// Whether that has happened.
+    pub fn has_changed(&self) -> bool {
+        self.0.has_changed().unwrap_or(true)
+    }
+
+    /// Waits until it happens.
+    pub async fn changed(&mut self) {
+        let _ = self.0.changed().await;
     }
 }
 

@@ -23,7 +23,7 @@ use crate::api::http::response::{HttpResponse, rejection};
 use crate::api::websocket::{CLIENT_BUFFER_BYTES, serve_client};
 use crate::api::{Api, http};
 use crate::budget::meter::{self, Meter};
-use crate::budget::{Account, CurrentAccount, REQUEST_BYTES, Tenant, turns};
+use crate::budget::{Account, CurrentAccount, OVERLOADED, REQUEST_BYTES, Tenant, turns};
 use crate::error::NodeError;
 use crate::inbox::{CallContext, Format};
 use crate::metrics::requests::Timer;
@@ -59,7 +59,7 @@ use std::time::Duration;
 use stream::SharedStream;
 use tokio::net::TcpStream;
 use tokio::runtime::{self, Runtime};
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::{Semaphore, SetOnce, watch};
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
@@ -115,6 +115,10 @@ const HTTP2_START: [u8; 3] = *b"PRI";
 /// How often a connection is looked at while it has sent too little to tell its protocol.
 const PEEK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How many new connections a node without free memory still takes at a time, in case they are from
+/// peers. Two such nodes could otherwise never link, nor commit what would free their memory.
+const PEER_SLOTS: usize = 4;
+
 /// The HTTP threads of a node. Dropping the server stops them.
 #[derive(Debug)]
 pub struct Server {
@@ -142,6 +146,7 @@ impl Server {
             http2: http2_builder(api),
             throttles: Throttles::default(),
             routes: Routes::new(api.page),
+            peer_slots: Arc::new(Semaphore::new(PEER_SLOTS)),
         });
         let _context = http.enter();
         http.spawn(api.budget.clone().run());
@@ -154,9 +159,20 @@ impl Server {
                     let account =
                         Account::open(&shared.api.budget, permit.usage(), Tenant::NoLogin);
                     let account = CurrentAccount::new(account);
+                    let is_exhausted = shared.api.memory.is_exhausted();
+                    let slot = (is_exhausted && entrance.traffic.has_peers())
+                        .then(|| shared.peer_slots.clone().try_acquire_owned().ok())
+                        .flatten();
                     let serving =
                         serve_connection(shared, entrance, stream, permit.clone(), account.clone());
-                    let serving = turns::run(|| account.get(), None, Box::pin(serving));
+                    let serving = Box::pin(serving);
+                    if slot.is_some() {
+                        // A peer has upgraded its connection by then.
+                        return drop(timeout(HANDSHAKE_TIMEOUT, serving).await);
+                    } else if is_exhausted {
+                        return;
+                    }
+                    let serving = turns::run(|| account.get(), None, serving);
                     permit.unless_evicted(pin!(serving)).await;
                 }
             }
@@ -238,6 +254,8 @@ struct Shared {
     http2: conn::http2::Builder<TokioExecutor>,
     throttles: Throttles,
     routes: Routes,
+    /// See [`PEER_SLOTS`].
+    peer_slots: Arc<Semaphore>,
 }
 
 /// What the requests of one connection share.
@@ -295,9 +313,6 @@ async fn serve_connection(
     permit: Arc<ConnectionPermit>,
     account: CurrentAccount,
 ) {
-    if shared.api.memory.is_exhausted() {
-        return;
-    }
     let limits = &shared.api.limits;
     let Ok(address) = stream.peer_addr() else { return };
     let log = RefusalLog { throttles: shared.throttles.clone(), client: address };
@@ -307,6 +322,9 @@ async fn serve_connection(
     // A gRPC client keeps using a node for as long as it can connect, whatever errors it gets. It
     // uses other nodes while this one has not answered the preface, and starts without a backoff.
     if is_http2 {
+        if shared.api.memory.is_exhausted() {
+            return;
+        }
         tokio::select! {
             biased;
             () = shared.api.view.has_started(shared.api.inbox.timing().call_timeout()) => {}
@@ -490,11 +508,16 @@ impl Connection {
             PEER_PATH => {
                 let config = links::socket_config();
                 let connection = self.clone();
+                let dialed = request.headers().get(header::HOST).and_then(|it| it.to_str().ok());
+                let dialed = dialed.unwrap_or_default().to_owned();
                 self.switch_protocols(request, config, move |socket| {
                     let transport = connection.shared.api.transport.clone();
-                    accept::serve_peer(transport, socket, move || connection.permit.admit_as_peer())
+                    let on_admitted = move || connection.permit.admit_as_peer();
+                    accept::serve_peer(transport, socket, dialed, on_admitted)
                 })
             }
+            // The connection may have taken one of the `PEER_SLOTS`.
+            CLIENT_PATH if self.shared.api.memory.is_exhausted() => return Err(OVERLOADED),
             CLIENT_PATH => {
                 let config =
                     websocket::config(self.shared.api.frame_bytes_max(), CLIENT_BUFFER_BYTES);

@@ -12,9 +12,16 @@ use tracing::info;
 /// A longer description is truncated. Only the keys of a permission can make it so long.
 const ACTION_CHARS_MAX: usize = 1_024;
 
-/// The administrative requests in flight, each with its caller and a description.
+/// The administrative requests in flight.
 #[derive(Debug, Default)]
-pub(super) struct Audit(HashMap<Ticket, (Caller, String)>);
+pub(super) struct Audit(HashMap<Ticket, Audited>);
+
+#[derive(Debug)]
+struct Audited {
+    caller: Caller,
+    action: String,
+    is_write: bool,
+}
 
 impl Audit {
     pub(super) fn on_request(&mut self, ticket: Ticket, caller: &Caller, request: &Request) {
@@ -22,12 +29,15 @@ impl Audit {
             if let Some((end, _)) = action.char_indices().nth(ACTION_CHARS_MAX) {
                 action = format!("{}...", &action[..end]);
             }
-            self.0.insert(ticket, (caller.clone(), action));
+            let is_write = matches!(request, Request::Write { .. });
+            self.0.insert(ticket, Audited { caller: caller.clone(), action, is_write });
         }
     }
 
-    pub(super) fn contains(&self, ticket: Ticket) -> bool {
-        self.0.contains_key(&ticket)
+    /// Whether a request runs to its end even if its client has gone, so that the log gets its
+    /// outcome. A write does not: it could take effect after a later write of that client.
+    pub(super) fn must_finish(&self, ticket: Ticket) -> bool {
+        self.0.get(&ticket).is_some_and(|it| !it.is_write)
     }
 
     /// Logs a change that took effect or may have. Logging refusals too would let anyone flood the
@@ -36,7 +46,7 @@ impl Audit {
         if self.0.is_empty() {
             return;
         }
-        let Some((caller, action)) = self.0.remove(&ticket) else { return };
+        let Some(Audited { caller, action, .. }) = self.0.remove(&ticket) else { return };
         let outcome = match response {
             Ok(_) => "done",
             Err(Error::OutcomeUnknown) => "unknown",

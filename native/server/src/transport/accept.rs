@@ -9,24 +9,27 @@ use crate::transport::links::{Connection, json_error};
 use raft_kv_core::error::Error;
 use raft_kv_core::wire::{Hello, VERSION, VERSION_MIN};
 use raft_kv_net::address::Address;
-use raft_kv_net::tls::RemoteCertificate;
+use raft_kv_net::tls::{NodeTls, RemoteCertificate, TrustWatch};
 use raft_kv_net::websocket::{self, ConnectionError, Encoding, Socket};
 use std::sync::Arc;
 use tracing::debug;
 
-/// Serves an inbound peer connection, from the handshake until it closes. Calls `on_admitted` once
-/// the remote side has been accepted as a peer.
+/// Serves an inbound peer connection, from the handshake until it closes. The remote side has
+/// `dialed` this `host:port`. Calls `on_admitted` once it has been accepted as a peer.
 pub(crate) async fn serve_peer(
     transport: Arc<Transport>,
     mut socket: Socket,
+    dialed: String,
     on_admitted: impl FnOnce(),
 ) {
     let certificate = socket.get_ref().connection().remote_certificate();
+    // Reading the hello checks the certificate again, so no revocation can slip in between.
+    let trust = transport.settings.tls.peers.as_deref().map(NodeTls::watch_trust);
     let received = receive_hello(&mut socket).await;
     let claimed = received.as_ref().ok().and_then(|(hello, _)| hello.peer.clone());
     let error = match received {
         Ok((hello @ Hello { version, .. }, Encoding::Binary)) => {
-            match admit(&transport, hello, certificate.clone()).await {
+            match admit(&transport, hello, certificate.clone(), trust).await {
                 Ok(Some(connection)) => {
                     on_admitted();
                     meter::remove(&mut socket);
@@ -47,7 +50,11 @@ pub(crate) async fn serve_peer(
     debug!(?error, "inbound peer connection ended");
     if let ConnectionError::Protocol(error) = error {
         let other = if let Error::ClusterMismatch { want, .. } = error { Some(want) } else { None };
-        if let Some(cluster) = other {
+        // A cluster keeps dialing the last IP address of a member whose name is gone. A node that
+        // has inherited that IP address is not meant.
+        if let Some(cluster) =
+            other.filter(|_| dialed.eq_ignore_ascii_case(&transport.settings.options.address))
+        {
             transport.rejected_cluster.send_replace(cluster);
         }
         websocket::close_with_error(socket, Encoding::Binary, error).await;
@@ -65,6 +72,7 @@ async fn admit(
     transport: &Arc<Transport>,
     hello: Hello,
     certificate: Option<RemoteCertificate>,
+    trust: Option<TrustWatch>,
 ) -> Result<Option<Connection>, Error> {
     let peer = transport.inspect(|links| links.check_hello(hello))?;
     if peer.address.parse::<Address>().is_err() {
@@ -72,7 +80,7 @@ async fn admit(
         return Err(Error::Denied { reason });
     }
     check_peer(transport, &peer, certificate).await?;
-    transport.proofs.add(&peer);
+    trust.into_iter().for_each(|trust| transport.proofs.add(&peer, trust));
     if peer.is_probe() {
         transport.update_links(|links, now| links.check_process(now, &peer))?;
         // A node that waits to be added dials nobody, and the leader must know its version.

@@ -17,7 +17,7 @@ use raft_kv_core::link::{ConnectionId, Failure};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::wire::{Frame, Hello, PeerId};
-use raft_kv_net::tls::RemoteCertificate;
+use raft_kv_net::tls::{RemoteCertificate, TrustWatch};
 use raft_kv_net::websocket::{self, Encoding, Socket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -66,22 +66,24 @@ pub(crate) async fn check_peer(
     ))
 }
 
-/// The process of each peer that has last dialed this node with a peer's certificate.
+/// The process of each peer that has last dialed this node with a peer's certificate. A proof ends
+/// when that certificate may have been revoked.
 #[derive(Debug, Default)]
-pub(super) struct Proofs(Mutex<BTreeMap<NodeId, Process>>);
+pub(super) struct Proofs(Mutex<BTreeMap<NodeId, (Process, TrustWatch)>>);
 
 impl Proofs {
-    pub(super) fn add(&self, peer: &PeerId) {
+    pub(super) fn add(&self, peer: &PeerId, trust: TrustWatch) {
         let mut proofs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if proofs.len() >= PROOFS_MAX {
             proofs.pop_first();
         }
-        proofs.insert(peer.node, peer.process());
+        proofs.insert(peer.node, (peer.process(), trust));
     }
 
     fn contains(&self, peer: &PeerId) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&peer.node)
-            == Some(&peer.process())
+        let proofs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let proof = proofs.get(&peer.node);
+        proof.is_some_and(|(process, trust)| *process == peer.process() && !trust.has_changed())
     }
 }
 

@@ -3,9 +3,11 @@
 use crate::transport::authenticate::check_dialed;
 use crate::transport::links::{Connection, socket_config};
 use crate::transport::{PEER_PATH, Transport};
+use futures_util::future::OptionFuture;
 use raft_kv_client::{ClientError, ConnectOptions, open_websocket};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::link::Failure;
+use raft_kv_net::tls::TrustWatch;
 use raft_kv_net::websocket::Socket;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -18,6 +20,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Opens `connection` to `address`, and serves it until it ends.
 pub(super) async fn run(mut connection: Connection, address: String) {
+    // The connection checks only the certificate that it has seen, and not the one with which the
+    // peer dials. If the latter may have been revoked, the peer must prove it anew.
+    let tls = connection.transport.settings.tls.peers.clone();
+    let mut trust = tls.filter(|tls| tls.has_dialing_certificate()).map(|tls| tls.watch_trust());
     let opened = tokio::select! {
         biased;
         _ = &mut connection.closed => return,
@@ -26,9 +32,17 @@ pub(super) async fn run(mut connection: Connection, address: String) {
             check_dialed(&connection.transport, connection.id, &mut socket).await.map(|()| socket)
         } => opened,
     };
-    match opened {
-        Ok(socket) => connection.serve(socket).await,
-        Err(failure) => connection.fail(failure),
+    let socket = match opened {
+        Ok(socket) => socket,
+        Err(failure) => return connection.fail(failure),
+    };
+    let (transport, id) = (connection.transport.clone(), connection.id);
+    tokio::select! {
+        () = connection.serve(socket) => {}
+        Some(()) = OptionFuture::from(trust.as_mut().map(TrustWatch::changed)) => {
+            let failure = Failure::Network("the revocation lists or CAs have changed".to_owned());
+            transport.update_links(|links, now| links.closed(now, id, failure));
+        }
     }
 }
 

@@ -55,9 +55,10 @@ pub(crate) struct Transport {
     pub(super) view: Arc<ReplicaView>,
     pub(super) inbox: Inbox,
     metrics: Arc<Metrics>,
-    /// Set if a peer knows a later start of this node, so that its data directory is an older copy.
+    /// Set if a member knows a later start of this node, so that its data directory is an older
+    /// copy.
     pub(crate) stale_directory: SetOnce<()>,
-    /// The last other cluster that a hello for peers has named, even without a proof of its sender.
+    /// The last other cluster that has dialed this node's address, even without a proof of that.
     pub(crate) rejected_cluster: watch::Sender<ClusterId>,
     /// The last other cluster that an authenticated peer has named.
     pub(crate) cluster_of_peer: watch::Sender<ClusterId>,
@@ -99,7 +100,8 @@ impl Transport {
             quota_bytes: Some(settings.quota_bytes),
             ..introduction(identity, *start, &options.address, options.cluster_version_max)
         };
-        let links = Links::new(link::Settings::new(&options.timing), identity.cluster, process);
+        let link_settings = link::Settings::new(&options.timing).with_quota(settings.quota_bytes);
+        let links = Links::new(link_settings, identity.cluster, process);
         let state = Mutex::new(State { links, tasks: BTreeMap::new(), inputs: Vec::new() });
         Self {
             state,

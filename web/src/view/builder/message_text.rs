@@ -26,6 +26,7 @@ pub(super) fn name(packet: &Packet) -> &'static str {
         PeerBody::Forward { .. } => "Forwarded write",
         PeerBody::Forwarded { .. } => "Forwarded response",
         PeerBody::Inquire { .. } => "Inquiry",
+        PeerBody::Withdraw { .. } => "Withdrawal",
         PeerBody::Subscribe => "Subscription",
         PeerBody::Quota(_) => "Quota",
         PeerBody::Profile(_) => "Profile",
@@ -65,6 +66,7 @@ pub(super) fn content(packet: &Packet) -> String {
                 response_content(&Err(error.clone()))
             }
             PeerBody::Inquire { .. } => "Do you have the writes that I forwarded?".to_owned(),
+            PeerBody::Withdraw { .. } => "Drop the write that I forwarded.".to_owned(),
             PeerBody::Subscribe => "Notify me of each commit immediately.".to_owned(),
             PeerBody::Profile(_) => "This is my name.".to_owned(),
             PeerBody::Quota(_) => "Space is short.".to_owned(),
@@ -197,6 +199,7 @@ pub(super) fn rule(packet: &Packet) -> &'static str {
                 "A follower forwards writes to the leader (thesis §6.2)."
             }
             PeerBody::Inquire { .. } => "A lost write is sent again, and takes effect once.",
+            PeerBody::Withdraw { .. } => "A write that was given up must not overtake a later one.",
             PeerBody::Subscribe => "A follower with watchers does not wait for the next heartbeat.",
             PeerBody::Profile(_) => "The configuration tells clients where each member is.",
             PeerBody::Quota(_) => "Every member must have room for the whole store.",

@@ -6,12 +6,13 @@ use crate::budget::REQUEST_BYTES;
 use crate::inbox::CallContext;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use raft_kv_core::client::{OpenRenewal, RenewalStream};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Purpose;
 use raft_kv_core::store::command::{LeaseList, Read, Write};
-use raft_kv_core::store::lease::{LeaseBatch, LeaseInfo, TTL_MAX};
+use raft_kv_core::store::lease::{LeaseBatch, LeaseInfo, Renewed, TTL_MAX};
 use raft_kv_etcd_api::etcdserverpb::{self as pb, lease_server::Lease};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::codegen::BoxStream;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -52,15 +53,22 @@ impl Lease for Backend {
     ) -> Answer<Self::LeaseKeepAliveStream> {
         self.respond_with_stream(request, |backend, requests, outbox| async move {
             let covered = Arc::new(Semaphore::new(1));
-            let admitted =
-                requests.and_then(|request| admit(&backend, covered.clone(), request.id));
+            let stream = Mutex::new(RenewalStream::default());
+            let stream = || stream.lock().unwrap_or_else(PoisonError::into_inner);
+            let admitted = requests.and_then(|request| {
+                let open = stream().begin(convert::lease_id(request.id));
+                admit(&backend, covered.clone(), request.id, open)
+            });
             // A batch has the renewals that have arrived together, and never waits for more.
             let batches = admitted.try_ready_chunks(LeaseBatch::LEN_MAX).map_err(|error| error.1);
             // A response names its lease, so one that is late need not hold back the others.
             let mut renewed = batches.map_ok(renew_all).try_buffer_unordered(BATCHES_MAX).boxed();
-            while let Some((responses, _charged)) = renewed.try_next().await? {
-                for response in responses {
-                    outbox.send(response?).await?;
+            while let Some((answers, renewals)) = renewed.try_next().await? {
+                // Each renewal stays charged until its response is sent.
+                for (answer, renewal) in answers.into_iter().zip(renewals) {
+                    let (header, remaining) = answer?;
+                    let ttl = stream().answer(renewal.open, remaining).cast_signed();
+                    outbox.send(pb::LeaseKeepAliveResponse { header, id: renewal.id, ttl }).await?;
                 }
             }
             Ok(())
@@ -126,12 +134,18 @@ impl Backend {
 /// A renewal that has room. It is a call of its own, so it stays charged if its stream is dropped.
 struct Renewal {
     id: i64,
+    open: OpenRenewal,
     backend: Backend,
     _covered: Option<OwnedSemaphorePermit>,
 }
 
 /// Waits until a renewal has room. A stream always has room for the one that is `covered`.
-async fn admit(backend: &Backend, covered: Arc<Semaphore>, id: i64) -> Result<Renewal, Status> {
+async fn admit(
+    backend: &Backend,
+    covered: Arc<Semaphore>,
+    id: i64,
+    open: OpenRenewal,
+) -> Result<Renewal, Status> {
     let (stream, account) = (&backend.context, backend.context.account());
     let (context, _covered) = tokio::select! {
         biased;
@@ -140,38 +154,35 @@ async fn admit(backend: &Backend, covered: Arc<Semaphore>, id: i64) -> Result<Re
             (CallContext::new(stream.caller.clone(), stream.format, charge), None)
         }
     };
-    Ok(Renewal { id, backend: Backend { context, ..backend.clone() }, _covered })
+    Ok(Renewal { id, open, backend: Backend { context, ..backend.clone() }, _covered })
 }
 
-type Renewed = Result<pb::LeaseKeepAliveResponse, Status>;
+/// The header of a renewal's response, and the seconds that its lease has left.
+type Found = Result<(Option<pb::ResponseHeader>, u64), Status>;
 
-/// Returns the renewals with their responses, which stay charged until they are sent.
-async fn renew_all(renewals: Vec<Renewal>) -> Result<(Vec<Renewed>, Vec<Renewal>), Status> {
+/// Returns what each of the renewals has found, and the renewals themselves.
+async fn renew_all(renewals: Vec<Renewal>) -> Result<(Vec<Found>, Vec<Renewal>), Status> {
     if let [Renewal { backend, .. }, _, ..] = &renewals[..]
         && let Some(batch) =
             LeaseBatch::new(renewals.iter().map(|it| convert::lease_id(it.id)).collect())
     {
-        match backend.try_call::<LeaseInfo>(Write::KeepAliveBatch(batch)).await {
-            Ok(LeaseInfo { revision, ttl, .. }) => {
-                let (header, ttl) = (backend.header(revision), ttl.cast_signed());
-                let respond =
-                    |it: &Renewal| Ok(pb::LeaseKeepAliveResponse { header, id: it.id, ttl });
-                return Ok((renewals.iter().map(respond).collect(), renewals));
+        match backend.try_call::<Renewed>(Write::KeepAliveBatch(batch)).await {
+            Ok(Renewed { revision, remaining }) => {
+                let header = backend.header(revision);
+                return Ok((remaining.into_iter().map(|it| Ok((header, it))).collect(), renewals));
             }
             Err(error) if error.is_transient() => return Err(errors::status(error)),
-            // The leases differ, one is not permitted, or the cluster's version has no batches.
+            // One lease is not permitted, or the cluster's version has no batches.
             Err(_) => {}
         }
     }
     Ok((join_all(renewals.iter().map(renew)).await, renewals))
 }
 
-async fn renew(&Renewal { id, ref backend, .. }: &Renewal) -> Renewed {
-    let renewal = Write::KeepAlive { id: convert::lease_id(id) };
-    let (header, ttl) = match backend.try_call::<LeaseInfo>(renewal).await {
-        Ok(lease) => (backend.header(lease.revision), lease.ttl.cast_signed()),
-        Err(Error::LeaseNotFound) => (backend.current_header(), 0),
-        Err(error) => return Err(errors::status(error)),
-    };
-    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+async fn renew(&Renewal { id, ref backend, .. }: &Renewal) -> Found {
+    match backend.try_call::<LeaseInfo>(Write::KeepAlive { id: convert::lease_id(id) }).await {
+        Ok(lease) => Ok((backend.header(lease.revision), lease.remaining)),
+        Err(Error::LeaseNotFound) => Ok((backend.current_header(), 0)),
+        Err(error) => Err(errors::status(error)),
+    }
 }
