@@ -37,6 +37,9 @@ pub struct Options {
     pub known_incarnations: bool,
     /// The additions to the paper's elections that the replicas use.
     pub extensions: Extensions,
+    /// Whether a starting node resumes from the commit index on its disk, as a real node does.
+    /// Otherwise that index is volatile, as in Figure 2.
+    pub restores_commit: bool,
     /// The replicas' timeouts and intervals.
     pub timing: Timing,
     /// The replicas' size limits.
@@ -339,6 +342,7 @@ impl Options {
             spares_run: false,
             known_incarnations: true,
             extensions: Extensions::default(),
+            restores_commit: true,
             timing: Timing {
                 heartbeat_interval: ms(500),
                 election_timeout_min: ms(2_000),
@@ -405,6 +409,7 @@ impl Options {
             spares_run: true,
             known_incarnations: random.chance(300_000),
             extensions: extensions(&mut Random::new(seed, Purpose::Extensions)),
+            restores_commit: true,
             limits: limits::draw(random, store_random, has_store_clients),
             input_delay_max: random.pick(&[
                 Duration::ZERO,

@@ -14,7 +14,7 @@ use crate::trace::TraceEvent;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::Config;
 use raft_kv_core::fair::{Holder, Share};
-use raft_kv_core::id::{NodeId, Process};
+use raft_kv_core::id::{Index, NodeId, Process};
 use raft_kv_core::raft::{Event as RaftEvent, LogSize, Profile};
 use raft_kv_core::replica::{Effects, Input, Replica};
 use raft_kv_core::store::Accounts;
@@ -64,6 +64,10 @@ impl Sim {
         if let Some(restart) = restart {
             self.coverage.on_start(self.now, node, &recovered.durable, restart);
         }
+        let restores_commit = self.options.restores_commit;
+        if !restores_commit {
+            recovered.durable.commit = Index(0);
+        }
         let config = Config {
             id: node.id,
             incarnation: node.incarnation(),
@@ -110,7 +114,7 @@ impl Sim {
             Some(Endpoint::Node(node.id)),
             TraceEvent::Started { term, last },
         );
-        if is_checked && self.checker.knows_cluster_incarnation(node.id) {
+        if is_checked && restores_commit && self.checker.knows_cluster_incarnation(node.id) {
             check_foreign_leader(&replica, silent_since)?;
         }
         node.replica = Some(replica);

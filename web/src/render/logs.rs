@@ -67,7 +67,7 @@ fn row(scene: &Scene, node: &Node, log: &Row, is_interactive: bool) -> VNode {
             (*cell != Cell::Empty && index == node.commit, "commit-index", "commit index"),
             (truncated.contains(&index), "truncated", "a conflicting entry was removed here"),
             (is_match, "match-index", "the leader's matchIndex for this node"),
-            (is_next, "next-index", "the leader's nextIndex for this node"),
+            (is_next, "next-index", "the leader's nextIndex for this node, raised on sending"),
         ];
         let element = self::cell(Content::of(cell, index, log), &markers);
         if is_interactive && is_entry {

@@ -27,6 +27,10 @@ pub enum Rule {
     AppendEntries,
     FollowCommit,
     AppendNoop,
+    Pipeline,
+    Probe,
+    Forward,
+    RestoreCommit,
     PreVote,
     Stickiness,
     CheckQuorum,
@@ -45,7 +49,19 @@ pub const SECTIONS: [(&str, &[Rule]); 7] = {
             "On AppendEntries",
             &[RejectStaleLeader, RejectMismatch, Truncate, AppendEntries, FollowCommit],
         ),
-        ("Beyond Figure 2", &[AppendNoop, PreVote, Stickiness, CheckQuorum]),
+        (
+            "Beyond Figure 2",
+            &[
+                AppendNoop,
+                Pipeline,
+                Probe,
+                Forward,
+                RestoreCommit,
+                PreVote,
+                Stickiness,
+                CheckQuorum,
+            ],
+        ),
     ]
 };
 
@@ -91,6 +107,16 @@ impl Rule {
                 "Raise commitIndex to leaderCommit, but not beyond the request’s last entry."
             }
             Self::AppendNoop => "As a new leader, append a no-op (§8).",
+            Self::Pipeline => {
+                "Raise nextIndex on sending entries, before the reply arrives (thesis §10.2.2)."
+            }
+            Self::Probe => {
+                "Send no entries until an empty AppendEntries has found where the logs match."
+            }
+            Self::Forward => {
+                "Forward a write to the leader, instead of redirecting the client (thesis §6.2)."
+            }
+            Self::RestoreCommit => "Save commitIndex too, and resume from it after a restart.",
             Self::PreVote => "PreVote: before an election, ask if you could win (thesis §9.6).",
             Self::Stickiness => "While you hear from a leader, refuse candidates (thesis §4.2.3).",
             Self::CheckQuorum => "CheckQuorum: step down if no majority replies (thesis §6.2).",

@@ -50,7 +50,8 @@ pub struct Session {
     /// Enables read leases in a playground, with this bound on clock drift in percent
     /// (thesis §6.4.1).
     pub lease: Option<u32>,
-    /// The additions to the paper's elections that a playground uses.
+    /// The additions to the paper's elections that a playground uses. With none it runs "Raft as in
+    /// the paper", whose nodes also lose their commit index in a crash.
     pub extensions: Extensions,
     /// The timeouts and the latency of a playground.
     pub timing: Timing,
@@ -115,6 +116,7 @@ impl Session {
             (None, Cluster::Playground(nodes)) => {
                 let mut options = Options::playground(self.seed, nodes);
                 options.extensions = self.extensions;
+                options.restores_commit = self.extensions != Extensions::NONE;
                 self.timing.apply(&mut options);
                 options.timing.read_lease_drift_percent = self.lease;
                 if self.single_entry_appends {

@@ -32,7 +32,8 @@ fn applied(script: &str, node: u64) -> Vec<Rule> {
 #[test]
 fn write_follows_the_rules_of_the_leader_and_of_the_receiver() {
     let script = "ask-1 set-x-1 2";
-    assert_eq!(applied(script, 1), [AppendCommand, SendEntries, RecordMatch, Commit, Apply]);
+    let leader = [AppendCommand, SendEntries, Pipeline, RecordMatch, Commit, Apply];
+    assert_eq!(applied(script, 1), leader);
     assert_eq!(applied(script, 2), [AppendEntries, FollowCommit, Apply]);
     assert_eq!(applied("5", 1), []);
 }
@@ -51,6 +52,25 @@ fn returning_leader_is_rejected_and_repaired() {
     assert!(rules.contains(&AdoptTerm) && !rules.contains(&Commit), "{rules:?}");
     assert!(rules.windows(2).any(|pair| pair == [Truncate, AppendEntries]), "{rules:?}");
     assert!(applied(script, 3).contains(&RejectStaleLeader));
+}
+
+#[test]
+fn differences_from_figure_2_are_marked_when_they_occur() {
+    assert_eq!(applied("ask-2 set-x-1 2", 2)[0], Forward);
+    let rules = applied("crash-3 ask-1 set-x-1 2 restart-3 2", 1);
+    assert!(rules.windows(2).any(|pair| pair == [BackOff, Probe]), "{rules:?}");
+}
+
+#[test]
+fn only_the_papers_raft_loses_its_commit_index_in_a_crash() {
+    for (protocol, commit) in [(".prevote=0.checkquorum=0", 0), ("", 2)] {
+        let mut run = open(&format!("seed=42.nodes=3{protocol}.do=0-fire-1"), 3_000_000);
+        play(&mut run, "set-x-1 2 set-x-2 2 crash-1 crash-2 crash-3 restart-1");
+        let replica = run.sim().nodes().find_map(|node| node.replica()).unwrap();
+        assert_eq!(replica.raft().log().last_index().0, 3);
+        assert_eq!(replica.raft().commit_index().0, commit, "{protocol}");
+        assert_eq!(rules(&run, None).latest == Some((NodeId(1), RestoreCommit)), commit > 0);
+    }
 }
 
 #[test]

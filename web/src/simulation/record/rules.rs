@@ -5,7 +5,9 @@ use crate::simulation::record::retention::{ITEMS_MAX, trim_oldest};
 use crate::simulation::role::Role;
 use crate::simulation::rule::Rule;
 use raft_kv_core::id::{Index, NodeId, Term};
-use raft_kv_core::raft::{AppendResult, Body, Event, Payload, Raft, StepDownReason, VoteRejection};
+use raft_kv_core::raft::{
+    AppendResult, Body, Event, Mode, Payload, Raft, StepDownReason, VoteRejection,
+};
 use raft_kv_core::replica::{Envelope, PeerBody, Replica};
 use raft_kv_core::time::Instant;
 use raft_kv_sim::trace::{Line, TraceEvent};
@@ -91,8 +93,14 @@ impl Rules {
         };
         for (node, state) in sim.nodes().zip(&mut self.states) {
             let before = std::mem::replace(state, node.replica().map(State::of));
-            if let (Some(before), Some(after)) = (before, *state) {
-                of_node(node, before, after, lines, &mut |rule| push(node.id(), rule));
+            match (before, *state) {
+                (Some(before), Some(after)) => {
+                    of_node(node, before, after, lines, &mut |rule| push(node.id(), rule));
+                }
+                (None, Some(_)) if has_restored_commit(node) => {
+                    push(node.id(), Rule::RestoreCommit);
+                }
+                _ => {}
             }
         }
         if std::mem::replace(&mut self.messages, sim.counters().messages) != self.messages {
@@ -104,11 +112,10 @@ impl Rules {
             let first_id = self.next_message_id;
             for flight in sim.flights().filter(|flight| flight.id >= first_id) {
                 self.next_message_id = self.next_message_id.max(flight.id + 1);
-                if let Packet::Peer(Envelope { from, body: PeerBody::Raft(message), .. }) =
-                    &flight.packet
-                    && let Some(rule) = of_message(&message.body).filter(|_| !are_copies)
+                if let Packet::Peer(envelope) = &flight.packet
+                    && !are_copies
                 {
-                    push(*from, rule);
+                    of_message(sim, envelope).iter().for_each(|rule| push(envelope.from, *rule));
                 }
             }
         }
@@ -183,14 +190,37 @@ fn of_event(event: &Event) -> Option<Rule> {
     })
 }
 
-fn of_message(body: &Body) -> Option<Rule> {
-    Some(match body {
-        Body::AppendEntries { entries, .. } if entries.is_empty() => Rule::SendHeartbeat,
-        Body::AppendEntries { .. } => Rule::SendEntries,
-        Body::AppendEntriesReply { result: AppendResult::StaleTerm, .. } => Rule::RejectStaleLeader,
-        Body::AppendEntriesReply { result: AppendResult::Mismatch { .. }, .. } => {
-            Rule::RejectMismatch
+/// Whether a node that has just started knows of commits beyond its snapshot.
+fn has_restored_commit(node: &Node) -> bool {
+    let raft = node.replica().map(Replica::raft);
+    raft.is_some_and(|raft| raft.commit_index() > raft.snapshot_last().index)
+}
+
+/// The rules by which a node has just sent a message.
+fn of_message(sim: &Sim, Envelope { from, to, body, .. }: &Envelope) -> &'static [Rule] {
+    let body = match body {
+        PeerBody::Raft(message) => &message.body,
+        PeerBody::Forward { .. } => return &[Rule::Forward],
+        _ => return &[],
+    };
+    let is_probing = || {
+        let sender = sim.nodes().find(|node| node.id() == *from).and_then(Node::replica);
+        let mut followers = sender.into_iter().flat_map(|it| it.raft().inspect().followers());
+        followers.any(|(id, progress)| id == to && matches!(progress.mode, Mode::Probe { .. }))
+    };
+    match body {
+        Body::AppendEntries { entries, .. } => match (entries.is_empty(), is_probing()) {
+            (true, false) => &[Rule::SendHeartbeat],
+            (true, true) => &[Rule::SendHeartbeat, Rule::Probe],
+            (false, false) => &[Rule::SendEntries, Rule::Pipeline],
+            (false, true) => &[Rule::SendEntries],
+        },
+        Body::AppendEntriesReply { result: AppendResult::StaleTerm, .. } => {
+            &[Rule::RejectStaleLeader]
         }
-        _ => return None,
-    })
+        Body::AppendEntriesReply { result: AppendResult::Mismatch { .. }, .. } => {
+            &[Rule::RejectMismatch]
+        }
+        _ => &[],
+    }
 }

@@ -196,7 +196,8 @@ pub(super) fn rule(packet: &Packet) -> &'static str {
         Packet::Peer(envelope) => match &envelope.body {
             PeerBody::Raft(message) => raft_rule(&message.body),
             PeerBody::Forward { .. } | PeerBody::Forwarded { .. } => {
-                "A follower forwards writes to the leader (thesis §6.2)."
+                "A follower forwards writes to the leader (thesis §6.2). In the paper, it \
+                 redirects the client instead (§8)."
             }
             PeerBody::Inquire { .. } => "A lost write is sent again, and takes effect once.",
             PeerBody::Withdraw { .. } => "A write that was given up must not overtake a later one.",
@@ -221,13 +222,15 @@ fn raft_rule(body: &Body) -> &'static str {
              least as up to date as its own (§5.2, §5.4.1)."
         }
         Body::AppendEntries { entries, .. } if entries.is_empty() => {
-            "A heartbeat is an empty AppendEntries. It resets the election timeout (§5.2)."
+            "A heartbeat is an empty AppendEntries. It resets the election timeout (§5.2). Unlike \
+             in Figure 2, the leader also uses it to find where a follower's log matches."
         }
         Body::AppendEntries { .. } => {
             "A follower accepts entries only if its log contains the preceding entry (§5.3)."
         }
         Body::AppendEntriesReply { result: AppendResult::Mismatch { .. }, .. } => {
-            "The leader lowers nextIndex until the logs match, and resends from there (§5.3)."
+            "The leader lowers nextIndex until the logs match, and resends from there (§5.3). \
+             Unlike in Figure 2, its retries are empty until then."
         }
         Body::AppendEntriesReply { result: AppendResult::StaleTerm, .. } => {
             "A leader that sees a higher term steps down (§5.1)."

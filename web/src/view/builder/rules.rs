@@ -7,6 +7,7 @@ use crate::simulation::selection::Selection;
 use crate::view::query;
 use raft_kv_core::config::Extensions;
 use raft_kv_core::id::NodeId;
+use raft_kv_sim::Options;
 
 /// The rules that the nodes follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +46,7 @@ pub fn rules(run: &Run, selection: Option<Selection>) -> Rules {
         let nodes = recent.iter().filter(|it| it.rule == rule).map(|it| it.node).collect();
         MarkedRule { rule, nodes }
     };
-    let is_used = |rule: &&Rule| is_used(**rule, run.sim().options().extensions);
+    let is_used = |rule: &&Rule| is_used(**rule, run.sim().options());
     let sections = SECTIONS
         .map(|(heading, rules)| (heading, rules.iter().filter(is_used).map(mark).collect()));
     let last_step = newest_first().next().map(|applied| applied.step);
@@ -56,8 +57,10 @@ pub fn rules(run: &Run, selection: Option<Selection>) -> Rules {
     Rules { sections: sections.into(), latest: latest.map(|it| (it.node, it.rule)) }
 }
 
-fn is_used(rule: Rule, Extensions { pre_vote, check_quorum }: Extensions) -> bool {
+fn is_used(rule: Rule, options: &Options) -> bool {
+    let Extensions { pre_vote, check_quorum } = options.extensions;
     match rule {
+        Rule::RestoreCommit => options.restores_commit,
         Rule::PreVote => pre_vote,
         Rule::CheckQuorum => check_quorum,
         Rule::Stickiness => pre_vote || check_quorum,

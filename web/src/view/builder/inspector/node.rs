@@ -162,7 +162,10 @@ fn lease(raft: &Raft, now: Instant) -> Fact {
 fn follower(id: NodeId, progress: &Progress, now: Instant) -> Fact {
     let Progress { match_index, next_index, .. } = progress;
     let mode = match progress.mode {
-        Mode::Probe { .. } => ", probing for a match".to_owned(),
+        Mode::Probe { .. } => ", probing for a match with empty AppendEntries".to_owned(),
+        Mode::Replicate if *next_index > match_index.next() => {
+            " (raised on sending; Figure 2 waits for the reply)".to_owned()
+        }
         Mode::Replicate => String::new(),
         Mode::Snapshot { chunks, .. } => format!(", snapshot at byte {}", chunks.acked),
     };

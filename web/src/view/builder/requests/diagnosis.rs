@@ -130,7 +130,10 @@ impl Context<'_> {
             }
             Packet::Peer(_) => Diagnosis::normal(
                 format!("Forwarding to {to}"),
-                format!("Only a leader accepts writes, so {from} forwards this one to {to}."),
+                format!(
+                    "Only a leader accepts writes, so {from} forwards this one to {to}. In the \
+                     paper, it would redirect the client."
+                ),
             ),
         }
     }
