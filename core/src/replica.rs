@@ -22,6 +22,7 @@ mod status;
 mod admission;
 mod availability;
 mod calls;
+mod excerpt;
 mod garbage;
 mod inquiries;
 mod jobs;

@@ -1,8 +1,10 @@
 //! The client API: requests and responses.
 
+mod excerpt;
 mod shorthand;
 mod size;
 
+pub use excerpt::{EntryContent, EntrySummary, FollowerProgress, LogExcerpt};
 pub use size::ReplySize;
 
 use crate::archive::LogPage;
@@ -74,6 +76,12 @@ pub enum Request {
         /// The new version. One that the cluster has reached already changes nothing.
         version: u32,
     },
+    /// Summarizes a few entries of the receiving node's log, committed or not. Any user may ask,
+    /// but sees only the keys that they may read.
+    LogExcerpt {
+        /// The index of the first entry. The log need not have it.
+        first: Index,
+    },
 }
 
 /// The consistency level of a read.
@@ -134,6 +142,8 @@ pub enum Reply {
     LeaseUsage(LeaseUsage),
     /// The result of [`Write::KeepAliveBatch`].
     Renewed(Renewed),
+    /// The result of [`Request::LogExcerpt`].
+    LogExcerpt(Box<LogExcerpt>),
 }
 
 /// The result or preview of a membership change.
@@ -376,9 +386,8 @@ impl Request {
                 let reason = "the address contains invalid characters; write it as host:port";
                 is_printable.then_some(()).ok_or(Error::Invalid { reason: reason.to_owned() })
             }
-            Self::Change { .. } | Self::Transfer { .. } | Self::Finalize { .. } | Self::Status => {
-                Ok(())
-            }
+            Self::Change { .. } | Self::Transfer { .. } | Self::Finalize { .. } => Ok(()),
+            Self::Status | Self::LogExcerpt { .. } => Ok(()),
         }
     }
 }

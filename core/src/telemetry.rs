@@ -10,8 +10,8 @@ pub mod history;
 
 pub use clients::ClientUsage;
 
-use crate::id::{Index, NodeId, Term};
-use crate::raft::{AppendResult, Body, Event, Log};
+use crate::id::NodeId;
+use crate::raft::{AppendResult, Body, Event};
 use crate::replica::{Effects, Envelope, PeerBody, Replica};
 use crate::request::Status;
 use crate::time::Instant;
@@ -22,9 +22,6 @@ pub const EVENTS_MAX: usize = 256;
 
 /// The maximum number of messages per report. A viewer could not follow more.
 const MESSAGES_MAX: usize = 32;
-
-/// The maximum number of log entries whose terms are reported: about as many as fit on a screen.
-pub const TAIL_MAX: u64 = 12;
 
 /// A node's status at one moment, and its activity since the previous report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,9 +34,6 @@ pub struct StatusReport {
     pub events: Vec<Event>,
     /// The first messages sent since the previous report.
     pub sent: Vec<SentMessage>,
-    /// The terms of up to [`TAIL_MAX`] uncompacted entries at the end of the log. The last element
-    /// is the term of `status.last_index`.
-    pub tail: Vec<Term>,
     /// The number of events and messages that did not fit into this report.
     pub omitted: u64,
     /// The number of preceding reports dropped because the observer was too slow.
@@ -124,16 +118,8 @@ impl Collector {
     /// Builds a report of the replica's current state, and resets the collector.
     pub fn take(&mut self, at: Instant, replica: &Replica) -> StatusReport {
         let Self { events, sent, omitted } = std::mem::take(self);
-        let (status, tail) = (replica.status(), tail(replica.raft().log()));
-        StatusReport { at, status, events, sent, tail, omitted, missed: 0 }
+        StatusReport { at, status: replica.status(), events, sent, omitted, missed: 0 }
     }
-}
-
-/// The terms of the last entries.
-fn tail(log: &Log) -> Vec<Term> {
-    let last = log.last_index().0;
-    let first = last.saturating_sub(TAIL_MAX).max(log.base().index.0) + 1;
-    (first..=last).filter_map(|index| log.term_at(Index(index))).collect()
 }
 
 impl SentMessage {
@@ -177,9 +163,8 @@ impl MessageKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{EntryId, Incarnation};
-    use crate::raft::{Entry, Message, Payload};
-    use crate::time::ClusterTime;
+    use crate::id::{EntryId, Incarnation, Index, Term};
+    use crate::raft::Message;
 
     fn committed(index: u64) -> Event {
         Event::Committed { to: EntryId { term: Term(1), index: Index(index) } }
@@ -193,21 +178,6 @@ mod tests {
             body: Body::TimeoutNow,
         });
         Envelope { from: NodeId(1), incarnation: Incarnation(1), to: NodeId(2), body }
-    }
-
-    #[test]
-    fn tail_has_the_terms_of_the_last_uncompacted_entries() {
-        let base = EntryId { term: Term(1), index: Index(4) };
-        let entry =
-            |term| Entry { term: Term(term), time: ClusterTime::default(), payload: Payload::Noop };
-        let terms = |entries: &[u64]| {
-            let log = Log::restore(base, entries.iter().copied().map(entry).collect());
-            tail(&log).into_iter().map(|term| term.0).collect::<Vec<u64>>()
-        };
-        assert_eq!(terms(&[]), []);
-        assert_eq!(terms(&[2, 2, 3]), [2, 2, 3]);
-        let long: Vec<u64> = (1..=TAIL_MAX + 5).collect();
-        assert_eq!(terms(&long), long[5..]);
     }
 
     #[test]

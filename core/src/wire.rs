@@ -288,7 +288,8 @@ impl Frame {
     /// can answer.
     pub fn can_be_relayed(&self) -> bool {
         match self {
-            Self::Request { request, .. } => request.is_for_leader() || *request == Request::Status,
+            Self::Request { request: Request::Status | Request::LogExcerpt { .. }, .. } => true,
+            Self::Request { request, .. } => request.is_for_leader(),
             Self::Observe
             | Self::GetHistory { .. }
             | Self::GetDiagnostics

@@ -13,8 +13,9 @@ use raft_kv_core::raft::{
 };
 use raft_kv_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
 use raft_kv_core::request::{
-    Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,
-    StateCheckResult, StateCheckStatus, Status, StoreStatus, TxnLimits,
+    Applied, Changed, Consistency, EntryContent, EntrySummary, FollowerProgress, FollowerStatus,
+    LogExcerpt, Reply, Request, Resources, Response, StateCheckResult, StateCheckStatus, Status,
+    StoreStatus, TxnLimits,
 };
 use raft_kv_core::store::alarm::{self, AlarmKind};
 use raft_kv_core::store::auth::{
@@ -492,6 +493,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("transfer", Request::Transfer { to: None }),
         ("transfer to a node", Request::Transfer { to: Some(node) }),
         ("finalize", Request::Finalize { version: 3 }),
+        ("log excerpt", Request::LogExcerpt { first: Index(898) }),
         ("txn", write(Write::Txn(txn()), None)),
         ("put", write(Write::Txn(Op::Put(Put::new("name".into(), "Alice".into())).into()), None)),
         ("compact", write(Write::Compact { revision: Revision(500) }, None)),
@@ -614,7 +616,29 @@ fn past_replies() -> [(&'static str, Response); 6] {
         ("renewed", Ok(Reply::Renewed(Renewed { revision, remaining: vec![60, 0] }))),
         ("usage", Ok(Reply::Usage(Box::new(usage)))),
         ("log", Ok(Reply::Log(Box::new(log)))),
+        ("log excerpt", Ok(Reply::LogExcerpt(Box::new(log_excerpt())))),
     ]
+}
+
+fn log_excerpt() -> LogExcerpt {
+    let contents = [
+        EntryContent::Other("no-op".to_owned()),
+        EntryContent::Put("name".into()),
+        EntryContent::Delete("name".into()),
+        EntryContent::Hidden,
+    ];
+    let entry = |(index, content)| EntrySummary { index: Index(index), term: Term(5), content };
+    let (match_index, next_index) = (Index(899), Index(902));
+    LogExcerpt {
+        entries: (898..).zip(contents).map(entry).collect(),
+        base: EntryId { term: Term(4), index: Index(700) },
+        last_index: Index(901),
+        durable_index: Index(900),
+        commit_index: Index(899),
+        applied_index: Index(898),
+        snapshot_index: Index(800),
+        followers: vec![FollowerProgress { node: NodeId(2), match_index, next_index }],
+    }
 }
 
 fn range(sort_by: SortBy) -> Range {
@@ -854,7 +878,6 @@ fn status_report() -> StatusReport {
             Event::Committed { to },
         ],
         sent: kinds.map(|kind| SentMessage { to: candidate, kind }).into(),
-        tail: [4, 5, 5].map(Term).into(),
         omitted: 12,
         missed: 1,
     }

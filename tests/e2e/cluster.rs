@@ -2,6 +2,7 @@
 
 use crate::browser::key;
 use crate::imports::drop_file;
+use crate::keys;
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
 use raft_kv_launcher::{Cluster, Node, cli_command, wait_until};
@@ -9,6 +10,7 @@ use std::fs;
 
 pub(crate) const MAIN: &[Scenario] = scenarios![
     health_follows_failures_and_recovery,
+    logs_show_a_write_and_a_node_that_falls_behind_and_catches_up,
     past_failover_is_explained_live_and_from_a_bundle,
     console_works_over_tls_through_one_port,
     outage_of_all_nodes_is_explained_and_has_a_link,
@@ -52,6 +54,28 @@ fn health_follows_failures_and_recovery(page: &Page) {
     wait_for_health(page, "This page cannot reach the cluster", "unknown");
     (1..=3).for_each(|id| cluster.start_node(id));
     wait_for_health(page, "Healthy", "good");
+    leave(page);
+}
+
+fn logs_show_a_write_and_a_node_that_falls_behind_and_catches_up(page: &Page) {
+    let (browser, mut cluster) = (&page.browser, start_cluster());
+    let leader = cluster.leader();
+    let follower = leader % 3 + 1;
+    open(page, &cluster, leader, "");
+    assert_eq!(cluster.cli(["set", "app/color", "blue"]).code, 0);
+    (1..=3).for_each(|id| browser.wait_for(&entry(id, "color=…; on disk, committed"), TIMEOUT));
+    browser.set_viewport((390, 844));
+    browser.wait_for_paint();
+    assert!(page.bottom("#cluster-logs") <= 844.0, "the logs are below the fold");
+
+    cluster.kill(follower);
+    assert_eq!(cluster.cli(["delete", "app/color"]).code, 0);
+    browser.wait_for(&entry(leader, "−color; on disk, committed"), TIMEOUT);
+    browser.wait_for(&entry(follower, "color=…; on disk, not known"), TIMEOUT);
+    assert_eq!(page.count(&entry(follower, "−color")), 0);
+    page.assert_accessible("the log of a dead node");
+    cluster.start_node(follower);
+    browser.wait_for(&entry(follower, "−color; on disk, committed, applied"), TIMEOUT);
     leave(page);
 }
 
@@ -105,6 +129,7 @@ fn console_works_over_tls_through_one_port(page: &Page) {
     browser.open(&ui.lines.wait_for("the address", |line| line.starts_with("http://")));
     wait_for_health(page, "Healthy", "good");
     assert_eq!(browser.script("return location.search"), "", "a shared link must lack the key");
+    browser.wait_for(&entry(3, "key=…"), TIMEOUT);
     browser.click("#nodes [data-node='3'] a");
     browser.wait_for_text("#node-details", "expires in", TIMEOUT);
     browser.wait_for_text(".chart:nth-child(3)", "Keys, node 3", TIMEOUT);
@@ -120,20 +145,37 @@ fn console_works_over_tls_through_one_port(page: &Page) {
     // With users, a browser needs no certificate, and the node itself relays.
     let password = cluster.dir().join("password");
     fs::write(&password, "sesame").expect("the directory is writable");
-    let mut command = cli_command();
-    command.envs(cluster.environment()).args(["user", "add", "root", "--password-stdin"]);
-    command.stdin(fs::File::open(password).expect("the file was written"));
-    assert!(command.output().expect("raft-cli runs").status.success());
-    assert_eq!(cluster.cli(["auth", "enable"]).code, 0);
+    for user in ["root", "ann"] {
+        let mut command = cli_command();
+        command.envs(cluster.environment()).args(["user", "add", user, "--password-stdin"]);
+        command.stdin(fs::File::open(&password).expect("the file was written"));
+        assert!(command.output().expect("raft-cli runs").status.success());
+    }
+    for command in [
+        "role add app",
+        "role grant app read app/ --prefix",
+        "user grant-role ann app",
+        "auth enable",
+        "set app/color blue",
+        "set payroll 7",
+    ] {
+        keys::run(&cluster, command);
+    }
     browser.open(&format!("{own_page}#cluster/checks"));
     browser.wait_for("#login:not([hidden])", TIMEOUT);
-    browser.type_into("#login-user", "root");
+    browser.type_into("#login-user", "ann");
     browser.type_into("#login-password", &format!("sesame{}", key::ENTER));
     wait_for_health(page, "Healthy", "good");
     cluster.kill(3);
     wait_for_health(page, DEGRADED, "warning");
     browser.wait_for_text("[data-check=nodes]", "Node 3 is unreachable", TIMEOUT);
     page.assert_accessible("the checks");
+    browser.click("nav [href='#cluster'].button");
+    for id in [1, 2] {
+        browser.wait_for(&entry(id, "color=…"), TIMEOUT);
+        browser.wait_for(&entry(id, "(hidden)"), TIMEOUT);
+    }
+    assert_eq!(page.count("#logs [title*=payroll]"), 0);
     leave(page);
 }
 
@@ -241,6 +283,11 @@ fn assert_dead_node_is_probed_without_websockets(page: &Page) {
 
 fn row(node: u64, role: &str) -> String {
     format!("#nodes [data-node='{node}'][data-role={role}]")
+}
+
+/// A cell of a node's log whose description contains `text`.
+fn entry(node: u64, text: &str) -> String {
+    format!("#logs tbody tr:nth-child({node}) [title*='{text}']")
 }
 
 fn stage_node(node: u64, role: &str) -> String {

@@ -134,6 +134,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
 pub(crate) fn request(request: &Request) -> String {
     match request {
         Request::Status => "status".to_owned(),
+        Request::LogExcerpt { first } => format!("log from entry {first}"),
         Request::Read { read: Read::Range(range), .. } if range.skip_count => match &range.keys {
             KeyRange::Prefix(prefix) => format!("list {}", display(prefix)).trim_end().to_owned(),
             keys => format!("list from {}", keys.start().escape_ascii()),

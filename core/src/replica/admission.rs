@@ -34,7 +34,7 @@ pub(super) fn check(
     let is_blocked = tracker.is_apply_blocked(state);
     let redirect = || Err(Error::NotLeader { hint: state.raft.leader() });
     match request {
-        Request::Status => Ok(()),
+        Request::Status | Request::LogExcerpt { .. } => Ok(()),
         _ if state.raft.inspect().is_diverged() && matches!(origin, Origin::Client(..)) => {
             Err(Error::Diverged)
         }
@@ -73,7 +73,7 @@ pub(super) fn authorize(state: &State, caller: &Caller, request: &Request) -> Re
         // The store checks these when it executes them.
         Request::Read { .. } | Request::Write { .. } => Ok(()),
         // The local state decides, so that the status needs no quorum.
-        Request::Status => Ok(auth.require_login(caller)?),
+        Request::Status | Request::LogExcerpt { .. } => Ok(auth.require_login(caller)?),
         // Any other node only names the leader.
         _ if *caller == Caller::Node || !state.is_leader() => Ok(()),
         Request::Change { .. } | Request::Transfer { .. } | Request::Finalize { .. } => {

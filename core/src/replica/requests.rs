@@ -9,7 +9,7 @@ use crate::replica::admission::{self, OVERLOADED};
 use crate::replica::calls::Attempt;
 use crate::replica::pending::{ClientRead, Origin, PendingForward, PendingTransfer};
 use crate::replica::writes::{Load, Waiting};
-use crate::replica::{Availability, PeerBody, Replica};
+use crate::replica::{Availability, PeerBody, Replica, excerpt};
 use crate::request::{Consistency, Reply, Request};
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Read, Write};
@@ -49,6 +49,10 @@ impl Replica {
         }
         match request {
             Request::Status => self.respond(origin, Ok(Reply::Status(Box::new(self.status())))),
+            Request::LogExcerpt { first } => {
+                let excerpt = excerpt::read(&self.state, &caller, first);
+                self.respond(origin, Ok(Reply::LogExcerpt(Box::new(excerpt))));
+            }
             Request::Read { read, consistency: Consistency::Local } if read.is_point_read() => {
                 self.serve_read(origin, ClientRead::Read(caller, read));
             }
@@ -155,7 +159,9 @@ impl Replica {
                     Err(error) => self.respond(origin, Err(error)),
                 }
             }
-            Request::Read { .. } | Request::Status => unreachable!("handled by on_request"),
+            Request::Read { .. } | Request::Status | Request::LogExcerpt { .. } => {
+                unreachable!("handled by on_request")
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests of a single node, for what the golden scripts cannot express.
 
 mod admission;
+mod excerpt;
 
 use super::*;
 use crate::config::Limits;

@@ -289,6 +289,25 @@ impl Write {
         }
     }
 
+    /// A word or two for the kind of write, such as `txn` or `grant`. It reveals no argument.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Txn(_) => "txn",
+            Self::Compact { .. } => "compact",
+            Self::Grant { .. } => "grant",
+            Self::KeepAlive { .. } | Self::KeepAliveBatch(_) => "renew",
+            Self::Revoke { .. } | Self::RevokeOwned(_) => "revoke",
+            Self::SetQuota { .. } => "quota",
+            Self::Tick => "tick",
+            Self::Raise(_) => "alarm",
+            Self::Disarm(_) => "disarm",
+            Self::RecordBackup(_) => "backup",
+            Self::RenewAll => "renew all",
+            Self::Configure(_) => "settings",
+            Self::Auth(_) => "auth",
+        }
+    }
+
     /// The total length of all keys and values in bytes.
     pub fn size(&self) -> usize {
         match self {

@@ -62,7 +62,8 @@ impl Checker {
         let Pending { node, caller, request, .. } = pending;
         let facts = || format!("node {node} answers {request:?} of {caller} with {response:?}");
         let is_true = match (request, response) {
-            (Request::Read { .. } | Request::Write { .. } | Request::Status, _) => return Ok(()),
+            (Request::Read { .. } | Request::Write { .. }, _) => return Ok(()),
+            (Request::Status | Request::LogExcerpt { .. }, _) => return Ok(()),
             (Request::Finalize { version }, Ok(_)) => *version <= self.cluster_version(),
             (_, Ok(Reply::Changed(changed))) if let Some(index) = changed.index => {
                 let version =

@@ -61,6 +61,7 @@ impl Responses {
             // A permitted retry has an entry too, for which the model repeats the first response.
             Request::Write { .. } => model.last().next(),
             Request::Status
+            | Request::LogExcerpt { .. }
             | Request::Change { .. }
             | Request::Transfer { .. }
             | Request::Finalize { .. } => applied,
@@ -172,6 +173,7 @@ impl Responses {
             }
             Request::Write { .. } => check_write(&pending, view, response, model, sometimes, wrong),
             Request::Status
+            | Request::LogExcerpt { .. }
             | Request::Change { .. }
             | Request::Transfer { .. }
             | Request::Finalize { .. } => Ok(()),

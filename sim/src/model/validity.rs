@@ -75,7 +75,8 @@ pub(crate) fn request_flaws(request: &Request, limits: &Limits) -> Vec<Flaw> {
         Request::Change { .. }
         | Request::Transfer { .. }
         | Request::Finalize { .. }
-        | Request::Status => {}
+        | Request::Status
+        | Request::LogExcerpt { .. } => {}
     }
     review.flag(review.length > limits.txn_ops_max, Flaw::LongList);
     review.bound(limits.request_bytes_max, review.bytes);

@@ -32,7 +32,7 @@ pub(crate) fn kind_of(request: &Request) -> Option<Point> {
         Request::Change { dry_run: false, .. } => Point::FaultAfterChange,
         Request::Transfer { .. } => Point::FaultAfterTransfer,
         Request::Finalize { .. } => Point::FaultAfterFinalize,
-        Request::Change { .. } | Request::Status => return None,
+        Request::Change { .. } | Request::Status | Request::LogExcerpt { .. } => return None,
     })
 }
 

@@ -1,14 +1,16 @@
-//! The upper half of the overview: the node table, the latest incident, a node's details and the
-//! charts.
+//! The upper half of the overview: the node table, the logs, the latest incident, a node's details
+//! and the charts.
 
 use super::model::load::{self, Scope};
 use super::model::replay::{Past, Replay};
 use super::model::window::Window;
 use super::panels::charts::Charts;
-use super::panels::{lists, node, nodes};
+use super::panels::{lists, logs, node, nodes};
 use super::source::Source;
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
+use crate::render;
+use crate::view::options::ViewOptions;
 use raft_kv_core::id::NodeId;
 use std::time::Duration;
 use wasm_bindgen::JsCast;
@@ -31,6 +33,7 @@ const SAMPLE_DELAY: Duration = Duration::from_millis(1_500);
 pub(super) struct Dashboard {
     root: Element,
     nodes: Region,
+    logs: Region,
     incident: Region,
     details: Region,
     charts: Region,
@@ -43,9 +46,11 @@ impl Dashboard {
     /// Takes over its elements inside the tab's `root`.
     pub(super) fn new(root: &Element) -> Result<Self> {
         let region = |selector| dom::find(root, selector).map(Region::new);
+        region("#log-legend")?.show(render::logs::legend())?;
         Ok(Self {
             root: root.clone(),
             nodes: region("#nodes tbody")?,
+            logs: region("#logs")?,
             incident: region("#last-incident")?,
             details: region("#node-details")?,
             charts: region("#charts")?,
@@ -80,6 +85,15 @@ impl Dashboard {
         });
     }
 
+    /// Draws the logs, which only a live cluster has.
+    pub(super) fn draw_logs(&mut self, source: &Source) -> Result {
+        let Some(feed) = source.feed() else { return Ok(()) };
+        let options = ViewOptions { narrow: dom::is_narrow(), ..ViewOptions::DEFAULT };
+        let scene = logs::scene(source.state().as_ref(), &feed.logs, &options);
+        dom::set_text(&dom::find(&self.root, "#logs-remark")?, &logs::remark(&feed.logs));
+        self.logs.show(render::logs::draw(&scene, false))
+    }
+
     /// Draws everything. The charts follow a `replay`, and show only the `selected` node.
     pub(super) fn draw(
         &mut self,
@@ -91,6 +105,7 @@ impl Dashboard {
         let (state, now, clock) = (source.state(), source.now(), source.clock());
         let rows = state.as_ref().map(|state| nodes::rows(state, source.history(), now, selected));
         self.nodes.show(rows.unwrap_or_default())?;
+        self.draw_logs(source)?;
         self.incident.show(lists::latest_incident(past, clock, source.feed().map(|_| now)))?;
         self.details.show(selected.map_or(Vec::new(), |id| node::draw(state.as_ref(), id)))?;
 

@@ -1,10 +1,11 @@
 //! Follows a running cluster: streams each member's status reports, and polls its diagnostics, its
-//! history and its clients.
+//! history, its log and its clients.
 
 use super::connection::{Connection, Event, LoginState, NO_RESPONSE, Pool};
 use super::model::clients::Clients;
 use super::model::format;
 use super::model::history::History;
+use super::model::logs::LogSampler;
 use super::seed::Seed;
 use super::traffic::Traffic;
 use crate::browser::dom;
@@ -38,6 +39,8 @@ pub(super) struct Feed {
     pub(super) history: History,
     /// The nodes' clients. They are polled only while this is set.
     pub(super) clients: Option<Clients>,
+    /// The ends of the nodes' logs.
+    pub(super) logs: LogSampler,
     /// The messages for the stage.
     pub(super) traffic: Traffic,
     /// Asks any node for the members, while none of them reports.
@@ -72,6 +75,13 @@ struct Endpoint {
     poll: Poll,
 }
 
+/// What the page should draw at once, after an event.
+pub(super) enum Change {
+    Nothing,
+    Logs,
+    Everything,
+}
+
 #[derive(Clone, Copy)]
 enum Poll {
     Disconnected,
@@ -92,6 +102,7 @@ impl Feed {
             observer: Observer::default(),
             history: History::default(),
             clients: None,
+            logs: LogSampler::default(),
             traffic: Traffic::default(),
             discovery: None,
             endpoints: Vec::new(),
@@ -103,12 +114,15 @@ impl Feed {
         feed
     }
 
-    /// Handles a connection's event. Returns whether the page should be redrawn at once.
-    pub(super) fn handle(&mut self, FeedEvent { source, event }: FeedEvent) -> bool {
+    /// Handles a connection's event.
+    pub(super) fn handle(&mut self, FeedEvent { source, event }: FeedEvent) -> Change {
         self.advance();
-        let Some((node, channel)) = source else { return self.on_discovery_event(event) };
+        let Some((node, channel)) = source else {
+            self.on_discovery_event(event);
+            return Change::Everything;
+        };
         let Some(endpoint) = self.endpoints.iter_mut().find(|it| it.node == node) else {
-            return false;
+            return Change::Nothing;
         };
         let received_at = wall_time() + CLOCK_RESOLUTION;
         match (channel, event, endpoint.poll) {
@@ -124,7 +138,7 @@ impl Feed {
             (Channel::Reports, Event::Closed { .. }, _) => {
                 endpoint.reported_ms = None;
                 self.observer.disconnect(node, endpoint.reports.failure());
-                return true;
+                return Change::Everything;
             }
             (Channel::Queries, Event::Opened { .. }, _) => endpoint.poll(&self.history),
             (_, Event::Frame(Frame::Diagnostics(diagnostics)), Poll::SentAt(sent_at)) => {
@@ -139,22 +153,32 @@ impl Feed {
                     Some(_) => endpoint.queries.send(&Frame::GetClients),
                     None => endpoint.poll = Poll::Idle,
                 }
-                return is_first;
+                return if is_first { Change::Everything } else { Change::Nothing };
             }
             (_, Event::Frame(Frame::Clients(result)), _) => {
                 endpoint.poll = Poll::Idle;
                 self.clients.iter_mut().for_each(|it| it.add(node, received_at, result.clone()));
             }
+            (_, Event::Frame(Frame::Response { response, .. }), _) => {
+                let excerpt =
+                    if let Ok(Reply::LogExcerpt(it)) = response { Some(*it) } else { None };
+                if self.logs.add(node, excerpt) {
+                    return Change::Logs;
+                }
+            }
+            // This repeats with each attempt to reach a dead node.
+            (Channel::Queries, Event::Closed { .. }, Poll::Disconnected) => {}
             (Channel::Queries, Event::Closed { .. }, _) => {
+                self.logs.add(node, None);
                 endpoint.poll = Poll::Disconnected;
                 self.observer.set_diagnostics(node, None);
             }
             (_, Event::Frame(_), _) => {}
         }
-        false
+        Change::Nothing
     }
 
-    fn on_discovery_event(&mut self, event: Event) -> bool {
+    fn on_discovery_event(&mut self, event: Event) {
         match event {
             Event::Opened { .. } => self.ask_for_members(),
             Event::Frame(Frame::Response { response: Ok(Reply::Status(status)), .. }) => {
@@ -162,7 +186,6 @@ impl Feed {
             }
             Event::Frame(_) | Event::Closed { .. } => {}
         }
-        true
     }
 
     fn ask_for_members(&self) {
@@ -175,6 +198,10 @@ impl Feed {
     pub(super) fn tick(&mut self) {
         self.advance();
         self.follow_members();
+        // The next user must not see the keys of this one.
+        if self.pool.login_state() != LoginState::Accepted {
+            self.logs.excerpts.clear();
+        }
         if self.advanced_ms - self.polled_ms < POLL_INTERVAL_MS {
             return;
         }
@@ -189,6 +216,18 @@ impl Feed {
                 endpoint.poll(&self.history);
             }
         }
+    }
+
+    /// Asks for the logs if they have changed. Call it with each tick while they are shown.
+    pub(super) fn poll_logs(&mut self) {
+        let Some(state) = self.observer.state() else { return };
+        self.logs.poll(&state, self.advanced_ms, &mut |node, request| {
+            let is_ready =
+                |it: &&Endpoint| it.node == node && !matches!(it.poll, Poll::Disconnected);
+            let endpoint = self.endpoints.iter().find(is_ready);
+            // This is the only request on the connection, so any ID will do.
+            endpoint.map(|it| it.queries.send(&Frame::Request { id: 0, request })).is_some()
+        });
     }
 
     /// Whether every member that reports has sent its history.
@@ -243,6 +282,8 @@ impl Feed {
             if self.endpoints.iter().all(|endpoint| endpoint.node != node) {
                 let [reports, queries] = [Channel::Reports, Channel::Queries]
                     .map(|it| self.pool.connect(node, &address, self.forward(Some((node, it)))));
+                // An earlier connection to this node will not respond anymore.
+                self.logs.add(node, None);
                 let (reported_ms, poll) = (None, Poll::Disconnected);
                 self.endpoints.push(Endpoint {
                     node,

@@ -9,7 +9,7 @@ mod client;
 pub mod controller;
 mod detail;
 mod editor;
-mod escape;
+pub(super) mod escape;
 mod export;
 mod feed;
 mod folder;

@@ -3,6 +3,7 @@
 //! ```text
 //! history -> events -> elections, outages -> incidents, roles -> replay
 //! history -> load
+//! excerpts -> logs
 //! ```
 //!
 //! The present state and its health come from [`raft_kv_core::health`], which `raft-cli` shares.
@@ -14,6 +15,7 @@ pub mod format;
 pub mod history;
 pub mod incidents;
 pub mod load;
+pub mod logs;
 pub mod replay;
 pub mod roles;
 pub mod window;

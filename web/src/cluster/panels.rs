@@ -6,6 +6,7 @@ pub mod charts;
 pub mod checks;
 pub mod clients;
 pub mod lists;
+pub mod logs;
 pub mod node;
 pub mod nodes;
 pub mod timeline;

@@ -10,6 +10,7 @@ use std::cell::Cell;
 use web_sys::js_sys::Date;
 
 /// A cluster to show.
+#[allow(clippy::large_enum_variant, reason = "the page has only one")]
 pub(super) enum Source {
     /// A running cluster.
     Live(Feed),

@@ -1,7 +1,7 @@
 //! The controller of the Cluster tab.
 
 use super::dashboard::Dashboard;
-use super::feed::{Feed, FeedEvent};
+use super::feed::{Change, Feed, FeedEvent};
 use super::fork::Fork;
 use super::indicator::HealthIndicator;
 use super::keys::controller::KeyBrowser;
@@ -278,12 +278,23 @@ impl ClusterTab {
         let Some(Source::Live(feed)) = &mut self.source else { return Ok(()) };
         // Browsers throttle the timers of a background tab, but not its WebSockets.
         let is_timer_late = dom::now_ms() - self.ticked_ms > f64::from(2 * TICK_MS);
-        if feed.handle(event) || is_timer_late { self.tick() } else { Ok(()) }
+        match feed.handle(event) {
+            Change::Logs => self.draw_logs(),
+            Change::Nothing if !is_timer_late => Ok(()),
+            Change::Nothing | Change::Everything => self.tick(),
+        }
+    }
+
+    fn draw_logs(&mut self) -> Result {
+        self.source.as_ref().map_or(Ok(()), |source| self.dashboard.draw_logs(source))
     }
 
     fn tick(&mut self) -> Result {
         let Some(Source::Live(feed)) = &mut self.source else { return Ok(()) };
         feed.tick();
+        if matches!(self.view, Some(View::Overview(_))) && !dom::document().hidden() {
+            feed.poll_logs();
+        }
         self.ticked_ms = dom::now_ms();
         let is_due = self.show_health()? || self.ticked_ms - self.refreshed_ms >= REFRESH_MS;
         if is_due && !dom::document().hidden() { self.refresh() } else { Ok(()) }

@@ -126,6 +126,7 @@ impl Content {
         };
         match *cell {
             Cell::Empty => placeholder("log-gap", String::new(), "No entry".to_owned()),
+            Cell::Unknown => placeholder("log-gap", "?".to_owned(), "Not known".to_owned()),
             Cell::Behind(last) => {
                 let heading = format!("←{}", short_index(last));
                 placeholder("log-gap", heading, format!("The log ends at entry {last}"))

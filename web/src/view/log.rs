@@ -111,18 +111,7 @@ fn write_label(write: &Write) -> String {
                 None => txn_label(txn),
             }
         }
-        Write::Compact { .. } => "compact".to_owned(),
-        Write::Grant { .. } => "grant".to_owned(),
-        Write::KeepAlive { .. } | Write::KeepAliveBatch(_) => "renew".to_owned(),
-        Write::Revoke { .. } | Write::RevokeOwned(_) => "revoke".to_owned(),
-        Write::SetQuota { .. } => "quota".to_owned(),
-        Write::Tick => "tick".to_owned(),
-        Write::Raise(alarm) => format!("raise {}", alarm.kind),
-        Write::Disarm(alarm) => format!("disarm {}", alarm.kind),
-        Write::RecordBackup(_) => "backup".to_owned(),
-        Write::RenewAll => "renew all".to_owned(),
-        Write::Configure(_) => "settings".to_owned(),
-        Write::Auth(_) => "auth".to_owned(),
+        other => other.name().to_owned(),
     }
 }
 

@@ -5,4 +5,5 @@ mod files;
 mod fork;
 mod health;
 mod history;
+mod logs;
 mod support;

@@ -14,7 +14,7 @@ fn grant(access: Access) -> AuthChange {
 }
 
 /// A log that gives ann `access` to the prefix `a`.
-fn log_with(access: Access) -> Vec<Vec<u8>> {
+pub(super) fn log_with(access: Access) -> Vec<Vec<u8>> {
     let changes = [
         AuthChange::AddUser { user: ROOT.into(), password_hash: None },
         AuthChange::GrantRole { user: ROOT.into(), role: ROOT.into() },

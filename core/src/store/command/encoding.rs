@@ -20,6 +20,9 @@ use std::borrow::Cow;
 /// The variants of [`Form`] before this one start with the key.
 const FULL_FORM_TAG: u8 = 3;
 
+/// The variant index of [`Form::Delete`].
+const DELETE_FORM_TAG: u8 = 1;
+
 /// The variant index of [`Write::Auth`].
 const AUTH_TAG: u8 = 7;
 
@@ -148,6 +151,11 @@ impl Command {
     pub(crate) fn peek_key(bytes: &[u8]) -> Option<&[u8]> {
         let (_, tag, key): (Option<Session>, u8, &[u8]) = postcard::from_bytes(bytes).ok()?;
         (tag < FULL_FORM_TAG).then_some(key)
+    }
+
+    /// Whether a command is a delete in its short form.
+    pub(crate) fn is_short_delete(bytes: &[u8]) -> bool {
+        matches!(postcard::from_bytes::<(Option<Session>, u8)>(bytes), Ok((_, DELETE_FORM_TAG)))
     }
 
     /// Decodes a command only if it changes users or roles, so that scanning the log is cheap.

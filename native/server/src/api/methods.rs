@@ -88,7 +88,7 @@ impl Methods {
                 Read::Auth(_) => &methods.auth,
                 _ => &methods.other,
             },
-            Request::Status => &methods.status,
+            Request::Status | Request::LogExcerpt { .. } => &methods.status,
             Request::Change { .. } => &methods.member_change,
             Request::Transfer { .. } => &methods.transfer,
             Request::Finalize { .. } => &methods.other,

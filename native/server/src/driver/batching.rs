@@ -124,7 +124,7 @@ fn needs_quorum(request: &Request) -> bool {
         | Request::Transfer { .. }
         | Request::Finalize { .. } => true,
         Request::Read { consistency, .. } => *consistency == Consistency::Linearizable,
-        Request::Status => false,
+        Request::Status | Request::LogExcerpt { .. } => false,
     }
 }
 

@@ -133,8 +133,8 @@ mod tests {
             first_cluster: Default::default(),
             wall_time_lead_seconds: 0,
         };
-        let (events, sent, tail) = (Vec::new(), Vec::new(), Vec::new());
-        StatusReport { at, status, events, sent, tail, omitted: 0, missed: 0 }
+        let (events, sent) = (Vec::new(), Vec::new());
+        StatusReport { at, status, events, sent, omitted: 0, missed: 0 }
     }
 
     #[tokio::test]

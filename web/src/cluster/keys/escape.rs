@@ -19,7 +19,7 @@ fn needs_escape_in_text(c: char) -> bool {
 }
 
 /// A whole key on one line. [`parse_key`] reverses this.
-pub(super) fn key(bytes: &[u8]) -> String {
+pub(crate) fn key(bytes: &[u8]) -> String {
     escape(bytes, |c| is_hidden(c) || c == '\\')
 }
 

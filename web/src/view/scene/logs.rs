@@ -40,6 +40,8 @@ pub enum Cell {
     Empty,
     /// The log ends at this index, before the visible range.
     Behind(Index),
+    /// The node of a real cluster has not told what it has here.
+    Unknown,
     /// The entry was compacted into a snapshot. Holds the last compacted entry.
     Compacted(EntryId),
     /// A log entry.
@@ -63,7 +65,7 @@ impl Cell {
         match self {
             Self::Entry { term, durable, .. } => durable.then_some(*term),
             Self::Compacted(last) => Some(last.term),
-            Self::Empty | Self::Behind(_) => None,
+            Self::Empty | Self::Behind(_) | Self::Unknown => None,
         }
     }
 }

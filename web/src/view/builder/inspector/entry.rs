@@ -42,7 +42,7 @@ fn replicas(logs: &[NodeLog<'_>], index: Index) -> Vec<Fact> {
                 format!("{label} from term {term}{}: ", caveat(log, index).unwrap_or_default()),
             ),
             Cell::Compacted(_) => Fact::new("In a snapshot", ""),
-            Cell::Empty | Cell::Behind(_) => continue,
+            Cell::Empty | Cell::Behind(_) | Cell::Unknown => continue,
         };
         match groups.iter_mut().find(|(other, _)| *other == fact) {
             Some((_, nodes)) => nodes.push(*id),
