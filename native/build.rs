@@ -1,4 +1,4 @@
-//! Embeds the web page in the binaries: every file of `web/dist`, or a placeholder if it is not
+//! Embeds the web page in the binaries: the files of `web/dist`, or a placeholder if it is not
 //! built. The server library does not embed it, so that a new page rebuilds only this package.
 
 use std::path::Path;
@@ -30,7 +30,8 @@ fn main() -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(error),
     };
-    files.retain(|file| file.is_file());
+    // raft-kv.html is a copy of all the other files, for use without a server.
+    files.retain(|file| file.is_file() && !file.ends_with("raft-kv.html"));
     files.sort();
     if !files.iter().any(|file| file.ends_with("index.html")) {
         let index = out.join("index.html");

@@ -13,10 +13,20 @@ const failOnPanic = () =>
 addEventListener("error", ({ error }) => {
   if (error instanceof WebAssembly.RuntimeError) failOnPanic();
 });
+// raft-kv.html cannot fetch files, so it holds the gzipped module and the worker's script as text.
+const inline = (name) => document.getElementById(`inline-${name}`)?.textContent;
+const unpack = (base64) => {
+  const text = atob(base64);
+  const gzipped = new Uint8Array(text.length).map((_, index) => text.charCodeAt(index));
+  return new Response(new Response(gzipped).body.pipeThrough(new DecompressionStream("gzip"))).arrayBuffer();
+};
 try {
-  const { default: start, run } = await import("./raft_web.js");
-  await start();
-  run();
+  if (inline("module")) {
+    const worker = new Blob([inline("bindings"), "\n", inline("search")], { type: "text/javascript" });
+    document.documentElement.dataset.searchWorker = URL.createObjectURL(worker);
+  }
+  await wasm_bindgen({ module_or_path: inline("module") ? unpack(inline("module")) : "raft_web_bg.wasm" });
+  wasm_bindgen.run();
   performance.mark("drawn");
 } catch (error) {
   if (globalThis.raftPanic) failOnPanic();

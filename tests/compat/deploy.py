@@ -74,6 +74,8 @@ class Deploy:
             embedded = fetch(f"http://{node.ip}:8001/{name}")[1]
             embedded = embedded.replace(b" data-served-by-node", b"", 1) if name == "index.html" else embedded
             same(until(name, lambda: fetch(f"http://127.0.0.1:{port}/{name}")), (200, embedded))
+        assert (page / "boot.js").read_bytes() in artifact("*.html").read_bytes()
+        assert artifact("*.html").read_bytes()[-4096:] not in (self.release / "bin/raft-kv").read_bytes()
         node.stop()
 
     def dpkg(self, *args):

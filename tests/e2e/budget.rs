@@ -276,8 +276,7 @@ fn measure_seed_search(page: &Page) -> Row {
 fn memory_mib(browser: &Browser) -> (f64, f64) {
     let wasm = browser.script_async(
         "const done = arguments[0]; \
-         import('/raft_web.js').then((module) => module.default()) \
-             .then((wasm) => done(String(wasm.memory.buffer.byteLength)))",
+         wasm_bindgen().then((wasm) => done(String(wasm.memory.buffer.byteLength)))",
     );
     browser.devtools("HeapProfiler.collectGarbage", json!({}));
     let heap = browser.devtools("Runtime.getHeapUsage", json!({}));

@@ -30,6 +30,7 @@ mod parity;
 mod sandbox;
 mod screenshots;
 mod seed_search;
+mod single_file;
 mod states;
 
 use libtest_mimic::{Arguments, Trial};
@@ -80,6 +81,7 @@ fn main() -> ExitCode {
         (Tier::Main, Parallel, parity::MAIN),
         (Tier::Main, Parallel, sandbox::MAIN),
         (Tier::Main, Parallel, challenges::MAIN),
+        (Tier::Main, Parallel, single_file::MAIN),
         (Tier::Main, Parallel, accessibility::MAIN),
         (Tier::Main, Exclusive, cluster::MAIN),
         (Tier::Full, Parallel, imports::FULL),

@@ -17,6 +17,7 @@ Builds these files in target/archive, fully optimized:
   raft-kv-VERSION-OS-ARCH.tar.gz   raft-kv and raft-cli, with the page inside;
                                    manual pages, completions, deploy/ and docs/
   raft-kv-VERSION-page.tar.gz      the page, for any web server
+  raft-kv-VERSION.html             the page as one file, which needs no server
   raft-kv_VERSION-1_ARCH.deb       a Debian package with the systemd units
   raft-kv-VERSION-image-ARCH.tar   a container image, for `docker load`
   SHA256SUMS                       their checksums
@@ -70,8 +71,15 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     web::build(web::Profile::Dist)?;
     stage_files(stage)?;
     recreate(&out)?;
-    pack(stage, &format!("raft-kv-{VERSION}-{OS}-{ARCH}"), &out)?;
-    pack(Path::new(web::DIST), &format!("raft-kv-{VERSION}-page"), &out)?;
+    let (binaries, page) =
+        (format!("raft-kv-{VERSION}-{OS}-{ARCH}"), format!("raft-kv-{VERSION}-page"));
+    copy_all(stage, &out.join(&binaries))?;
+    pack(&binaries, &out)?;
+    copy_all(Path::new(web::DIST), &out.join(&page))?;
+    let single_file = out.join(&page).join(web::SINGLE_FILE);
+    let released = out.join(format!("raft-kv-{VERSION}.html"));
+    fs::rename(&single_file, released).map_err(file_error(&single_file))?;
+    pack(&page, &out)?;
     if OS == "linux" {
         tools::cargo_deb()?;
         let options = ["deb", "--package=raft-kv", "--no-build", "--no-strip", "--quiet"];
@@ -123,10 +131,9 @@ fn stage_files(stage: &Path) -> Result {
     Ok(())
 }
 
-/// Writes the files of `dir` to `NAME.tar.gz` in `out`, inside a directory of that `name`.
-fn pack(dir: &Path, name: &str, out: &Path) -> Result {
+/// Replaces the directory `name` in `out` with `NAME.tar.gz`.
+fn pack(name: &str, out: &Path) -> Result {
     let root = out.join(name);
-    copy_all(dir, &root)?;
     let mut tar = Command::new("tar");
     tar.args([
         "--owner=0",

@@ -1,5 +1,7 @@
 //! `cargo xtask web`: builds the page as static files in web/dist.
 
+mod single_file;
+
 use crate::run::{self, Result, cargo, file_error};
 use crate::tools;
 use flate2::{Compression, write::GzEncoder};
@@ -13,7 +15,8 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask web [--dist | --budget | --screenshots | --serve [PORT]]
 
 Builds the page into web/dist: static files, each with a gzipped copy. Any web
-server can serve them, and nodes built afterwards embed them.
+server can serve them, and nodes built afterwards embed them. raft-kv.html beside
+them is the whole page as one file, which a browser opens without a server.
 
   cargo xtask web                 build quickly
   cargo xtask web --dist          build it as released, at most 2 MB gzipped
@@ -26,7 +29,10 @@ server can serve them, and nodes built afterwards embed them.
 
 pub(crate) const DIST: &str = "web/dist";
 
-/// The limit on the gzipped size of all files of the released page together.
+/// The whole page as one file in [`DIST`]. `native/build.rs` names it too, to leave it out.
+pub(crate) const SINGLE_FILE: &str = "raft-kv.html";
+
+/// The limit on the gzipped size of all files that a browser loads from a server.
 const GZIPPED_BYTES_MAX: usize = 2_000_000;
 
 const DEFAULT_PORT: u16 = 8080;
@@ -87,10 +93,11 @@ pub(crate) fn bundle(profile: Profile) -> Result {
     let target = run::target_dir()?;
     let bindings = target.join("page");
     let _ = fs::remove_dir_all(&bindings);
+    // Unlike an ES module, a plain script can be inlined into both the page and its worker.
     run::run(
         tools::tool(
             "wasm-bindgen",
-            ["--target", "web", "--no-typescript", "--remove-name-section"],
+            ["--target", "no-modules", "--no-typescript", "--remove-name-section"],
         )?
         .arg("--out-dir")
         .arg(&bindings)
@@ -113,9 +120,12 @@ pub(crate) fn bundle(profile: Profile) -> Result {
         .collect();
     let gzipped_bytes: usize = gzipped.iter().map(|(_, content)| content.len()).sum();
     files.extend(gzipped);
+    let single_file = single_file::build(&files)?;
+    let (gzipped_kb, single_kb) = (gzipped_bytes / 1000, single_file.len() / 1000);
+    files.insert(SINGLE_FILE.to_owned(), single_file.into_bytes());
     write_dist(&files)?;
 
-    println!("The page is in {DIST}: {} KB gzipped.", gzipped_bytes / 1000);
+    println!("The page is in {DIST}: {gzipped_kb} KB gzipped, or {single_kb} KB as {SINGLE_FILE}.");
     if profile == Profile::Dist && gzipped_bytes > GZIPPED_BYTES_MAX {
         let limit = GZIPPED_BYTES_MAX / 1000;
         return Err(format!("the page exceeds its limit of {limit} KB gzipped"));

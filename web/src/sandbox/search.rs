@@ -4,8 +4,8 @@ use crate::browser::dom::{self, Result};
 use crate::simulation::search::{self, Progress, Task};
 use wasm_bindgen::prelude::wasm_bindgen;
 use wasm_bindgen::{JsCast, JsValue};
-use web_sys::js_sys::{Date, Function};
-use web_sys::{Event, MessageEvent, Worker, WorkerOptions, WorkerType};
+use web_sys::js_sys::{Array, Date, Function};
+use web_sys::{Event, MessageEvent, Worker};
 
 /// The worker's entry point, which `search.js` calls. Passes each encoded [`Progress`] to `post`.
 #[wasm_bindgen]
@@ -27,10 +27,10 @@ pub(super) struct SearchWorker {
 
 impl SearchWorker {
     pub(super) fn start(task: Task) -> Result<Self> {
-        let options = WorkerOptions::new();
-        options.set_type(WorkerType::Module);
-        let worker = Worker::new_with_options("search.js", &options)?;
-        worker.post_message(&task.to_string().into())?;
+        // In the single-file page, `boot.js` gives the script an address.
+        let script = dom::html().get_attribute("data-search-worker");
+        let worker = Worker::new(script.as_deref().unwrap_or("search.js"))?;
+        worker.post_message(&Array::of2(&wasm_bindgen::module(), &task.to_string().into()))?;
         Ok(Self { task, worker })
     }
 
