@@ -43,9 +43,14 @@ fn simulator_trace() -> String {
 
 /// Drops a file with this content on the page.
 pub(crate) fn drop_file(page: &Page, text: &str) {
+    drop_named_file(page, "dropped.json", text);
+}
+
+/// As [`drop_file`], for a file whose name matters.
+pub(crate) fn drop_named_file(page: &Page, name: &str, text: &str) {
     page.browser.script(&format!(
         "const files = new DataTransfer(); \
-         files.items.add(new File([{}], 'dropped.json')); \
+         files.items.add(new File([{}], {name:?})); \
          document.querySelector('main').dispatchEvent(new DragEvent('drop', \
            {{ bubbles: true, cancelable: true, dataTransfer: files }})); \
          return ''",

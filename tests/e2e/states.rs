@@ -2,8 +2,10 @@
 //! possible a state is defined by a step count, so that it is the same on every machine.
 
 use crate::browser::key::ESCAPE;
+use crate::imports::drop_named_file;
 use crate::keys;
 use crate::page::{Page, TIMEOUT};
+use crate::single_file::HOMEWORK;
 use raft_kv_launcher::{Cluster, WAIT_TIMEOUT};
 
 /// A run with a leader, a committed write, a crashed node, and a write in flight at step 159.
@@ -106,6 +108,9 @@ fn challenge_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     page.activate("#play");
     page.browser.wait_for("#verdict.solved", TIMEOUT);
     visit("challenge-solved");
+    drop_named_file(page, "week-3.challenge", HOMEWORK);
+    page.browser.wait_for_text("#challenge h2", "Week 3", TIMEOUT);
+    visit("challenge-from-a-file");
 }
 
 fn cluster_states(page: &Page, visit: &mut dyn FnMut(&str)) {

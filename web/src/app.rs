@@ -12,6 +12,7 @@ use crate::browser::{address, files, notice};
 use crate::cluster::tab::ClusterTab;
 use crate::learn::tab::LearnTab;
 use crate::render::legend;
+use crate::sandbox::challenge;
 use crate::sandbox::tab::SandboxTab;
 use route::TabId;
 use wasm_bindgen::closure::Closure;
@@ -223,7 +224,9 @@ impl App {
 
     fn open_file(&mut self, name: String, text: String) -> Result {
         notice::clear()?;
-        address::replace(TabId::Cluster.name());
+        let tab =
+            if challenge::file::has_extension(&name) { TabId::Sandbox } else { TabId::Cluster };
+        address::replace(tab.name());
         self.follow_address()?;
         self.with_tab(move |tab| tab.open_file(&name, &text))
     }

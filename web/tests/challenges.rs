@@ -3,7 +3,7 @@
 
 use raft_kv_core::config::Extensions;
 use raft_kv_core::time::Instant;
-use raft_web::sandbox::challenge::{ALL, Attempt, Challenge, Verdict};
+use raft_web::sandbox::challenge::{ALL, Attempt, Challenge, Verdict, file};
 use raft_web::simulation::link::Link;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::session::{Cluster, Session, Timing, parse_command};
@@ -110,4 +110,51 @@ fn another_branch_is_judged_afresh() {
     ["fire-1", "fire-2"].into_iter().for_each(|it| run.issue(parse_command(it).unwrap()));
     run.seek_time(Instant(20_000_000));
     assert_eq!(attempt.judge(&run), Verdict::Open(0));
+}
+
+const HOMEWORK: &str = "title: Elect node 2
+session: seed=2.nodes=3.prevote=0.checkquorum=0
+setup: fire-1, until converged
+allow: timeouts
+goal: Node 2 leads. | leader 2
+";
+
+#[test]
+fn file_keeps_its_name_without_its_solution_but_not_with_other_goals() {
+    let name = |text: &str| file::open(text).unwrap().name;
+    let own = format!("# Week 3\n{HOMEWORK}solution: fire-2, until elected\n");
+    assert_eq!(name(&own), name(&HOMEWORK.replace('\n', "\r\n")));
+    assert_ne!(name(HOMEWORK), name(&HOMEWORK.replace("leader 2", "leader 1")));
+    assert_eq!(Challenge::named(name(HOMEWORK)).unwrap().title, "Elect node 2");
+}
+
+#[test]
+fn only_a_file_that_takes_any_seed_judges_another_seed() {
+    let [fixed, any] = ["", "seed: any"].map(|it| file::open(&format!("{HOMEWORK}{it}")).unwrap());
+    let mut run = Attempt::with_seed(any, 77).start().clone();
+    assert_eq!(run.session().seed, 77);
+    run.issue(parse_command("fire-2").unwrap());
+    run.seek_time(Instant(10_000_000));
+    assert!(matches!(Attempt::with_seed(any, 77).judge(&run), Verdict::Solved(_)));
+    assert_eq!(Attempt::with_seed(fixed, 77).judge(&run), Verdict::Invalid);
+}
+
+#[test]
+fn faulty_or_hostile_file_is_refused_with_the_cause() {
+    for (line, cause) in [
+        ("allow: everything".to_owned(), "cannot parse line 6: allow: everything"),
+        ("session: run=swarm".to_owned(), "must have `nodes`"),
+        ("setup: until leader 3".to_owned(), "setup, `until leader 3`: the condition never holds"),
+        ("setup: wait 4000000000".to_owned(), "it is too long"),
+        (format!("setup: {}wait 1", "wait 100000, ".repeat(70)), "exceeds 10000 events"),
+        ("solution: fire-3, until elected".to_owned(), "misses a goal"),
+        ("solution: crash-1".to_owned(), "a control that `allow` lacks"),
+        (format!("goal: Deep | {}pending", "not ".repeat(3_000)), "line 6 is longer"),
+        (format!("goal: Wide | {}pending", "elected and ".repeat(12)), "cannot parse line 6"),
+        ("#\n".repeat(9_000), "larger than 16 KiB"),
+    ] {
+        let error = file::open(&format!("{HOMEWORK}{line}")).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+    assert!(file::open("title: No goal").unwrap_err().contains("`goal` line"));
 }

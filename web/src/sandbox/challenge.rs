@@ -2,6 +2,7 @@
 //! judges. web/challenges/README.md describes the files.
 
 mod attempt;
+pub mod file;
 pub(super) mod panel;
 
 pub use attempt::{Attempt, Verdict};
@@ -12,6 +13,9 @@ use crate::simulation::script::{self, Instruction};
 use crate::simulation::session::Session;
 use raft_kv_sim::Command;
 use std::sync::LazyLock;
+
+/// The most steps of a setup and a solution together. The judge allows twice as many.
+const SCRIPT_STEPS_MAX: u64 = 10_000;
 
 macro_rules! challenges {
     ($($name:literal),* $(,)?) => {
@@ -38,7 +42,7 @@ pub static ALL: LazyLock<Vec<Challenge>> = LazyLock::new(|| {
 /// The contents of a challenge file.
 #[derive(Debug, Default)]
 pub struct Challenge {
-    /// The name in addresses, which is also the file's stem.
+    /// The name in addresses, which for a built-in challenge is also the file's stem.
     pub name: &'static str,
     /// The heading.
     pub title: &'static str,
@@ -47,6 +51,8 @@ pub struct Challenge {
     /// Describes the situation at the start. `**` encloses bold text.
     pub text: &'static str,
     session: Session,
+    /// Whether each reader gets a seed of their own, instead of the session's.
+    pub takes_any_seed: bool,
     setup: Vec<Instruction>,
     /// The kinds of commands that the reader may issue.
     pub controls: Vec<Control>,
@@ -97,18 +103,22 @@ impl Control {
 }
 
 impl Challenge {
-    /// The challenge with this name.
+    /// The built-in or [opened](file::open) challenge with this name.
     pub fn named(name: &str) -> Option<&'static Self> {
-        ALL.iter().find(|challenge| challenge.name == name)
+        ALL.iter().chain(file::opened()).find(|challenge| challenge.name == name)
     }
 
     /// The run after the setup.
     pub fn start(&self) -> Run {
-        let mut run = Run::new(self.session.clone());
-        script::execute(&self.setup, &mut run).expect("the tests play every setup");
+        self.start_with(self.session.seed).expect("a test or `file::open` has played the setup")
+    }
+
+    fn start_with(&self, seed: u64) -> Result<Run, String> {
+        let mut run = Run::new(Session { seed, ..self.session.clone() });
+        play(&self.setup, &mut run)?;
         run.finish_instant();
         run.mark_setup();
-        run
+        Ok(run)
     }
 
     /// Whether the reader may issue `command`.
@@ -132,6 +142,15 @@ impl Challenge {
     }
 }
 
+/// Runs a script, which may come from a file and must not hang the page.
+fn play(script: &[Instruction], run: &mut Run) -> Result<(), String> {
+    script.chunks(1).try_for_each(|instruction| {
+        script::execute(instruction, run)?;
+        let is_short = run.steps() <= SCRIPT_STEPS_MAX;
+        is_short.then_some(()).ok_or_else(|| format!("the run exceeds {SCRIPT_STEPS_MAX} events"))
+    })
+}
+
 fn parse(name: &'static str, source: &'static str) -> Result<Challenge, String> {
     let mut challenge = Challenge { name, ..Challenge::default() };
     script::parse_lines(source, &mut |key, value| parse_line(&mut challenge, key, value))?;
@@ -144,6 +163,7 @@ fn parse_line(challenge: &mut Challenge, key: &str, value: &'static str) -> Opti
         "summary" => challenge.summary = value,
         "text" => challenge.text = value,
         "session" => challenge.session = script::parse_session(value)?,
+        "seed" if value == "any" => challenge.takes_any_seed = true,
         "setup" => challenge.setup.extend(script::parse(value)?),
         "allow" => {
             challenge.controls = value.split(' ').map(Control::parse).collect::<Option<_>>()?;

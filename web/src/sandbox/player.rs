@@ -14,6 +14,9 @@ use raft_kv_sim::Command;
 /// The extra field of a link that names its challenge.
 pub(super) const CHALLENGE: &str = "challenge";
 
+/// The extra field for the number of hints that the reader has seen.
+pub(super) const HINTS: &str = "hints";
+
 /// A message for the user about the outcome of an operation, if one is needed.
 pub(super) type Notice = Option<String>;
 
@@ -43,7 +46,11 @@ impl Player {
         let (branches, warning) = link.restore();
         self.branches = branches;
         self.selection = link.selection;
-        self.attempt = link.extra(CHALLENGE).and_then(Challenge::named).map(Attempt::new);
+        self.attempt = link.extra(CHALLENGE).and_then(Challenge::named).map(|challenge| {
+            let mut attempt = Attempt::with_seed(challenge, link.session.seed);
+            attempt.show_hints(link.extra(HINTS).and_then(|it| it.parse().ok()).unwrap_or(0));
+            attempt
+        });
         if let (Some(attempt), None) = (&self.attempt, link.moment) {
             attempt.resume(self.branches.run_mut());
         }
@@ -68,7 +75,7 @@ impl Player {
 
     fn with_challenge(&self, link: Link) -> Link {
         match &self.attempt {
-            Some(attempt) => link.with_extra(CHALLENGE, attempt.challenge.name),
+            Some(attempt) => with_attempt(link, attempt),
             None => link,
         }
     }
@@ -158,4 +165,10 @@ impl Player {
         let fault = run.record().events_at(run.steps()).find(|it| it.kind == EventKind::Fault)?;
         Some(format!("Paused at a fault: {}.", fault.text))
     }
+}
+
+/// Adds the challenge's name to a link, and the number of hints that were used.
+pub(super) fn with_attempt(link: Link, attempt: &Attempt) -> Link {
+    let link = link.with_extra(CHALLENGE, attempt.challenge.name);
+    if attempt.hints_shown > 0 { link.with_extra(HINTS, &attempt.hints_shown) } else { link }
 }

@@ -1,15 +1,15 @@
 //! The controller of the Sandbox tab.
 
-use super::challenge::{self, Challenge, Verdict};
+use super::challenge::{self, Attempt, Challenge, Verdict};
 use super::lasso::Lasso;
-use super::player::{CHALLENGE, Notice, Player};
+use super::player::{CHALLENGE, HINTS, Notice, Player, with_attempt};
 use super::screen::{Cause, Screen};
 use super::search::SearchWorker;
 use super::{client_form, lab};
 use crate::browser::dom::{self, Result};
 use crate::browser::embed::Embed;
 use crate::browser::handle::Handle;
-use crate::browser::storage::Completed;
+use crate::browser::storage::{self, Completed};
 use crate::browser::tab::Tab;
 use crate::browser::{address, files, notice, presentation, timeline};
 use crate::render::format::seconds;
@@ -31,6 +31,9 @@ use web_sys::{Element, Event, HtmlElement, PointerEvent};
 /// The key in local storage for the space-separated names of the solved challenges.
 const SOLVED_KEY: &str = "raft-kv-solved-challenges";
 
+/// In local storage, the text of an opened challenge has this key, followed by its name.
+const FILE_KEY: &str = "raft-kv-challenge-";
+
 /// The Sandbox tab.
 pub struct SandboxTab {
     handle: Handle<Self>,
@@ -45,6 +48,8 @@ pub struct SandboxTab {
     verdict: Option<Verdict>,
     /// Whether the user has issued a command in this run. Another's solution is not theirs.
     has_acted: bool,
+    /// The link that was opened last, if the file of its challenge is missing.
+    unjudged: Option<Link>,
     embed: Embed,
     /// The path that this tab last put in the address bar. Empty until it is first shown.
     path: String,
@@ -80,6 +85,7 @@ impl Tab for SandboxTab {
             solved: Completed::load(SOLVED_KEY, challenge::ALL.iter().map(|it| it.name)),
             verdict: None,
             has_acted: false,
+            unjudged: None,
             embed: Embed::current(),
             path: String::new(),
             is_visible: false,
@@ -98,7 +104,7 @@ impl Tab for SandboxTab {
             return self.draw(Cause::Input);
         }
         // The address is left as it is, so that a warning shows again after a reload.
-        match Link::parse_with_extras(path, &["panel", CHALLENGE]) {
+        match Link::parse_with_extras(path, &["panel", CHALLENGE, HINTS]) {
             Ok(link) => self.open(&link)?,
             Err(error) => {
                 self.screen.reset(&self.player)?;
@@ -140,7 +146,10 @@ impl Tab for SandboxTab {
             "protocol" => self.set_protocol(argument)?,
             "challenge" => self.start_challenge(argument)?,
             "leave-challenge" => self.navigate(&Link::new(Session::default()))?,
-            "hint" => player.attempt.iter_mut().for_each(|attempt| attempt.hints_shown += 1),
+            "hint" => {
+                player.attempt.iter_mut().for_each(|attempt| attempt.show_hints(1));
+                self.update_address();
+            }
             "replay" => player.replay_attempt(),
             "bug" => self.set_bug(argument)?,
             "demo" => self.start_demo(argument)?,
@@ -207,6 +216,24 @@ impl Tab for SandboxTab {
         };
         notice::show(problem).map(|()| false)
     }
+
+    fn open_file(&mut self, _name: &str, text: &str) -> Result {
+        let name = match challenge::file::open(text) {
+            Ok(challenge) => challenge.name,
+            Err(cause) => {
+                return notice::show(&format!("This challenge cannot be opened: {cause}."));
+            }
+        };
+        storage::save(&format!("{FILE_KEY}{name}"), text);
+        match self.unjudged.take().filter(|link| link.extra(CHALLENGE) == Some(name)) {
+            Some(link) => {
+                self.open(&link)?;
+                self.set_address(&link);
+            }
+            None => self.start_challenge(name)?,
+        }
+        self.draw(Cause::Input)
+    }
 }
 
 /// Drawing and playback.
@@ -263,11 +290,15 @@ impl SandboxTab {
 /// Runs and their addresses.
 impl SandboxTab {
     fn open(&mut self, link: &Link) -> Result {
-        let warning = self.player.open(link);
+        const UNJUDGED: &str = "This link is for a challenge from a file. Drop that file on the \
+                                page to have the run judged.";
+        let is_missing = link.extra(CHALLENGE).is_some_and(|name| find_challenge(name).is_none());
+        self.unjudged = is_missing.then(|| link.clone());
+        let warning = self.player.open(link).or(is_missing.then_some(UNJUDGED));
         self.screen.reset(&self.player)?;
         self.screen.set_panel(link.extra("panel").unwrap_or_default());
         self.has_acted = false;
-        let is_new = link.moment.is_none() && self.player.attempt.is_none();
+        let is_new = link.moment.is_none() && link.extra(CHALLENGE).is_none();
         let autoplays = self.embed.autoplay || (is_new && !self.embed.is_embedded);
         self.player.playback.set_playing(autoplays && !dom::prefers_reduced_motion());
         warning.map_or(Ok(()), notice::show)
@@ -430,7 +461,8 @@ impl SandboxTab {
     fn show_challenges(&mut self, name: &str) -> Result {
         match Challenge::named(name) {
             Some(challenge) => {
-                self.show(&challenge_link(challenge).to_string())?;
+                let attempt = Attempt::with_seed(challenge, lab::random_seed());
+                self.show(&link_to_setup(&attempt).to_string())?;
                 self.update_address();
                 Ok(())
             }
@@ -441,14 +473,16 @@ impl SandboxTab {
         }
     }
 
-    /// Starts a challenge. If it is the current one, its hints stay.
+    /// Starts a challenge. If it is the current one, its seed and its hints stay.
     fn start_challenge(&mut self, name: &str) -> Result {
         let Some(challenge) = Challenge::named(name) else { return Ok(()) };
         let previous = self.player.attempt.as_ref().filter(|it| it.challenge.name == name);
-        let hints_shown = previous.map_or(0, |attempt| attempt.hints_shown);
+        let link = match previous {
+            Some(attempt) => link_to_setup(attempt),
+            None => link_to_setup(&Attempt::with_seed(challenge, lab::random_seed())),
+        };
         dom::close_popovers()?;
-        self.navigate(&challenge_link(challenge))?;
-        self.player.attempt.iter_mut().for_each(|attempt| attempt.hints_shown = hints_shown);
+        self.navigate(&link)?;
         // On a phone, the button is far below the challenge.
         dom::window().scroll_to_with_x_and_y(0.0, 0.0);
         Ok(())
@@ -472,8 +506,14 @@ impl SandboxTab {
     }
 }
 
-fn challenge_link(challenge: &Challenge) -> Link {
-    Link::new(challenge.start().session().clone()).with_extra(CHALLENGE, challenge.name)
+fn link_to_setup(attempt: &Attempt) -> Link {
+    with_attempt(Link::new(attempt.start().session().clone()), attempt)
+}
+
+/// The challenge with this name, which may be a file that was opened before the page was loaded.
+fn find_challenge(name: &str) -> Option<&'static Challenge> {
+    let stored = || challenge::file::open(&storage::load(&format!("{FILE_KEY}{name}"))?).ok();
+    Challenge::named(name).or_else(stored)
 }
 
 /// The Lab's actions.

@@ -13,7 +13,7 @@ use messages::MessageFilter;
 use raft_kv_sim::{Command, MessageAction};
 use std::time::Duration;
 
-/// The number of simulation steps after which `until` gives up.
+/// The number of simulation steps after which `until` and `wait` give up.
 const UNTIL_STEPS_MAX: u64 = 20_000;
 
 /// One instruction of a script.
@@ -76,7 +76,7 @@ impl Operation {
         let (keyword, argument) = split_keyword(text);
         let messages = |action| Some(Self::Messages(action, MessageFilter::parse(argument)?));
         match keyword {
-            "wait" => Some(Self::Wait(Duration::from_millis(argument.parse().ok()?))),
+            "wait" => Some(Self::Wait(Duration::from_millis(argument.parse::<u32>().ok()?.into()))),
             "until" => Condition::parse(argument).map(Self::Until),
             "drop" => messages(MessageAction::Drop),
             "hold" => messages(MessageAction::Hold),
@@ -91,8 +91,9 @@ impl Operation {
         match self {
             Self::Command(command) => apply(run, command.clone()),
             Self::Wait(duration) => {
-                run.advance(run.sim().now() + *duration, u64::MAX, None);
-                Ok(())
+                let until = run.sim().now() + *duration;
+                let is_over = run.advance(until, UNTIL_STEPS_MAX, None);
+                if is_over || run.sim().now() >= until { Ok(()) } else { Err("it is too long") }
             }
             Self::Until(condition) => run_until(run, condition),
             Self::Messages(action, filter) => {

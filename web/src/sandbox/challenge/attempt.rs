@@ -44,8 +44,19 @@ pub struct Attempt {
 impl Attempt {
     /// Starts an attempt.
     pub fn new(challenge: &'static Challenge) -> Self {
-        let start = challenge.start();
+        Self::with_seed(challenge, challenge.session.seed)
+    }
+
+    /// Starts an attempt with this seed, if the challenge takes any and its setup works with it.
+    pub fn with_seed(challenge: &'static Challenge, seed: u64) -> Self {
+        let own = challenge.takes_any_seed.then(|| challenge.start_with(seed).ok()).flatten();
+        let start = own.unwrap_or_else(|| challenge.start());
         Self { challenge, hints_shown: 0, replay: start.clone(), start, reached: Vec::new() }
+    }
+
+    /// Shows up to `count` more hints.
+    pub fn show_hints(&mut self, count: usize) {
+        self.hints_shown = self.hints_shown.saturating_add(count).min(self.challenge.hints.len());
     }
 
     /// The run after the challenge's setup.

@@ -1,22 +1,27 @@
 //! Renders the current challenge, and the list of all challenges.
 
-use super::{ALL, Attempt, Challenge, Goal, Verdict};
+use super::{ALL, Attempt, Challenge, Goal, Verdict, file};
 use crate::render::text::{check_mark, markup};
 use crate::render::vnode::VNode;
 
 /// The challenge's text, goals and hints, or its conclusion once it is solved.
 pub(crate) fn card(attempt: &Attempt, verdict: Verdict, is_playing: bool) -> Vec<VNode> {
     let challenge = attempt.challenge;
-    let index = ALL.iter().position(|other| other.name == challenge.name).unwrap_or_default();
+    let index = ALL.iter().position(|other| other.name == challenge.name);
+    let origin = match index {
+        Some(index) => format!("Challenge {} of {}", index + 1, ALL.len()),
+        None if challenge.takes_any_seed => format!("Seed {}", attempt.start().session().seed),
+        None => "From a file".to_owned(),
+    };
     let leave = VNode::button("leave-challenge").class("icon");
     let header = VNode::new("header")
         .child(VNode::new("h2").text(challenge.title))
-        .child(VNode::of("span", "muted").text(format!("Challenge {} of {}", index + 1, ALL.len())))
+        .child(VNode::of("span", "muted").text(origin))
         .child(leave.set("aria-label", "Leave the challenge").text("✕"));
     let (reached, class, text) = match verdict {
         Verdict::Open(reached) => (reached, "", challenge.text.to_owned()),
         Verdict::Solved(_) => {
-            (usize::MAX, "solved", format!("**Solved.** {}", challenge.conclusion))
+            (usize::MAX, "solved", format!("**Solved**{}. {}", help(attempt), challenge.conclusion))
         }
         Verdict::Invalid => (0, "invalid", INVALID.to_owned()),
         Verdict::TooLong => (0, "invalid", TOO_LONG.to_owned()),
@@ -25,13 +30,24 @@ pub(crate) fn card(attempt: &Attempt, verdict: Verdict, is_playing: bool) -> Vec
     let hints_shown = if matches!(verdict, Verdict::Open(_)) { attempt.hints_shown } else { 0 };
     let hints = challenge.hints.iter().take(hints_shown);
     let hints = hints.map(|hint| VNode::new("p").children(markup(hint)));
+    let next = index.and_then(|index| ALL.get(index + 1));
     vec![
         header,
         VNode::of("p", class).set("id", "verdict").set("role", "status").children(markup(&text)),
         VNode::of("ol", "goals").set("aria-label", "Goals").children(goals),
         VNode::of("div", "hints").set("role", "status").children(hints),
-        VNode::of("div", "row").children(buttons(attempt, verdict, ALL.get(index + 1), is_playing)),
+        VNode::of("div", "row").children(buttons(attempt, verdict, next, is_playing)),
     ]
+}
+
+/// How many hints the reader has used, as the end of a sentence.
+fn help(attempt: &Attempt) -> String {
+    match (attempt.hints_shown, attempt.challenge.hints.len()) {
+        (_, 0) => String::new(),
+        (0, _) => " without a hint".to_owned(),
+        (1, 1) => " with the hint".to_owned(),
+        (shown, count) => format!(" with {shown} of {count} hints"),
+    }
 }
 
 const INVALID: &str = "**Not judged.** This run has other settings than the challenge, or uses a \
@@ -56,12 +72,19 @@ fn buttons(
     match verdict {
         Verdict::Open(_) => {
             let (shown, count) = (attempt.hints_shown, attempt.challenge.hints.len());
-            let hint = button("hint", if shown == 0 { "Hint" } else { "Another hint" });
+            // The last hint usually gives the solution away, so the reader is warned.
+            let label = match shown {
+                0 => "Hint",
+                _ if shown + 1 >= count => "Last hint",
+                _ => "Another hint",
+            };
+            let hint =
+                (count > 0).then(|| button("hint", label).flag("aria-disabled", shown >= count));
             // On a phone, the Sandbox's own button is out of view.
             let play = button("play", if is_playing { "Pause" } else { "Play" }).class("primary");
             let reminder = if is_playing { "" } else { "Paused. Play lets time pass." };
             let reminder = VNode::of("span", "muted").text(reminder);
-            vec![hint.flag("aria-disabled", shown >= count), restart, play, reminder]
+            hint.into_iter().chain([restart, play, reminder]).collect()
         }
         Verdict::Solved(_) => {
             let next = next.map(|next| VNode::button(format!("challenge:{}", next.name)));
@@ -83,5 +106,5 @@ pub(crate) fn list(solved: &[&str]) -> Vec<VNode> {
             .child(VNode::of("span", "muted").text(challenge.summary));
         VNode::new("li").child(button)
     };
-    (1..).zip(ALL.iter()).map(item).collect()
+    (1..).zip(ALL.iter().chain(file::opened())).map(item).collect()
 }

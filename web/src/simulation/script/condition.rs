@@ -11,6 +11,9 @@ use raft_kv_sim::lock_client::LockClientId;
 use raft_kv_sim::trace::TraceEvent;
 use raft_kv_sim::{Node, Sim};
 
+/// The most clauses of a condition. A challenge's goal is evaluated after every step.
+const CLAUSES_MAX: usize = 12;
+
 /// A conjunction of clauses, such as `elected on 2 and not pending`.
 #[derive(Debug)]
 pub struct Condition {
@@ -21,7 +24,8 @@ pub struct Condition {
 
 impl Condition {
     pub(crate) fn parse(text: &'static str) -> Option<Self> {
-        Some(Self { text, clauses: text.split(" and ").map(Clause::parse).collect::<Option<_>>()? })
+        let clauses: Vec<Clause> = text.split(" and ").map(Clause::parse).collect::<Option<_>>()?;
+        (clauses.len() <= CLAUSES_MAX).then_some(Self { text, clauses })
     }
 
     /// Whether the condition holds now. Only events after `baseline` count.
@@ -145,8 +149,8 @@ impl Clause {
             Self::Node { state, nodes } => nodes
                 .iter()
                 .all(|id| sim.nodes().any(|node| node.id() == *id && state.holds(run, node))),
-            Self::Written(count) => write_count(sim) >= baseline.writes + count,
-            Self::Read(count) => reads(sim).count() >= baseline.reads + count,
+            Self::Written(count) => write_count(sim) >= baseline.writes.saturating_add(*count),
+            Self::Read(count) => reads(sim).count() >= baseline.reads.saturating_add(*count),
             Self::Returned(value) => reads(sim).last() == Some(value.map(str::as_bytes)),
             Self::Pending => sim.history().iter().any(|operation| operation.returned.is_none()),
             Self::Converged => has_converged(sim),
