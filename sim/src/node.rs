@@ -121,6 +121,11 @@ impl Node {
         self.disk_is_full
     }
 
+    /// Whether an fsync is in progress.
+    pub fn is_syncing(&self) -> bool {
+        self.synced.is_some()
+    }
+
     /// Returns the clock's rate in parts per million of true time.
     pub fn clock_rate_ppm(&self) -> u64 {
         self.clock.rate_ppm()

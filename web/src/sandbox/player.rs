@@ -1,7 +1,7 @@
 //! The Sandbox's model: the branches of one session, their playback, the selection, and any
 //! challenge.
 
-use super::challenge::{Attempt, Challenge, Verdict};
+use super::challenge::{Attempt, Challenge, Control, Verdict};
 use crate::simulation::branches::{BRANCHES_MAX, Branches};
 use crate::simulation::event::{EventKind, PauseWhen};
 use crate::simulation::link::{Link, STEPS_MAX};
@@ -9,13 +9,21 @@ use crate::simulation::playback::{Playback, Speed};
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
 use crate::simulation::session::Session;
+use raft_kv_core::id::NodeId;
 use raft_kv_sim::Command;
+use std::time::Duration;
 
 /// The extra field of a link that names its challenge.
 pub(super) const CHALLENGE: &str = "challenge";
 
 /// The extra field for the number of hints that the reader has seen.
 pub(super) const HINTS: &str = "hints";
+
+/// How long "Time out now" lets time pass for a node's disk. A healthy one needs far less.
+const VOTE_SYNC_MAX: Duration = Duration::from_secs(1);
+
+/// In a challenge, a single step does not skip a longer silence. Usual timeouts are shorter.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// A message for the user about the outcome of an operation, if one is needed.
 pub(super) type Notice = Option<String>;
@@ -108,6 +116,24 @@ impl Player {
         run.seek(step.min(run.record().steps().max(STEPS_MAX)));
     }
 
+    /// Goes to the next event. A challenge with long timeouts waits for the reader instead, since a
+    /// step too many would start an election that they have not planned.
+    pub(super) fn step_forward(&mut self) -> Notice {
+        let controls = self.attempt.as_ref().map_or(&[][..], |it| &it.challenge.controls);
+        let can_time_out = controls.contains(&Control::Timeouts);
+        let run = self.pause();
+        let silence = run.next_at().map_or(Duration::ZERO, |at| at - run.sim().now());
+        if can_time_out && silence > SILENCE_MAX && !run.has_future() {
+            return Some(format!(
+                "Nothing happens for the next {} s. Select a node and choose “Time out now”, or \
+                 press Play to wait.",
+                silence.as_secs()
+            ));
+        }
+        run.step_forward();
+        None
+    }
+
     pub(super) fn seek_end(&mut self) {
         let run = self.pause();
         run.seek_time(run.record().end());
@@ -142,8 +168,33 @@ impl Player {
                 return Some("This challenge does not allow that.".to_owned());
             }
         }
+        if let [Command::FireTimer(node)] = commands[..]
+            && !self.finish_saving_vote(node)
+        {
+            return Some(format!("Node {node} must first save its vote. Let some time pass."));
+        }
         let evicted = commands.into_iter().filter_map(|it| self.branches.issue(it)).last()?;
         Some(format!("Branch {evicted} was removed, because only {BRANCHES_MAX} are kept."))
+    }
+
+    /// A node ignores its election timeout while it writes its vote to disk. Plays until it has
+    /// finished, and returns false if that takes long or a recorded command comes first.
+    fn finish_saving_vote(&mut self, id: NodeId) -> bool {
+        let is_saving = |run: &Run| {
+            let node = run.sim().nodes().find(|node| node.id() == id && node.is_syncing());
+            let raft = node.and_then(|node| Some(node.replica()?.raft()));
+            raft.is_some_and(|raft| raft.vote().is_some() && raft.leader().is_none())
+        };
+        let run = self.branches.run_mut();
+        let deadline = run.sim().now() + VOTE_SYNC_MAX;
+        while is_saving(run) {
+            let next_event = run.sim().next_event_at().filter(|at| *at <= deadline);
+            if next_event.is_none() || run.next_at() != next_event {
+                return false;
+            }
+            run.step();
+        }
+        true
     }
 
     /// Plays the simulated time that is due by `clock_ms`.
@@ -171,4 +222,42 @@ impl Player {
 pub(super) fn with_attempt(link: Link, attempt: &Attempt) -> Link {
     let link = link.with_extra(CHALLENGE, attempt.challenge.name);
     if attempt.hints_shown > 0 { link.with_extra(HINTS, &attempt.hints_shown) } else { link }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::simulation::session::parse_command;
+
+    fn figure_8() -> Player {
+        let attempt = Attempt::new(Challenge::named("figure-8").unwrap());
+        let mut player = Player::new();
+        player.open(&with_attempt(Link::new(attempt.start().session().clone()), &attempt));
+        player
+    }
+
+    fn issue(player: &mut Player, command: &str) -> Notice {
+        player.issue(vec![parse_command(command).unwrap()])
+    }
+
+    #[test]
+    fn second_timeout_while_paused_starts_a_second_election() {
+        let mut player = figure_8();
+        for command in ["restart-1", "fire-1", "fire-1"] {
+            assert_eq!(issue(&mut player, command), None);
+        }
+        let node = player.run().sim().nodes().next().unwrap();
+        assert_eq!(node.replica().unwrap().raft().term().0, 3);
+    }
+
+    #[test]
+    fn stepping_stops_before_a_long_silence_of_a_challenge() {
+        let mut player = figure_8();
+        let start = player.run().sim().now();
+        issue(&mut player, "restart-1");
+        issue(&mut player, "fire-1");
+        let notice = (0..100).find_map(|_| player.step_forward());
+        assert!(notice.unwrap().starts_with("Nothing happens for the next 5"));
+        assert!(player.run().sim().now() - start < Duration::from_secs(2));
+    }
 }

@@ -129,7 +129,7 @@ impl Tab for SandboxTab {
             "play" => player.toggle_playing(),
             "faster" => player.playback.speed = player.playback.speed.faster(),
             "slower" => player.playback.speed = player.playback.speed.slower(),
-            "step" => player.pause().step_forward(),
+            "step" => show_notice(player.step_forward())?,
             "back" => player.pause().step_back(),
             "next-key-event" => show_notice(player.seek_next_key_event())?,
             "previous-key-event" => player.pause().seek_previous_key_event(),
