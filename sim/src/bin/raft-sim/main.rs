@@ -2,6 +2,7 @@
 //! shrinks a failing run.
 
 mod batch;
+mod check;
 
 use crate::batch::{Batch, Until, quietly};
 use raft_kv_sim::options::Focus;
@@ -34,6 +35,8 @@ The first failing seed ends the batch and is shrunk to fewer commands, nodes, cl
 fault. A batch also fails if a coverage point is clearly below its required rate, except with
 --focus, --beyond or --brief. The last line is a summary.
 
+`raft-sim check FILE...` checks a trace of any other Raft instead; see `raft-sim check --help`.
+
 Exit code: 0 if all checks passed, 1 if one failed, 2 for a usage error.
 ";
 
@@ -58,6 +61,9 @@ struct Args {
 }
 
 fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|command| command == "check") {
+        return check::run(std::env::args_os().skip(2).collect());
+    }
     let args = match parse(std::env::args().skip(1)) {
         Ok(args) => args,
         Err(message) => return usage(&message),

@@ -1,0 +1,183 @@
+//! A trace in memory: the steps of all nodes, in an order that respects causality.
+
+use crate::log::{Command, EntryId, LogChange};
+
+/// A node's number, as in the trace.
+pub type NodeId = u16;
+
+/// A parsed trace. Its indexes start at 1, even if those in the text start at 0.
+#[derive(Debug, Default)]
+pub struct Trace {
+    /// The names of the files, without control characters.
+    pub files: Vec<String>,
+    /// Every node that logs, sends or is sent anything, in ascending order.
+    pub nodes: Vec<NodeId>,
+    /// One step per line. Each node's steps keep their order, and a receive follows its send.
+    pub steps: Vec<Step>,
+    /// The distinct messages. Repetitions, such as heartbeats, share one element.
+    pub messages: Vec<Message>,
+    /// Sentences about lines that were ignored or reinterpreted.
+    pub notes: Vec<String>,
+    pub(crate) given: Given,
+}
+
+/// The optional parts of the format that a trace uses.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Given {
+    pub vote: bool,
+    pub log: bool,
+    pub commit: bool,
+    pub match_index: bool,
+    pub timer: bool,
+    pub apply: bool,
+    pub membership: bool,
+    // Whether any message of the type is received.
+    pub vote_requests: bool,
+    pub vote_replies: bool,
+    pub appends: bool,
+    pub append_replies: bool,
+    pub snapshots: bool,
+}
+
+/// One line of a trace.
+#[derive(Debug)]
+pub struct Step {
+    /// The node that logged it.
+    pub node: NodeId,
+    /// Its position in [`Trace::files`].
+    pub file: usize,
+    /// Its line number, from 1.
+    pub line: usize,
+    /// What happened.
+    pub event: Event,
+}
+
+/// What a node logs.
+#[derive(Debug)]
+pub enum Event {
+    /// The node starts, or restarts from its disk.
+    Start,
+    /// The node stops, and loses its volatile state.
+    Crash,
+    /// The node's state after it has handled something.
+    State(Box<State>),
+    /// The node sends a message.
+    Send {
+        /// Its position in [`Trace::messages`].
+        message: usize,
+        /// The step that probably receives it. Equal messages cannot be told apart.
+        received: Option<usize>,
+    },
+    /// The node begins to handle a message.
+    Receive {
+        /// Its position in [`Trace::messages`].
+        message: usize,
+        /// The step that probably sent it.
+        sent: Option<usize>,
+    },
+    /// The node applies an entry to its state machine.
+    Apply {
+        /// The entry's index.
+        index: u64,
+        /// Its command, if the trace has it.
+        command: Option<Command>,
+    },
+    /// The node resets its election timer.
+    Timer,
+    /// The set of voters changes (§6).
+    Membership,
+}
+
+/// The state of Figure 2.
+#[derive(Clone, Debug, Default)]
+pub struct State {
+    /// `currentTerm`.
+    pub term: u64,
+    /// The role.
+    pub role: Role,
+    /// `votedFor`.
+    pub vote: Option<NodeId>,
+    /// `commitIndex`.
+    pub commit: u64,
+    /// How the log differs from that in the node's previous state. `None` if the line has no log.
+    pub log: Option<LogChange>,
+    /// A leader's `matchIndex` for each node, if the line has it.
+    pub match_index: Vec<(NodeId, u64)>,
+    /// A leader's `nextIndex` for each node, if the line has it.
+    pub next_index: Vec<(NodeId, u64)>,
+}
+
+/// A node's role (§5.1).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Role {
+    /// Answers requests.
+    #[default]
+    Follower,
+    /// Requests pre-votes (thesis §9.6).
+    PreCandidate,
+    /// Requests votes.
+    Candidate,
+    /// Replicates its log.
+    Leader,
+}
+
+/// A request or a reply.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Message {
+    /// The sender.
+    pub from: NodeId,
+    /// The recipient.
+    pub to: NodeId,
+    /// The term in the message.
+    pub term: u64,
+    /// For a reply, the term in its request, if the trace has it.
+    pub request_term: Option<u64>,
+    /// `leaderCommit`, or 0.
+    pub commit: u64,
+    /// The type and its other fields.
+    pub body: Body,
+}
+
+/// The types of messages, with the fields of Figures 2 and 13.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "the paper describes the fields")]
+pub enum Body {
+    RequestVote { last: Option<EntryId> },
+    RequestVoteReply { granted: bool },
+    PreVote,
+    PreVoteReply { granted: bool },
+    AppendEntries { prev: Option<EntryId>, terms: Vec<u64> },
+    AppendEntriesReply { success: bool, match_index: Option<u64> },
+    InstallSnapshot { last: EntryId },
+    InstallSnapshotReply,
+    Other { name: Box<str> },
+}
+
+impl Message {
+    /// The term in which a vote or an acknowledgement counts. Some implementations fill in a
+    /// reply's term before they adopt the request's, which is safe if the caller knows its request.
+    pub(crate) fn answered_term(&self) -> u64 {
+        self.request_term.unwrap_or(self.term)
+    }
+
+    /// The last index that a follower has if it accepts this request.
+    pub(crate) fn last_index(&self) -> u64 {
+        match &self.body {
+            Body::AppendEntries { prev: Some(prev), terms } => prev.index + terms.len() as u64,
+            Body::InstallSnapshot { last } => last.index,
+            _ => 0,
+        }
+    }
+}
+
+impl Trace {
+    /// The message that a step sends or receives.
+    pub fn message(&self, step: usize) -> Option<&Message> {
+        match self.steps.get(step)?.event {
+            Event::Send { message, .. } | Event::Receive { message, .. } => {
+                self.messages.get(message)
+            }
+            _ => None,
+        }
+    }
+}

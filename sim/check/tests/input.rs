@@ -1,0 +1,132 @@
+//! What the parser accepts, what it refuses, and hostile traces.
+
+use raft_kv_check::{Event, Rule, Trace, check};
+
+const STATE: &str = r#"{"node":1,"event":"state","term":1,"role":"follower""#;
+
+fn error(text: &str) -> String {
+    Trace::parse(&[("t", text)]).expect_err("the text is no trace").to_string()
+}
+
+#[test]
+fn other_output_and_other_spellings_are_accepted() {
+    let text = r#"=== RUN TestBasicAgree
+        15:04:05 [{0 1}] {"node":"n0","event":"state","current_term":1,"Role":"LEADER"} ok
+        {"level":"info","node":0,"event":"listening"}
+        {"node":"n0","event":"send","to":"n1","type":"append_entries","Term":1,"Entries":null}
+        {"node":"n0","event":"sta"#;
+    let trace = Trace::parse(&[("t", &format!("{text}te\",\"te"))]).unwrap();
+    assert_eq!(Vec::from_iter(trace.steps.iter().map(|step| step.line)), [2, 4]);
+    assert_eq!(trace.nodes, [0, 1]);
+    let report = check(&trace).text(&trace);
+    for part in ["OK", "\"listening\"", "last line of t is incomplete", "no state has `log`"] {
+        assert!(report.contains(part), "{report}");
+    }
+}
+
+#[test]
+fn malformed_line_is_named_with_the_expected_field() {
+    for (line, expected) in [
+        (r#"{"event":"crash"}"#, "the field `node`"),
+        (r#"{"node":1,"event":"state","term":1,"role":2}"#, "\"leader\" in `role`, not 2"),
+        (r#"{"node":1,"event":"send","type":"RequestVote"}"#, "the field `to`"),
+        (r#"{"node":1,"event":"recv","from":2,"type":"RequestVoteReply"}"#, "`voteGranted`"),
+        (r#"{"node":1,"event":"state",}"#, "a JSON object"),
+        (&format!(r#"{STATE},"log":["a"]}}"#), "a list of terms"),
+        (&format!(r#"{STATE},"log":[1],"firstIndex":3}}"#), "without a gap"),
+    ] {
+        let error = error(&format!("other output\n{line}\n"));
+        assert!(error.starts_with("t:2: expected ") && error.contains(expected), "{error}");
+    }
+    assert!(error("no trace\n").starts_with("expected at least one line"));
+}
+
+#[test]
+fn receive_follows_its_send_in_another_file_and_a_cycle_is_reported() {
+    let line = |node, event, key, peer| {
+        format!("{{\"node\":{node},\"event\":\"{event}\",\"{key}\":{peer},\"type\":\"Ping\"}}\n")
+    };
+    let (first, second) = (line(1, "recv", "from", 2), format!("{STATE}}}\n"));
+    let sender = "\n\n\n".to_owned() + &line(2, "send", "to", 1);
+    let trace = Trace::parse(&[("a", &(first.clone() + &second)), ("b", &sender)]).unwrap();
+    assert!(matches!(trace.steps[1].event, Event::Receive { sent: Some(0), .. }));
+
+    let cycle = [first, line(1, "send", "to", 2), line(2, "recv", "from", 1), sender, second];
+    let trace = Trace::parse(&[("a", &cycle.concat())]).unwrap();
+    assert_eq!(trace.steps.len(), 5);
+    assert!(trace.notes.iter().any(|note| note.contains("without an earlier send")));
+}
+
+#[test]
+fn oversized_input_is_refused() {
+    let nodes = (0..5_000).map(|node| format!("{{\"node\":{node},\"event\":\"start\"}}\n"));
+    assert_eq!(error(&String::from_iter(nodes)), "t:33: expected a trace with at most 32 nodes");
+    assert!(error(&format!("{STATE},\"log\":{}\n", "[".repeat(100_000))).contains("recursion"));
+    assert!(error(&format!("{STATE},\"log\":[{}1]}}\n", "1,".repeat(3 << 20))).contains("4 MiB"));
+    assert!(error(&format!("{STATE},\"commitIndex\":{}}}\n", u64::MAX)).contains("below 2^53"));
+}
+
+#[test]
+fn control_characters_do_not_reach_a_terminal() {
+    let text = format!(r#"{STATE}}}{}{{"node":1,"event":"send","to":2,"type":"\u001b[2J"}}"#, '\n');
+    let trace = Trace::parse(&[("\x1b", &text)]).unwrap();
+    assert!(!(check(&trace).text(&trace) + &trace.describe(1) + &trace.place(1)).contains('\x1b'));
+}
+
+/// Would take 10^10 steps if each state cost time in proportion to its log.
+#[test]
+fn long_log_is_not_scanned_again_for_each_state() {
+    let mut text = format!("{STATE},\"log\":[{}1]}}\n", "1,".repeat(500_000));
+    for base in 1..=20_000_u64 {
+        let (commit, term) = ((base % 2) << 53, 1 + base % 2);
+        text += &format!("{STATE},\"commitIndex\":{commit},\"firstIndex\":500001,\"log\":[1],");
+        text += &format!("\"lastIncludedIndex\":{base},\"lastIncludedTerm\":{term}}}\n");
+    }
+    let violation = check(&Trace::parse(&[("t", &text)]).unwrap()).violation;
+    assert_eq!(violation.map(|it| it.rule), Some(Rule::StateMachineSafety));
+}
+
+#[test]
+fn random_lines_never_cause_a_panic() {
+    let mut random = 1_u64;
+    let mut pick = |choices: &'static str| {
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        choices.split(' ').cycle().nth((random >> 58) as usize).unwrap_or_default()
+    };
+    let numbers = "term commitIndex leaderCommit index prevLogIndex prevLogTerm lastLogIndex \
+        lastLogTerm lastIncludedIndex lastIncludedTerm requestTerm";
+    let types = "RequestVote RequestVoteReply AppendEntries AppendEntriesReply InstallSnapshot";
+    let mut broken = Vec::new();
+    for _ in 0..1_000 {
+        let mut text = format!("{STATE}}}\n");
+        for _ in 0..12 {
+            let event = pick("state state state send recv recv start apply timer");
+            text += &format!(r#"{{"event":"{event}","type":"{}""#, pick(types));
+            let fields = [
+                ("node from to votedFor", "1 2"),
+                (numbers, "-1 0 1 1 2 2 3 9007199254740992"),
+                ("log entries", "[] [1] [0,1,2] [2,2,1]"),
+                ("success voteGranted", "true false"),
+                ("role", r#""follower" "candidate" "leader""#),
+            ];
+            for (names, values) in fields {
+                names.split(' ').for_each(|name| text += &format!(",\"{name}\":{}", pick(values)));
+            }
+            text += "}\n";
+        }
+        let trace = Trace::parse(&[("t", &text)]).unwrap();
+        let report = check(&trace);
+        drop((report.text(&trace), report.json(&trace)));
+        broken.extend(report.violation.map(|it| it.rule));
+    }
+    assert!(Rule::ALL.iter().filter(|rule| broken.contains(rule)).count() >= 10);
+}
+
+#[test]
+fn documentation_lists_every_rule() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/traces.md");
+    let text = std::fs::read_to_string(path).unwrap();
+    for rule in Rule::ALL {
+        assert!(text.contains(&format!("`{}`", rule.id())), "{}", rule.id());
+    }
+}
