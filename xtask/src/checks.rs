@@ -57,6 +57,7 @@ change to the core, and before a release.
   explore         1 minute of the large explorations
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
+  traces          the checker of traces accepts 2,000 runs of two correct Rafts
   chaos           1 minute of real nodes under real faults
   network         2 minutes of loss, delay, little bandwidth and resets
   overload        1 minute of hostile clients against nodes with little memory
@@ -97,6 +98,7 @@ const VERIFY: &[Step] = &[
     Step { name: "explore", run: || explore::run(&["--minutes", "1"]) },
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
     Step { name: "store-bugs", run: || store_bugs::run(&[]) },
+    Step { name: "traces", run: crate::traces::run },
     Step { name: "chaos", run: || chaos::run(&["--minutes", "1", "--seed", "1"]) },
     Step { name: "network", run: || chaos::run(&["--network", "--minutes", "2", "--seed", "1"]) },
     Step { name: "overload", run: || chaos::run(&["--overload", "--minutes", "1", "--seed", "1"]) },
@@ -186,8 +188,18 @@ fn docs() -> Result {
 }
 
 fn packages() -> Result {
-    let libraries =
-        ["consensus", "core", "sim", "etcd-api", "net", "client", "backup", "server", "cli"];
+    let libraries = [
+        "consensus",
+        "core",
+        "check",
+        "sim",
+        "etcd-api",
+        "net",
+        "client",
+        "backup",
+        "server",
+        "cli",
+    ];
     let selection = libraries.map(|name| format!("--package=raft-kv-{name}"));
     run::run(cargo(["package", "--locked", "--allow-dirty"]).args(selection))
 }

@@ -19,6 +19,7 @@ mod soak;
 mod steps;
 mod store_bugs;
 mod tools;
+mod traces;
 mod web;
 
 use std::env;

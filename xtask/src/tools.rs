@@ -136,14 +136,14 @@ pub(crate) fn axe() -> Result {
     }
 }
 
-/// The programs that inject network partitions, small disks and failing fsyncs into real nodes, and
-/// curl for the commands of the runbook.
+/// The programs that inject network partitions, small disks and failing fsyncs into real nodes,
+/// curl for the commands of the runbook, and Python for the example of a trace.
 pub(crate) fn fault_injection() -> Result {
     let runs = |name: &&str| output(Command::new(name).arg("-V")).is_some();
-    if ["curl", "ip", "mkfs.ext4", "strace"].iter().all(runs) {
+    if ["curl", "ip", "mkfs.ext4", "python3", "strace"].iter().all(runs) {
         Ok(())
     } else {
-        apt_install(&["curl", "iproute2", "e2fsprogs", "strace"])
+        apt_install(&["curl", "iproute2", "e2fsprogs", "python3", "strace"])
     }
 }
 
