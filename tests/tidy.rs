@@ -62,7 +62,9 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("bench/core", "core testbed"),
         ("consensus", ""),
         ("core", "consensus"),
-        ("sim", "core"),
+        ("sim", "core check"),
+        // The checker of traces must share no logic with the Raft that it can check.
+        ("sim/check", ""),
         ("etcd-api", ""),
         ("native/net", "core"),
         // Only its doctest uses the server.
@@ -71,7 +73,7 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("native/server", "core etcd-api net client backup"),
         ("native/cli", "core etcd-api net client backup"),
         ("native", "core net client backup server cli"),
-        ("web", "core sim testbed"),
+        ("web", "core sim check testbed"),
         ("tests", "core etcd-api sim net client backup server cli launcher site testbed"),
         ("tests/testbed", "core"),
         ("tests/launcher", ""),
@@ -131,7 +133,7 @@ fn the_core_and_the_simulator_are_built_alike_for_any_selection_of_packages() {
 
 #[test]
 fn layers_of_the_page_import_only_lower_layers() {
-    let layers = ["simulation", "view", "render", "browser", "learn sandbox cluster", "app"];
+    let layers = ["simulation", "view", "render", "browser", "learn sandbox cluster trace", "app"];
     assert_layers("web/src/lib.rs", &layers);
 }
 

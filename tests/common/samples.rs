@@ -574,7 +574,7 @@ fn stamp(author: Author) -> Stamp {
 }
 
 /// The replies to reads of the past.
-fn past_replies() -> [(&'static str, Response); 6] {
+fn past_replies() -> [(&'static str, Response); 7] {
     let Point { revision, time, .. } = POINT;
     let (previous, stamp) = (Some(item(Some("Bob"))), stamp(Author::LeaseExpiry));
     let changes = ChangePage {

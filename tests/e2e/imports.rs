@@ -3,7 +3,7 @@
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
 use raft_kv_sim::scenario;
-use serde_json::Value;
+use serde_json::json;
 
 pub(crate) const FULL: &[Scenario] =
     scenarios![simulator_trace_opens_in_the_sandbox, recorded_trace_can_be_replayed];
@@ -43,17 +43,17 @@ fn simulator_trace() -> String {
 
 /// Drops a file with this content on the page.
 pub(crate) fn drop_file(page: &Page, text: &str) {
-    drop_named_file(page, "dropped.json", text);
+    drop_files(page, &[("dropped.json", text)]);
 }
 
-/// As [`drop_file`], for a file whose name matters.
-pub(crate) fn drop_named_file(page: &Page, name: &str, text: &str) {
+/// Drops files, each with a name and a content, on the page.
+pub(crate) fn drop_files(page: &Page, files: &[(&str, &str)]) {
     page.browser.script(&format!(
         "const files = new DataTransfer(); \
-         files.items.add(new File([{}], {name:?})); \
+         for (const [name, text] of {}) files.items.add(new File([text], name)); \
          document.querySelector('main').dispatchEvent(new DragEvent('drop', \
            {{ bubbles: true, cancelable: true, dataTransfer: files }})); \
          return ''",
-        Value::from(text)
+        json!(files)
     ));
 }

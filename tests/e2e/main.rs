@@ -32,6 +32,7 @@ mod screenshots;
 mod seed_search;
 mod single_file;
 mod states;
+mod traces;
 
 use libtest_mimic::{Arguments, Trial};
 use page::Page;
@@ -82,6 +83,7 @@ fn main() -> ExitCode {
         (Tier::Main, Parallel, sandbox::MAIN),
         (Tier::Main, Parallel, challenges::MAIN),
         (Tier::Main, Parallel, single_file::MAIN),
+        (Tier::Main, Parallel, traces::MAIN),
         (Tier::Main, Parallel, accessibility::MAIN),
         (Tier::Main, Exclusive, cluster::MAIN),
         (Tier::Full, Parallel, imports::FULL),
@@ -97,6 +99,7 @@ fn main() -> ExitCode {
         (Tier::Full, Exclusive, seed_search::FULL),
         (Tier::Tool, Exclusive, screenshots::TOOLS),
         (Tier::Tool, Exclusive, budget::TOOLS),
+        (Tier::Tool, Exclusive, traces::TOOLS),
     ];
     let trials = groups.into_iter().flat_map(|(tier, scheduling, scenarios)| {
         scenarios.iter().map(move |scenario| trial(tier, scheduling, *scenario))

@@ -1,6 +1,6 @@
 //! The page as one HTML file, opened without a server.
 
-use crate::imports::drop_named_file;
+use crate::imports::drop_files;
 use crate::page::{self, Page, TIMEOUT};
 use crate::{Scenario, scenarios};
 use std::fs;
@@ -51,9 +51,9 @@ fn single_file_plays_and_searches_without_a_server(page: &Page) {
 fn homework_is_solved_and_then_judged_by_its_file(page: &Page) {
     let browser = &page.browser;
     open(page, "student", "");
-    drop_named_file(page, "week-3.challenge", &HOMEWORK.replace("leader 2", "leads 2"));
+    drop_files(page, &[("week-3.challenge", &HOMEWORK.replace("leader 2", "leads 2"))]);
     browser.wait_for_text("#notice", "cannot parse line 7", TIMEOUT);
-    drop_named_file(page, "week-3.challenge", HOMEWORK);
+    drop_files(page, &[("week-3.challenge", HOMEWORK)]);
     browser.wait_for_text("#challenge h2", "<b>elect</b>", TIMEOUT);
     browser.click("[data-action=hint]");
     page.perform("do:fire-2");
@@ -66,7 +66,7 @@ fn homework_is_solved_and_then_judged_by_its_file(page: &Page) {
     open(page, "lecturer", &link);
     browser.wait_for_text("#notice", "Drop that file", TIMEOUT);
     assert_eq!(page.count("#verdict"), 0);
-    drop_named_file(
+    drop_files(
         page,
         "week-3.challenge",
         &format!("{HOMEWORK}solution: fire-2, until elected"),

@@ -2,7 +2,7 @@
 //! possible a state is defined by a step count, so that it is the same on every machine.
 
 use crate::browser::key::ESCAPE;
-use crate::imports::drop_named_file;
+use crate::imports::{drop_file, drop_files};
 use crate::keys;
 use crate::page::{Page, TIMEOUT};
 use crate::single_file::HOMEWORK;
@@ -34,6 +34,7 @@ pub(crate) fn visit_every_state(page: &Page, visit: &mut dyn FnMut(&str)) {
     sandbox_states(page, visit);
     lab_states(page, visit);
     challenge_states(page, visit);
+    trace_states(page, visit);
     cluster_states(page, visit);
 }
 
@@ -108,9 +109,23 @@ fn challenge_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     page.activate("#play");
     page.browser.wait_for("#verdict.solved", TIMEOUT);
     visit("challenge-solved");
-    drop_named_file(page, "week-3.challenge", HOMEWORK);
+    drop_files(page, &[("week-3.challenge", HOMEWORK)]);
     page.browser.wait_for_text("#challenge h2", "Week 3", TIMEOUT);
     visit("challenge-from-a-file");
+}
+
+fn trace_states(page: &Page, visit: &mut dyn FnMut(&str)) {
+    page.open("/#trace");
+    visit("trace-start");
+    drop_file(page, r#"{"node":1,"event":"state"}"#);
+    page.browser.wait_for_text("#trace-error", "`term`", TIMEOUT);
+    visit("trace-malformed");
+    drop_file(page, r#"{"node":1,"event":"state","term":1,"role":"leader"}"#);
+    page.browser.wait_for(".trace-verdict.passed", TIMEOUT);
+    page.activate("#trace-notes summary");
+    visit("trace-passed");
+    page.open("/#trace/compares-lengths");
+    visit("trace-broken");
 }
 
 fn cluster_states(page: &Page, visit: &mut dyn FnMut(&str)) {

@@ -14,6 +14,7 @@ use crate::learn::tab::LearnTab;
 use crate::render::legend;
 use crate::sandbox::challenge;
 use crate::sandbox::tab::SandboxTab;
+use crate::trace::tab::TraceTab;
 use route::TabId;
 use wasm_bindgen::closure::Closure;
 use wasm_bindgen::prelude::wasm_bindgen;
@@ -103,7 +104,8 @@ impl App {
         }
         let html = dom::html();
         html.set_attribute("data-tab", id.name())?;
-        for tab in TabId::ALL {
+        dom::document().set_title("Your Raft · raft-kv");
+        for tab in TabId::ALL.into_iter().filter(|tab| *tab != TabId::Trace) {
             let link = dom::find(&html, &format!(".tabs [href='#{}']", tab.name()))?;
             link.set_attribute("aria-current", if tab == id { "page" } else { "false" })?;
             if tab == id {
@@ -119,6 +121,7 @@ impl App {
             (None, TabId::Learn) => MountedTab::new::<LearnTab>(id)?,
             (None, TabId::Sandbox) => MountedTab::new::<SandboxTab>(id)?,
             (None, TabId::Cluster) => MountedTab::new::<ClusterTab>(id)?,
+            (None, TabId::Trace) => MountedTab::new::<TraceTab>(id)?,
         };
         self.tabs.push(tab);
         Ok(())
@@ -213,13 +216,29 @@ impl App {
     }
 
     fn read_file(&self, files: Option<FileList>) -> Result {
-        let Some(file) = files.and_then(|files| files.get(0)) else { return Ok(()) };
+        let Some(files) = files.filter(|files| files.length() > 0) else { return Ok(()) };
         notice::show("Reading the file…")?;
-        let (handle, name) = (self.handle.clone(), file.name());
-        files::read_text(
-            &file,
-            Box::new(move |text| handle.update(|app| app.open_file(name, text))),
-        )
+        let handle = self.handle.clone();
+        files::read_texts(&files, Box::new(move |files| handle.update(|app| app.open_files(files))))
+    }
+
+    /// Only the trace of another Raft can have several files.
+    fn open_files(&mut self, mut files: files::Texts) -> Result {
+        let is_expected = self.tabs.last().is_some_and(|tab| tab.id == TabId::Trace);
+        if is_expected || files.iter().any(|(_, text)| raft_kv_check::is_trace(text)) {
+            notice::clear()?;
+            address::replace(TabId::Trace.name());
+            self.follow_address()?;
+            return self.with_tab(move |tab| tab.open_traces(&files));
+        }
+        let (name, text) = files.swap_remove(0);
+        if text.len() > files::BYTES_MAX {
+            return notice::show(&format!(
+                "The file is larger than {} MiB.",
+                files::BYTES_MAX >> 20
+            ));
+        }
+        self.open_file(name, text)
     }
 
     fn open_file(&mut self, name: String, text: String) -> Result {

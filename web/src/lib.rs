@@ -5,6 +5,7 @@
 //! ```text
 //! app                        the header, and routing between the tabs
 //! learn, sandbox, cluster    the three tabs; each owns its state
+//! trace                      a view without a tab: the trace of another Raft
 //! browser                    DOM patching, events, addresses and files; shared widgets
 //! render                     scene -> virtual DOM
 //! view                       run -> scene, the view model
@@ -20,6 +21,7 @@ pub mod learn;
 pub mod render;
 pub mod sandbox;
 pub mod simulation;
+pub mod trace;
 pub mod view;
 
 /// Frames and searches are 4 % faster with this allocator than with the default one.

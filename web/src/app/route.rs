@@ -6,10 +6,12 @@ pub(super) enum TabId {
     Learn,
     Sandbox,
     Cluster,
+    /// Has no link in the header.
+    Trace,
 }
 
 impl TabId {
-    pub(super) const ALL: [Self; 3] = [Self::Learn, Self::Sandbox, Self::Cluster];
+    pub(super) const ALL: [Self; 4] = [Self::Learn, Self::Sandbox, Self::Cluster, Self::Trace];
 
     /// The tab's name in addresses and in index.html.
     pub(super) fn name(self) -> &'static str {
@@ -17,6 +19,7 @@ impl TabId {
             Self::Learn => "learn",
             Self::Sandbox => "sandbox",
             Self::Cluster => "cluster",
+            Self::Trace => "trace",
         }
     }
 }

@@ -5,11 +5,14 @@ use super::{handle, notice};
 use wasm_bindgen::JsCast;
 use web_sys::js_sys::{Array, encode_uri_component};
 use web_sys::{
-    Blob, CanvasRenderingContext2d, CssStyleDeclaration, Element, File, FileReader,
+    Blob, CanvasRenderingContext2d, CssStyleDeclaration, Element, File, FileList, FileReader,
     HtmlCanvasElement, HtmlElement, HtmlImageElement, Url, XmlSerializer,
 };
 
-/// The largest file that is read or written, in bytes. Parsing it takes a second or two.
+/// The most bytes that are read at once. Only the trace of another Raft may be that large.
+const TOTAL_BYTES_MAX: usize = 64 << 20;
+
+/// The largest other file that is read or written, in bytes. Parsing it takes a second or two.
 pub const BYTES_MAX: usize = 16 << 20;
 
 /// PNG pixels per SVG unit.
@@ -23,20 +26,37 @@ const PICTURE_STYLES: &str = "display visibility opacity fill fill-opacity strok
     stroke-width stroke-dasharray stroke-dashoffset stroke-linecap stroke-linejoin paint-order \
     marker-mid marker-end font-family font-size font-weight text-anchor dominant-baseline";
 
-/// Reads a file as UTF-8 and passes it to `on_text`, or tells the user why that failed.
-pub fn read_text(file: &File, on_text: Box<dyn FnOnce(String)>) -> Result {
-    if file.size() > BYTES_MAX as f64 {
-        return notice::show(&format!("The file is larger than {} MiB.", BYTES_MAX >> 20));
+/// The names and the contents of some files.
+pub type Texts = Vec<(String, String)>;
+
+/// Reads files as UTF-8 and passes them to `on_texts` in order of name, or tells the user why that
+/// failed.
+pub fn read_texts(list: &FileList, on_texts: Box<dyn FnOnce(Texts)>) -> Result {
+    let mut files = Vec::from_iter((0..list.length()).filter_map(|index| list.get(index)));
+    if files.iter().map(|file| file.size()).sum::<f64>() > TOTAL_BYTES_MAX as f64 {
+        return notice::show(&format!("The page opens at most {} MiB.", TOTAL_BYTES_MAX >> 20));
     }
+    files.sort_by_key(|file| std::cmp::Reverse(file.name()));
+    read_rest(files, Vec::new(), on_texts)
+}
+
+fn read_rest(mut files: Vec<File>, mut texts: Texts, on_texts: Box<dyn FnOnce(Texts)>) -> Result {
+    let Some(file) = files.pop() else {
+        on_texts(texts);
+        return Ok(());
+    };
     let reader = FileReader::new()?;
-    let finished = reader.clone();
+    let (finished, name) = (reader.clone(), file.name());
     reader.set_onloadend(Some(&handle::once(Box::new(move || {
-        match finished.result().ok().and_then(|text| text.as_string()) {
-            Some(text) => on_text(text),
-            None => dom::report(notice::show("The browser cannot read this file.")),
-        }
+        dom::report(match finished.result().ok().and_then(|text| text.as_string()) {
+            Some(text) => {
+                texts.push((name, text));
+                read_rest(files, texts, on_texts)
+            }
+            None => notice::show("The browser cannot read this file."),
+        });
     }))));
-    reader.read_as_text(file)
+    reader.read_as_text(&file)
 }
 
 /// Downloads `text` as a file.

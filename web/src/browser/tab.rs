@@ -45,4 +45,9 @@ pub trait Tab {
     fn open_file(&mut self, _name: &str, _text: &str) -> Result {
         Ok(())
     }
+
+    /// Shows the trace of another Raft. Each file has a name and a text, and both are untrusted.
+    fn open_traces(&mut self, _files: &[(String, String)]) -> Result {
+        Ok(())
+    }
 }

@@ -6,7 +6,6 @@ use crate::render::format::seconds;
 use crate::render::svg;
 use crate::render::timeline::{self, Plot};
 use crate::simulation::branches::Branches;
-use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
 use crate::view::builder::timeline as builder;
 use crate::view::scene::timeline::{Timeline, Window};
@@ -66,7 +65,23 @@ impl TimelineView {
         selection: Option<Selection>,
         is_playing: bool,
     ) -> Result {
-        let timeline = builder::timeline(branches, self.update_window(branches.run()), selection);
+        let run = branches.run();
+        let build = |window| builder::timeline(branches, window, selection);
+        let times = [run.sim().now(), builder::end(run)];
+        self.draw(times, builder::shortest_window(run), &build, is_playing)
+    }
+
+    /// Shows the timeline that `build` returns for the visible window. The user cannot zoom in
+    /// beyond `shortest_window`.
+    pub fn draw(
+        &mut self,
+        [now, end]: [Instant; 2],
+        shortest_window: Duration,
+        build: &dyn Fn(Window) -> Timeline,
+        is_playing: bool,
+    ) -> Result {
+        self.shortest_window = shortest_window;
+        let timeline = build(self.update_window(now, end));
         let plot = self.plot(&timeline);
         self.layers.show(timeline::draw(&plot))?;
         dom::set_attribute(&self.svg, "viewBox", &svg::view_box(plot.width, plot.height))?;
@@ -77,8 +92,11 @@ impl TimelineView {
         dom::set_class(&self.container, "zoomed", self.zoom.is_some())?;
         // During playback, a screen reader would announce every value.
         if !is_playing {
-            let Timeline { now, end, .. } = timeline;
-            let text = format!("{} s of {} s", seconds(now), seconds(end));
+            let text = if timeline.counts_steps {
+                format!("step {} of {}", now.0 / 1_000_000, end.0 / 1_000_000)
+            } else {
+                format!("{} s of {} s", seconds(now), seconds(end))
+            };
             dom::set_attribute(&self.slider, "aria-valuemax", &end.0.to_string())?;
             dom::set_attribute(&self.slider, "aria-valuenow", &now.0.to_string())?;
             dom::set_attribute(&self.slider, "aria-valuetext", &text)?;
@@ -87,14 +105,12 @@ impl TimelineView {
         Ok(())
     }
 
-    fn update_window(&mut self, run: &Run) -> Window {
-        let full = builder::full_window(run);
-        self.shortest_window = builder::shortest_window(run);
+    fn update_window(&mut self, now: Instant, end: Instant) -> Window {
+        let full = Window::fitting(end, self.shortest_window);
         self.zoom = self.zoom.filter(|window| window.length < full.length);
         // Scrolling during a drag would change the time under the pointer.
         if !self.is_dragging {
-            self.zoom =
-                self.zoom.map(|window| window.following(run.sim().now(), builder::end(run)));
+            self.zoom = self.zoom.map(|window| window.following(now, end));
         }
         self.zoom.unwrap_or(full)
     }
@@ -116,6 +132,11 @@ impl TimelineView {
         };
         self.zoom = Some(window.resized(length, timeline.now))
             .filter(|_| Instant(0) + length < timeline.end);
+    }
+
+    /// Shows this interval, unless it is longer than the run.
+    pub fn zoom_to(&mut self, window: Window) {
+        self.zoom = Some(window);
     }
 
     /// Fits the whole run again.

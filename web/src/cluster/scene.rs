@@ -26,7 +26,7 @@ pub fn present(state: Option<&ClusterState>, flights: &[Flight], options: &ViewO
             commit: member.status.map_or(Index(0), |status| status.commit_index),
             membership: if member.is_voter { Membership::Voter } else { Membership::Learner },
             machine: Machine { full_disk, hung_disk, ..Machine::HEALTHY },
-            ..node(member.id, role, term.unwrap_or_default())
+            ..Node::new(member.id, role, term.unwrap_or_default())
         }
     });
     scene(nodes.collect(), flights, options)
@@ -35,8 +35,8 @@ pub fn present(state: Option<&ClusterState>, flights: &[Flight], options: &ViewO
 /// The cluster at a replay's cursor, with the messages of the event there.
 pub fn past(replay: &Replay, options: &ViewOptions) -> Scene {
     let nodes = replay.past.lanes.iter().map(|lane| match lane.after(replay.position) {
-        Some(change) => node(lane.node, change.role, change.term),
-        None => node(lane.node, Role::Unreachable, Term(0)),
+        Some(change) => Node::new(lane.node, change.role, change.term),
+        None => Node::new(lane.node, Role::Unreachable, Term(0)),
     });
     let nodes: Vec<Node> = nodes.collect();
     let flights = nodes.iter().filter_map(|node| message_to(node.id, replay.current()?));
@@ -61,30 +61,6 @@ fn message_to(to: NodeId, event: &ClusterEvent) -> Option<Flight> {
         _ => return None,
     };
     Some(Flight { from: event.node, to, kind, reply, term, progress: 0.5 })
-}
-
-fn node(id: NodeId, role: Role, term: Term) -> Node {
-    Node {
-        id,
-        position: Default::default(),
-        role,
-        term,
-        vote: None,
-        leader: None,
-        timer_us: None,
-        timer_fraction: None,
-        ballots: Vec::new(),
-        majority: None,
-        last_index: Index(0),
-        durable: Index(0),
-        commit: Index(0),
-        applied: Index(0),
-        membership: Membership::Voter,
-        is_unadmitted: false,
-        waiting_for: None,
-        machine: Machine::HEALTHY,
-        selected: false,
-    }
 }
 
 fn scene(mut nodes: Vec<Node>, flights: &[Flight], options: &ViewOptions) -> Scene {

@@ -32,6 +32,7 @@ pub fn timeline(branches: &Branches, window: Window, selection: Option<Selection
         window,
         now: run.sim().now(),
         end: end(run),
+        counts_steps: false,
         lanes: lanes(branches, window, selection),
         arrows,
         omission,
@@ -49,7 +50,7 @@ pub fn end(run: &Run) -> Instant {
 
 /// The window that fits the whole run.
 pub fn full_window(run: &Run) -> Window {
-    Window { from: Instant(0), length: (end(run) - Instant(0)).max(shortest_window(run)) }
+    Window::fitting(end(run), shortest_window(run))
 }
 
 /// The limit of zooming in: two round trips.

@@ -49,6 +49,31 @@ pub struct Node {
 }
 
 impl Node {
+    /// A healthy voter of which nothing else is known.
+    pub fn new(id: NodeId, role: Role, term: Term) -> Self {
+        Self {
+            id,
+            position: Point::default(),
+            role,
+            term,
+            vote: None,
+            leader: None,
+            timer_us: None,
+            timer_fraction: None,
+            ballots: Vec::new(),
+            majority: None,
+            last_index: Index(0),
+            durable: Index(0),
+            commit: Index(0),
+            applied: Index(0),
+            membership: Membership::Voter,
+            is_unadmitted: false,
+            waiting_for: None,
+            machine: Machine::HEALTHY,
+            selected: false,
+        }
+    }
+
     /// Whether the node is up and not paused.
     pub fn is_running(&self) -> bool {
         self.role.is_up() && !self.machine.paused

@@ -16,6 +16,11 @@ pub struct Window {
 }
 
 impl Window {
+    /// The window for all of a run that ends at `end`, but at least `shortest` long.
+    pub fn fitting(end: Instant, shortest: Duration) -> Self {
+        Self { from: Instant(0), length: (end - Instant(0)).max(shortest) }
+    }
+
     /// The end.
     pub fn until(self) -> Instant {
         self.from + self.length
@@ -55,6 +60,8 @@ pub struct Timeline {
     pub now: Instant,
     /// The latest time that the run has reached.
     pub end: Instant,
+    /// Whether the run has no clock, so that each second stands for one step.
+    pub counts_steps: bool,
     /// One lane per node.
     pub lanes: Vec<Lane>,
     /// The messages to draw. Those still in flight have the step [`IN_FLIGHT`].

@@ -1,0 +1,14 @@
+#!/bin/sh
+# Writes the page's sample traces. Each ends soon after its mistake.
+set -eu
+cd "$(dirname "$0")"
+
+sample() {
+    python3 -B ../../examples/traces/figure2.py --mistake "$1" --seed "$2" --seconds 5 |
+        grep -v '^#' | sed -n "1,$3p" >"$1.jsonl"
+}
+
+sample truncates-always 17 110
+sample unsaved-vote 14 120
+sample compares-lengths 31 330
+sample commits-old-term 23 160
