@@ -11,4 +11,4 @@ sample() {
 sample truncates-always 17 110
 sample unsaved-vote 14 120
 sample compares-lengths 31 330
-sample commits-old-term 23 160
+sample commits-old-term 27 210
