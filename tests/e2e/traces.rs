@@ -16,9 +16,11 @@ pub(crate) const TOOLS: &[Scenario] = scenarios![budget_of_a_long_trace];
 
 fn dropped_traces_open_at_the_broken_step_and_link_to_its_lesson(page: &Page) {
     let (browser, text) = (&page.browser, include_str!("../../web/traces/truncates-always.jsonl"));
+    // Node 1 soon makes the same mistake, and without a clock either could come first.
+    let lines = text.split_inclusive('\n').take(57);
     let [a, b, c] = [1, 2, 3].map(|node| {
         let prefix = format!("{{\"node\":{node},");
-        String::from_iter(text.split_inclusive('\n').filter(|line| line.starts_with(&prefix)))
+        String::from_iter(lines.clone().filter(|line| line.starts_with(&prefix)))
     });
     page.open("/");
     drop_files(page, &[("1.log", &a), ("2.log", &b), ("3.log", &c)]);
