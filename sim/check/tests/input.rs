@@ -124,8 +124,7 @@ fn random_lines_never_cause_a_panic() {
 
 #[test]
 fn documentation_lists_every_rule() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/traces.md");
-    let text = std::fs::read_to_string(path).unwrap();
+    let text = include_str!("../../../docs/traces.md");
     for rule in Rule::ALL {
         assert!(text.contains(&format!("`{}`", rule.id())), "{}", rule.id());
     }
