@@ -105,15 +105,15 @@ impl Replay {
                 self.removed = (change.kept < last).then_some([change.kept + 1, last]);
                 node.log.apply(change);
             }
-            _ => match self.trace.message(step).map(|message| &message.body) {
-                Some(
+            _ => {
+                if let Some(
                     Body::AppendEntries { prev: Some(id), .. }
                     | Body::RequestVote { last: Some(id) },
-                ) => {
+                ) = self.trace.message(step).map(|message| &message.body)
+                {
                     self.focus = id.index;
                 }
-                _ => {}
-            },
+            }
         }
     }
 }
