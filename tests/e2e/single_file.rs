@@ -68,8 +68,7 @@ fn homework_is_solved_and_then_judged_by_its_file(page: &Page) {
     assert_eq!(page.count("#verdict"), 0);
     drop_files(
         page,
-        "week-3.challenge",
-        &format!("{HOMEWORK}solution: fire-2, until elected"),
+        &[("week-3.challenge", &format!("{HOMEWORK}solution: fire-2, until elected"))],
     );
     browser.wait_for_text("#verdict", "Solved with the hint", TIMEOUT);
     assert_eq!(browser.text("#challenge header .muted"), seed);
