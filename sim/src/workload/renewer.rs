@@ -60,7 +60,9 @@ impl Renewer {
             return self.slots.iter_mut().for_each(|slot| slot.requester.cancel(cx));
         }
         if cx.is_due(self.next_at) {
-            self.next_at = cx.pause(Duration::from_millis(600));
+            // Only the calls of a burst can overtake each other.
+            let pause_max = cx.random.pick(&[0, 5, 1_500]);
+            self.next_at = cx.pause(Duration::from_millis(pause_max));
             self.start_call(cx);
         }
         for index in 0..self.slots.len() {
