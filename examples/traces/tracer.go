@@ -86,6 +86,9 @@ func message(fields Fields, rpc string, body interface{}, reply []interface{}) F
 	}
 	var own map[string]json.RawMessage
 	json.Unmarshal(encode(body), &own)
+	if _, found := own["Entries"]; rpc == "AppendEntries" && !found {
+		panic("tracer: name the field for the entries Entries, as in Figure 2")
+	}
 	for name, value := range own {
 		// Commands and snapshots would make the trace large.
 		if name != "Entries" && len(value) < 32 {
