@@ -129,7 +129,7 @@ fn nodes_without_free_memory_still_link() {
     let nodes = [1, 2].map(|id| {
         let options = NodeOptions::initial_member(id, cluster.addresses(), cluster.data_dir(id));
         let sender = sender.clone();
-        let console = Console::new(move |line| _ = sender.send(line.to_owned()));
+        let console = Console::new(move |line| _ = sender.send(line));
         let memory = Some(Arc::new(Percent(100.into())) as _);
         Node::spawn(options, Hooks { console, memory, ..Hooks::default() }).unwrap()
     });
