@@ -114,7 +114,7 @@ pub(crate) fn quick(arguments: &[&str]) -> Result {
 
 pub(crate) fn test(arguments: &[&str]) -> Result {
     if arguments.is_empty() {
-        println!("On two cores, the first run takes about 25 minutes after the demo.");
+        println!("On two cores, the first run takes about 30 minutes after the demo.");
         println!("`cargo xtask quick` is for the time between two edits.");
     }
     run_steps(TEST, arguments)
