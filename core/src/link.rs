@@ -28,11 +28,11 @@
 //! directory. A second process is therefore refused while the first one responds, and one that has
 //! been started no more often than its predecessor is told that its directory is stale.
 //!
-//! # Strangers
+//! # Non-members
 //!
-//! A *stranger* is a peer that this node's configuration does not list. It gets a link, because it
-//! may be a leader that the node has yet to learn of. But it cannot declare the node's directory
-//! stale, and all strangers together may take only the memory of one large message.
+//! A *non-member* is a peer that this node's configuration does not list. It gets a link, because
+//! it may be a leader that the node has yet to learn of. But it cannot declare the node's directory
+//! stale, and all non-members together may take only the memory of one large message.
 //!
 //! # The order of forwarded writes
 //!
@@ -292,11 +292,11 @@ impl Links {
     pub fn receive(&mut self, now: Instant, connection: ConnectionId, frame: Frame) {
         let Some(peer) = self.peers.get_mut(&connection.peer) else { return };
         peer.receive(&mut self.local, now, connection, frame);
-        if peer.stranger_memory() == 0 {
+        if peer.non_member_memory() == 0 {
             return;
         }
         // The limit leaves room for the small lanes.
-        let memory: usize = self.peers.values().map(Peer::stranger_memory).sum();
+        let memory: usize = self.peers.values().map(Peer::non_member_memory).sum();
         if memory > self.local.settings.message_bytes_max + (1 << 20)
             && let Some(peer) = self.peers.get_mut(&connection.peer)
         {

@@ -445,7 +445,7 @@ impl Replica {
 
     fn on_envelope(&mut self, envelope: Envelope) {
         let Envelope { from, incarnation, to, body } = envelope;
-        // Raft must accept a leader that it does not know yet. No other stranger has a say here.
+        // Raft must accept a leader that it does not know yet. No other non-member has a say here.
         let is_known = self.state.raft.configuration().members.contains_key(&from)
             || self.state.raft.leader() == Some(from);
         if to != self.state.config.id || !(is_known || matches!(body, PeerBody::Raft(_))) {

@@ -406,7 +406,7 @@ points! {
     LeaderOutpaced 100: "a leader with a slow uplink yielded to a follower that had won a trial",
     TransferResumed 100: "a new link offered to continue an incomplete message",
     PacketDamaged 50: "a bit of a packet was flipped",
-    StrangerIgnored 20: "a stranger linked, forwarded a write, and declared a directory stale",
+    NonMemberIgnored 20: "a non-member linked, forwarded a write, and declared a directory stale",
     ForwardWithdrawn 20: "a leader was told that a forwarded write had been given up",
     AbandonedWriteExecuted 20: "a write took effect after its client had given it up",
     RenewalAnsweredSlowly 1000: "renewals were so slow that an answer deducted its delay",

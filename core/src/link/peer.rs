@@ -97,7 +97,7 @@ impl Peer {
     }
 
     /// The memory of the peer's incomplete messages in bytes, or 0 if it is a member.
-    pub(super) fn stranger_memory(&self) -> usize {
+    pub(super) fn non_member_memory(&self) -> usize {
         if self.address.is_some() { 0 } else { self.channel.received_memory() }
     }
 
@@ -283,7 +283,7 @@ impl Peer {
         local.outputs.push(Output::Close(connection, goodbye));
         if link.is_some() {
             self.channel.interrupt(now);
-            self.forget_stranger(local, now);
+            self.forget_non_member(local, now);
         }
 
         let backoff_max = local.settings.backoff_max;
@@ -304,8 +304,8 @@ impl Peer {
         }
     }
 
-    /// A stranger may never return to complete its messages.
-    fn forget_stranger(&mut self, local: &Local, now: Instant) {
+    /// A non-member may never return to complete its messages.
+    fn forget_non_member(&mut self, local: &Local, now: Instant) {
         if self.address.is_none() && self.link.is_none() {
             *self.channel = Channel::new(local.settings, now);
         }
@@ -345,7 +345,7 @@ impl Peer {
             let (connection, reason) = (link.connection, "the peer is silent".to_owned());
             self.end(local, now, connection, Failure::Network(reason), None);
         }
-        self.forget_stranger(local, now);
+        self.forget_non_member(local, now);
         self.vouch(local, now);
         let late = self.handshakes().filter(|it| now >= it.deadline).map(|it| it.connection);
         for connection in late.collect::<Vec<_>>() {

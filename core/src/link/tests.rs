@@ -114,13 +114,13 @@ fn packet(part: Part) -> Frame {
 }
 
 /// Node `id`, which is no member, as it greets node 1.
-fn stranger(id: u64) -> PeerId {
+fn non_member(id: u64) -> PeerId {
     PeerId { node: NodeId(id), ..process(2, 1) }
 }
 
 #[test]
 fn only_a_member_can_declare_a_directory_stale() {
-    for (peer, is_heeded) in [(process(2, 1), true), (stranger(9), false)] {
+    for (peer, is_heeded) in [(process(2, 1), true), (non_member(9), false)] {
         let mut links = links(1);
         let connection = link_to(&mut links, at(0), peer).unwrap();
         links.receive(at(0), connection, Frame::Goodbye(Error::OlderCopy { node: NodeId(1) }));
@@ -155,7 +155,7 @@ fn no_flipped_bit_leaves_a_packet_that_decodes() {
 }
 
 #[test]
-fn each_member_and_all_strangers_together_may_fill_the_memory_of_one_message() {
+fn each_member_and_all_non_members_together_may_fill_the_memory_of_one_message() {
     let (mut links, bytes_max) = (links(1), settings().message_bytes_max);
     let mut keeps_link = |peer: PeerId, lane, bytes: usize, remaining_bytes| {
         let (node, data) = (peer.node, vec![0; bytes].into());
@@ -166,8 +166,8 @@ fn each_member_and_all_strangers_together_may_fill_the_memory_of_one_message() {
     assert!(!keeps_link(process(2, 1), Lane::Bulk, 1, bytes_max as u32));
     assert!(!keeps_link(process(2, 1), Lane::Clients, 1, 1 << 20));
     assert!(keeps_link(process(2, 1), Lane::Bulk, bytes_max - 1, 1));
-    assert!(keeps_link(stranger(8), Lane::Bulk, bytes_max - 1, 1));
-    assert!(!keeps_link(stranger(9), Lane::Bulk, bytes_max / 2, 1));
+    assert!(keeps_link(non_member(8), Lane::Bulk, bytes_max - 1, 1));
+    assert!(!keeps_link(non_member(9), Lane::Bulk, bytes_max / 2, 1));
 }
 
 #[test]

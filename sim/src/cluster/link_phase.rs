@@ -2,7 +2,7 @@
 //!
 //! In each of a few rounds, the link between the leader and a follower fails while all members have
 //! calls in flight. Once the links are healthy again, those calls must end within a few heartbeats.
-//! A stranger visits the leader in each round. Three rounds with slow links follow:
+//! A non-member visits the leader in each round. Three rounds with slow links follow:
 //!
 //! 1. A follower's uplink is slow. Its clients give up two large writes, and make a small one.
 //! 2. The leader's uplink is slow, and it gets a large write. If the other voters are a quorum,
@@ -160,7 +160,7 @@ impl Sim {
         if let Some((leader, term)) = leader.filter(|_| is_idle && is_rested) {
             (phase.round, phase.round_deadline) = (phase.round + 1, self.round_deadline());
             (phase.healthy, phase.busy_at, self.connections.slow_uplink) = (None, self.now, None);
-            self.visit_as_stranger(leader, put("of a stranger".to_owned()))?;
+            self.visit_as_non_member(leader, put("of a non-member".to_owned()))?;
             requests = match phase.round.saturating_sub(ROUNDS) {
                 0 => self.fail_link(&mut phase, leader),
                 1 => self.slow_follower(&mut phase, leader),

@@ -171,13 +171,13 @@ impl Sim {
     /// Lets a process that is no member link with a node, forward a write, and say that the node's
     /// directory is stale. Neither may have an effect. The checker notices the write, since no
     /// client has asked for it.
-    pub(super) fn visit_as_stranger(&mut self, id: NodeId, request: Request) -> Check {
+    pub(super) fn visit_as_non_member(&mut self, id: NodeId, request: Request) -> Check {
         let (index, caller) = (self.index_of(id), self.options.trusted_caller());
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
         let (Some(links), Some(replica)) = (&node.links, &node.replica) else { return Ok(()) };
         let (from, incarnation) = (NodeId(99), Incarnation(99));
-        let stranger = PeerId {
+        let non_member = PeerId {
             node: from,
             to: id,
             incarnation,
@@ -189,18 +189,18 @@ impl Sim {
         };
         let (ticket, term, flow) = (Ticket(1), replica.raft().term(), Flow::default());
         let forward = PeerBody::Forward { ticket, term, caller, request: Box::new(request), flow };
-        let parts = vec![Part::start(&stranger, Prefix::default()), Part::Message(forward)];
-        // The stranger has no socket, so it visits a copy of the links.
+        let parts = vec![Part::start(&non_member, Prefix::default()), Part::Message(forward)];
+        // The non-member has no socket, so it visits a copy of the links.
         let mut links = links.clone();
-        let connection = links.accept(now, stranger).expect("a stranger may be a new leader");
+        let connection = links.accept(now, non_member).expect("a non-member may be a new leader");
         links.receive(now, connection, Frame::Peer(wire::Packet { parts, ..Default::default() }));
         links.receive(now, connection, Frame::Goodbye(Error::OlderCopy { node: id }));
         for output in links.take_outputs() {
             ensure(output != Output::StaleDirectory, Property::NoLoss, || {
-                format!("node {id} discards its data on the word of a stranger")
+                format!("node {id} discards its data on the word of a non-member")
             })?;
             if let Output::Step(input @ Input::Peer(_)) = output {
-                self.coverage.sometimes.hit(Point::StrangerIgnored);
+                self.coverage.sometimes.hit(Point::NonMemberIgnored);
                 self.deliver(id, input)?;
             }
         }
