@@ -170,7 +170,7 @@ impl Node {
     /// Either the identity file or the segments' headers stay intact. If nothing names the owner of
     /// a directory, the node leaves it to an operator (docs/guarantees.md).
     pub(crate) fn corrupt(&self, random: &mut Random) -> Result<(), String> {
-        let listed = fs::read_dir(self.data_dir()).map_err(|error| error.to_string())?;
+        let listed = fs::read_dir(self.data_dir().join("member")).map_err(|it| it.to_string())?;
         let mut files: Vec<PathBuf> = listed.flatten().map(|entry| entry.path()).collect();
         files.sort();
         let has_log = files.iter().any(|path| kind_of(path) == "segment");

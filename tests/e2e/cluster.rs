@@ -183,7 +183,7 @@ fn outage_of_all_nodes_is_explained_and_has_a_link(page: &Page) {
     let (browser, mut cluster) = (&page.browser, start_cluster());
     for id in 1..=3 {
         wait_until("the node has recorded the key", || {
-            let history = fs::read_to_string(cluster.data_dir(id).join("raft-kv.history"));
+            let history = fs::read_to_string(cluster.data_dir(id).join("member/raft-kv.history"));
             history.is_ok_and(|text| text.contains(r#""keys":1"#))
         });
     }

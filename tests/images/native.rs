@@ -44,10 +44,11 @@ pub(crate) fn identity() -> Identity {
 
 /// Replaces the contents of `root` with an image and an identity file.
 pub(crate) fn fill(root: &Path, dir: &Directory, identity: &[u8]) {
-    for entry in fs::read_dir(root).expect("failed to list the directory") {
-        let path = entry.expect("failed to read a directory entry").path();
-        fs::remove_file(path).expect("failed to remove a file");
+    let root = &root.join("member");
+    if root.exists() {
+        fs::remove_dir_all(root).expect("failed to remove the files");
     }
+    fs::create_dir(root).expect("failed to create the directory");
     fs::write(root.join("identity"), identity).expect("failed to write the identity file");
     for (name, file) in &dir.names {
         let file_name = match name {

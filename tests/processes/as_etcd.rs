@@ -128,7 +128,7 @@ fn restored_members_refill_one_that_was_not_restored() {
         let mut restore = Command::new(binary("raft-kv"));
         restore.args(["restore", &file]).args(members.flags(number, &all));
         assert_eq!(CommandOutput::run(&mut restore).code, 0);
-        assert!(members.cluster.data_dir(number).join("member").is_file());
+        assert!(members.cluster.data_dir(number).join("member/snap").is_file());
     }
     all.into_iter().for_each(|number| members.start(number, &all, "new"));
     members.wait_until_ready();
@@ -171,7 +171,7 @@ fn new_cluster_ignores_a_dial_that_is_meant_for_another_address() {
 fn data_directory_of_etcd_is_refused_untouched() {
     let members = Members::prepare(1);
     let dir = members.cluster.data_dir(1);
-    fs::create_dir_all(dir.join("member/wal")).unwrap();
+    fs::create_dir_all(dir.join("member/snap")).unwrap();
     for mut command in [members.command(1, &[1], "new"), members.cluster.command(1)] {
         let output = CommandOutput::run(&mut command);
         assert!(output.code == 9 && output.stderr.contains("etcdctl snapshot save"), "{output:?}");
@@ -198,7 +198,8 @@ fn directory_refuses_another_name_or_token_until_its_labels_are_changed() {
     let mut members = Members::prepare(1);
     members.start(1, &[1], "new");
     members.wait_until_ready();
-    let (dir, labels) = (members.cluster.data_dir(1), members.cluster.data_dir(1).join("labels"));
+    let (dir, labels) =
+        (members.cluster.data_dir(1), members.cluster.data_dir(1).join("member/labels"));
     for (flag, line) in [("--name=copy", "name=copy"), ("--initial-cluster-token=new", "token=new")]
     {
         members.cluster.kill(1);

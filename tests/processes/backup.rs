@@ -1,5 +1,6 @@
 //! Backups, exports and imports, and the clusters that are restored from them.
 
+use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, wait_until};
 use crate::load::{block_on, set};
 use raft_kv_backup::REVISION_BUMP;
@@ -107,12 +108,6 @@ async fn channel(cluster: &Cluster) -> Channel {
 
 pub(crate) async fn maintenance(cluster: &Cluster) -> MaintenanceClient<Channel> {
     MaintenanceClient::new(channel(cluster).await)
-}
-
-fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let mut paths: Vec<_> = fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()).collect();
-    paths.sort();
-    paths.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
 /// raft-kv 0.2 wrote the file. It has compacted history, a lease, a user, and sessions with cached
@@ -298,7 +293,7 @@ fn survivor_without_a_quorum_is_exported_unchanged() {
     let before = contents(&dir);
     assert_eq!(parse(&offline(&export))["keys"], 1);
     assert_eq!(parse(&offline(&["inspect", text(&dir), "--json"]))["keys"], 1);
-    let identity = dir.join("identity");
+    let identity = dir.join("member/identity");
     assert_fails(&offline(&["export", "--data-dir", text(&dir), text(&identity)]), 2, "inside");
     assert_fails(&offline(&export), 2, "already exists");
     assert!(contents(&dir) == before);
@@ -379,7 +374,7 @@ fn interrupted_restore_does_not_start_and_can_be_repeated() {
     let (source, _) = filled();
     let (file, mut cluster) = (back_up(&source, "backup"), Cluster::with_size(1, 0));
     parse(&restore(&cluster, 1, &file));
-    fs::write(cluster.data_dir(1).join("restoring"), "").unwrap();
+    fs::write(cluster.data_dir(1).join("member/restoring"), "").unwrap();
     assert_fails(&CommandOutput::run(&mut cluster.command(1)), 1, "did not finish");
     parse(&restore(&cluster, 1, &file));
     cluster.start_node(1);
@@ -411,6 +406,24 @@ fn import_keeps_revisions_versions_and_leases() {
     }
 }
 
+/// Runbooks for etcd restore beside the volume, and then move `member` in.
+#[test]
+fn data_goes_with_the_member_folder() {
+    let (mut cluster, _) = filled();
+    let (expected, file) = (items(&cluster), back_up(&cluster, "backup"));
+    parse(&cli(&cluster, &["set", "later", "1"]));
+    cluster.terminate(1);
+    let (beside, old) = (cluster.dir().join("beside"), cluster.dir().join("member.old"));
+    let target = ["--id=1", "--cluster", &cluster.list(), "--data-dir", text(&beside)];
+    parse(&offline(&[&["restore", "--json", text(&file)], &target[..]].concat()));
+    fs::rename(cluster.data_dir(1).join("member"), &old).unwrap();
+    assert_eq!(fs::read_dir(cluster.data_dir(1)).unwrap().count(), 0);
+    fs::rename(beside.join("member"), cluster.data_dir(1).join("member")).unwrap();
+    cluster.start_node(1);
+    wait_for_items(&cluster, 1, &expected);
+    assert_eq!(parse(&offline(&["inspect", "--json", text(&old)]))["keys"], 3);
+}
+
 #[test]
 fn replace_keeps_the_old_directory_and_spares_that_of_a_running_node() {
     let (mut cluster, _) = filled();
@@ -418,10 +431,15 @@ fn replace_keeps_the_old_directory_and_spares_that_of_a_running_node() {
     parse(&cli(&cluster, &["set", "later", "1"]));
     assert_fails(&restore_from(&cluster, 1, &[text(&file), "--replace"]), 1, "in use");
     cluster.terminate(1);
+    // The restored data must stay on the disk that the link leads to.
+    let disk = cluster.dir().join("disk");
+    fs::rename(cluster.data_dir(1), &disk).unwrap();
+    std::os::unix::fs::symlink(&disk, cluster.data_dir(1)).unwrap();
     assert_fails(&restore_from(&cluster, 1, &["missing", "--replace"]), 1, "cannot read");
     let restored = parse(&restore_from(&cluster, 1, &[text(&file), "--replace"]));
     let old = parse(&offline(&["inspect", "--json", restored["moved"].as_str().unwrap()]));
     assert_eq!(old["keys"], 3);
+    assert!(cluster.data_dir(1).is_symlink() && disk.join("member/identity").exists());
     cluster.start_node(1);
     wait_for_items(&cluster, 1, &expected);
 }

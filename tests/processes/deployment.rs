@@ -64,7 +64,7 @@ fn node_runs_from_a_file_and_the_environment() {
     command.env("RAFT_KV_CONFIG", file).env("RAFT_KV_ID", "1");
     cluster.start_as(1, command);
     cluster.leader();
-    assert!(cluster.data_dir(1).join("identity").exists());
+    assert!(cluster.data_dir(1).join("member/identity").exists());
 }
 
 #[test]
@@ -96,7 +96,8 @@ fn init_bootstraps_once_and_does_not_outlast_the_data() {
     assert!(!cluster.lines(2).all().contains(&"Cluster: []".to_owned()));
     wait_until("all nodes have a log and no marker", || {
         (1..=3).all(|id| {
-            let identity = fs::read_to_string(cluster.data_dir(id).join("identity")).unwrap();
+            let identity =
+                fs::read_to_string(cluster.data_dir(id).join("member/identity")).unwrap();
             !identity.contains("segment 0") && !cluster.data_dir(id).join("bootstrap").exists()
         })
     });

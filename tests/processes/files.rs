@@ -23,7 +23,7 @@ pub(crate) fn contents(dir: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
 
 /// The files in `dir` whose names start with `prefix`, sorted.
 pub(crate) fn files(dir: &Path, prefix: &str) -> Vec<PathBuf> {
-    let mut found: Vec<PathBuf> = fs::read_dir(dir)
+    let mut found: Vec<PathBuf> = fs::read_dir(dir.join("member"))
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.file_name().unwrap().to_str().unwrap().starts_with(prefix))
@@ -51,7 +51,11 @@ pub(crate) fn flip_a_bit(file: &Path) {
 pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for (path, bytes) in contents(from) {
-        fs::write(to.join(path.file_name().unwrap()), bytes.unwrap()).unwrap();
+        let target = to.join(path.strip_prefix(from).unwrap());
+        match bytes {
+            Some(bytes) => fs::write(target, bytes).unwrap(),
+            None => fs::create_dir_all(target).unwrap(),
+        }
     }
 }
 

@@ -28,7 +28,7 @@ fn assert_exits_on_fault(fault: &str) {
     assert_eq!(set.stdout, "");
     let (code, _, diagnostics) = cluster.wait_for_exit(1);
     drop(tracer);
-    let log = cluster.data_dir(1).join("segment-0000000000000001.wal");
+    let log = cluster.data_dir(1).join("member/segment-0000000000000001.wal");
     let expected = format!(
         "error: cannot write {} (Input/output error (os error 5)); \
          check the disk, then start the node again",
@@ -113,7 +113,7 @@ fn segment_data_and_names_are_durable_before_acknowledgement_or_reuse() {
     let Some(tracer) = Tracer::start(&cluster, 1, &traced, &calls) else { return };
     write_enough_for_snapshot(cluster.addresses());
     drop(tracer);
-    let data_dir = cluster.data_dir(1).display().to_string();
+    let data_dir = cluster.data_dir(1).join("member").display().to_string();
     let (mut opened, mut reused) = (0, 0);
     // `Some` while the newest segment's name is not durable; `true` once data was fsynced since.
     let mut name_pending = None;

@@ -153,10 +153,11 @@ impl SmallDisk {
     }
 
     fn spares(&self) -> Vec<PathBuf> {
-        let names = fs::read_dir(&self.path).unwrap().map(|entry| entry.unwrap().file_name());
+        let dir = self.path.join("member");
+        let names = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name());
         let names = names.map(|name| name.into_string().unwrap());
         let spares = names.filter(|name| name.starts_with("spare-") && !name.contains(".tmp"));
-        spares.map(|name| self.path.join(name)).collect()
+        spares.map(|name| dir.join(name)).collect()
     }
 
     /// Uses up all remaining free space.

@@ -113,7 +113,7 @@ fn node_with_corrupt_or_missing_identity_file_is_identified_by_its_log_and_rejoi
     for (id, fault) in [(1, "flip"), (2, "remove")] {
         let before = incarnation_of(&cluster, id);
         cluster.kill(id);
-        let identity = cluster.data_dir(id).join("identity");
+        let identity = cluster.data_dir(id).join("member/identity");
         match fault {
             "flip" => flip_a_bit(&identity),
             _ => fs::remove_file(&identity).unwrap(),
@@ -421,7 +421,7 @@ fn start_admitted(joiners: usize) -> Cluster {
 
 /// The incarnation in a node's identity file.
 fn incarnation_of(cluster: &Cluster, id: u64) -> Incarnation {
-    let file = cluster.data_dir(id).join("identity");
+    let file = cluster.data_dir(id).join("member/identity");
     wait_until("the directory has an identity", || file.exists());
     Identity::decode(&fs::read_to_string(file).unwrap()).unwrap().incarnation
 }

@@ -139,7 +139,7 @@ fn failover_is_in_the_history_and_the_bundle_and_an_outage_fails_the_doctor() {
 #[test]
 fn history_survives_restarts_and_tells_a_kill_from_a_shutdown() {
     let mut cluster = Cluster::start_with_size(1, 0);
-    let file = cluster.data_dir(1).join("raft-kv.history");
+    let file = cluster.data_dir(1).join("member/raft-kv.history");
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     wait_until("the write's sample is in the file", || {
         fs::read_to_string(&file).is_ok_and(|text| text.contains(r#""keys":1"#))
@@ -163,7 +163,7 @@ fn history_survives_restarts_and_tells_a_kill_from_a_shutdown() {
 #[test]
 fn damaged_history_does_not_affect_the_store() {
     let mut cluster = Cluster::start_with_size(1, 0);
-    let file = cluster.data_dir(1).join("raft-kv.history");
+    let file = cluster.data_dir(1).join("member/raft-kv.history");
     let damages: [&dyn Fn(); 4] = [
         &|| fs::write(&file, vec![0xff; 9 << 20]).unwrap(),
         &|| assert!(std::process::Command::new("mkfifo").arg(&file).status().unwrap().success()),

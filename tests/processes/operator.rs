@@ -39,16 +39,17 @@ fn files_and_directories_are_private_under_any_umask() {
     let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!((mode(&dir), mode(dir.parent().unwrap())), (0o700, 0o700));
     for path in crate::files::files(&dir, "") {
-        assert_eq!(mode(&path), 0o600, "{path:?}");
+        assert_eq!(mode(&path), if path.is_dir() { 0o700 } else { 0o600 }, "{path:?}");
     }
 }
 
 #[test]
 fn no_write_is_acknowledged_after_the_data_is_removed_or_replaced() {
     type Action = fn(dir: &Path, backup: &Path);
-    let actions: [(&str, Action); 6] = [
+    let actions: [(&str, Action); 7] = [
+        ("move `member`", |dir, _| fs::rename(dir.join("member"), dir.join("old")).unwrap()),
         ("rename the directory", |dir, _| fs::rename(dir, dir.with_extension("old")).unwrap()),
-        ("remove the identity", |dir, _| fs::remove_file(dir.join("identity")).unwrap()),
+        ("remove the identity", |dir, _| fs::remove_file(dir.join("member/identity")).unwrap()),
         ("remove a segment", |dir, _| fs::remove_file(&segments(dir)[0]).unwrap()),
         ("truncate a segment", |dir, _| drop(File::create(&segments(dir)[0]).unwrap())),
         ("replace a segment", |dir, backup| {

@@ -1,6 +1,7 @@
 //! This build reads what each release has written. `tests/fixtures/make.sh` makes the files.
 
 use crate::backup::{cli, items, offline, parse, text};
+use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, binary};
 use std::fs;
 use std::path::Path;
@@ -46,7 +47,14 @@ fn restore(cluster: &Cluster, source: &[&str]) {
 #[test]
 fn data_directory_of_each_release_is_served() {
     for (release, version) in RELEASES {
-        assert_serves_the_state(&mut unpacked(release), "data", version);
+        let mut cluster = unpacked(release);
+        let dir = cluster.dir().join("data");
+        let before = contents(&dir);
+        parse(&offline(&["inspect", text(&dir), "--json"]));
+        assert!(contents(&dir) == before, "reading has changed the directory");
+        assert_serves_the_state(&mut cluster, "data", version);
+        let names = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name());
+        assert_eq!(Vec::from_iter(names), ["member"]);
     }
 }
 

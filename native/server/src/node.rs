@@ -31,7 +31,7 @@ use crate::storage::capacity::memory_bytes;
 use crate::storage::history_file::Recorder;
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
-use crate::storage::{bootstrap_marker, diverged, etcd_directory, superseded};
+use crate::storage::{bootstrap_marker, diverged, superseded};
 use crate::view::ReplicaView;
 use backstop::Sampler;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
@@ -167,11 +167,8 @@ async fn run_incarnation(
         bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
     };
     let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = bootstrapped;
-    if is_by_address {
-        etcd_directory::keep_etcd_out(&options.data_dir, opened.identity.incarnation);
-    }
-    let quota_bytes =
-        options.quota_bytes.unwrap_or_else(|| quota::default_bytes(plan, &options.data_dir));
+    let files = opened.dir.path().to_owned();
+    let quota_bytes = options.quota_bytes.unwrap_or_else(|| quota::default_bytes(plan, &files));
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
     let awaits_init =
@@ -221,7 +218,7 @@ async fn run_incarnation(
     }
     warn_if_moved(options, replica.raft().configuration());
 
-    threads.recorder = Recorder::start(&options.data_dir, metrics.clone());
+    threads.recorder = Recorder::start(&files, metrics.clone());
     threads.server = Some(Server::start(&api, listener)?);
     tokio::spawn(quota::measure_disk(settings.clone(), metrics.clone(), inbox.clone()));
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));

@@ -2,7 +2,7 @@
 //!
 //! At startup, [`recovery`] reads the directory, detects corruption and repairs the effects of a
 //! crash. The [`writer`] thread then owns it, with segments supplied by `preallocate`. [`datadir`]
-//! has the durable file operations, and `name` the file names.
+//! has the durable file operations, [`layout`] the place of the files, and `name` their names.
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
 //! on memory and disk space. [`export`] and [`import`] convert between backups and data
 //! directories. [`pacing`] bounds the cost of clones. [`history_file`] keeps the events and
@@ -17,6 +17,7 @@ pub(crate) mod export;
 pub(crate) mod history_file;
 pub(crate) mod import;
 pub(crate) mod labels;
+pub(crate) mod layout;
 mod live_files;
 mod name;
 pub(crate) mod pacing;

@@ -246,11 +246,11 @@ fn export(arguments: &Export, progress: &Progress) -> Result<Report, ExitError> 
     Ok(report)
 }
 
-/// Whether `file` would be an entry of `directory`.
+/// Whether `file` would be somewhere in `directory`.
 fn is_inside(file: &Path, directory: &Path) -> bool {
     file::parent(file)
         .canonicalize()
-        .is_ok_and(|it| directory.canonicalize().is_ok_and(|dir| dir == it))
+        .is_ok_and(|it| directory.canonicalize().is_ok_and(|dir| it.starts_with(dir)))
 }
 
 fn inspect(path: &Path, check: HashCheck, progress: &Progress) -> Result<Report, ExitError> {
@@ -354,7 +354,7 @@ impl Restore {
             return Ok(Report { json: json!({ "node": id, "moved": moved }), lines, error: None });
         }
         let revision = snapshot.store.revision();
-        data_dir::create(&data_dir, cluster, NodeId(id), snapshot, runs_as_etcd, progress)?;
+        data_dir::create(&data_dir, cluster, NodeId(id), snapshot, progress)?;
 
         let (dir, list) = (data_dir.display(), addresses.join(","));
         let start = if runs_as_etcd {

@@ -25,11 +25,11 @@ pub(super) struct TargetArgs {
     /// With --initial-cluster: the token, the same on every node
     #[arg(long, value_name = "TOKEN", conflicts_with = "cluster")]
     initial_cluster_token: Option<String>,
-    /// The directory to create, which must be missing or empty [default: ./raft-data/node-N, or
+    /// The directory to create or fill, which must have no data [default: ./raft-data/node-N, or
     /// NAME.etcd]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// If the directory has data, rename it to DIR.before-restore-TIME once the source has been
+    /// If the directory has data, move that to DIR/before-restore-TIME once the source has been
     /// read. With an --id beyond --cluster, do only that, so that the node can be added again
     #[arg(long)]
     pub(super) replace: bool,

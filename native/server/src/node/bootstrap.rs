@@ -20,7 +20,7 @@ use crate::node::{by_address, restored};
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::storage::labels::Labels;
 use crate::storage::recovery::{self, Content, Inspected, Opened};
-use crate::storage::{diverged, superseded};
+use crate::storage::{diverged, layout, superseded};
 use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
@@ -88,6 +88,7 @@ pub(crate) async fn bootstrap(
     data_loss: Option<&DataLoss>,
     is_marked: bool,
 ) -> Result<Bootstrapped, NodeError> {
+    layout::finish_move(&options.data_dir)?;
     superseded::check(&options.data_dir)?;
     diverged::check(&options.data_dir)?;
     let inspected = recovery::inspect(&options.data_dir)?;

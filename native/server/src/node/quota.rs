@@ -5,6 +5,7 @@ use crate::metrics::Metrics;
 use crate::node::resources::MemoryPlan;
 use crate::settings::Settings;
 use crate::storage::capacity::DiskSpace;
+use crate::storage::layout;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub(super) async fn measure_disk(settings: Arc<Settings>, metrics: Arc<Metrics>,
     let mut quota = settings.quota_bytes;
     let own = quota;
     loop {
-        let path = settings.options.data_dir.clone();
+        let path = layout::member(&settings.options.data_dir);
         let disk = spawn_blocking(move || DiskSpace::measure(&path)).await.ok().flatten();
         metrics.disk_free_bytes.send_replace(disk.map(|disk| disk.free));
         if let Some(disk) = disk {

@@ -6,12 +6,14 @@
 use crate::error::NodeError;
 use crate::identity::Identity;
 use crate::storage::datadir::{DataDir, create_private, io_error};
+use crate::storage::layout;
 use crate::storage::name::IDENTITY;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-/// The name of the marker, an empty file in the data directory.
+/// The name of the marker, an empty file. It is beside `member`, which only the node may create,
+/// because the operator may be another user.
 const MARKER: &str = "bootstrap";
 
 /// Permits a node with `no_bootstrap` to create a cluster, by durably marking `dir`. That is
@@ -21,7 +23,7 @@ const MARKER: &str = "bootstrap";
 /// # Errors
 /// The directory cannot be read or written.
 pub fn create(dir: &Path) -> Result<bool, NodeError> {
-    match fs::read_to_string(dir.join(IDENTITY)) {
+    match fs::read_to_string(layout::files(dir).join(IDENTITY)) {
         Ok(text) if Identity::decode(&text).is_ok_and(|identity| identity.segment == 0) => {}
         Ok(_) => return Ok(false),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -1,5 +1,7 @@
 //! The data directory: its file names, its lock, and durable file operations.
 //!
+//! The files are in its folder `member`; see [`layout`].
+//!
 //! | name | content |
 //! |---|---|
 //! | `identity` | the directory's owner, see [`Identity`] |
@@ -10,11 +12,12 @@
 //! | `raft-kv.history` | events and samples, see [`history_file`](super::history_file) |
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
 //!
-//! The lock is on the directory itself, so that a rejected start leaves no lock file behind.
+//! The locks are on the directories themselves, so that a rejected start leaves no lock file.
 
 use crate::descriptors;
 use crate::error::NodeError;
 use crate::identity::Identity;
+use crate::storage::layout;
 use crate::storage::name::{IDENTITY, Name, own_files};
 use raft_kv_core::id::EntryId;
 use rustix::fs::OFlags;
@@ -40,6 +43,8 @@ pub struct DataDir {
     handle: File,
     /// The device and inode number of `handle`.
     inode: (u64, u64),
+    /// The directory of `--data-dir`, if this one is its `member`.
+    root: Option<Box<Self>>,
 }
 
 impl DataDir {
@@ -70,7 +75,7 @@ impl DataDir {
         self.path.join(format!("spare-{number:016x}.wal"))
     }
 
-    /// The path of the directory.
+    /// The directory that has the files: `member`, once the node has opened it.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -92,12 +97,14 @@ impl DataDir {
                 let _ = fs::set_permissions(file, Permissions::from_mode(FILE_MODE));
             }
         }
-        if self.handle.metadata()?.mode() & SHARED_BITS != 0 {
-            let path = self.path.display();
+        let root = self.root.as_deref().unwrap_or(self);
+        if root.handle.metadata()?.mode() & SHARED_BITS != 0 {
+            let path = root.path.display();
             warn!("other users have access to data directory {path}; restrict it with chmod 700");
         }
         Ok(())
     }
+
     /// Fsyncs the directory, which makes earlier creations, renames and deletions durable.
     pub fn sync(&self) -> io::Result<()> {
         self.handle.sync_all()
@@ -171,6 +178,25 @@ impl DataDir {
         }
     }
 
+    /// Locks the `member` of this data directory too, and returns that.
+    pub(super) fn lock_member(self) -> Result<Self, NodeError> {
+        let member = Self::lock(&layout::member(&self.path))?;
+        Ok(Self { root: Some(Box::new(self)), ..member })
+    }
+
+    /// Returns the `member` of this data directory, ready for a node's files. Creates it if needed.
+    pub(super) fn prepare_member(self) -> Result<Self, NodeError> {
+        let failed = |path: &Path, error| io_error("write to", path, &error);
+        let member = if self.root.is_some() {
+            self
+        } else {
+            create_directory(&layout::member(&self.path)).map_err(|it| failed(&self.path, it))?;
+            self.lock_member()?
+        };
+        layout::keep_others_out(&member.path).map_err(|it| failed(&member.path, it))?;
+        Ok(member)
+    }
+
     /// Opens and locks an existing directory.
     pub(super) fn lock(path: &Path) -> Result<Self, NodeError> {
         // Opening a FIFO would block, so check the type first.
@@ -184,7 +210,7 @@ impl DataDir {
         let handle = File::open(path).map_err(failed)?;
         let inode = handle.metadata().map(|it| (it.dev(), it.ino())).map_err(failed)?;
         match handle.try_lock() {
-            Ok(()) => Ok(Self { path: path.to_owned(), handle, inode }),
+            Ok(()) => Ok(Self { path: path.to_owned(), handle, inode, root: None }),
             Err(TryLockError::WouldBlock) => Err(NodeError::other(format!(
                 "data directory {} is in use by another process; stop it or choose another \
                  --data-dir",
@@ -193,6 +219,25 @@ impl DataDir {
             Err(TryLockError::Error(error)) => Err(io_error("lock", path, &error)),
         }
     }
+}
+
+/// Makes earlier creations, renames and deletions in the directory `path` durable.
+pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// Durably creates a directory that only its owner can access, unless it exists.
+pub(super) fn create_directory(path: &Path) -> io::Result<()> {
+    if !path.is_dir() {
+        DirBuilder::new().mode(DIRECTORY_MODE).create(path)?;
+    }
+    sync_directory(raft_kv_backup::file::parent(path))
+}
+
+/// Durably creates the empty file `name` in `dir`.
+pub(super) fn create_marker(dir: &Path, name: &str) -> io::Result<()> {
+    create_private(&dir.join(name))?.sync_all()?;
+    sync_directory(dir)
 }
 
 /// Creates or truncates a file that only its owner can access. Does not follow a symbolic link.

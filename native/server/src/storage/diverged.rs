@@ -4,8 +4,9 @@
 //! The node's data is left alone. It is the only evidence of the cause, and it may even be right,
 //! if a faulty leader has sent its snapshot to a majority.
 
-use super::superseded::create_marker;
 use crate::error::NodeError;
+use crate::storage::datadir::create_marker;
+use crate::storage::layout::files;
 use std::path::Path;
 use tracing::error;
 
@@ -14,7 +15,7 @@ const MARKER: &str = "diverged";
 
 /// Durably marks `dir`, and logs what the operator has to do.
 pub(crate) fn mark(dir: &Path) {
-    if let Err(error) = create_marker(dir, MARKER) {
+    if let Err(error) = create_marker(&files(dir), MARKER) {
         error!(%error, "cannot mark the data directory as diverged; do not restart this node");
     }
     error!("this node serves no more requests; stop it, {}", remedy(dir));
@@ -25,7 +26,7 @@ pub(crate) fn mark(dir: &Path) {
 /// # Errors
 /// It is marked.
 pub(crate) fn check(dir: &Path) -> Result<(), NodeError> {
-    if dir.join(MARKER).is_file() {
+    if files(dir).join(MARKER).is_file() {
         return Err(NodeError::other(format!(
             "an earlier run found that this node's state differs from the majority's; {}",
             remedy(dir)

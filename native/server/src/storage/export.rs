@@ -113,7 +113,7 @@ mod tests {
             origin: Origin::Joined,
         };
         let (temporary, progress) = (tempfile::tempdir().unwrap(), Progress::new(false));
-        let dir = DataDir::lock(temporary.path()).unwrap();
+        let dir = DataDir::lock(temporary.path()).unwrap().prepare_member().unwrap();
         write_log(&dir, &identity, &write).unwrap();
         dir.write_identity(&identity, &mut Vec::new()).unwrap();
         drop(dir);

@@ -5,22 +5,25 @@
 
 use crate::error::NodeError;
 use crate::identity::{Identity, Origin, random};
-use crate::storage::datadir::{DataDir, create_private, fill_with_zeros, io_error};
-use crate::storage::etcd_directory::keep_etcd_out;
+use crate::storage::datadir::{
+    DataDir, create_directory, create_marker, create_private, fill_with_zeros, io_error,
+    sync_directory,
+};
+use crate::storage::layout::{self, MEMBER, SNAP, WAL};
 use crate::storage::name::own_files;
 use raft_kv_backup::Progress;
-use raft_kv_backup::file::parent;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_core::raft::HardState;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{Op, Replayed, SEGMENT_BYTES, Snapshot, Wal, Write};
 use raft_kv_net::clock::wall_time;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// The name of the marker, an empty file in the data directory.
+/// The name of the marker, an empty file in `member`.
 const MARKER: &str = "restoring";
 
 /// The directory that exists at the root of an otherwise empty file system.
@@ -34,7 +37,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// # Errors
 /// The directory is marked.
 pub(super) fn check_finished(path: &Path) -> Result<(), NodeError> {
-    if path.join(MARKER).is_file() {
+    if layout::files(path).join(MARKER).is_file() {
         return Err(NodeError::other(format!(
             "a restore into data directory {} did not finish; run raft-kv restore again",
             path.display()
@@ -43,18 +46,32 @@ pub(super) fn check_finished(path: &Path) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Checks that `path` is missing, empty or left over from an interrupted restore.
+/// Checks that the data directory `path` has no data, or only that of an interrupted restore.
 ///
 /// # Errors
-/// It holds anything else, or cannot be read.
+/// It has other data, or cannot be read.
 pub fn check_target(path: &Path) -> Result<(), NodeError> {
-    let mut entries = match fs::read_dir(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(|error| io_error("read", path, &error))?,
+    let member = layout::member(path);
+    let is_data = |name: &OsStr| match name.to_str() {
+        Some(LOST_AND_FOUND) => false,
+        Some(SNAP) => member.join(SNAP).is_dir(),
+        Some(WAL) => fs::read_dir(member.join(WAL)).is_ok_and(|mut it| it.next().is_some()),
+        _ => true,
     };
-    let is_empty = entries.all(|entry| entry.is_ok_and(|it| it.file_name() == LOST_AND_FOUND));
-    if is_empty || path.join(MARKER).is_file() {
-        return Ok(());
+    let is_free = || {
+        if layout::is_flat(path)? || member.is_file() {
+            return Ok(false);
+        }
+        let is_empty =
+            fs::read_dir(&member)?.all(|it| it.is_ok_and(|it| !is_data(&it.file_name())));
+        io::Result::Ok(is_empty || member.join(MARKER).is_file())
+    };
+    match is_free() {
+        Ok(false) => {}
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(io_error("read", path, &error));
+        }
+        Ok(true) | Err(_) => return Ok(()),
     }
     Err(NodeError::other(format!(
         "data directory {} is not empty; stop its node and add --replace, or choose another \
@@ -63,24 +80,45 @@ pub fn check_target(path: &Path) -> Result<(), NodeError> {
     )))
 }
 
-/// Durably renames `path` to `PATH.before-restore-SECONDS`, unless [`check_target`] accepts it.
-/// Returns the new path, if any.
+/// Durably moves the data in `path` to the new data directory `PATH/before-restore-SECONDS`, unless
+/// [`check_target`] accepts it. Returns that directory, if any. `path` itself stays, because it may
+/// be a mount point or a link.
 ///
 /// # Errors
-/// The directory is in use, or cannot be renamed.
+/// The directory is in use, or its `member` cannot be renamed.
 pub fn move_aside(path: &Path) -> Result<Option<PathBuf>, NodeError> {
     if check_target(path).is_ok() {
         return Ok(None);
     }
+    layout::finish_move(path)?;
     let _lock = DataDir::lock(path)?;
-    let aside = path.with_added_extension(format!("before-restore-{}", wall_time().0 / 1_000_000));
-    let moved = fs::rename(path, &aside).and_then(|()| File::open(parent(path))?.sync_all());
-    moved.map(|()| Some(aside)).map_err(|error| io_error("rename", path, &error))
+    if layout::check(path)? {
+        layout::move_into_member(path)?;
+    }
+    let member = layout::member(path);
+    let names = (wall_time().0 / 1_000_000..).map(|it| path.join(format!("before-restore-{it}")));
+    let aside = { names }.find(|it| !it.exists()).expect("the range has no end");
+    let rename = || {
+        // The new data would not be on the disk that the link leads to.
+        if member.is_symlink() {
+            return Err(io::Error::other("it is a link"));
+        }
+        create_directory(&aside)?;
+        fs::rename(&member, aside.join(MEMBER))?;
+        sync_directory(&aside).and_then(|()| sync_directory(path))
+    };
+    rename().map_err(|error| {
+        let _ = fs::remove_dir(&aside);
+        NodeError::other(format!(
+            "cannot rename {} ({error}); move all its files elsewhere, and restore again",
+            member.display()
+        ))
+    })?;
+    Ok(Some(aside))
 }
 
 /// Durably creates the data directory of `node` at `path`, from the results of
-/// [`Backup::restore`](raft_kv_backup::Backup::restore). With `keeps_etcd_out`, etcd refuses to
-/// start on it.
+/// [`Backup::restore`](raft_kv_backup::Backup::restore).
 ///
 /// # Errors
 /// As for [`check_target`], or the directory is in use or cannot be written.
@@ -89,7 +127,6 @@ pub fn create(
     cluster: ClusterId,
     node: NodeId,
     snapshot: Snapshot,
-    keeps_etcd_out: bool,
     progress: &Progress,
 ) -> Result<(), NodeError> {
     let members = snapshot.meta.configuration.members.values();
@@ -104,6 +141,7 @@ pub fn create(
     };
     let dir = if path.exists() { DataDir::lock(path)? } else { DataDir::create(path)? };
     check_target(path)?;
+    let dir = dir.prepare_member()?;
     // This is what a node logs when it installs a leader's snapshot.
     let last = snapshot.meta.last;
     let install = Write {
@@ -113,13 +151,12 @@ pub fn create(
         ..Write::default()
     };
     let write = || {
-        create_private(&path.join(MARKER))?.sync_all()?;
-        dir.sync()?;
-        own_files(path)?.try_for_each(|(_, file)| fs::remove_file(file))?;
+        create_marker(dir.path(), MARKER)?;
+        own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
         dir.store(&dir.snapshot(last), |file| write_snapshot(file, snapshot, progress))?;
         write_log(&dir, identity, &install)?;
         dir.write_identity(identity, &mut Vec::new())?;
-        fs::remove_file(path.join(MARKER))?;
+        fs::remove_file(dir.path().join(MARKER))?;
         dir.sync()
     };
     write().map_err(|error| {
@@ -128,11 +165,7 @@ pub fn create(
              and run raft-kv restore again",
             path.display()
         ))
-    })?;
-    if keeps_etcd_out {
-        keep_etcd_out(path, identity.incarnation);
-    }
-    Ok(())
+    })
 }
 
 /// Creates a log that holds only `write`. Its snapshot, if any, must be in place.

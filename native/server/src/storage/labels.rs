@@ -7,6 +7,7 @@
 
 use crate::error::NodeError;
 use crate::storage::datadir::{DataDir, io_error};
+use crate::storage::layout;
 use crate::storage::recovery::{Content, Inspected};
 use std::fs;
 use std::io::{self, Write as _};
@@ -38,7 +39,7 @@ impl Labels {
         if inspected.has_no_log() {
             return Ok(self);
         }
-        let file = dir.join(FILE);
+        let file = layout::files(dir).join(FILE);
         let text = match fs::read(&file) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
@@ -82,6 +83,7 @@ fn published_name(inspected: &Inspected) -> Option<String> {
 }
 
 fn mismatch(dir: &Path, key: &str, given: &str, recorded: &str) -> NodeError {
+    let file = layout::files(dir).join(FILE);
     let (dir, label) = (dir.display(), if key == "name" { key } else { "cluster token" });
     NodeError::identity(format!(
         "data directory {dir} belongs to a member with the {label} \"{recorded}\", not \
@@ -89,6 +91,7 @@ fn mismatch(dir: &Path, key: &str, given: &str, recorded: &str) -> NodeError {
          cluster of a copy, run raft-kv export --data-dir {dir} FILE, and then raft-kv restore \
          FILE with the new --name, --initial-cluster, --initial-advertise-peer-urls and \
          --initial-cluster-token, and an empty --data-dir; to move the member, keep its {label}; \
-         to change it on purpose, add the line {key}={given} to {dir}/{FILE}"
+         to change it on purpose, add the line {key}={given} to {}",
+        file.display()
     ))
 }

@@ -22,7 +22,7 @@ use crate::error::NodeError;
 use crate::identity::{Identity, IdentityError, VERSION};
 use crate::storage::datadir::{DataDir, io_error, retry_if_full};
 use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
-use crate::storage::{etcd_directory, import};
+use crate::storage::{etcd_directory, import, layout};
 use listing::Listing;
 use raft_kv_core::error::ConfChangeError;
 use raft_kv_core::id::{ClusterId, NodeId};
@@ -43,6 +43,8 @@ pub struct Inspected {
     path: PathBuf,
     /// `None` if the directory does not exist yet.
     dir: Option<DataDir>,
+    /// Whether the files have yet to be moved into `member`.
+    is_flat: bool,
     listing: Listing,
     /// The result of reading the directory.
     pub content: Content,
@@ -93,23 +95,47 @@ pub struct Opened {
 pub fn inspect(path: &Path) -> Result<Inspected, NodeError> {
     let is_missing =
         path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-    let (dir, listing) = if is_missing {
-        (None, Listing::default())
+    if is_missing {
+        return Ok(Inspected::empty(path, None));
+    }
+    let root = DataDir::lock(path)?;
+    let is_flat = layout::check(path)?;
+    etcd_directory::check(path)?;
+    if is_flat {
+        Inspected::read(path, root, true)
+    } else if layout::member(path).symlink_metadata().is_ok() {
+        Inspected::read(path, root.lock_member()?, false)
     } else {
-        etcd_directory::check(path)?;
-        let dir = DataDir::lock(path)?;
-        import::check_finished(path)?;
-        let listing = Listing::read(path).map_err(|error| io_error("read", path, &error))?;
-        (Some(dir), listing)
-    };
-    let content = match &dir {
-        Some(dir) => Content::read(dir, &listing)?,
-        None => Content::Empty,
-    };
-    Ok(Inspected { path: path.to_owned(), dir, listing, content })
+        Ok(Inspected::empty(path, Some(root)))
+    }
 }
 
 impl Inspected {
+    fn empty(path: &Path, dir: Option<DataDir>) -> Self {
+        let (listing, content) = (Listing::default(), Content::Empty);
+        Self { path: path.to_owned(), dir, is_flat: false, listing, content }
+    }
+
+    fn read(path: &Path, dir: DataDir, is_flat: bool) -> Result<Self, NodeError> {
+        import::check_finished(path)?;
+        let listing = Listing::read(dir.path()).map_err(|error| io_error("read", path, &error))?;
+        let content = Content::read(&dir, &listing)?;
+        Ok(Self { path: path.to_owned(), dir: Some(dir), is_flat, listing, content })
+    }
+
+    /// Creates what is missing of the directory, and moves the files of a flat one.
+    fn prepare(self) -> Result<(PathBuf, DataDir, Listing, Content), NodeError> {
+        let Self { path, dir, is_flat, listing, content } = self;
+        let dir = dir.map_or_else(|| DataDir::create(&path), Ok)?;
+        if !is_flat {
+            return Ok((path, dir.prepare_member()?, listing, content));
+        }
+        // What was read refers to the old paths.
+        drop(content);
+        layout::move_into_member(&path)?;
+        Self::read(&path, dir.lock_member()?, false)?.prepare()
+    }
+
     /// Checks that every command in the log can be applied. The log stores commands as opaque
     /// bytes, so an unknown one would otherwise stop the node only after it has taken part.
     ///
@@ -216,12 +242,8 @@ impl Inspected {
     /// # Errors
     /// The directory is corrupt or cannot be written.
     pub fn open(self, identity: Identity) -> Result<Opened, NodeError> {
-        let Self { path, dir, listing, content } = self;
+        let (path, dir, listing, content) = self.prepare()?;
         let failed = |error: io::Error| io_error("write to", &path, &error);
-        let dir = match dir {
-            Some(dir) => dir,
-            None => DataDir::create(&path)?,
-        };
         let recovered = match content {
             Content::Intact(recovered) => Some(recovered),
             Content::Empty => None,
@@ -265,18 +287,14 @@ impl Inspected {
     /// # Errors
     /// The directory cannot be written.
     pub fn quarantine_and_open(self, identity: Identity) -> Result<Opened, NodeError> {
-        let Self { path, dir, listing, .. } = self;
+        let (path, dir, listing, _) = self.prepare()?;
         let failed = |error: io::Error| io_error("write to", &path, &error);
-        let dir = match dir {
-            Some(dir) => dir,
-            None => DataDir::create(&path)?,
-        };
         let (prefix, obsolete) = listing.quarantine_plan();
         for files in [&obsolete, &listing.spares, &listing.temporary] {
             remove(files).map_err(failed)?;
         }
         for file in listing.current_files() {
-            let quarantined = path.join(format!("{prefix}{}", listing::name(file)));
+            let quarantined = dir.path().join(format!("{prefix}{}", listing::name(file)));
             // The identity file's rename must be durable before any other file is moved.
             fs::rename(file, quarantined).and_then(|()| dir.sync()).map_err(failed)?;
         }

@@ -4,10 +4,9 @@
 //! operator can decide what those writes are worth.
 
 use crate::error::NodeError;
+use crate::storage::datadir::create_marker;
+use crate::storage::layout::files;
 use raft_kv_core::id::NodeId;
-use std::fs::{File, OpenOptions};
-use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use tracing::error;
 
@@ -17,7 +16,7 @@ const MARKER: &str = "superseded";
 /// Durably marks `dir`, because node `by` belongs to an older cluster. Returns the error to exit
 /// with.
 pub(crate) fn mark(dir: &Path, by: NodeId) -> NodeError {
-    if let Err(error) = create_marker(dir, MARKER) {
+    if let Err(error) = create_marker(&files(dir), MARKER) {
         error!(%error, "cannot mark the data directory as superseded; do not restart this node");
     }
     refusal(dir, &format!("node {by} belongs to an older cluster"))
@@ -28,18 +27,10 @@ pub(crate) fn mark(dir: &Path, by: NodeId) -> NodeError {
 /// # Errors
 /// It is marked.
 pub(crate) fn check(dir: &Path) -> Result<(), NodeError> {
-    if dir.join(MARKER).is_file() {
+    if files(dir).join(MARKER).is_file() {
         return Err(refusal(dir, "an earlier run found an older cluster"));
     }
     Ok(())
-}
-
-/// Durably creates the empty file `name` in `dir`.
-pub(super) fn create_marker(dir: &Path, name: &str) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(false).mode(0o600);
-    options.open(dir.join(name))?.sync_all()?;
-    File::open(dir)?.sync_all()
 }
 
 fn refusal(dir: &Path, evidence: &str) -> NodeError {
@@ -48,6 +39,6 @@ fn refusal(dir: &Path, evidence: &str) -> NodeError {
          accident; move that directory away and start with --no-bootstrap to rejoin the older \
          cluster, or, to keep this one, stop the older cluster's nodes and delete {}",
         dir.display(),
-        dir.join(MARKER).display()
+        files(dir).join(MARKER).display()
     ))
 }

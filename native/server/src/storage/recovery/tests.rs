@@ -39,7 +39,9 @@ fn next_incarnation() -> Identity {
 
 /// The content of every file in the directory.
 fn content(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let files = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
+    let files = fs::read_dir(layout::files(path)).into_iter().flatten();
+    let files = files.map(|entry| entry.unwrap().path());
+    let files = files.filter(|file| !file.ends_with(layout::SNAP) && !file.ends_with(layout::WAL));
     files.map(|file| (file.clone(), fs::read(file).unwrap())).collect()
 }
 
@@ -122,8 +124,12 @@ fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
     directory
 }
 
+fn member(directory: &TempDir) -> PathBuf {
+    layout::member(directory.path())
+}
+
 fn segment(directory: &TempDir, number: u64) -> PathBuf {
-    directory.path().join(format!("segment-{number:016x}.wal"))
+    member(directory).join(format!("segment-{number:016x}.wal"))
 }
 
 fn overwrite(file: &Path, offset: u64, bytes: &[u8]) {
@@ -140,7 +146,7 @@ fn missing_directory_is_created_and_restarts_keep_the_incarnation() {
         let opened = open(&path, &Identity { incarnation: Incarnation(starts + 6), ..identity(1) });
         assert_eq!(opened.durable, Durable::default());
         assert_eq!(opened.identity, Identity { starts: starts as u32, ..identity(1) });
-        let stored = fs::read_to_string(path.join(IDENTITY)).unwrap();
+        let stored = fs::read_to_string(layout::member(&path).join(IDENTITY)).unwrap();
         assert_eq!(Identity::decode(&stored), Ok(opened.identity));
     }
 }
@@ -180,7 +186,7 @@ fn directory_of_another_node_or_cluster_is_rejected() {
     let text = "belongs to the cluster localhost:8001,localhost:8002";
     assert_rejected(directory.path(), &other, Kind::Identity, text);
     // Without the identity file, the segment header names the owner.
-    fs::remove_file(directory.path().join(IDENTITY)).unwrap();
+    fs::remove_file(member(&directory).join(IDENTITY)).unwrap();
     assert_rejected(
         directory.path(),
         &identity(2),
@@ -210,7 +216,7 @@ fn plain_file_is_rejected() {
 #[test]
 fn directory_without_a_known_owner_is_rejected() {
     let directory = used_directory(false);
-    let file = directory.path().join(IDENTITY);
+    let file = member(&directory).join(IDENTITY);
     fs::write(&file, "").unwrap();
     fs::remove_file(segment(&directory, 1)).unwrap();
     assert_rejected(directory.path(), &identity(1), Kind::Other, "no other file names its owner");
@@ -232,7 +238,7 @@ fn segment_of_another_directory_is_rejected() {
 #[test]
 fn corruption_is_detected_in_records_headers_and_identity() {
     let directory = used_directory(true);
-    let identity = directory.path().join(IDENTITY);
+    let identity = member(&directory).join(IDENTITY);
     // The second record confirms that the first was durable.
     let cases = [
         (
@@ -264,7 +270,7 @@ fn missing_last_segment_is_corruption() {
 #[test]
 fn new_incarnation_does_not_reuse_preallocated_segments() {
     let directory = used_directory(false);
-    for file in [directory.path().join(IDENTITY), segment(&directory, 1)] {
+    for file in [member(&directory).join(IDENTITY), segment(&directory, 1)] {
         fs::remove_file(file).unwrap();
     }
     assert!(!names(directory.path(), "spare-").is_empty());
@@ -275,7 +281,7 @@ fn new_incarnation_does_not_reuse_preallocated_segments() {
 #[test]
 fn missing_snapshot_is_detected_at_once_and_corrupt_one_on_load() {
     let directory = used_directory(true);
-    let file = directory.path().join(&names(directory.path(), "snapshot-")[0]);
+    let file = member(&directory).join(&names(directory.path(), "snapshot-")[0]);
     let read = || match inspect(directory.path()).unwrap().content {
         Content::Intact(recovered) => recovered.snapshot.unwrap().read(|| true),
         content => panic!("{content:?}"),
@@ -315,8 +321,8 @@ fn new_incarnation_starts_empty_and_quarantines_the_old_files() {
         [IDENTITY, segment, snapshot].map(|name| format!("{QUARANTINE_PREFIX}{name}"));
     assert_eq!(names(directory.path(), QUARANTINE_PREFIX), quarantined);
     for name in [IDENTITY, segment, snapshot] {
-        let kept = fs::read(directory.path().join(format!("{QUARANTINE_PREFIX}{name}"))).unwrap();
-        assert_eq!(kept, before[&directory.path().join(name)], "{name}");
+        let kept = fs::read(member(&directory).join(format!("{QUARANTINE_PREFIX}{name}"))).unwrap();
+        assert_eq!(kept, before[&member(&directory).join(name)], "{name}");
     }
     assert!(names(directory.path(), "spare-").is_empty(), "old records could reappear");
     remove(&opened.dir.quarantined_files().unwrap()).unwrap();
@@ -356,8 +362,8 @@ fn crash_during_quarantine_never_looks_intact() {
     let files = ["segment-0000000000000001.wal", "snapshot-0000000000000003-0000000000000001.snap"];
     // The identity file is moved first, then the others one by one.
     for name in [IDENTITY].iter().chain(&files) {
-        let quarantined = directory.path().join(format!("{QUARANTINE_PREFIX}{name}"));
-        fs::rename(directory.path().join(name), quarantined).unwrap();
+        let quarantined = member(&directory).join(format!("{QUARANTINE_PREFIX}{name}"));
+        fs::rename(member(&directory).join(name), quarantined).unwrap();
         assert_corrupt(directory.path(), "identity file is missing");
     }
     let opened =
@@ -398,18 +404,18 @@ fn partial_files_from_a_crash_are_removed() {
         "spare-0000000000000009.wal",
     ];
     for name in left {
-        fs::write(directory.path().join(name), "half").unwrap();
+        fs::write(member(&directory).join(name), "half").unwrap();
     }
     drop(open(directory.path(), &identity(1)));
     for name in left {
-        assert!(!directory.path().join(name).exists(), "{name}");
+        assert!(!member(&directory).join(name).exists(), "{name}");
     }
 }
 
 #[test]
 fn identity_of_another_version_is_rejected() {
     let directory = used_directory(false);
-    let file = directory.path().join(IDENTITY);
+    let file = member(&directory).join(IDENTITY);
     let original = fs::read_to_string(&file).unwrap();
     for (found, age) in [(VERSION - 1, "an older"), (VERSION + 1, "a newer")] {
         let text = original.replace(&format!("raft-kv {VERSION}"), &format!("raft-kv {found}"));
@@ -437,7 +443,7 @@ fn segment_of_another_version_is_rejected_even_without_an_identity() {
     seal(&mut header);
     overwrite(&segment(&directory, 1), 0, &header);
     assert_rejected(directory.path(), &identity(1), Kind::Identity, "version 99");
-    fs::remove_file(directory.path().join(IDENTITY)).unwrap();
+    fs::remove_file(member(&directory).join(IDENTITY)).unwrap();
     assert_rejected(directory.path(), &identity(1), Kind::Identity, "version 99");
 }
 
@@ -472,7 +478,7 @@ fn unknown_command_is_rejected() {
 #[test]
 fn unknown_snapshot_is_unsupported_only_with_a_valid_checksum() {
     let directory = used_directory(true);
-    let file = directory.path().join(&names(directory.path(), "snapshot-")[0]);
+    let file = member(&directory).join(&names(directory.path(), "snapshot-")[0]);
     let original = fs::read(&file).unwrap();
     let stored = || match inspect(directory.path()).unwrap().content {
         Content::Intact(recovered) => recovered.snapshot.unwrap(),
@@ -497,7 +503,8 @@ fn unknown_snapshot_is_unsupported_only_with_a_valid_checksum() {
 #[test]
 fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
     let directory = tempfile::tempdir().unwrap();
-    let path = directory.path();
+    let path = &member(&directory);
+    fs::create_dir(path).unwrap();
     let names: [&[u8]; 12] = [
         b"snapshot-0-before-upgrade.snap",
         b"snapshot-0000000000000001-0000000000000001.snap.bak",
@@ -520,12 +527,15 @@ fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
     assert!(Command::new("mkfifo").arg(path.join(others[3])).status().unwrap().success());
 
     let directory = use_directory(directory, true);
-    let path = directory.path();
-    assert!(!open(path, &identity(1)).has_quarantined_files);
-    let opened = inspect(path).unwrap().quarantine_and_open(next_incarnation()).unwrap();
+    assert!(!open(directory.path(), &identity(1)).has_quarantined_files);
+    let opened =
+        inspect(directory.path()).unwrap().quarantine_and_open(next_incarnation()).unwrap();
     remove(&opened.dir.quarantined_files().unwrap()).unwrap();
     files.iter().for_each(|file| assert_eq!(fs::read(file).unwrap(), b"mine"));
-    assert_eq!(fs::read_dir(path).unwrap().count(), files.len() + others.len() + 1);
+    assert_eq!(
+        fs::read_dir(path).unwrap().count(),
+        files.len() + others.len() + [IDENTITY, layout::SNAP, layout::WAL].len()
+    );
 }
 
 #[test]
@@ -533,7 +543,8 @@ fn directory_or_link_with_one_of_the_nodes_names_is_rejected() {
     for name in [IDENTITY, "identity.tmp", "segment-0000000000000001.wal", "damaged-identity"] {
         for create in [|path| fs::create_dir::<PathBuf>(path), |path| symlink("nowhere", path)] {
             let directory = tempfile::tempdir().unwrap();
-            create(directory.path().join(name)).unwrap();
+            fs::create_dir(member(&directory)).unwrap();
+            create(member(&directory).join(name)).unwrap();
             let error = inspect(directory.path()).unwrap_err();
             assert!(error.message.contains(&format!("{name} is not a regular file")), "{error}");
         }
@@ -543,7 +554,7 @@ fn directory_or_link_with_one_of_the_nodes_names_is_rejected() {
 #[test]
 fn start_makes_own_files_private_and_leaves_other_modes() {
     let directory = used_directory(false);
-    let paths = [segment(&directory, 1), directory.path().join("notes"), directory.path().into()];
+    let paths = [segment(&directory, 1), member(&directory).join("notes"), directory.path().into()];
     fs::write(&paths[1], "mine").unwrap();
     for path in &paths {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();

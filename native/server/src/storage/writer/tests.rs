@@ -73,7 +73,7 @@ fn entries(path: &Path) -> Vec<u64> {
 }
 
 fn names(path: &Path, prefix: &str) -> Vec<String> {
-    let names = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().file_name());
+    let names = fs::read_dir(path.join("member")).unwrap().map(|entry| entry.unwrap().file_name());
     let names = names.map(|name| name.to_str().unwrap().to_owned());
     let mut names: Vec<String> = names.filter(|name| name.starts_with(prefix)).collect();
     names.sort();
