@@ -1,5 +1,7 @@
 //! Nodes that run with etcd's flags.
 
+mod recovery;
+
 use crate::connections::peer_id;
 use crate::files::contents;
 use crate::harness::{self, Cluster, CommandOutput, Node, Port, WAIT_TIMEOUT, binary, wait_until};
@@ -168,7 +170,7 @@ fn new_cluster_ignores_a_dial_that_is_meant_for_another_address() {
 }
 
 #[test]
-fn data_directory_of_etcd_is_refused_untouched() {
+fn incomplete_data_directory_of_etcd_is_refused_untouched() {
     let members = Members::prepare(1);
     let dir = members.cluster.data_dir(1);
     fs::create_dir_all(dir.join("member/snap")).unwrap();

@@ -4,6 +4,8 @@ mod bbolt;
 mod etcd;
 mod raft_kv;
 
+pub(crate) use etcd::consistent_index;
+
 use crate::content::Backup;
 use crate::progress::Progress;
 use ring::digest::{Context, SHA256};
@@ -16,7 +18,7 @@ const BLOCK_BYTES: u64 = 512;
 const CHECKSUM_BYTES: usize = 32;
 
 /// How much is encoded or read at a time.
-const CHUNK_BYTES: usize = 256 << 10;
+pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
 /// A part of a backup file, and the number of bytes after it.
 pub type Chunk = (Vec<u8>, u64);

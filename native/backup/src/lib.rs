@@ -27,6 +27,7 @@
 pub mod archive;
 mod content;
 mod error;
+mod etcd_directory;
 pub mod etcd_messages;
 pub mod file;
 mod format;
@@ -35,6 +36,7 @@ mod restore;
 
 pub use content::{Backup, Source, Summary, Uncommitted};
 pub use error::{BackupError, ErrorKind};
+pub use etcd_directory::{EtcdDirectory, EtcdMember};
 pub use format::{Checksum, Chunk, Chunks, Format};
 pub use progress::{Progress, Size};
 pub use restore::REVISION_BUMP;

@@ -114,6 +114,10 @@ pub struct InitialCluster {
     pub is_new: bool,
     /// If not, [`NodeOptions::address`] is only a default, which the data directory overrides.
     pub is_address_given: bool,
+    /// etcd's `--force-new-cluster`: the node drops the other members of its data directory.
+    pub is_forced: bool,
+    /// etcd's `--wal-dir`. It is only read, to convert a data directory of etcd.
+    pub wal_dir: Option<PathBuf>,
 }
 
 impl NodeOptions {

@@ -10,9 +10,12 @@ mod tests;
 pub(super) use export::{encode, warning};
 pub(super) use import::decode;
 
+use super::bbolt::Reader;
+use crate::progress::Progress;
 use prost::Message;
 use raft_kv_core::id::Revision;
 use raft_kv_etcd_api::authpb;
+use std::fs::File;
 
 /// The names of the buckets.
 mod bucket {
@@ -35,6 +38,7 @@ const AUTH_REVISION: &[u8] = b"authRevision";
 /// Keys of the bucket `meta`. A compaction takes effect when it is scheduled.
 const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
+const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 const STORAGE_VERSION: &[u8] = b"storageVersion";
 const EXTENSION: &[u8] = b"raftKv";
 
@@ -78,6 +82,19 @@ struct Role {
     /// Sorted by their first key, because etcd uses binary search.
     #[prost(message, repeated, tag = "2")]
     permissions: Vec<authpb::Permission>,
+}
+
+/// The index up to which etcd has recorded that it has applied its log to the database.
+pub(crate) fn consistent_index(database: &mut File, progress: &Progress) -> Option<u64> {
+    let (length, mut index) = (database.metadata().ok()?.len(), Some(0));
+    let scanned =
+        Reader::open(database, length, progress).ok()?.scan(bucket::META, |key, value| {
+            if key[..] == *CONSISTENT_INDEX {
+                index = value[..].try_into().ok().map(u64::from_be_bytes);
+            }
+            Ok(())
+        });
+    scanned.ok().and(index)
 }
 
 /// The key of change number `sub` of a revision.

@@ -8,6 +8,7 @@
 //! | without a log, among restored members | a new incarnation that waits to be admitted |
 //! | marked as [superseded] or [diverged] | the start is refused |
 //! | recorded with another name or cluster token | the start is refused |
+//! | etcd's | [converted](etcd_directory) with etcd's flags, or else refused |
 //! | intact | the stored incarnation continues |
 //! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
 //!
@@ -20,7 +21,7 @@ use crate::node::{by_address, restored};
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::storage::labels::Labels;
 use crate::storage::recovery::{self, Content, Inspected, Opened};
-use crate::storage::{diverged, layout, superseded};
+use crate::storage::{diverged, etcd_directory, layout, superseded};
 use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
@@ -89,6 +90,9 @@ pub(crate) async fn bootstrap(
     is_marked: bool,
 ) -> Result<Bootstrapped, NodeError> {
     layout::finish_move(&options.data_dir)?;
+    if let BootstrapMode::ByAddress(initial) = &options.mode {
+        etcd_directory::convert(options, initial)?;
+    }
     superseded::check(&options.data_dir)?;
     diverged::check(&options.data_dir)?;
     let inspected = recovery::inspect(&options.data_dir)?;

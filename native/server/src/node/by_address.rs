@@ -37,7 +37,7 @@ pub(super) async fn resolve(
     connect: &ConnectOptions,
     inspected: &Inspected,
 ) -> Result<NodeOptions, NodeError> {
-    let BootstrapMode::ByAddress(InitialCluster { addresses, is_new, is_address_given }) =
+    let BootstrapMode::ByAddress(InitialCluster { addresses, is_new, is_address_given, .. }) =
         &options.mode
     else {
         return Ok(options.clone());

@@ -26,6 +26,9 @@ use std::path::{Path, PathBuf};
 /// The name of the marker, an empty file in `member`.
 const MARKER: &str = "restoring";
 
+/// An empty file in `member` if the node began with a restored state.
+pub(super) const RESTORED: &str = "restored";
+
 /// The directory that exists at the root of an otherwise empty file system.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -129,33 +132,12 @@ pub fn create(
     snapshot: Snapshot,
     progress: &Progress,
 ) -> Result<(), NodeError> {
-    let members = snapshot.meta.configuration.members.values();
-    let identity = &Identity {
-        cluster,
-        node,
-        incarnation: Incarnation(random()?.max(1)),
-        salt: random()? as u32,
-        starts: 0,
-        segment: 1,
-        origin: Origin::Bootstrapped(members.map(|member| member.address.clone()).collect()),
-    };
     let dir = if path.exists() { DataDir::lock(path)? } else { DataDir::create(path)? };
     check_target(path)?;
     let dir = dir.prepare_member()?;
-    // This is what a node logs when it installs a leader's snapshot.
-    let last = snapshot.meta.last;
-    let install = Write {
-        hard_state: Some(HardState { term: last.term, vote: None }),
-        installed: Some(Box::new(snapshot.meta.clone())),
-        commit: last.index,
-        ..Write::default()
-    };
     let write = || {
         create_marker(dir.path(), MARKER)?;
-        own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
-        dir.store(&dir.snapshot(last), |file| write_snapshot(file, snapshot, progress))?;
-        write_log(&dir, identity, &install)?;
-        dir.write_identity(identity, &mut Vec::new())?;
+        write_files(&dir, cluster, node, snapshot, progress)?;
         fs::remove_file(dir.path().join(MARKER))?;
         dir.sync()
     };
@@ -166,6 +148,41 @@ pub fn create(
             path.display()
         ))
     })
+}
+
+/// Replaces a node's files in `dir` with those of a new incarnation that starts from `snapshot`.
+/// The caller keeps nodes from starting on the result of a crash.
+pub(super) fn write_files(
+    dir: &DataDir,
+    cluster: ClusterId,
+    node: NodeId,
+    snapshot: Snapshot,
+    progress: &Progress,
+) -> io::Result<()> {
+    let random = || random().map_err(io::Error::other);
+    let members = snapshot.meta.configuration.members.values();
+    let identity = &Identity {
+        cluster,
+        node,
+        incarnation: Incarnation(random()?.max(1)),
+        salt: random()? as u32,
+        starts: 0,
+        segment: 1,
+        origin: Origin::Bootstrapped(members.map(|member| member.address.clone()).collect()),
+    };
+    // This is what a node logs when it installs a leader's snapshot.
+    let last = snapshot.meta.last;
+    let install = Write {
+        hard_state: Some(HardState { term: last.term, vote: None }),
+        installed: Some(Box::new(snapshot.meta.clone())),
+        commit: last.index,
+        ..Write::default()
+    };
+    create_marker(dir.path(), RESTORED)?;
+    own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
+    dir.store(&dir.snapshot(last), |file| write_snapshot(file, snapshot, progress))?;
+    write_log(dir, identity, &install)?;
+    dir.write_identity(identity, &mut Vec::new())
 }
 
 /// Creates a log that holds only `write`. Its snapshot, if any, must be in place.

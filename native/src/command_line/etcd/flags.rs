@@ -74,6 +74,11 @@ pub(super) static TABLE: &[Row] = &[
         note: "Each member has one peer URL. A data directory refuses another token or --name",
     },
     Row {
+        flags: "wal-dir=",
+        treatment: Applied,
+        note: "Only to find etcd's log for a conversion. The node's own log is in --data-dir",
+    },
+    Row {
         flags: "quota-backend-bytes=",
         treatment: Applied,
         note: "Lowered, with a notice, to what fits into the memory",
@@ -240,11 +245,6 @@ pub(super) static TABLE: &[Row] = &[
         flags: "auto-tls peer-auto-tls",
         treatment: Refused,
         note: "Give certificates instead, for example from raft-cli certs init",
-    },
-    Row {
-        flags: "wal-dir=",
-        treatment: Refused,
-        note: "Put the whole data directory on that disk instead",
     },
     Row {
         flags: "unsafe-no-fsync",

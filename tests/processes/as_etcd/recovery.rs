@@ -1,0 +1,82 @@
+//! etcd's procedures for a disaster. `tests/fixtures/make-etcd.sh` makes etcd's directories.
+
+use super::Members;
+use crate::backup::{cli, parse};
+use crate::files::{contents, flip_a_bit};
+use crate::harness::CommandOutput;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Makes the fixture `name` the data directory of member `number`, and returns its `member`.
+fn unpack(members: &Members, name: &str, number: u64) -> PathBuf {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/etcd-3.5.tar.gz");
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(file).arg(name).current_dir(members.cluster.dir());
+    assert_eq!(CommandOutput::run(&mut tar).code, 0);
+    fs::rename(members.cluster.dir().join(name), members.cluster.data_dir(number)).unwrap();
+    members.cluster.data_dir(number).join("member")
+}
+
+const ETCDS_LOG: &str = "wal/0000000000000000-0000000000000000.wal";
+
+#[test]
+fn restored_or_stopped_etcd_is_converted_once_and_its_files_are_kept() {
+    for name in ["restored", "stopped"] {
+        let mut members = Members::prepare(1);
+        let member = unpack(&members, name, 1);
+        let database = fs::read(member.join("snap/db")).unwrap();
+        members.start(1, &[1], "new");
+        members.wait_until_ready();
+        assert_eq!(members.cluster.cli(["get", "a", "--rev", "2"]).stdout, "1\n");
+        assert_eq!(parse(&cli(&members.cluster, &["set", "a", "later"]))["revision"], 5);
+        members.cluster.kill(1);
+        // A crash may have come between the moves of etcd's two directories.
+        fs::rename(member.join("etcd/wal"), member.join("wal")).unwrap();
+        members.start(1, &[1], "new");
+        members.wait_until_ready();
+        assert_eq!(members.cluster.cli(["get", "a"]).stdout, "later\n");
+        assert!(fs::read(member.join("etcd/snap/db")).unwrap() == database);
+        assert!(member.join("snap").is_file() && member.join("etcd").join(ETCDS_LOG).exists());
+    }
+}
+
+#[test]
+fn members_that_etcd_has_restored_are_converted_into_one_cluster() {
+    let mut members = Members::prepare(3);
+    let identity = |number: u64| {
+        let member = unpack(&members, &format!("restored-{number}"), number);
+        // The fixture's peer URLs have fixed ports, so the members do not find each other.
+        let command = members.command(number, &[number], "new");
+        (member.join("identity"), command)
+    };
+    let mut clusters = Vec::new();
+    for (number, (file, command)) in (1..).zip([1, 2, 3].map(identity)) {
+        members.cluster.start_as(number, command);
+        members.cluster.lines(number).wait_for("the start", |line| line.contains("Waiting"));
+        let text = fs::read_to_string(file).unwrap();
+        assert!(text.contains(&format!("node {number}\n")), "{text}");
+        assert!(text.contains("by 127.0.0.1:23791,127.0.0.1:23792,127.0.0.1:23793\n"), "{text}");
+        clusters.push(text.lines().nth(1).unwrap().to_owned());
+    }
+    assert!(clusters.iter().all(|it| *it == clusters[0]), "{clusters:?}");
+}
+
+#[test]
+fn etcd_that_may_have_more_than_its_database_is_refused_untouched() {
+    for (name, is_damaged, reason) in [
+        ("behind", false, "only up to entry"),
+        ("grown", false, "other members"),
+        ("stopped", true, "damaged"),
+    ] {
+        let members = Members::prepare(1);
+        let member = unpack(&members, name, 1);
+        if is_damaged {
+            flip_a_bit(&member.join(ETCDS_LOG));
+        }
+        let before = contents(&members.cluster.data_dir(1));
+        let output = CommandOutput::run(&mut members.command(1, &[1], "new"));
+        assert!(output.code == 9 && output.stderr.contains(reason), "{output:?}");
+        assert!(contents(&members.cluster.data_dir(1)) == before, "{name} has changed");
+    }
+}
