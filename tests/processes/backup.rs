@@ -1,6 +1,6 @@
 //! Backups, exports and imports, and the clusters that are restored from them.
 
-use crate::files::contents;
+use crate::files::{contents, segments};
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, wait_until};
 use crate::load::{block_on, set};
 use raft_kv_backup::REVISION_BUMP;
@@ -298,6 +298,34 @@ fn survivor_without_a_quorum_is_exported_unchanged() {
     assert_fails(&offline(&export), 2, "already exists");
     assert!(contents(&dir) == before);
     assert_eq!(items(&restored(1, &file)), expected);
+}
+
+#[test]
+fn salvage_exports_the_writes_before_the_damage_and_none_after_it() {
+    for has_snapshot in [false, true] {
+        let mut old = Cluster::start_with_size(1, 0);
+        parse(&cli(&old, &["set", "first", "1"]));
+        if has_snapshot {
+            old = restored(1, &back_up(&old, "backup"));
+        }
+        let revision = parse(&cli(&old, &["set", "before", "1"]))["revision"].clone();
+        let expected = items(&old);
+        for (key, value) in [("hit", "DAMAGE"), ("after", "1"), ("last", "1")] {
+            parse(&cli(&old, &["set", key, value]));
+        }
+        old.kill(1);
+        let (dir, file) = (old.data_dir(1), old.dir().join("rescue"));
+        let mut bytes = fs::read(&segments(&dir)[0]).unwrap();
+        let position = bytes.windows(6).position(|it| it == b"DAMAGE").unwrap();
+        bytes[position] ^= 1;
+        fs::write(&segments(&dir)[0], bytes).unwrap();
+
+        let export = ["export", "--data-dir", text(&dir), text(&file), "--json", "--salvage"];
+        assert_fails(&offline(&export[..5]), 1, "--salvage");
+        let warning = parse(&offline(&export))["warnings"][0].to_string();
+        assert!(warning.contains(&format!("last rescued revision is {revision}")), "{warning}");
+        assert_eq!(items(&restored(1, &file)), expected);
+    }
 }
 
 #[test]

@@ -74,7 +74,8 @@ pub use storage::process::ProcessMemory;
 pub mod data_dir {
     pub use crate::storage::bootstrap_marker::create as permit_bootstrap;
     pub use crate::storage::export::read;
-    pub use crate::storage::import::{check_target, create, move_aside};
+    pub use crate::storage::import::{check_target, create};
+    pub use crate::storage::replace::{move_aside, replace};
 }
 
 /// What this repository's tests and fuzz targets need. It may change in any release.

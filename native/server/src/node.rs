@@ -10,6 +10,7 @@ mod bootstrap;
 mod by_address;
 mod certificates;
 pub(crate) mod control;
+mod force;
 mod init;
 mod quota;
 pub(crate) mod resources;

@@ -5,7 +5,7 @@
 //! has the durable file operations, [`layout`] the place of the files, and `name` their names.
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
 //! on memory and disk space. [`export`] and [`import`] convert between backups and data
-//! directories. [`pacing`] bounds the cost of clones. [`history_file`] keeps the events and
+//! directories, and [`replace`] keeps the data that a restore replaces. [`pacing`] bounds the cost of clones. [`history_file`] keeps the events and
 //! samples.
 
 pub(crate) mod bootstrap_marker;
@@ -14,6 +14,7 @@ pub(crate) mod datadir;
 pub(crate) mod diverged;
 pub(crate) mod etcd_directory;
 pub(crate) mod export;
+pub(crate) mod forced;
 pub(crate) mod history_file;
 pub(crate) mod import;
 pub(crate) mod labels;
@@ -24,6 +25,7 @@ pub(crate) mod pacing;
 mod preallocate;
 pub(crate) mod process;
 pub(crate) mod recovery;
+pub(crate) mod replace;
 pub(crate) mod spool;
 pub(crate) mod superseded;
 pub(crate) mod writer;

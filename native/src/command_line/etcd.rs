@@ -169,7 +169,7 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
         addresses: members.addresses(),
         is_new: is_new != Some(false),
         is_address_given: given.is_some(),
-        is_forced: false,
+        is_forced: settings.switch("force-new-cluster")? == Some(true),
         wal_dir,
     };
     Ok(NodeOptions {

@@ -89,6 +89,9 @@ pub(crate) struct Export {
     archive: ArchiveArgs,
     /// The file to write, which must not exist, or - for standard output
     file: PathBuf,
+    /// If the directory is corrupt, export the writes before the damage, and say what is lost
+    #[arg(long, conflicts_with = "from")]
+    salvage: bool,
     /// The format to write
     #[arg(long, value_enum, default_value_t = FormatArg::RaftKv)]
     format: FormatArg,
@@ -191,7 +194,7 @@ impl Command {
 }
 
 fn export(arguments: &Export, progress: &Progress) -> Result<Report, ExitError> {
-    let Export { data_dir, from, moment, archive, file, format, check, .. } = arguments;
+    let Export { data_dir, from, moment, archive, file, salvage, format, check, .. } = arguments;
     let format = match format {
         FormatArg::RaftKv => Format::RaftKv,
         FormatArg::Etcd => Format::Etcd,
@@ -219,7 +222,7 @@ fn export(arguments: &Export, progress: &Progress) -> Result<Report, ExitError> 
         backup.snapshot.store.withhold_token_key();
         (None, backup)
     } else {
-        data_dir::read(source, progress).map(|(node, backup)| (Some(node), backup))?
+        data_dir::read(source, *salvage, progress).map(|(node, backup)| (Some(node), backup))?
     };
     let mut summary = backup.summary();
     summary.warnings.extend(format.warning(&backup));
@@ -270,7 +273,7 @@ fn inspect(path: &Path, check: HashCheck, progress: &Progress) -> Result<Report,
             "{name} is an archive; give it as file:// followed by its absolute path"
         )));
     }
-    let (node, backup) = data_dir::read(path, progress)?;
+    let (node, backup) = data_dir::read(path, false, progress)?;
     let title = format!("Data directory {name} of node {node} is intact");
     let mut report = describe(title, &Summary { created_at: None, ..backup.summary() }, None);
     report.json["node"] = json!(node);
@@ -346,15 +349,21 @@ impl Restore {
                  --bump-revision"
             ))
         })?;
-        let moved = if replace { data_dir::move_aside(&data_dir)? } else { None };
+        let (is_member, revision) = (id <= addresses.len() as u64, snapshot.store.revision());
+        let moved = if !is_member {
+            data_dir::move_aside(&data_dir)?
+        } else if replace {
+            data_dir::replace(&data_dir, cluster, NodeId(id), snapshot, progress)?
+        } else {
+            data_dir::create(&data_dir, cluster, NodeId(id), snapshot, progress)?;
+            None
+        };
         let moved = moved.map(|path| path.display().to_string());
         let mut lines = Vec::from_iter(moved.iter().map(|it| format!("The old data is in {it}")));
-        if id > addresses.len() as u64 {
+        if !is_member {
             lines.push(format!("Node {id} is not an initial member; start it, and add it again"));
             return Ok(Report { json: json!({ "node": id, "moved": moved }), lines, error: None });
         }
-        let revision = snapshot.store.revision();
-        data_dir::create(&data_dir, cluster, NodeId(id), snapshot, progress)?;
 
         let (dir, list) = (data_dir.display(), addresses.join(","));
         let start = if runs_as_etcd {

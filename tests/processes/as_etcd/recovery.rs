@@ -1,9 +1,12 @@
 //! etcd's procedures for a disaster. `tests/fixtures/make-etcd.sh` makes etcd's directories.
 
 use super::Members;
-use crate::backup::{cli, parse};
+use crate::backup::{cli, maintenance, offline, parse, text};
 use crate::files::{contents, flip_a_bit};
-use crate::harness::CommandOutput;
+use crate::harness::{CommandOutput, wait_until};
+use crate::load::block_on;
+use raft_kv_etcd_api::etcdserverpb::SnapshotRequest;
+use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -79,4 +82,88 @@ fn etcd_that_may_have_more_than_its_database_is_refused_untouched() {
         assert!(output.code == 9 && output.stderr.contains(reason), "{output:?}");
         assert!(contents(&members.cluster.data_dir(1)) == before, "{name} has changed");
     }
+}
+
+fn three_members() -> Members {
+    let mut members = Members::prepare(3);
+    (1..=3).for_each(|number| members.start(number, &[1, 2, 3], "new"));
+    members.wait_until_ready();
+    parse(&cli(&members.cluster, &["set", "key", "value"]));
+    // A linearizable read makes the member apply the write.
+    assert_eq!(get_at(&members, 2), "value\n");
+    members
+}
+
+fn get_at(members: &Members, number: u64) -> String {
+    members.cluster.cli(["--cluster", members.cluster.address(number), "get", "key"]).stdout
+}
+
+#[test]
+fn survivor_serves_a_snapshot_and_warns_that_it_may_be_stale() {
+    let mut members = three_members();
+    assert_eq!(get_at(&members, 1), "value\n");
+    members.cluster.kill(2);
+    members.cluster.kill(3);
+    let bytes = block_on(async {
+        let mut client = maintenance(&members.cluster).await;
+        let mut stream = client.snapshot(SnapshotRequest {}).await.unwrap().into_inner();
+        let mut bytes = Vec::new();
+        while let Some(response) = stream.message().await.unwrap() {
+            bytes.extend(response.blob);
+        }
+        bytes
+    });
+    let file = members.cluster.dir().join("snapshot.db");
+    fs::write(&file, bytes).unwrap();
+    assert_eq!(parse(&offline(&["inspect", "--json", text(&file)]))["keys"], 1);
+    members.cluster.diagnostics(1).wait_for("the warning", |line| line.contains("may be stale"));
+}
+
+#[test]
+fn forced_cluster_shuts_out_the_old_members_and_is_forced_only_once() {
+    let mut members = three_members();
+    let forced = |members: &Members| {
+        let mut command = members.command(2, &[1, 2, 3], "new");
+        command.arg("--force-new-cluster");
+        command
+    };
+    let count = |members: &Members| {
+        members.call(2, "list", &json!({})).unwrap()["members"].as_array().unwrap().len()
+    };
+    members.cluster.kill(2);
+    members.cluster.start_as(2, forced(&members));
+    members.cluster.diagnostics(2).wait_for("the warning", |it| it.contains("still have a quorum"));
+    members.wait_until_ready();
+    assert_eq!(count(&members), 3);
+    members.cluster.kill(2);
+    members.start(2, &[1, 2, 3], "new");
+    members.wait_until_ready();
+
+    (1..=3).for_each(|number| members.cluster.kill(number));
+    members.cluster.start_as(2, forced(&members));
+    members.wait_until_ready();
+    assert_eq!((get_at(&members, 2).as_str(), count(&members)), ("value\n", 1));
+    let set = parse(&members.cluster.cli([
+        "--json",
+        "--cluster",
+        members.cluster.address(2),
+        "set",
+        "key",
+        "new",
+    ]));
+    assert!(set["revision"].as_u64().unwrap() > 1_000_000_000_000);
+
+    members.start(1, &[1, 2, 3], "new");
+    let is_refusal = |line: &str| line.contains("wrong cluster");
+    members.cluster.diagnostics(1).wait_for("the refusal", is_refusal);
+    members.cluster.kill(1);
+    fs::remove_dir_all(members.cluster.data_dir(1)).unwrap();
+    members.call(2, "add", &json!({ "peerURLs": [members.peer_url(1)] })).unwrap();
+    members.start(1, &[1, 2], "existing");
+    wait_until("the new member serves", || get_at(&members, 1) == "new\n");
+
+    members.cluster.kill(2);
+    members.cluster.start_as(2, forced(&members));
+    members.wait_until_ready();
+    assert_eq!(count(&members), 2);
 }

@@ -11,6 +11,8 @@ use futures_util::SinkExt;
 use raft_kv_backup::{Chunk, Format};
 use raft_kv_core::archive::{Lineage, Point};
 use raft_kv_core::error::Error;
+use raft_kv_core::replica::Availability;
+use raft_kv_core::request::{Consistency, Request};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::{KeyRange, Range};
@@ -23,7 +25,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::yield_now;
-use tracing::info;
+use tracing::{info, warn};
 
 /// How many backups a node streams at once. Each may need a temporary file as large as itself,
 /// so a store that takes more than half of its quota allows only one.
@@ -67,15 +69,26 @@ pub(crate) struct BackupStream {
 }
 
 impl BackupStream {
-    /// Starts a backup that includes every write acknowledged before this call.
+    /// Starts a backup that includes every write acknowledged before this call. As in etcd, one in
+    /// etcd's format is also made without a quorum, from the node's own state.
     ///
     /// # Errors
     /// That of a linearizable read, [`Error::Auth`] unless `caller` is an administrator, or
     /// [`Error::Overloaded`] if too many backups are running.
     pub(crate) async fn start(api: &Api, caller: &Caller, format: Format) -> Result<Self, Error> {
         let range = Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) };
-        let retried = |sender| Responder::Call(sender, None);
-        api.inbox.submit(caller.clone(), Read::Range(range).into(), retried).await?;
+        let (read, retried) = (Read::Range(range), |sender| Responder::Call(sender, None));
+        let is_current = tokio::select! {
+            result = api.inbox.submit(caller.clone(), read.clone().into(), retried) => {
+                result.map(|_| true)?
+            }
+            () = api.view.becomes(Availability::Isolated), if format == Format::Etcd => false,
+        };
+        if !is_current {
+            // This fails if the node's state is incomplete or has diverged.
+            let local = Request::Read { read, consistency: Consistency::Local };
+            api.inbox.submit(caller.clone(), local, Responder::Attempt).await?;
+        }
         api.auth.users().require_root(caller)?;
         let (sender, clone) = oneshot::channel();
         api.inbox.send_for_client(Inbound::CloneState(sender));
@@ -89,6 +102,13 @@ impl BackupStream {
         let point @ Point { revision, .. } = Point::of(snapshot);
         let lineage = Lineage::of(&snapshot.meta.configuration, &snapshot.store);
         info!(%revision, "sending a backup to {caller}");
+        if !is_current {
+            warn!(
+                %revision,
+                "this node has no leader, so the backup may be stale; it lacks the writes that the \
+                 node does not know to be committed"
+            );
+        }
         let cluster = api.settings.identity.cluster;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let encode = move || {

@@ -9,6 +9,7 @@
 //! | marked as [superseded] or [diverged] | the start is refused |
 //! | recorded with another name or cluster token | the start is refused |
 //! | etcd's | [converted](etcd_directory) with etcd's flags, or else refused |
+//! | intact, with `--force-new-cluster` | the only member of a [new cluster](force) |
 //! | intact | the stored incarnation continues |
 //! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
 //!
@@ -17,11 +18,11 @@
 
 use crate::error::NodeError;
 use crate::identity::{Identity, Origin, random};
-use crate::node::{by_address, restored};
+use crate::node::{by_address, force, restored};
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::storage::labels::Labels;
 use crate::storage::recovery::{self, Content, Inspected, Opened};
-use crate::storage::{diverged, etcd_directory, layout, superseded};
+use crate::storage::{diverged, etcd_directory, forced, replace, superseded};
 use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
@@ -89,12 +90,17 @@ pub(crate) async fn bootstrap(
     data_loss: Option<&DataLoss>,
     is_marked: bool,
 ) -> Result<Bootstrapped, NodeError> {
-    layout::finish_move(&options.data_dir)?;
-    if let BootstrapMode::ByAddress(initial) = &options.mode {
-        etcd_directory::convert(options, initial)?;
-    }
+    replace::settle(&options.data_dir)?;
     superseded::check(&options.data_dir)?;
     diverged::check(&options.data_dir)?;
+    let mut is_forced = false;
+    if let BootstrapMode::ByAddress(initial) = &options.mode {
+        etcd_directory::convert(options, initial)?;
+        is_forced = initial.is_forced;
+        if is_forced && data_loss.is_none() {
+            force::new_cluster(options, initial.is_address_given, connect).await?;
+        }
+    }
     let inspected = recovery::inspect(&options.data_dir)?;
     inspected.check_cluster_version(options.cluster_version_max)?;
     inspected.check_commands()?;
@@ -199,6 +205,7 @@ pub(crate) async fn bootstrap(
             (inspected.quarantine_and_open(identity)?, Some(warning))
         }
     };
+    forced::record(&opened.dir, is_forced)?;
     labels.record(&opened.dir);
     let warning = warning.or_else(|| opened.repair.clone());
     Ok(Bootstrapped {

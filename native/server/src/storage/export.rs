@@ -4,14 +4,17 @@ use crate::error::NodeError;
 use crate::storage::datadir::io_error;
 use crate::storage::diverged;
 use crate::storage::recovery::{
-    self, Content, READ_CHUNK_BYTES, RecoveryError, StoredSnapshot, unsupported_error,
+    self, Content, READ_CHUNK_BYTES, RecoveredState, RecoveryError, Salvaged, StoredSnapshot,
+    unsupported_error,
 };
 use raft_kv_backup::Progress;
 use raft_kv_backup::{Backup, Source};
 use raft_kv_core::id::{EntryId, NodeId};
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::wal::Snapshot;
+use raft_kv_net::clock::format_time;
 use std::cell::Cell;
+use std::mem;
 use std::path::Path;
 
 /// Returns the node that owns the directory at `path`, and its state with the whole log applied.
@@ -19,9 +22,16 @@ use std::path::Path;
 /// The end of the log is included although it is not known to be committed: a node records the
 /// commit index late, so clients may have been told that those writes succeeded.
 ///
+/// With `salvages`, a corrupt directory gives the state before the damage, with a
+/// [warning](Backup::warnings) that says what is lost.
+///
 /// # Errors
 /// The directory is in use, unreadable, corrupt, diverged, of another version, or holds no state.
-pub fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup), NodeError> {
+pub fn read(
+    path: &Path,
+    salvages: bool,
+    progress: &Progress,
+) -> Result<(NodeId, Backup), NodeError> {
     diverged::check(path).map_err(|_| {
         corrupt(path, "its state differs from the majority's, as its file `diverged` records")
     })?;
@@ -33,19 +43,41 @@ pub fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup), NodeEr
         ))
     };
     // Holds the directory's lock until the end of the function.
-    let inspected = recovery::inspect(path)?;
+    let mut inspected = recovery::inspect(path)?;
     inspected.check_cluster_version(CLUSTER_VERSION_MAX)?;
-    let recovered = match inspected.content {
-        Content::Intact(recovered) => *recovered,
+    let whole = match mem::replace(&mut inspected.content, Content::Empty) {
+        Content::Intact(recovered) => {
+            let RecoveredState { identity, durable, snapshot, .. } = *recovered;
+            let (entries, commit) = (durable.entries, durable.commit);
+            let state = snapshot.map_or(Ok(Snapshot::default()), |it| load(it, progress));
+            state.map(|state| Salvaged { identity, state, entries, commit })
+        }
         Content::Empty => return Err(no_state()),
-        Content::Corrupt { reason, .. } => return Err(corrupt(path, &reason)),
+        Content::Corrupt { reason, .. } => Err(RecoveryError::Corrupt(reason)),
     };
-    let saved = recovered.snapshot.map(|snapshot| load(path, snapshot, progress));
-    let mut state = saved.transpose()?.unwrap_or_default();
-    let (commit, total) = (recovered.durable.commit, recovered.durable.entries.len() as u64);
+    let (Salvaged { identity, mut state, entries, commit }, damage) = match whole {
+        Ok(whole) => (whole, None),
+        Err(RecoveryError::Corrupt(reason)) if salvages => {
+            let has_state =
+                |it: &Salvaged| it.state.meta.last.index.0 > 0 || !it.entries.is_empty();
+            let salvaged = inspected.salvage().filter(has_state);
+            let nothing = || corrupt(path, &format!("{reason}, and nothing can be rescued"));
+            (salvaged.ok_or_else(nothing)?, Some(reason))
+        }
+        Err(RecoveryError::Corrupt(reason)) => {
+            let mut error = corrupt(path, &reason);
+            error.message += ", or rescue the writes before the damage with export --salvage";
+            return Err(error);
+        }
+        Err(RecoveryError::Unsupported(file, format)) => {
+            return Err(unsupported_error(&file, format));
+        }
+        Err(RecoveryError::Unreadable(file, error)) => return Err(io_error("read", &file, &error)),
+    };
+    let total = entries.len() as u64;
     let (mut committed_index, mut committed_revision) =
         (state.meta.last.index, state.store.revision());
-    for (done, entry) in (1..).zip(recovered.durable.entries) {
+    for (done, entry) in (1..).zip(entries) {
         state.apply(&entry).map_err(|format| unsupported_error(path, format))?;
         if state.meta.last.index <= commit {
             (committed_index, committed_revision) = (state.meta.last.index, state.store.revision());
@@ -55,22 +87,28 @@ pub fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup), NodeEr
     if state.meta.last == EntryId::default() {
         return Err(no_state());
     }
-    let identity = recovered.identity;
+    let warnings = Vec::from_iter(damage.map(|reason| loss(&reason, &state)));
     let backup = Backup::new(Source::DataDirectory, identity.cluster, state);
-    Ok((identity.node, Backup { committed_index, committed_revision, ..backup }))
+    Ok((identity.node, Backup { committed_index, committed_revision, warnings, ..backup }))
 }
 
-fn load(path: &Path, snapshot: StoredSnapshot, progress: &Progress) -> Result<Snapshot, NodeError> {
+/// Says what a salvaged `state` lacks.
+fn loss(reason: &str, state: &Snapshot) -> String {
+    let (index, revision) = (state.meta.last.index, state.store.revision());
+    let time = Some(state.store.time_of(revision)).filter(|time| time.0 > 0);
+    let time = time.map(|time| format!(", written at {}", format_time(time))).unwrap_or_default();
+    format!(
+        "the directory is corrupt ({reason}), so all writes after entry {index} are lost; the last \
+         rescued revision is {revision}{time}"
+    )
+}
+
+fn load(snapshot: StoredSnapshot, progress: &Progress) -> Result<Snapshot, RecoveryError> {
     let (done, total) = (Cell::new(0), snapshot.size_mib() << 20);
-    let loaded = snapshot.read(|| {
+    snapshot.read(|| {
         progress.bytes("Loading the snapshot", done.get(), total);
         done.update(|done| done + READ_CHUNK_BYTES as u64);
         true
-    });
-    loaded.map_err(|error| match error {
-        RecoveryError::Corrupt(reason) => corrupt(path, &reason),
-        RecoveryError::Unsupported(file, format) => unsupported_error(&file, format),
-        RecoveryError::Unreadable(file, error) => io_error("read", &file, &error),
     })
 }
 
@@ -118,7 +156,7 @@ mod tests {
         dir.write_identity(&identity, &mut Vec::new()).unwrap();
         drop(dir);
 
-        let summary = read(temporary.path(), &progress).unwrap().1.summary();
+        let summary = read(temporary.path(), false, &progress).unwrap().1.summary();
         assert_eq!(summary.keys, 3);
         assert_eq!(summary.uncommitted.unwrap().to_string(), "entries 3 to 5 (revisions 3 to 4)");
     }

@@ -5,23 +5,19 @@
 
 use crate::error::NodeError;
 use crate::identity::{Identity, Origin, random};
-use crate::storage::datadir::{
-    DataDir, create_directory, create_marker, create_private, fill_with_zeros, io_error,
-    sync_directory,
-};
-use crate::storage::layout::{self, MEMBER, SNAP, WAL};
+use crate::storage::datadir::{DataDir, create_marker, create_private, fill_with_zeros, io_error};
+use crate::storage::layout::{self, SNAP, WAL};
 use crate::storage::name::own_files;
 use raft_kv_backup::Progress;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_core::raft::HardState;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{Op, Replayed, SEGMENT_BYTES, Snapshot, Wal, Write};
-use raft_kv_net::clock::wall_time;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The name of the marker, an empty file in `member`.
 const MARKER: &str = "restoring";
@@ -81,43 +77,6 @@ pub fn check_target(path: &Path) -> Result<(), NodeError> {
          --data-dir",
         path.display()
     )))
-}
-
-/// Durably moves the data in `path` to the new data directory `PATH/before-restore-SECONDS`, unless
-/// [`check_target`] accepts it. Returns that directory, if any. `path` itself stays, because it may
-/// be a mount point or a link.
-///
-/// # Errors
-/// The directory is in use, or its `member` cannot be renamed.
-pub fn move_aside(path: &Path) -> Result<Option<PathBuf>, NodeError> {
-    if check_target(path).is_ok() {
-        return Ok(None);
-    }
-    layout::finish_move(path)?;
-    let _lock = DataDir::lock(path)?;
-    if layout::check(path)? {
-        layout::move_into_member(path)?;
-    }
-    let member = layout::member(path);
-    let names = (wall_time().0 / 1_000_000..).map(|it| path.join(format!("before-restore-{it}")));
-    let aside = { names }.find(|it| !it.exists()).expect("the range has no end");
-    let rename = || {
-        // The new data would not be on the disk that the link leads to.
-        if member.is_symlink() {
-            return Err(io::Error::other("it is a link"));
-        }
-        create_directory(&aside)?;
-        fs::rename(&member, aside.join(MEMBER))?;
-        sync_directory(&aside).and_then(|()| sync_directory(path))
-    };
-    rename().map_err(|error| {
-        let _ = fs::remove_dir(&aside);
-        NodeError::other(format!(
-            "cannot rename {} ({error}); move all its files elsewhere, and restore again",
-            member.display()
-        ))
-    })?;
-    Ok(Some(aside))
 }
 
 /// Durably creates the data directory of `node` at `path`, from the results of

@@ -111,7 +111,7 @@ pub(super) fn move_into_member(root: &Path) -> Result<(), NodeError> {
 ///
 /// # Errors
 /// The directory is in use or cannot be written.
-pub(crate) fn finish_move(root: &Path) -> Result<(), NodeError> {
+pub(super) fn finish_move(root: &Path) -> Result<(), NodeError> {
     if member(root).join(MOVING).exists() {
         let _lock = DataDir::lock(root)?;
         move_into_member(root)?;

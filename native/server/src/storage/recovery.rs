@@ -9,10 +9,12 @@
 
 mod format;
 mod listing;
+mod salvage;
 mod state;
 mod stored;
 
 pub(crate) use format::unsupported_error;
+pub(super) use salvage::Salvaged;
 pub(super) use state::READ_CHUNK_BYTES;
 pub(crate) use state::RecoveredState;
 pub use state::{RecoveryError, StoredSnapshot};
@@ -319,7 +321,8 @@ impl Inspected {
             &self.path,
             reason,
             "if other nodes have joined, start it with --join and the address of one, or list them \
-             in --initial-cluster",
+             in --initial-cluster; otherwise restore a backup, or rescue the writes before the \
+             damage with raft-kv export --salvage",
         )
     }
 }

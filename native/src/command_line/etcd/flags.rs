@@ -74,6 +74,11 @@ pub(super) static TABLE: &[Row] = &[
         note: "Each member has one peer URL. A data directory refuses another token or --name",
     },
     Row {
+        flags: "force-new-cluster",
+        treatment: Applied,
+        note: "Only at the first start that has it. The cluster gets a new ID and a higher revision",
+    },
+    Row {
         flags: "wal-dir=",
         treatment: Applied,
         note: "Only to find etcd's log for a conversion. The node's own log is in --data-dir",
@@ -250,10 +255,5 @@ pub(super) static TABLE: &[Row] = &[
         flags: "unsafe-no-fsync",
         treatment: Refused,
         note: "Remove it, or put the data directory of a test into memory",
-    },
-    Row {
-        flags: "force-new-cluster",
-        treatment: Refused,
-        note: "Use raft-kv export and raft-kv restore instead",
     },
 ];
