@@ -23,6 +23,9 @@ pub struct Config {
     /// The longest time that a peer takes to connect. A node that would bootstrap a cluster waits
     /// that much longer, so that an existing cluster can reach it first.
     pub bootstrap_delay: Option<Duration>,
+    /// Whether this node began with a state that an operator has restored. Its cluster is then no
+    /// accident, and does not stop for what is left of an older one. Off by default.
+    pub is_restored: bool,
     /// Whether all nodes encode the same bytes for a snapshot of the same entry. A new leader then
     /// resumes its predecessor's transfer, which otherwise starts again. Off by default.
     pub identical_snapshots: bool,
@@ -48,6 +51,7 @@ impl Config {
             initial_members,
             seed,
             bootstrap_delay: None,
+            is_restored: false,
             identical_snapshots: false,
             extensions: Extensions::default(),
             timing: Timing::default(),

@@ -289,7 +289,7 @@ impl Raft {
             return;
         }
         self.check_for_predecessor(from, &message);
-        if self.inspect().is_superseded() {
+        if self.inspect().is_superseded() || self.is_from_straggler(&message) {
             return;
         }
         let is_foreign = self.is_foreign(message.cluster_incarnation);

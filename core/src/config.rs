@@ -19,6 +19,8 @@ pub struct Config {
     pub initial_members: Vec<Member>,
     /// See [`raft::Config::bootstrap_delay`].
     pub bootstrap_delay: Option<Duration>,
+    /// See [`raft::Config::is_restored`].
+    pub is_restored: bool,
     /// Whether the transport never duplicates a message, as is true of TCP connections. If it can,
     /// the leader's rejection of a forwarded write proves nothing, because it may have accepted a
     /// duplicate.
@@ -42,6 +44,7 @@ impl Config {
             incarnation,
             initial_members: members,
             bootstrap_delay: None,
+            is_restored: false,
             no_duplicates: true,
             seed,
             extensions: Extensions::default(),
@@ -54,6 +57,7 @@ impl Config {
         let limits = &self.limits;
         raft::Config {
             bootstrap_delay: self.bootstrap_delay,
+            is_restored: self.is_restored,
             identical_snapshots: true,
             extensions: self.extensions,
             timing: self.timing.for_raft(),

@@ -121,6 +121,22 @@ fn member_is_added_promoted_moved_removed_and_replaced() {
 }
 
 #[test]
+fn member_that_was_added_later_is_refilled_under_the_flags_of_a_new_cluster() {
+    let mut members = Members::prepare(2);
+    members.start(1, &[1], "new");
+    members.wait_until_ready();
+    assert_eq!(members.cluster.cli(["set", "key", "value"]).code, 0);
+    let learner = json!({ "peerURLs": [members.peer_url(2)], "isLearner": true });
+    members.call(1, "add", &learner).unwrap();
+    let mut rebuilt = members.command(2, &[1, 2], "new");
+    let rebuilt = CommandOutput::run(rebuilt.arg("--initial-cluster-token=other"));
+    assert!(rebuilt.code == 9 && rebuilt.stderr.contains("wrong cluster"), "{rebuilt:?}");
+    members.start(2, &[1, 2], "new");
+    let get = ["--cluster", members.cluster.address(2), "get", "key"];
+    wait_until("the member serves", || members.cluster.cli(get).stdout == "value\n");
+}
+
+#[test]
 fn restored_members_refill_one_that_was_not_restored() {
     let source = Cluster::start_with_size(1, 0);
     let file = source.dir().join("backup").display().to_string();

@@ -329,6 +329,33 @@ fn salvage_exports_the_writes_before_the_damage_and_none_after_it() {
 }
 
 #[test]
+fn straggler_from_an_earlier_restore_of_the_same_file_does_not_stop_the_majority() {
+    let (source, _) = filled();
+    let file = back_up(&source, "backup");
+    let mut cluster = restored(3, &file);
+    cluster.wait_until_ready();
+    parse(&cli(&cluster, &["set", "first", "1"]));
+    wait_for_items(&cluster, 3, &items(&cluster));
+    // The straggler runs before, while and after the others form their cluster.
+    (1..=3).for_each(|id| cluster.kill(id));
+    cluster.start_node(3);
+    for id in [1, 2] {
+        parse(&restore_from(&cluster, id, &[text(&file), "--replace"]));
+        cluster.start_node(id);
+    }
+    let majority = cluster.addresses()[..2].join(",");
+    let at_majority = |cluster: &Cluster, arguments: &[&str]| {
+        cluster.cli([&["--cluster", &majority], arguments].concat()).code
+    };
+    assert_eq!(at_majority(&cluster, &["set", "second", "1"]), 0);
+    cluster.kill(3);
+    cluster.start_node(3);
+    cluster.diagnostics(3).wait_for("the refusal", |line| line.contains("another cluster"));
+    assert_eq!(at_majority(&cluster, &["set", "third", "1"]), 0);
+    assert_eq!(at_majority(&cluster, &["get", "first"]), 3);
+}
+
+#[test]
 fn nodes_of_the_old_cluster_or_of_another_backup_do_not_mix_in() {
     let (source, _) = filled();
     let other = back_up(&source, "other");

@@ -5,7 +5,8 @@
 //! another one, the recipient has a *predecessor*, which ran at its address before it.
 //!
 //! - A node with an empty log then does not bootstrap, and waits to be admitted.
-//! - A node that has helped to bootstrap another cluster is *superseded*, and stops.
+//! - A node that has helped to bootstrap another cluster is *superseded*, and stops. A
+//!   [restored](crate::Config::is_restored) cluster is exempt once it has formed.
 //!
 //! Terms, log lengths and clocks do not show which of two clusters is older. The order of
 //! incarnations does: an initial member existed before its cluster, and its predecessor before
@@ -33,11 +34,7 @@ impl Raft {
 
     /// Acts on a message that shows that this node has a predecessor in another cluster.
     pub(super) fn check_for_predecessor(&mut self, from: NodeId, message: &Message) {
-        let is_other_cluster = message.cluster_incarnation != Incarnation::UNKNOWN
-            && message.cluster_incarnation != self.configuration().cluster_incarnation;
-        let has_predecessor =
-            ![Incarnation::UNKNOWN, self.config.incarnation].contains(&message.recipient);
-        if !is_other_cluster || !has_predecessor || self.incarnations.not_admitted {
+        if !self.shows_predecessor(message) || self.incarnations.not_admitted {
             return;
         }
         if self.log.last() == EntryId::default() {
@@ -56,6 +53,28 @@ impl Raft {
         }
     }
 
+    /// Whether a restored node must drop `message`, because it comes from what is left of the
+    /// cluster before the restore. That node would tell it not to campaign. Once the new cluster
+    /// has formed, such a sender is [foreign](Self::is_foreign) instead.
+    pub(super) fn is_from_straggler(&self, message: &Message) -> bool {
+        self.config.is_restored
+            && !self.has_formed()
+            && !message.body.is_from_leader()
+            && self.shows_predecessor(message)
+    }
+
+    fn shows_predecessor(&self, message: &Message) -> bool {
+        let is_other_cluster = message.cluster_incarnation != Incarnation::UNKNOWN
+            && message.cluster_incarnation != self.configuration().cluster_incarnation;
+        is_other_cluster
+            && ![Incarnation::UNKNOWN, self.config.incarnation].contains(&message.recipient)
+    }
+
+    /// Whether the entry that names this cluster's incarnation is committed.
+    fn has_formed(&self) -> bool {
+        self.configurations.at(self.commit).cluster_incarnation != Incarnation::UNKNOWN
+    }
+
     /// Whether this incarnation existed before its cluster did. The predecessor of a node that
     /// joined later proves nothing: it may have belonged to a younger cluster.
     fn is_initial_incarnation(&self) -> bool {
@@ -67,6 +86,10 @@ impl Raft {
     /// Whether `from` speaks for a cluster that is still in use, rather than being left over from
     /// one that was replaced on purpose.
     fn is_credible_witness(&self, from: NodeId, message: &Message) -> bool {
+        if self.config.is_restored {
+            // A node that was restored alone yields to the leader of a working cluster.
+            return !self.has_formed() && message.body.is_from_leader();
+        }
         let members = &self.configuration().members;
         match members.get(&from) {
             // The cluster was bootstrapped without this member. If it has recorded the member

@@ -32,7 +32,7 @@ use crate::storage::capacity::memory_bytes;
 use crate::storage::history_file::Recorder;
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
-use crate::storage::{bootstrap_marker, diverged, superseded};
+use crate::storage::{bootstrap_marker, diverged, import, superseded};
 use crate::view::ReplicaView;
 use backstop::Sampler;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
@@ -429,6 +429,7 @@ fn restore(
         incarnation,
         initial_members: initial_members.collect(),
         bootstrap_delay: Some(link::Settings::new(&options.timing).redial_delay_max()),
+        is_restored: import::is_restored(&options.data_dir),
         no_duplicates: true,
         seed: random()?,
         extensions: Extensions::default(),

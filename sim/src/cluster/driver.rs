@@ -77,6 +77,7 @@ impl Sim {
                 Vec::new()
             },
             bootstrap_delay: None,
+            is_restored: false,
             no_duplicates: self.options.network.no_duplicates,
             seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),
             extensions: self.options.extensions,

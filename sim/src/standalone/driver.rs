@@ -51,6 +51,7 @@ impl<'a> Driver<'a> {
         let incarnation = Incarnation(1);
         let config = Config {
             bootstrap_delay: None,
+            is_restored: false,
             id: NODE,
             incarnation,
             initial_members: vec![Member { id: NODE, address: "node:1".to_owned(), incarnation }],

@@ -3,7 +3,7 @@
 //! | data directory | cluster | id |
 //! |---|---|---|
 //! | intact, with a log | any | the directory's; the initial cluster is ignored |
-//! | without a log | new | the position of the node's address |
+//! | without a log | new | the position of the node's address, unless it was added again |
 //! | without a log | existing | that of the member at the node's address |
 //! | corrupt | any | the same |
 
@@ -63,7 +63,8 @@ pub(super) async fn resolve(
                      --initial-advertise-peer-urls"
                 ))
             })?;
-            (NodeId(id), BootstrapMode::Cluster(addresses.clone()))
+            let initial = (NodeId(id), BootstrapMode::Cluster(addresses.clone()));
+            find_later_member(options, NodeId(id), own, addresses, connect).await.unwrap_or(initial)
         }
         _ => find_member(own, &others, connect).await?,
     };
@@ -74,6 +75,37 @@ pub(super) async fn resolve(
         )));
     }
     Ok(NodeOptions { id, mode, address: address.clone(), ..options.clone() })
+}
+
+/// Finds the member at `own` if it is not the initial member `id` of a cluster at `addresses`,
+/// because it was added later. Templates often leave `--initial-cluster-state=new` in place.
+///
+/// The cluster must have been created with this node's token, by some of `addresses`. An operator
+/// who rebuilds a cluster with another token does not want the old one.
+async fn find_later_member(
+    options: &NodeOptions,
+    id: NodeId,
+    own: &str,
+    addresses: &[String],
+    connect: &ConnectOptions,
+) -> Option<(NodeId, BootstrapMode)> {
+    let was_founded_by = |cluster: ClusterId, subset: u32| {
+        let chosen = (0..).zip(addresses).filter(|(bit, _)| subset >> bit & 1 == 1);
+        let founders: Vec<String> = chosen.map(|(_, address)| address.clone()).collect();
+        options.cluster_id(&founders).has_same_addresses(cluster)
+    };
+    let everyone = (1 << addresses.len()) - 1;
+    let responses = addresses.iter().filter(|at| *at != own).map(async |at| {
+        let (welcome, status) = raft_kv_client::status(at, connect, JOIN_TIMEOUT).await.ok()?;
+        let is_related = (1..=everyone).rev().any(|it| was_founded_by(welcome.cluster, it));
+        is_related.then_some((at, welcome.cluster, status))
+    });
+    let responses = join_all(responses).await.into_iter().flatten();
+    let (at, cluster, status) =
+        responses.max_by_key(|(.., it)| (it.commit_index, it.last_index))?;
+    let member = status.configuration.member_at(own)?;
+    let is_initial = member.id == id && was_founded_by(cluster, everyone);
+    (!is_initial).then(|| (member.id, BootstrapMode::Join(vec![at.clone()])))
 }
 
 /// Asks the `others` for the id of the member at `own`. The most recent configuration decides.

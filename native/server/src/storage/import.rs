@@ -31,6 +31,11 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// How much of the snapshot is encoded at a time.
 const CHUNK_BYTES: usize = 256 << 10;
 
+/// Whether the node of the data directory `path` began with a restored state.
+pub(crate) fn is_restored(path: &Path) -> bool {
+    layout::member(path).join(RESTORED).exists()
+}
+
 /// Checks that no restore into `path` was interrupted.
 ///
 /// # Errors
