@@ -162,7 +162,8 @@ fn only_the_storage_module_touches_files() {
     let touching = code_lines("native/server/src", |line| {
         line.contains("std::fs") || line.contains("tokio::fs")
     });
-    let disk = ["storage/"];
+    // A Unix socket has a file of its own, outside the data directory.
+    let disk = ["storage/", "net/unix.rs"];
     let touching = outside(touching, &disk);
     assert_none(&touching, "file access belongs in the storage module");
 }

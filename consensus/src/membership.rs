@@ -132,7 +132,8 @@ impl Profile {
 
     /// The `host:port` of each client URL.
     pub fn client_addresses(&self) -> impl Iterator<Item = &str> {
-        self.client_urls.iter().filter_map(|url| Some(url.split_once("://")?.1))
+        let urls = self.client_urls.iter().filter(|url| !url.starts_with("unix"));
+        urls.filter_map(|url| Some(url.split_once("://")?.1))
     }
 }
 

@@ -12,6 +12,7 @@ mod sources;
 mod tls;
 
 pub use demo::DemoArgs;
+pub use etcd::AutoCertificate;
 
 use crate::error::ExitError;
 use clap::error::ErrorKind;
@@ -269,6 +270,8 @@ pub enum Parsed {
         options: Box<NodeOptions>,
         /// What the process logs.
         logging: Logging,
+        /// The certificates to create first.
+        certificates: Vec<AutoCertificate>,
         /// If the node belongs to a demo, the file on which the demo holds a lock.
         demo_lock: Option<PathBuf>,
     },
@@ -429,7 +432,12 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     options.profile = args.ports.profile(&options);
     options.validate()?;
     let logging = Logging { format: args.log_format, level: Level::INFO, notices: Vec::new() };
-    Ok(Parsed::Run { options: Box::new(options), logging, demo_lock: args.demo_lock })
+    Ok(Parsed::Run {
+        options: Box::new(options),
+        logging,
+        certificates: Vec::new(),
+        demo_lock: args.demo_lock,
+    })
 }
 
 #[cfg(test)]

@@ -6,5 +6,7 @@
 mod command_line;
 mod error;
 
-pub use command_line::{DemoArgs, LogFormat, Logging, Parsed, Task, parse, parse_with_environment};
+pub use command_line::{
+    AutoCertificate, DemoArgs, LogFormat, Logging, Parsed, Task, parse, parse_with_environment,
+};
 pub use error::ExitError;

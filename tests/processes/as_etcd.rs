@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 use tokio_tungstenite::client_async;
 use tokio_tungstenite::tungstenite::Message;
@@ -195,6 +196,49 @@ fn incomplete_data_directory_of_etcd_is_refused_untouched() {
         assert!(output.code == 9 && output.stderr.contains("etcdctl snapshot save"), "{output:?}");
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
     }
+}
+
+#[test]
+fn launcher_gets_its_line_port_zero_and_a_unix_socket() {
+    let mut members = Members::prepare(1);
+    let socket = members.cluster.dir().join("etcd.sock");
+    let urls = format!("unix://{},http://{}", socket.display(), members.cluster.address(1));
+    // The second start finds the socket of a killed process.
+    for _ in 0..2 {
+        let mut command = members.command(1, &[1], "new");
+        command.args(["--listen-peer-urls=http://localhost:0", "--listen-client-urls", &urls]);
+        command.args(["--unsafe-no-fsync", "--enable-v2", "--wal-dir=unused"]);
+        members.cluster.start_as(1, command);
+        let is_ready = |line: &str| line.contains("ready to serve client requests");
+        members.cluster.diagnostics(1).wait_for("etcd's line", is_ready);
+        let (mut stream, mut response) = (UnixStream::connect(&socket).unwrap(), String::new());
+        write!(stream, "GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+            .unwrap();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        members.cluster.kill(1);
+    }
+}
+
+#[test]
+fn peers_with_automatic_tls_find_themselves_in_a_list_of_names() {
+    let mut members = Members { tls_up_to: 2, ..Members::prepare(2) };
+    let url = |number, host| {
+        format!("https://{host}:{}", members.peer_url(number).rsplit_once(':').unwrap().1)
+    };
+    let list = format!("--initial-cluster=m1={},m2={}", url(1, "localhost"), url(2, "localhost"));
+    let own = [1, 2].map(|number| url(number, "127.0.0.1"));
+    for (number, own) in (1..).zip(own) {
+        let mut command = members.command(number, &[1, 2], "new");
+        command.args(["--peer-auto-tls", &list, "--initial-advertise-peer-urls", &own]);
+        command.args(["--listen-peer-urls", &own]);
+        members.cluster.start_as(number, command);
+    }
+    members.wait_until_ready();
+    members
+        .cluster
+        .diagnostics(1)
+        .wait_for("the warning", |it| it.contains("authenticates nobody"));
 }
 
 /// Scripts add their users right after they have started etcd.

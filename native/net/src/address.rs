@@ -66,6 +66,15 @@ pub fn parse_bind_address(text: &str) -> Result<String, String> {
     validate(&address).map(|()| address)
 }
 
+/// Does as [`parse_bind_address`], but also accepts port 0, for which the system chooses one.
+///
+/// # Errors
+/// As for [`parse_bind_address`].
+pub fn parse_listen_address(text: &str) -> Result<String, String> {
+    let Some(host) = text.trim().strip_suffix(":0") else { return parse_bind_address(text) };
+    parse_bind_address(&format!("{host}:1")).map(|_| text.trim().to_ascii_lowercase())
+}
+
 impl FromStr for Addresses {
     type Err = String;
 

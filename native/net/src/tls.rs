@@ -18,7 +18,7 @@ mod stream;
 
 pub use certificate::{RemoteCertificate, Validity};
 pub use connector::Connector;
-pub use error::{TlsError, explain};
+pub use error::{TlsError, explain, explain_accept};
 pub use node::{Audience, Expiry, NodeTls, TrustWatch};
 pub use pem::install_provider;
 pub use pem::{KeyPairPem, NodeFiles, Pem, PemFiles};

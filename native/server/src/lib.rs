@@ -73,6 +73,7 @@ pub use storage::process::ProcessMemory;
 /// Reads and prepares data directories from outside a node. These functions block.
 pub mod data_dir {
     pub use crate::storage::bootstrap_marker::create as permit_bootstrap;
+    pub use crate::storage::datadir::create_empty;
     pub use crate::storage::export::read;
     pub use crate::storage::import::{check_target, create};
     pub use crate::storage::replace::{move_aside, replace};

@@ -4,3 +4,4 @@ pub(crate) mod hosts;
 pub(crate) mod limits;
 pub(crate) mod listener;
 pub(crate) mod presence;
+pub(crate) mod unix;

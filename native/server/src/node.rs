@@ -248,6 +248,9 @@ async fn run_incarnation(
         }
     });
     let _ = control.listening.set(());
+    if is_by_address {
+        tokio::spawn(by_address::announce_readiness(view.clone()));
+    }
     let notifies_systemd = control.hooks.notifies_systemd && systemd::is_enabled();
     tokio::select! {
         () = control.stop.wait() => {}
@@ -317,7 +320,7 @@ async fn mark_if_diverged(view: Arc<ReplicaView>, dir: PathBuf) {
 
 /// Warns if a host name that looks public resolves only to loopback addresses.
 fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
-    for port in options.ports.iter().filter(|port| listener.is_loopback_only(port)) {
+    for port in options.ports.iter().filter(|it| !it.is_unix && listener.is_loopback_only(it)) {
         let (host, port) = host_and_port(&port.address);
         if !is_loopback(host) {
             warn!(

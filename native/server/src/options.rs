@@ -14,7 +14,7 @@ use raft_kv_core::config::{
 };
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
-use raft_kv_net::address::{Address, Addresses, parse_bind_address};
+use raft_kv_net::address::{Address, Addresses, parse_listen_address};
 use raft_kv_net::certificates::TlsOptions;
 use raft_kv_net::password::BCRYPT_COSTS;
 use std::path::PathBuf;
@@ -249,9 +249,14 @@ impl NodeOptions {
     }
 
     fn validate_ports(&self) -> Result<(), String> {
-        for (number, Port { address, .. }) in self.ports.iter().enumerate() {
-            parse_bind_address(address)?;
-            if self.ports[..number].iter().any(|earlier| earlier.address == *address) {
+        for (number, Port { address, traffic, is_unix, .. }) in self.ports.iter().enumerate() {
+            if !is_unix {
+                parse_listen_address(address)?;
+            } else if traffic.has_peers() {
+                return Err("peers cannot use a Unix socket; give a host and a port".to_owned());
+            }
+            let is_any = !is_unix && address.ends_with(":0");
+            if !is_any && self.ports[..number].iter().any(|earlier| earlier.address == *address) {
                 return Err(format!("{address} has two listeners; give each its own port"));
             }
         }

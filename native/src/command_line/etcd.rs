@@ -2,6 +2,8 @@
 //!
 //! The result is ordinary [`NodeOptions`], so no other part of a node knows how it was configured.
 
+mod auto_tls;
+mod client_url;
 mod flags;
 pub(super) mod members;
 mod security;
@@ -9,9 +11,12 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+pub use auto_tls::AutoCertificate;
+
 use super::{LogFormat, Logging, Parsed};
 use crate::error::ExitError;
 use clap::error::{ContextKind, ErrorKind};
+use client_url::ClientUrl;
 use members::{DEFAULT_TOKEN, Members, PeerUrl};
 use raft_kv_core::config::{Retention, Timing};
 use raft_kv_net::address::Url;
@@ -95,9 +100,9 @@ pub(super) fn parse(
         return Ok(print(format!("etcd Version: {etcd}\nraft-kv Version: {own}")));
     }
     let translated = Settings::collect(arguments, environment).and_then(translate);
-    let (options, logging) = translated.map_err(ExitError::usage)?;
+    let (options, logging, certificates) = translated.map_err(ExitError::usage)?;
     options.validate()?;
-    Ok(Parsed::Run { options: Box::new(options), logging, demo_lock: None })
+    Ok(Parsed::Run { options: Box::new(options), logging, certificates, demo_lock: None })
 }
 
 /// Wraps `text` like clap's own help.
@@ -117,9 +122,11 @@ fn help() -> String {
     text
 }
 
-fn translate(mut settings: Settings) -> Result<(NodeOptions, Logging), String> {
+fn translate(
+    mut settings: Settings,
+) -> Result<(NodeOptions, Logging, Vec<AutoCertificate>), String> {
     let mut options = member(&mut settings)?;
-    security::apply(&mut settings, &mut options)?;
+    let certificates = security::apply(&mut settings, &mut options)?;
     tune(&mut settings, &mut options)?;
     let format = settings.take_with("log-format", |text| match text {
         "json" => Ok(LogFormat::Json),
@@ -131,7 +138,7 @@ fn translate(mut settings: Settings) -> Result<(NodeOptions, Logging), String> {
         text => text.parse(),
     })?;
     let (format, level) = (format.unwrap_or(LogFormat::Json), level.unwrap_or(Level::INFO));
-    Ok((options, Logging { format, level, notices: settings.finish()? }))
+    Ok((options, Logging { format, level, notices: settings.finish()? }, certificates))
 }
 
 /// The default options of the member with the given name, cluster and addresses.
@@ -173,20 +180,23 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
         wal_dir,
     };
     Ok(NodeOptions {
-        profile: Profile { name, client_urls: client_urls.iter().map(Url::to_string).collect() },
+        profile: Profile {
+            name,
+            client_urls: client_urls.iter().map(ClientUrl::to_string).collect(),
+        },
         ports,
         cluster_token: settings.take("initial-cluster-token")?.filter(|it| it != DEFAULT_TOKEN),
         ..NodeOptions::new(1, own.address, BootstrapMode::ByAddress(cluster), data_dir)
     })
 }
 
-fn urls(settings: &mut Settings, name: &str, default: &str) -> Result<Vec<Url>, String> {
+fn urls(settings: &mut Settings, name: &str, default: &str) -> Result<Vec<ClientUrl>, String> {
     let urls = settings.list(name)?;
     Ok(if urls.is_empty() { vec![default.parse()?] } else { urls })
 }
 
 fn ports(settings: &mut Settings) -> Result<Vec<Port>, String> {
-    let http: Vec<Url> = settings.list("listen-client-http-urls")?;
+    let http: Vec<ClientUrl> = settings.list("listen-client-http-urls")?;
     let clients = if http.is_empty() { Traffic::Clients } else { Traffic::Grpc };
     let mut ports = Vec::new();
     for (traffic, urls) in [
@@ -195,8 +205,7 @@ fn ports(settings: &mut Settings) -> Result<Vec<Port>, String> {
         (Traffic::Peers, urls(settings, "listen-peer-urls", DEFAULT_PEER_URL)?),
         (Traffic::Metrics, settings.list("listen-metrics-urls")?),
     ] {
-        for Url { has_tls, address } in urls {
-            let port = Port { address, traffic, is_plain: !has_tls, is_dual_stack: true };
+        for port in urls.into_iter().map(|url| url.port(traffic)) {
             if !ports.contains(&port) {
                 ports.push(port);
             }

@@ -27,6 +27,16 @@ impl fmt::Display for TlsError {
 
 impl std::error::Error for TlsError {}
 
+/// Says why the handshake of an accepted connection has failed.
+pub fn explain_accept(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+        Some(error @ Error::InvalidCertificate(_)) => {
+            format!("its certificate {}", certificate_problem(error))
+        }
+        _ => format!("{error}; check both sides' certificates"),
+    }
+}
+
 /// Explains an error of a connection to `address` as `what happened; what to do`. Returns `None`
 /// unless TLS caused the error, in which case retrying the same node will not help.
 pub fn explain(error: &io::Error, address: &str) -> Option<String> {
@@ -76,6 +86,12 @@ pub(super) fn certificate_problem(error: &Error) -> String {
         ),
         Error::InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. }) => {
             NOT_A_NODE.to_owned()
+        }
+        // rustls has no variant for this error of its verifier.
+        Error::InvalidCertificate(Other(cause)) if cause.to_string() == "CaUsedAsEndEntity" => {
+            "is a CA's (CA:TRUE), and so cannot identify a node or a client; use a certificate \
+             that a CA has issued"
+                .to_owned()
         }
         error => format!("is unusable ({error}); use an X.509 v3 certificate that is not a CA"),
     }

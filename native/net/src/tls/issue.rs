@@ -1,4 +1,4 @@
-//! A minimal certificate authority. All keys are ECDSA P-256, which every TLS library supports.
+//! A minimal certificate authority. All new keys are ECDSA P-256, which every TLS library supports.
 
 use super::certificate::{DAY_SECONDS, NODE_UNIT, Validity, now, timestamp};
 use super::error::TlsError;
@@ -39,7 +39,22 @@ impl Authority {
     /// # Errors
     /// The system provides no random numbers.
     pub fn generate() -> Result<(Self, Issued), TlsError> {
-        let key = KeyPair::generate().map_err(failed)?;
+        Self::with_key(KeyPair::generate().map_err(failed)?)
+    }
+
+    /// Does as [`Authority::generate`], but with the same key everywhere. Anyone can therefore
+    /// issue its certificates, and they prove nothing.
+    ///
+    /// # Errors
+    /// The certificate cannot be encoded.
+    pub fn public() -> Result<(Self, Issued), TlsError> {
+        // The PKCS #8 header of an Ed25519 key (RFC 8410 §7), and the key's 32 bytes.
+        let header = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+        let der = [&header[..], b"this key of raft-kv is no secret"].concat();
+        Self::with_key(KeyPair::try_from(der).map_err(failed)?)
+    }
+
+    fn with_key(key: KeyPair) -> Result<(Self, Issued), TlsError> {
         // Distinct names let clients tell the old CA from the new one during a rotation.
         let suffix: String =
             key.public_key_raw()[1..5].iter().map(|b| format!("{b:02x}")).collect();

@@ -29,6 +29,7 @@ use crate::inbox::{CallContext, Format};
 use crate::metrics::requests::Timer;
 use crate::net::limits::{ANONYMOUS_AGE_MAX, ConnectionPermit};
 use crate::net::listener::Listener;
+use crate::net::unix;
 use crate::transport::{PEER_PATH, accept, links};
 use axum::Router;
 use axum::body::Body;
@@ -45,7 +46,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use raft_kv_client::CLIENT_PATH;
 use raft_kv_core::error::Error;
 use raft_kv_core::replica::Availability;
-use raft_kv_net::tls::Stream;
+use raft_kv_net::tls::{Stream, explain_accept};
 use raft_kv_net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
 use refusals::{Refusal, RefusalLog, Throttles};
 use routes::Routes;
@@ -295,11 +296,13 @@ async fn negotiate(
         return Ok((Stream::plain(tcp), start == HTTP2_START));
     };
     // Nagle's algorithm would delay the handshake.
-    tcp.set_nodelay(true)?;
+    if !unix::is_unix(&tcp) {
+        tcp.set_nodelay(true)?;
+    }
     // A node that does not serve HTTP/2 must stay reachable for probes and browsers.
     let prefers_http1 = api.view.is_unavailable() || api.view.is_starting();
     let stream = tls.accept(tcp, prefers_http1).await.inspect_err(|error| {
-        log.warn(Refusal::Handshake, format_args!("{error}; check both sides' certificates"));
+        log.warn(Refusal::Handshake, format_args!("{}", explain_accept(error)));
     })?;
     let is_http2 = stream.negotiated_http2();
     Ok((stream, is_http2))
@@ -314,7 +317,9 @@ async fn serve_connection(
     account: CurrentAccount,
 ) {
     let limits = &shared.api.limits;
-    let Ok(address) = stream.peer_addr() else { return };
+    let address =
+        if unix::is_unix(&stream) { Ok(unix::CLIENT_ADDRESS) } else { stream.peer_addr() };
+    let Ok(address) = address else { return };
     let log = RefusalLog { throttles: shared.throttles.clone(), client: address };
     let negotiated =
         timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, &entrance, stream, &log)).await;

@@ -1,8 +1,9 @@
-//! The node's TCP ports. By default there is one, shared by clients and peers.
+//! The node's ports. By default there is one, shared by clients and peers.
 
 use crate::descriptors;
 use crate::error::NodeError;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit};
+use crate::net::unix::{self, UnixSocket};
 use crate::options::Port;
 use std::collections::BTreeSet;
 use std::io;
@@ -39,11 +40,24 @@ struct Sockets {
     bound: Vec<TcpSocket>,
     /// Kept as standard sockets, because they outlive the runtime of one incarnation.
     listening: Vec<TcpListener>,
+    /// Instead of the others, if the port is a Unix socket.
+    unix: Option<UnixSocket>,
 }
 
 impl Sockets {
     fn bind(port: &Port) -> Result<Self, NodeError> {
         let address = &port.address;
+        let none =
+            Self { port: port.clone(), bound: Vec::new(), listening: Vec::new(), unix: None };
+        if port.is_unix {
+            let unix = UnixSocket::bind(address.as_ref()).map_err(|error| {
+                let advice = "check that no other process or file has that path";
+                NodeError::other(format!(
+                    "cannot listen on the socket {address} ({error}); {advice}"
+                ))
+            })?;
+            return Ok(Self { unix: Some(unix), ..none });
+        }
         let resolved = address.to_socket_addrs().map_err(|error| {
             NodeError::other(format!("cannot resolve {address} ({error}); check the host name"))
         })?;
@@ -66,7 +80,7 @@ impl Sockets {
         // One address is enough: `localhost` may resolve to ::1 on a machine without IPv6.
         match failure {
             Some(error) if bound.is_empty() => Err(cannot_listen(address, &error)),
-            _ => Ok(Self { port: port.clone(), bound, listening: Vec::new() }),
+            _ => Ok(Self { bound, ..none }),
         }
     }
 
@@ -104,18 +118,26 @@ impl Listener {
         H: Fn(TcpStream, ConnectionPermit) -> F + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
-        for Sockets { port, bound, listening } in &mut self.0 {
+        for Sockets { port, bound, listening, unix } in &mut self.0 {
             let failed = |error: io::Error| match error.kind() {
                 io::ErrorKind::AddrInUse => port_in_use(&port.address),
                 _ => cannot_listen(&port.address, &error),
             };
             for socket in bound.drain(..) {
                 let listener = socket.listen(BACKLOG).and_then(tokio::net::TcpListener::into_std);
-                listening.push(listener.map_err(failed)?);
+                let listener = listener.map_err(failed)?;
+                if port.address.ends_with(":0") {
+                    tracing::info!("listening on {}", listener.local_addr().map_err(failed)?);
+                }
+                listening.push(listener);
             }
             for listener in listening {
                 let listener = listener.try_clone().and_then(tokio::net::TcpListener::from_std);
-                let listener = listener.map_err(failed)?;
+                let listener = Accepting::Tcp(listener.map_err(failed)?);
+                tokio::spawn(accept_loop(listener, limits.clone(), handler_for(port)));
+            }
+            if let Some(socket) = unix {
+                let listener = Accepting::Unix(socket.listen().map_err(failed)?);
                 tokio::spawn(accept_loop(listener, limits.clone(), handler_for(port)));
             }
         }
@@ -146,8 +168,23 @@ fn bind(address: SocketAddr, is_v6_only: bool) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
+/// A socket that is registered with the current runtime.
+enum Accepting {
+    Tcp(tokio::net::TcpListener),
+    Unix(tokio::net::UnixListener),
+}
+
+impl Accepting {
+    async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        match self {
+            Self::Tcp(listener) => listener.accept().await,
+            Self::Unix(listener) => Ok((unix::accept(listener).await?, unix::CLIENT_ADDRESS)),
+        }
+    }
+}
+
 async fn accept_loop<F: Future<Output = ()> + Send + 'static>(
-    listener: tokio::net::TcpListener,
+    listener: Accepting,
     limits: Arc<ConnectionLimits>,
     handler: impl Fn(TcpStream, ConnectionPermit) -> F,
 ) {

@@ -14,19 +14,26 @@ use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::settings::Settings;
 use crate::storage::recovery::{Content, Inspected};
 use crate::transport::Transport;
+use crate::transport::probe::same_endpoint;
 use crate::view::ReplicaView;
 use futures_util::future::join_all;
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{ClusterId, NodeId};
+use raft_kv_core::raft::Member;
 use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::store::auth::Caller;
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
+use tracing::info;
 
 /// How often a node without a leader asks whether it is still a member.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a starting node checks whether it is ready.
+const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The equivalent options with an id, and with one of the other modes.
 ///
@@ -42,14 +49,19 @@ pub(super) async fn resolve(
     else {
         return Ok(options.clone());
     };
-    let own = &options.address;
+    let given = &options.address;
+    // As in etcd, the list may have a name where the node advertises its address, or the reverse.
+    let alias =
+        if addresses.contains(given) { None } else { same_endpoint(given, addresses).await };
+    let own = alias.unwrap_or(given);
     let others: Vec<&String> = addresses.iter().filter(|address| *address != own).collect();
-    let mut address = own;
+    let mut address = own.clone();
     let (id, mode) = match &inspected.content {
         Content::Intact(recovered) if !inspected.has_no_log() => {
             let id = recovered.identity.node;
             let stored = recovered.configuration().and_then(|it| it.members.get(&id));
-            address = stored.filter(|_| !is_address_given).map_or(own, |member| &member.address);
+            let stored = stored.map(|member| &member.address);
+            address = stored.filter(|it| !is_address_given || *it == own).unwrap_or(given).clone();
             (id, BootstrapMode::Join(Vec::new()))
         }
         Content::Corrupt { reason, .. } if others.is_empty() => {
@@ -66,7 +78,11 @@ pub(super) async fn resolve(
             let initial = (NodeId(id), BootstrapMode::Cluster(addresses.clone()));
             find_later_member(options, NodeId(id), own, addresses, connect).await.unwrap_or(initial)
         }
-        _ => find_member(own, &others, connect).await?,
+        _ => {
+            let (member, mode) = find_member([given, own], &others, connect).await?;
+            address = member.address;
+            (member.id, mode)
+        }
     };
     if inspected.has_no_log() && inspected.check_owner(id, None).is_err() {
         return Err(NodeError::identity(format!(
@@ -74,7 +90,7 @@ pub(super) async fn resolve(
             options.data_dir.display()
         )));
     }
-    Ok(NodeOptions { id, mode, address: address.clone(), ..options.clone() })
+    Ok(NodeOptions { id, mode, address, ..options.clone() })
 }
 
 /// Finds the member at `own` if it is not the initial member `id` of a cluster at `addresses`,
@@ -108,12 +124,12 @@ async fn find_later_member(
     (!is_initial).then(|| (member.id, BootstrapMode::Join(vec![at.clone()])))
 }
 
-/// Asks the `others` for the id of the member at `own`. The most recent configuration decides.
+/// Asks the `others` for the member at either address. The most recent configuration decides.
 async fn find_member(
-    own: &str,
+    [own, alias]: [&str; 2],
     others: &[&String],
     connect: &ConnectOptions,
-) -> Result<(NodeId, BootstrapMode), NodeError> {
+) -> Result<(Member, BootstrapMode), NodeError> {
     let responses =
         join_all(others.iter().map(|at| raft_kv_client::status(at, connect, JOIN_TIMEOUT))).await;
     let statuses = others.iter().zip(&responses);
@@ -125,13 +141,22 @@ async fn find_member(
             failure.map_or("it lists none".to_owned(), ToString::to_string)
         )));
     };
-    let member = status.configuration.member_at(own).ok_or_else(|| {
+    let member = [own, alias].into_iter().find_map(|it| status.configuration.member_at(it));
+    let member = member.ok_or_else(|| {
         NodeError::identity(format!(
             "the cluster has no member at {own}; run etcdctl member add first, or correct \
              --initial-advertise-peer-urls"
         ))
     })?;
-    Ok((member.id, BootstrapMode::Join(vec![at.clone()])))
+    Ok((member.clone(), BootstrapMode::Join(vec![at.clone()])))
+}
+
+/// Logs etcd's line for which launchers wait, once the node has a leader and has caught up.
+pub(super) async fn announce_readiness(view: Arc<ReplicaView>) {
+    while view.leader().is_none() || view.is_starting() || view.is_unavailable() {
+        sleep(READINESS_POLL_INTERVAL).await;
+    }
+    info!("ready to serve client requests");
 }
 
 /// Resolves if another cluster dials a node that is about to bootstrap one alone.

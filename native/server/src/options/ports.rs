@@ -5,7 +5,7 @@ use std::time::Duration;
 /// An address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Port {
-    /// The `host:port`. The host may be a wildcard such as `0.0.0.0`.
+    /// The `host:port`. The host may be a wildcard such as `0.0.0.0`, and the port 0.
     pub address: String,
     /// What the node serves there.
     pub traffic: Traffic,
@@ -13,12 +13,14 @@ pub struct Port {
     pub is_plain: bool,
     /// Whether `0.0.0.0` includes IPv6, as it does in Go.
     pub is_dual_stack: bool,
+    /// Whether `address` is instead the path of a Unix socket. Peers cannot use one.
+    pub is_unix: bool,
 }
 
 impl Port {
     /// A port that uses TLS if the node has certificates.
     pub fn new(address: String, traffic: Traffic) -> Self {
-        Self { address, traffic, is_plain: false, is_dual_stack: false }
+        Self { address, traffic, is_plain: false, is_dual_stack: false, is_unix: false }
     }
 }
 

@@ -5,7 +5,7 @@
 
 use crate::error::NodeError;
 use crate::identity::Identity;
-use crate::storage::datadir::{DataDir, create_private, io_error};
+use crate::storage::datadir::{create_empty, create_private, io_error};
 use crate::storage::layout;
 use crate::storage::name::IDENTITY;
 use std::fs::{self, File};
@@ -29,9 +29,7 @@ pub fn create(dir: &Path) -> Result<bool, NodeError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(io_error("read", dir, &error)),
     }
-    if !dir.exists() {
-        DataDir::create(dir)?;
-    }
+    create_empty(dir)?;
     let created = create_private(&dir.join(MARKER)).and_then(|_| File::open(dir)?.sync_all());
     created.map(|()| true).map_err(|error| io_error("write to", dir, &error))
 }

@@ -221,6 +221,14 @@ impl DataDir {
     }
 }
 
+/// Durably creates the data directory `path`, unless it exists.
+///
+/// # Errors
+/// It cannot be created.
+pub fn create_empty(path: &Path) -> Result<(), NodeError> {
+    if path.exists() { Ok(()) } else { DataDir::create(path).map(drop) }
+}
+
 /// Makes earlier creations, renames and deletions in the directory `path` durable.
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()

@@ -11,6 +11,7 @@ use raft_kv_core::error::Error;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::link::Failure;
 use raft_kv_core::wire::{Frame, Hello, PeerId};
+use raft_kv_net::address::host_and_port;
 use raft_kv_net::websocket::{self, ConnectionError, Encoding};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -59,4 +60,20 @@ async fn probe(
         Ok(_) => Some(Ok(())),
         Err(ConnectionError::Closed(_)) => None,
     }
+}
+
+/// The first of `candidates` that leads to the same IP address and port as `address`.
+pub(crate) async fn same_endpoint<'a>(
+    address: &str,
+    candidates: &'a [String],
+) -> Option<&'a String> {
+    let resolve = async |address: &str| match timeout(PROBE_TIMEOUT, lookup_host(address)).await {
+        Ok(Ok(found)) => found.collect(),
+        _ => Vec::new(),
+    };
+    let has_port = |it: &&String| host_and_port(it).1 == host_and_port(address).1;
+    let candidates = candidates.iter().filter(has_port);
+    let resolved = join_all(candidates.map(async |it| (it, resolve(it).await))).await;
+    let own = if resolved.is_empty() { Vec::new() } else { resolve(address).await };
+    resolved.into_iter().find(|(_, all)| all.iter().any(|it| own.contains(it))).map(|(it, _)| it)
 }

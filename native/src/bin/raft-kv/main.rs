@@ -47,7 +47,8 @@ async fn run() -> Result<(), ExitError> {
         }
         Parsed::Task(task) => task.run(),
         Parsed::Demo(arguments) => demo::run(arguments).await,
-        Parsed::Run { options, logging, demo_lock } => {
+        Parsed::Run { options, logging, certificates, demo_lock } => {
+            certificates.iter().try_for_each(raft_kv::AutoCertificate::create)?;
             let demo_end = demo_lock.as_deref().map(demo::wait_for_end).transpose()?;
             let console = Console::start(&logging).map_err(ExitError::cannot_start)?;
             let result = serve(*options, console.clone(), demo_end).await;

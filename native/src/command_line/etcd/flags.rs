@@ -65,7 +65,7 @@ pub(super) static TABLE: &[Row] = &[
         flags: "listen-client-urls= listen-client-http-urls= listen-peer-urls= \
                 listen-metrics-urls= advertise-client-urls=",
         treatment: Applied,
-        note: "As in etcd, but without Unix sockets",
+        note: "As in etcd, but peers cannot use Unix sockets",
     },
     Row {
         flags: "initial-cluster= initial-advertise-peer-urls= initial-cluster-state= \
@@ -111,6 +111,11 @@ pub(super) static TABLE: &[Row] = &[
                 peer-cert-allowed-hostname= peer-client-cert-auth",
         treatment: Applied,
         note: "Peers with TLS always need a CA and a certificate",
+    },
+    Row {
+        flags: "auto-tls peer-auto-tls",
+        treatment: Applied,
+        note: "It encrypts, but authenticates nobody. The files are in the folder fixtures",
     },
     Row {
         flags: "peer-skip-client-san-verification",
@@ -237,23 +242,19 @@ pub(super) static TABLE: &[Row] = &[
         note: "It belongs to a feature that raft-kv lacks",
     },
     Row {
+        flags: "enable-v2v3= enable-v2",
+        treatment: Ignored,
+        note: "There is no v2 API, so all clients must use v3",
+    },
+    Row { flags: "unsafe-no-fsync", treatment: Ignored, note: "Every write is synced" },
+    Row {
         flags: "discovery= discovery-srv= discovery-token= discovery-endpoints=",
         treatment: Refused,
         note: "List the members in --initial-cluster instead",
     },
     Row {
-        flags: "enable-v2v3= proxy= enable-v2",
+        flags: "proxy=",
         treatment: Refused,
         note: "Move all clients to the v3 API, and remove the flag",
-    },
-    Row {
-        flags: "auto-tls peer-auto-tls",
-        treatment: Refused,
-        note: "Give certificates instead, for example from raft-cli certs init",
-    },
-    Row {
-        flags: "unsafe-no-fsync",
-        treatment: Refused,
-        note: "Remove it, or put the data directory of a test into memory",
     },
 ];

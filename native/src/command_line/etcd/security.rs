@@ -1,6 +1,8 @@
 //! Translates etcd's settings for TLS, hosts and tokens. None may allow more than it does in etcd.
 
+use super::auto_tls::AutoCertificate;
 use super::settings::Settings;
+use raft_kv_net::address::host_and_port;
 use raft_kv_net::certificates::{CertificatePaths, TlsOptions};
 use raft_kv_net::password::BCRYPT_COST_DEFAULT;
 use raft_kv_net::tls::{Policy, Version};
@@ -13,14 +15,18 @@ use std::time::Duration;
 const TOKEN_SECONDS: u32 = 300;
 
 /// Sets the options for security. `options` has its ports, and plain ones for every `http` URL.
-pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String> {
+/// Returns the certificates to create.
+pub(super) fn apply(
+    settings: &mut Settings,
+    options: &mut NodeOptions,
+) -> Result<Vec<AutoCertificate>, String> {
     let common = Policy {
         cipher_suites: settings.list("cipher-suites")?,
         version: version(settings)?,
         ..Policy::default()
     };
     let certificates_name_users = settings.switch("client-cert-auth")?.unwrap_or(false);
-    let clients = TlsOptions {
+    let mut clients = TlsOptions {
         paths: paths(settings, "")?,
         dialing: None,
         crl: settings.take("client-crl-file")?,
@@ -30,7 +36,7 @@ pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Resul
             ..common.clone()
         },
     };
-    let peers = TlsOptions {
+    let mut peers = TlsOptions {
         paths: paths(settings, "peer-")?,
         dialing: key_pair(settings, "peer-client-")?,
         crl: settings.take("peer-crl-file")?,
@@ -41,6 +47,10 @@ pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Resul
             ..common
         },
     };
+    let certificates = [
+        automatic(settings, options, &mut clients, "")?,
+        automatic(settings, options, &mut peers, "peer-")?,
+    ];
     let (peer_ports, client_ports): (Vec<_>, Vec<_>) =
         options.ports.iter().partition(|port| port.traffic == Traffic::Peers);
     options.tls = complete(clients, "", &client_ports, &mut settings.notices)?;
@@ -80,7 +90,44 @@ pub(super) fn apply(settings: &mut Settings, options: &mut NodeOptions) -> Resul
         }
     }
     options.bcrypt_cost = Some(settings.take("bcrypt-cost")?.unwrap_or(BCRYPT_COST_DEFAULT));
-    Ok(())
+    Ok(certificates.into_iter().flatten().collect())
+}
+
+/// Applies `--auto-tls` with `prefix`. As in etcd, a certificate that is given takes precedence.
+fn automatic(
+    settings: &mut Settings,
+    options: &NodeOptions,
+    tls: &mut TlsOptions,
+    prefix: &str,
+) -> Result<Option<AutoCertificate>, String> {
+    let (flag, is_for_peers) = (format!("{prefix}auto-tls"), !prefix.is_empty());
+    let needs_it = |port: &Port| !port.is_plain && (port.traffic == Traffic::Peers) == is_for_peers;
+    if settings.switch(&flag)? != Some(true) {
+        return Ok(None);
+    } else if tls.paths.own.is_some() || !options.ports.iter().any(needs_it) {
+        settings.notices.push(format!("--{flag} is not needed: no https URL lacks a certificate"));
+        return Ok(None);
+    }
+    let is_restricted = tls.policy.requires_certificate || tls.policy.restricts_names();
+    if is_for_peers && (is_restricted || tls.paths.ca.is_some() || tls.crl.is_some()) {
+        return Err("--peer-auto-tls cannot check the certificates of peers; give \
+                    --peer-cert-file and its key, or remove the settings that ask for checks"
+            .to_owned());
+    }
+    let risk = if is_for_peers {
+        "anyone who reaches the peer port can pose as a member"
+    } else {
+        "a client that skips the verification may be talking to anyone"
+    };
+    settings.notices.push(format!("--{flag} encrypts, but authenticates nobody: {risk}"));
+    let addresses = options.profile.client_addresses().chain([&*options.address]);
+    let certificate = AutoCertificate {
+        data_dir: options.data_dir.clone(),
+        hosts: addresses.map(|it| host_and_port(it).0.replace(['[', ']'], "")).collect(),
+        is_for_peers,
+    };
+    certificate.apply(&mut tls.paths);
+    Ok(Some(certificate))
 }
 
 /// Checks the TLS settings whose flags have `prefix` against their ports.
@@ -113,8 +160,9 @@ fn complete(
             if is_for_peers { "peer" } else { "client" }
         ));
     }
-    for Port { address, .. } in data_ports().filter(|port| port.is_plain && own.is_some()) {
-        notices.push(format!("as in etcd, http://{address} uses no TLS and no certificates"));
+    for Port { address, is_unix, .. } in data_ports().filter(|it| it.is_plain && own.is_some()) {
+        let scheme = if *is_unix { "unix" } else { "http" };
+        notices.push(format!("as in etcd, {scheme}://{address} uses no TLS and no certificates"));
     }
     if ports.iter().all(|port| port.is_plain) {
         return Ok(None);

@@ -5,6 +5,7 @@ use super::output::Output;
 use super::pacer::FramePacer;
 use crate::net::limits::Usage;
 use crate::net::presence::Presence;
+use crate::net::unix;
 use futures_util::FutureExt as _;
 use raft_kv_net::tls::Stream;
 use socket2::{SockRef, TcpKeepalive};
@@ -58,14 +59,17 @@ impl SharedStream {
         usage: Usage,
     ) -> io::Result<Self> {
         stream.limit_output(TLS_OUTPUT_BYTES_MAX);
-        // Responses are small and clients wait for them, so Nagle's algorithm only adds latency.
-        stream.tcp().set_nodelay(true)?;
-        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
-        SockRef::from(stream.tcp()).set_tcp_keepalive(&keepalive)?;
-        #[cfg(target_os = "linux")]
-        {
-            SockRef::from(stream.tcp()).set_tcp_notsent_lowat(super::UNSENT_BYTES_MAX)?;
-            SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(SILENCE_MAX))?;
+        if !unix::is_unix(stream.tcp()) {
+            // Responses are small and clients wait for them, so Nagle's algorithm only adds
+            // latency.
+            stream.tcp().set_nodelay(true)?;
+            let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
+            SockRef::from(stream.tcp()).set_tcp_keepalive(&keepalive)?;
+            #[cfg(target_os = "linux")]
+            {
+                SockRef::from(stream.tcp()).set_tcp_notsent_lowat(super::UNSENT_BYTES_MAX)?;
+                SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(SILENCE_MAX))?;
+            }
         }
         Ok(Self {
             stream: Arc::new(Mutex::new(stream)),

@@ -1,0 +1,66 @@
+//! Unix sockets for clients.
+//!
+//! An accepted connection is handed on as a [`TcpStream`], which only wraps a file descriptor, so
+//! all later layers have one type of stream. They must not rely on its addresses or TCP options.
+
+use std::fs;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use tokio::net::TcpStream;
+
+/// The address under which the clients of Unix sockets are counted and logged.
+pub(crate) const CLIENT_ADDRESS: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+/// A listening socket. Dropping it removes its file.
+#[derive(Debug)]
+pub(super) struct UnixSocket {
+    listener: UnixListener,
+    path: PathBuf,
+}
+
+impl UnixSocket {
+    /// Listens at `path`. Replaces the socket of a process that has died.
+    pub(super) fn bind(path: &Path) -> io::Result<Self> {
+        if UnixStream::connect(path).is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused)
+        {
+            remove_socket(path);
+        }
+        let listener = UnixListener::bind(path)?;
+        listener.set_nonblocking(true)?;
+        Ok(Self { listener, path: path.to_owned() })
+    }
+
+    /// A handle for the current runtime.
+    pub(super) fn listen(&self) -> io::Result<tokio::net::UnixListener> {
+        tokio::net::UnixListener::from_std(self.listener.try_clone()?)
+    }
+}
+
+impl Drop for UnixSocket {
+    fn drop(&mut self) {
+        remove_socket(&self.path);
+    }
+}
+
+/// Removes `path`, unless it is a file of another kind.
+fn remove_socket(path: &Path) {
+    if path.symlink_metadata().is_ok_and(|it| it.file_type().is_socket()) {
+        let _ = fs::remove_file(path);
+    }
+}
+
+/// Accepts a connection.
+pub(super) async fn accept(listener: &tokio::net::UnixListener) -> io::Result<TcpStream> {
+    let descriptor = OwnedFd::from(listener.accept().await?.0.into_std()?);
+    TcpStream::from_std(descriptor.into())
+}
+
+/// Whether `stream` came from a Unix socket.
+pub(crate) fn is_unix(stream: &TcpStream) -> bool {
+    socket2::SockRef::from(stream).local_addr().is_ok_and(|address| address.is_unix())
+}
