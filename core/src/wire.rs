@@ -157,10 +157,45 @@ pub enum Frame {
     Relayed(Result<Welcome, String>),
     /// Permits an empty initial member to bootstrap a cluster once, as `raft-kv init` does. Any
     /// other node ignores it. It needs the client certificate of `root`.
-    PermitBootstrap,
+    PermitBootstrap {
+        /// Whether the client wants an empty cluster even if the node knows an archive.
+        ignores_archive: bool,
+    },
     /// The response to [`Frame::PermitBootstrap`], with the reason if another initial member is
     /// silent or has data. The node may restart before it can send this.
     BootstrapPermitted(Result<(), String>),
+    /// A step of `raft-cli restore`, at an empty initial member that waits for a cluster. It needs
+    /// the client certificate of `root`.
+    Restore(RestoreStep),
+    /// The response to [`Frame::Restore`], with the reason if the node declines. After an order,
+    /// the node may restart before it can send this.
+    RestoreAccepted(Result<(), String>),
+}
+
+/// A step of a restore over the network.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreStep {
+    /// The next piece of a backup file.
+    Upload {
+        /// Its position in the file, in bytes. 0 begins a new file.
+        offset: u64,
+        /// Its content.
+        data: Bytes,
+    },
+    /// Makes the node restore that file.
+    Order(RestoreOrder),
+}
+
+/// How to restore an uploaded file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreOrder {
+    /// The SHA-256 at the end of the file.
+    pub checksum: Bytes,
+    /// The argument of [`ClusterId::restored`], which is the same for all nodes.
+    pub seed: u32,
+    /// What to add to the revision.
+    pub bump: u64,
 }
 
 /// What a client logs in with.

@@ -332,6 +332,21 @@ tests:
               summary: The last backup of raft-kv is more than 26 hours old
               description: Run raft-cli backup now, and repair the archiver or the scheduled backup.
 
+  - interval: 1m
+    input_series:
+      - series: raft_kv_archive_missing{job="raft-kv", instance="db1"}
+        values: 1 1 0
+    alert_rule_test:
+      - {alertname: RaftKvArchiveMissing, eval_time: 0m, exp_alerts: []}
+      - alertname: RaftKvArchiveMissing
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raft-kv}
+            exp_annotations:
+              summary: No archiver has reported a backup of raft-kv
+              description: Start raft-cli backup --follow, or read its log.
+      - {alertname: RaftKvArchiveMissing, eval_time: 2m, exp_alerts: []}
+
   # A recent backup of either kind is enough.
   - interval: 1m
     input_series:

@@ -183,6 +183,16 @@ groups:
           summary: The archive of {{ $labels.job }} is more than 5 minutes behind
           description: Check that raft-cli backup --follow runs, and read its log.
 
+      # Only nodes with --archive report this. A restored cluster starts without a report.
+      - alert: RaftKvArchiveMissing
+        expr: max by (job) (raft_kv_archive_missing) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No archiver has reported a backup of {{ $labels.job }}
+          description: Start raft-cli backup --follow, or read its log.
+
       # A daily backup may be two hours late. A cluster that never had a backup has no such series.
       - alert: RaftKvBackupTooOld
         expr: min by (job) (raft_kv_backup_age_seconds) > 26 * 3600

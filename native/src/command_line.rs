@@ -107,6 +107,12 @@ struct Args {
     #[arg(long)]
     no_bootstrap: bool,
 
+    /// The URL to which `raft-cli backup --follow` archives this cluster. The node never contacts
+    /// it, but reports a missing backup, and advises a restore if it is empty. Implies
+    /// --no-bootstrap
+    #[arg(long, value_name = "URL")]
+    archive: Option<String>,
+
     /// The directory for the log and snapshots [default: ./raft-data/node-N]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -226,6 +232,9 @@ enum TaskCommand {
         /// The node's data directory
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
+        /// Permit an empty cluster although the node has --archive
+        #[arg(long)]
+        empty: bool,
     },
     #[command(flatten)]
     Offline(Box<offline::Command>),
@@ -294,7 +303,7 @@ impl Task {
     /// A file or directory is unusable.
     pub fn run(self) -> Result<(), ExitError> {
         match self.0 {
-            TaskCommand::Init { data_dir } => init(&data_dir),
+            TaskCommand::Init { data_dir, empty } => init(&data_dir, empty),
             TaskCommand::Etcd => {
                 Err(ExitError::usage("etcd is not the first argument; put it first".to_owned()))
             }
@@ -314,9 +323,9 @@ impl Task {
 }
 
 /// Permits a bootstrap in `data_dir`.
-fn init(data_dir: &Path) -> Result<(), ExitError> {
+fn init(data_dir: &Path, ignores_archive: bool) -> Result<(), ExitError> {
     let path = data_dir.display();
-    let line = if data_dir::permit_bootstrap(data_dir)? {
+    let line = if data_dir::permit_bootstrap(data_dir, ignores_archive)? {
         format!("OK ({path} may take part in a new cluster; run init on every initial member)")
     } else {
         format!("OK ({path} already belongs to a cluster; nothing was changed)")
@@ -395,7 +404,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         let advice = "give at most one duration and one size, or only off";
         ExitError::usage(format!("conflicting values for --history-retention; {advice}"))
     })?;
-    let Args { id, cluster, join, listen, no_bootstrap, data_dir, .. } = args;
+    let Args { id, cluster, join, listen, no_bootstrap, archive, data_dir, .. } = args;
     let id = id.unwrap_or(1);
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
     let own = listen.as_ref().map_or(DEFAULT_ADDRESS, |address| &address.0);
@@ -409,7 +418,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     };
     let mut options = NodeOptions {
         ports: args.ports.ports(&default.address),
-        no_bootstrap,
+        no_bootstrap: no_bootstrap || archive.is_some(),
+        archive,
         timing,
         history_retention,
         bcrypt_cost: args.bcrypt_cost,

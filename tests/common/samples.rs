@@ -45,7 +45,8 @@ use raft_kv_core::telemetry::history::{
 use raft_kv_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
 use raft_kv_core::wire::{
-    Credentials, Frame, Hello, Lane, Packet, Part, PeerId, Prefix, VERSION, Welcome,
+    Credentials, Frame, Hello, Lane, Packet, Part, PeerId, Prefix, RestoreOrder, RestoreStep,
+    VERSION, Welcome,
 };
 
 const ALARM: alarm::Alarm = alarm::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
@@ -113,8 +114,13 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.push(("metrics".to_owned(), Frame::Metrics("raft_kv_ready 1\n".to_owned())));
     frames.push(("relay".to_owned(), Frame::Relay { to: NodeId(2) }));
     frames.push(("relayed".to_owned(), Frame::Relayed(Err("timed out".to_owned()))));
-    frames.push(("permit bootstrap".to_owned(), Frame::PermitBootstrap));
+    frames.push(("permit bootstrap".to_owned(), Frame::PermitBootstrap { ignores_archive: true }));
     frames.push(("bootstrap permitted".to_owned(), Frame::BootstrapPermitted(Ok(()))));
+    let upload = RestoreStep::Upload { offset: 512, data: "piece".into() };
+    frames.push(("restore upload".to_owned(), Frame::Restore(upload)));
+    let order = RestoreStep::Order(RestoreOrder { checksum: "sum".into(), seed: 7, bump: 9 });
+    frames.push(("restore order".to_owned(), Frame::Restore(order)));
+    frames.push(("restore accepted".to_owned(), Frame::RestoreAccepted(Ok(()))));
     frames.extend(auth_frames());
     frames
 }
@@ -821,6 +827,7 @@ fn diagnostics() -> Diagnostics {
         quota_bytes: 1 << 30,
         data_dir: "data".to_owned(),
         no_bootstrap: true,
+        archive: Some("s3://backups/db".to_owned()),
         election_timeout_ms: 300,
         heartbeat_interval_ms: 50,
         read_lease_drift_percent: None,

@@ -1,8 +1,10 @@
 //! Nodes under a service manager or an orchestrator: settings, notifications, `init`, and a
 //! declared list of members.
 
-use crate::backup::{cli, parse, restore_from, text};
-use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, node_command, wait_until};
+use crate::backup::{assert_fails, cli, items, parse, restore_from, text};
+use crate::harness::{
+    Cluster, CommandOutput, Node, WAIT_TIMEOUT, binary, cli_command, node_command, wait_until,
+};
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -153,6 +155,87 @@ fn remote_init_needs_root_and_all_nodes_and_creates_no_second_cluster() {
     start_replica(&mut cluster, 3);
     assert!(init(&cluster).contains("exists already"));
     assert!((1..=3).all(|id| !cluster.data_dir(id).join("bootstrap").exists()));
+}
+
+/// Three nodes with TLS and `--archive`, which have lost their disks. The archive has a key and two
+/// users. Also returns its URL, and the keys.
+fn lost_cluster() -> (Cluster, String, String) {
+    let mut source = Cluster::start_with_size(1, 0);
+    crate::auth::enable(&mut source);
+    parse(&cli(&source, &["set", "key", "value"]));
+    let mut cluster = Cluster::prepare();
+    let url = format!("file://{}/archive", cluster.dir().display());
+    parse(&cli(&source, &["backup", &url]));
+    cluster.use_tls();
+    cluster.add_flags(["--archive", &url]);
+    (cluster, url, items(&source))
+}
+
+#[test]
+fn empty_nodes_advise_their_archive_and_one_command_restores_them() {
+    let (mut cluster, url, expected) = lost_cluster();
+    let advice = format!("raft-cli restore {url}");
+    for id in 1..=3 {
+        cluster.start_node(id);
+        cluster.diagnostics(id).wait_for("the advice", |line| line.contains(&advice));
+    }
+    for command in ["doctor", "status"] {
+        let output = cluster.cli([command]);
+        assert!(output.stdout.contains(&advice), "{output:?}");
+    }
+    assert_fails(&cli(&cluster, &["init"]), 2, &advice);
+    let mut init = Command::new(binary("raft-kv"));
+    assert_fails(
+        &CommandOutput::run(init.args(["init", "--data-dir"]).arg(cluster.data_dir(1))),
+        2,
+        &advice,
+    );
+    let [certs, ann] = [cluster.certs_dir(), cluster.dir().join("ann")];
+    cluster.cli(["certs", "client", text(&certs), "ann", "--out", text(&ann)]);
+    assert_eq!(cluster.cli(["--certs-dir", text(&ann), "restore", &url]).code, 7);
+
+    assert_eq!(parse(&cli(&cluster, &["restore", &url]))["restored"], true);
+    assert_eq!(items(&cluster), expected);
+    assert!(cluster.cli(["user", "list"]).stdout.contains("ann"));
+    assert_eq!(cluster.cli(["--certs-dir", text(&ann), "get", "key"]).code, 7);
+    assert!(cluster.cli(["doctor"]).stdout.contains("no archiver has reported"));
+
+    parse(&cli(&cluster, &["set", "later", "1"]));
+    assert_eq!(parse(&cli(&cluster, &["restore", &url]))["restored"], false);
+    assert_fails(&cli(&cluster, &["restore", &url, "--bump-revision=5"]), 9, "has data");
+    assert_eq!(cluster.cli(["get", "later"]).stdout, "1\n");
+}
+
+#[test]
+fn restore_that_has_reached_only_one_node_is_finished_by_a_second_run() {
+    let (mut cluster, url, expected) = lost_cluster();
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.kill(1);
+    parse(&restore_from(&cluster, 1, &[&url, "--replace"]));
+    cluster.start_node(1);
+    // The nodes themselves refuse another state, even if the client does not see node 1.
+    let others = cluster.addresses()[1..].join(",");
+    let mut other = cli_command();
+    other.envs(cluster.environment()).args(["--cluster", &others, "--timeout=50"]);
+    let other = Node::spawn(other.args(["restore", &url, "--bump-revision=5"]));
+    other.diagnostics.wait_for("the refusal", |line| line.contains("has data"));
+    drop(other);
+
+    assert_eq!(parse(&cli(&cluster, &["restore", &url]))["restored"], true);
+    assert_eq!(items(&cluster), expected);
+}
+
+#[test]
+fn init_with_empty_creates_a_cluster_beside_an_archive() {
+    let (mut cluster, ..) = lost_cluster();
+    let mut init = Command::new(binary("raft-kv"));
+    assert_eq!(
+        CommandOutput::run(init.args(["init", "--data-dir"]).arg(cluster.data_dir(1))).code,
+        0
+    );
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.diagnostics(1).wait_for("the warning", |line| line.contains("ignoring raft-kv init"));
+    assert_eq!(parse(&cli(&cluster, &["init", "--empty"]))["created"], true);
 }
 
 #[test]

@@ -7,11 +7,18 @@ use crate::raft::NotReady;
 /// Whether the cluster can commit, and how many more voters it can lose.
 pub(super) fn quorum(state: &ClusterState) -> Finding {
     if state.members.is_empty() {
+        let (source, flag) = state.archive.map_or(("BACKUP", ""), |url| (url, " --empty"));
+        let source = source.escape_debug();
         return Level::Critical.because(
             "No cluster",
             "no node that responds is a member of a cluster",
-            "add a new node with raft-cli member add, create a cluster with raft-kv init, or, if \
-             all nodes lost their data, look for damaged-* files in their data directories",
+            &format!(
+                "if all nodes have lost their data, restore it with raft-cli restore {source} \
+                 (without TLS, stop each node and run raft-kv restore {source} --replace), and \
+                 keep any damaged-* files in their directories; otherwise add the node to its \
+                 cluster with raft-cli member add, or create a new, empty cluster with raft-kv \
+                 init{flag}"
+            ),
         );
     }
     let working = state.tally(|member| !member.fault.is_some_and(Fault::is_loss));

@@ -339,8 +339,17 @@ fn backup(state: &ClusterState, now: UnixTime) -> Finding {
         format!("{what} has revision {}, and is {age} old", record.revision)
     };
     let is_recent = |record: &BackupRecord| age(record) <= BACKUP_AGE_MAX;
+    if let (Some(url), None) = (state.archive, continuous) {
+        let url = url.escape_debug();
+        return Level::Warn.because(
+            "The cluster is not archived",
+            format!("no archiver has reported a backup to {url}"),
+            &format!("start raft-cli backup --follow {url}, or read its log"),
+        );
+    }
     // An archiver that has been gone for a day may have been replaced by single backups.
-    match (continuous.filter(|it| is_recent(it) || single.is_none()), single) {
+    let is_expected = single.is_none() || state.archive.is_some();
+    match (continuous.filter(|it| is_recent(it) || is_expected), single) {
         (Some(record), _) if age(&record) <= ARCHIVE_AGE_MAX => {
             Finding::ok(describe("the archive", record))
         }

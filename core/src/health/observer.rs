@@ -189,6 +189,7 @@ impl Observer {
                 || members.iter().all(is_certain)
                 || !self.is_recent(self.commits.at),
             expects_diagnostics: !self.has_only_statuses,
+            archive: self.diagnostics.values().find_map(|(it, _)| it.settings.archive.as_deref()),
             members,
         })
     }

@@ -30,6 +30,8 @@ pub struct ClusterState<'a> {
     pub(super) are_losses_certain: bool,
     /// Whether the source has diagnostics. A trace does not.
     pub(super) expects_diagnostics: bool,
+    /// The URL of the archive, if any node knows one. That node need not be a member.
+    pub(super) archive: Option<&'a str>,
 }
 
 /// One member of the cluster.

@@ -113,6 +113,9 @@ pub struct NodeSettings {
     pub data_dir: String,
     /// `--no-bootstrap`.
     pub no_bootstrap: bool,
+    /// `--archive`.
+    #[serde(default)]
+    pub archive: Option<String>,
     /// `--election-timeout`.
     pub election_timeout_ms: u64,
     /// `--heartbeat-interval`.

@@ -37,10 +37,20 @@ impl Backup {
         unrestored: ClusterId,
         bump: u64,
     ) -> Option<(ClusterId, Snapshot)> {
+        let cluster = unrestored.restored(self.seed(checksum, bump));
+        Some((cluster, self.first_snapshot(addresses, bump)?))
+    }
+
+    /// The argument of [`ClusterId::restored`] in [`Backup::restore`].
+    pub fn seed(&self, checksum: Checksum, bump: u64) -> u32 {
         // Nodes that start from different states must not form one cluster.
         let has_auth = [u8::from(self.snapshot.store.auth().is_enabled())];
         let seed = digest(&SHA256, &[&checksum.0[..], &bump.to_le_bytes(), &has_auth].concat());
-        let seed = u32::from_le_bytes(*seed.as_ref().first_chunk()?);
+        u32::from_le_bytes(*seed.as_ref().first_chunk().expect("32 bytes"))
+    }
+
+    /// The snapshot of [`Backup::restore`].
+    pub fn first_snapshot(self, addresses: &[String], bump: u64) -> Option<Snapshot> {
         let parent = self.snapshot.meta.configuration.cluster_incarnation;
         let store = self.snapshot.store.restored(bump, parent)?;
         // The first leader records the incarnations, as in any new cluster. Fixed ones would let a
@@ -57,6 +67,6 @@ impl Backup {
             time: store.last_command_time(),
             configuration: Configuration::initial(&members),
         };
-        Some((unrestored.restored(seed), Snapshot { meta, store }))
+        Some(Snapshot { meta, store })
     }
 }

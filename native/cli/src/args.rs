@@ -7,7 +7,7 @@ use super::shared::usage_message;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
     alarm, auth, backup, bench, bundle, certs, doctor, events, history, import, init, lease, lock,
-    member, revert, top, txn, ui, upgrade, usage, watch,
+    member, restore, revert, top, txn, ui, upgrade, usage, watch,
 };
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
@@ -290,7 +290,14 @@ pub(super) enum Command {
     },
     /// Create a new cluster from empty nodes that run with --no-bootstrap
     #[command(after_help = init::EXAMPLES)]
-    Init,
+    Init {
+        /// Create an empty cluster although the nodes have --archive
+        #[arg(long)]
+        empty: bool,
+    },
+    /// Restore a backup or an archive into all nodes of a cluster that has lost its data
+    #[command(after_help = restore::EXAMPLES)]
+    Restore(restore::RestoreArgs),
     /// Show or finalize a rolling upgrade
     #[command(subcommand, after_help = upgrade::EXAMPLES)]
     Upgrade(upgrade::Command),

@@ -15,19 +15,20 @@ Examples:
   raft-cli --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs --timeout 5m init
 It needs the client certificate of root, and every node in --cluster. It waits until all of them
 respond, and changes nothing if any has data. Run it once for a new cluster, never from a start
-script: after the loss of all data it would create an empty cluster. On a node's own machine,
-raft-kv init gives the same permission.";
+script: after the loss of all data it would create an empty cluster; use restore then. On a node's
+own machine, raft-kv init gives the same permission.";
 
 /// Timeout per node and attempt.
-const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between two looks at the nodes.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(
     addresses: &[String],
     options: &ConnectOptions,
     timeout: Duration,
+    is_empty_wanted: bool,
     output: &Output,
 ) -> Result<(), CliError> {
     let deadline = Instant::now() + timeout;
@@ -45,7 +46,9 @@ pub(super) async fn run(
         let attempt = async {
             let mut contacts = contacts.into_iter().collect::<Result<Vec<_>, _>>()?;
             contacts.retain(|_| !has_log);
-            let results = join_all(contacts.iter_mut().map(|(it, _)| it.permit_bootstrap())).await;
+            let results =
+                join_all(contacts.iter_mut().map(|(it, _)| it.permit_bootstrap(is_empty_wanted)))
+                    .await;
             is_permitted |= results.iter().any(|result| !matches!(result, Ok(Err(_))));
             Ok(results.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().collect())
         };
@@ -74,7 +77,8 @@ pub(super) async fn run(
     }
 }
 
-async fn contact(
+/// Connects to a node, and asks for its status.
+pub(super) async fn contact(
     address: &str,
     options: &ConnectOptions,
 ) -> Result<(Monitor, Status), ClientError> {

@@ -35,6 +35,7 @@ mod lock;
 mod member;
 mod output;
 mod output_file;
+mod restore;
 mod revert;
 pub mod shared;
 mod status;
@@ -199,7 +200,12 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
             survey().await?.require_response()?;
             ui::run(&args, page, &cli.cluster.addresses, &options, output).await
         }
-        Command::Init => init::run(&cli.cluster.addresses, &options, cli.timeout, output).await,
+        Command::Init { empty } => {
+            init::run(&cli.cluster.addresses, &options, cli.timeout, empty, output).await
+        }
+        Command::Restore(args) => {
+            restore::run(args, &cli.cluster.addresses, &options, cli.timeout, output).await
+        }
         Command::Upgrade(command) => upgrade::run(command, survey().await?, &client, output).await,
         Command::Member(command) => {
             member::run(command, &cli.cluster.addresses, &client, cli.timeout, output).await

@@ -8,7 +8,7 @@ use raft_kv_core::request::{Request, Status};
 use raft_kv_core::telemetry::ClientUsage;
 use raft_kv_core::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_core::telemetry::history::{Cursor, NodeHistory};
-use raft_kv_core::wire::{Frame, Welcome};
+use raft_kv_core::wire::{Frame, RestoreStep, Welcome};
 use raft_kv_net::clock::wall_time;
 use raft_kv_net::websocket::{Encoding, next_frame};
 use std::time::Duration;
@@ -97,9 +97,20 @@ impl Monitor {
     /// client certificate of `root`. The node restarts, and may close the connection first.
     ///
     /// The inner error says why the node has declined, such as another member that is silent.
-    pub async fn permit_bootstrap(&mut self) -> Result<Result<(), String>, ClientError> {
-        match self.ask(&Frame::PermitBootstrap).await? {
+    pub async fn permit_bootstrap(
+        &mut self,
+        ignores_archive: bool,
+    ) -> Result<Result<(), String>, ClientError> {
+        match self.ask(&Frame::PermitBootstrap { ignores_archive }).await? {
             Frame::BootstrapPermitted(result) => Ok(result),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    /// Takes a step of a restore at an empty node. The inner error says why the node has declined.
+    pub async fn restore(&mut self, step: RestoreStep) -> Result<Result<(), String>, ClientError> {
+        match self.ask(&Frame::Restore(step)).await? {
+            Frame::RestoreAccepted(result) => Ok(result),
             _ => Err(self.unexpected()),
         }
     }

@@ -15,6 +15,7 @@ mod init;
 pub(crate) mod methods;
 pub(crate) mod monitoring;
 mod relay;
+mod restore;
 pub(crate) mod server;
 pub(crate) mod websocket;
 
@@ -38,10 +39,11 @@ use raft_kv_core::request::{Consistency, Request, Resources, Response};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::txn::Txn;
-use raft_kv_core::wire::client_frame_bytes_max;
+use raft_kv_core::wire::{RestoreOrder, client_frame_bytes_max};
 use raft_kv_net::clock::Clock;
 use raft_kv_net::page::Page;
 use std::sync::Arc;
+use tokio::sync::SetOnce;
 
 /// An error may quote the request, so it is cut off after this many characters. The charge of every
 /// call covers that much.
@@ -71,6 +73,8 @@ pub struct Api {
     pub(crate) settings: Arc<Settings>,
     pub(crate) view: Arc<ReplicaView>,
     pub(crate) inbox: Inbox,
+    /// Set once `raft-cli restore` has ordered this incarnation to give way.
+    pub(crate) restore_order: SetOnce<RestoreOrder>,
     pub(crate) metrics: Arc<Metrics>,
     /// Takes over the connections of peers.
     pub(crate) transport: Arc<Transport>,
@@ -127,6 +131,7 @@ impl Api {
             limits,
             observers: Observers::default(),
             turns: Turns::default(),
+            restore_order: SetOnce::new(),
             backups: Backups::default(),
         }
     }

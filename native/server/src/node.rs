@@ -32,7 +32,7 @@ use crate::storage::capacity::memory_bytes;
 use crate::storage::history_file::Recorder;
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
-use crate::storage::{bootstrap_marker, diverged, import, superseded};
+use crate::storage::{bootstrap_marker, diverged, import, superseded, upload};
 use crate::view::ReplicaView;
 use backstop::Sampler;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
@@ -49,6 +49,7 @@ use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::write_bytes_max;
 use raft_kv_core::telemetry::bundle::NodeSettings;
 use raft_kv_core::wal::{SEGMENT_BYTES, Wal};
+use raft_kv_core::wire::RestoreOrder;
 use raft_kv_net::address::{host_and_port, is_loopback};
 use raft_kv_net::clock::Clock;
 use resources::MemoryPlan;
@@ -69,6 +70,8 @@ enum Exit {
     DataLoss(DataLoss),
     /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
     Init,
+    /// `raft-cli restore` has uploaded a backup, so the node restores it and restarts.
+    Restore(RestoreOrder),
 }
 
 /// The threads of an incarnation. They are joined outside its runtime, because that blocks.
@@ -114,6 +117,12 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         data_loss = match exit? {
             Exit::DataLoss(loss) => Some(loss),
             Exit::Init => None,
+            Exit::Restore(order) => {
+                if let Err(error) = upload::restore(options, &order) {
+                    warn!("cannot restore the uploaded backup: {error}");
+                }
+                None
+            }
             Exit::Stopped => return Ok(()),
         };
     }
@@ -159,7 +168,7 @@ async fn run_incarnation(
     let memory = options.memory_bytes.unwrap_or_else(|| memory_bytes(options.request_bytes_max));
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
-    let is_marked = bootstrap_marker::exists(&options.data_dir);
+    let is_marked = bootstrap_marker::exists(&options.data_dir, options.archive.is_some());
     let connect = tls.connect_options();
     let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
     let bootstrapped = tokio::select! {
@@ -174,6 +183,7 @@ async fn run_incarnation(
     let identity = opened.identity.clone();
     let awaits_init =
         options.no_bootstrap && options.is_initial_member() && identity.segment == 0 && !is_marked;
+    bootstrap_marker::record_archive(&opened.dir, options.archive.as_ref().filter(|_| awaits_init));
     let settings = Settings {
         options: options.clone(),
         identity,
@@ -271,6 +281,7 @@ async fn run_incarnation(
             return Err(error);
         }
         () = init::requested(settings, view, is_marked) => return Ok(Exit::Init),
+        order = api.restore_order.wait() => return Ok(Exit::Restore(order.clone())),
         never = systemd::report(inbox), if notifies_systemd => match never {},
         _ = control.fatal.wait() => return Ok(Exit::Stopped),
     }
@@ -303,6 +314,7 @@ fn reported_settings(options: &NodeOptions, listener: &Listener, quota_bytes: u6
         quota_bytes,
         data_dir: options.data_dir.display().to_string(),
         no_bootstrap: options.no_bootstrap,
+        archive: options.archive.clone(),
         election_timeout_ms: timing.election_timeout_min.as_millis() as u64,
         heartbeat_interval_ms: timing.heartbeat_interval.as_millis() as u64,
         read_lease_drift_percent: timing.read_lease_drift_percent,

@@ -58,6 +58,9 @@ pub struct NodeOptions {
     pub mode: BootstrapMode,
     /// Whether the node must not create a new cluster.
     pub no_bootstrap: bool,
+    /// The URL at which an archiver is meant to back the cluster up. The node never contacts it,
+    /// but names it in its advice, and reports a missing backup.
+    pub archive: Option<String>,
     /// The data directory.
     pub data_dir: PathBuf,
     /// The timeouts, and whether read leases are enabled.
@@ -171,6 +174,7 @@ impl NodeOptions {
             cluster_token: None,
             mode,
             no_bootstrap: false,
+            archive: None,
             data_dir,
             timing: Timing { state_check_interval, ..Timing::default() },
             history_retention: Retention::default(),
@@ -223,6 +227,15 @@ impl NodeOptions {
             let (min, max) = BCRYPT_COSTS.into_inner();
             let message = format!("--bcrypt-cost {cost} is out of range; give {min} to {max}");
             return Err(NodeError::options(message));
+        }
+        // Every user may see the URL.
+        let is_url = |url: &String| {
+            let has_scheme = url.starts_with("s3://") || url.starts_with("file:///");
+            has_scheme && !url.contains(['@', '?']) && !url.contains(char::is_control)
+        };
+        if !self.archive.iter().all(is_url) {
+            let advice = "give s3://BUCKET/PREFIX or file:///DIRECTORY, without credentials";
+            return Err(NodeError::options(format!("--archive is malformed; {advice}")));
         }
         validate_timing(&self.timing).and(self.validate_addresses()).map_err(NodeError::options)
     }

@@ -5,8 +5,8 @@
 //! has the durable file operations, [`layout`] the place of the files, and `name` their names.
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
 //! on memory and disk space. [`export`] and [`import`] convert between backups and data
-//! directories, and [`replace`] keeps the data that a restore replaces. [`pacing`] bounds the cost of clones. [`history_file`] keeps the events and
-//! samples.
+//! directories, and [`replace`] keeps the data that a restore replaces. [`pacing`] bounds the cost
+//! of clones. [`history_file`] keeps the events and samples.
 
 pub(crate) mod bootstrap_marker;
 pub(crate) mod capacity;
@@ -28,4 +28,5 @@ pub(crate) mod recovery;
 pub(crate) mod replace;
 pub(crate) mod spool;
 pub(crate) mod superseded;
+pub(crate) mod upload;
 pub(crate) mod writer;

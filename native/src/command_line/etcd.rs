@@ -167,8 +167,8 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
     let wal_dir = settings.take("wal-dir")?;
     if wal_dir.is_some() {
         settings.notices.push(
-            "the log is kept in --data-dir, not in --wal-dir; if that disk is faster, move the data \
-             directory there"
+            "the log is kept in --data-dir, not in --wal-dir; if that disk is faster, move the \
+             data directory there"
                 .to_owned(),
         );
     }
@@ -227,6 +227,7 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     override_with(&mut options.txn_ops_max, settings.take("max-txn-ops")?);
     override_with(&mut options.request_bytes_max, settings.take("max-request-bytes")?);
     options.quota_bytes = quota(settings, options.request_bytes_max)?;
+    options.archive = settings.take("archive")?;
     override_with(&mut options.etcd_version, settings.take("etcd-version")?);
     let progress = settings.duration("watch-progress-notify-interval")?;
     override_with(&mut options.watch_progress_interval, progress.map(|it| it.max(millis(100))));

@@ -2,7 +2,7 @@
 
 use crate::api::auth::Remote;
 use crate::settings::Settings;
-use crate::storage::bootstrap_marker;
+use crate::storage::bootstrap_marker::{self, restore_first};
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::try_join_all;
 use raft_kv_core::error::Error;
@@ -11,18 +11,31 @@ use raft_kv_core::store::auth::ROOT;
 use tokio::task::spawn_blocking;
 use tracing::info;
 
-/// Checks that a client may call [`permit`].
+/// Checks that a client may create a cluster, with the `command` init or restore.
 ///
 /// An empty node knows no users, and cannot tell whether its cluster has authentication on. Only a
 /// certificate can therefore prove that the client is root.
 ///
 /// # Errors
 /// [`Error::Denied`].
-pub(super) fn authorize(remote: &Remote) -> Result<(), Error> {
-    let reason = "creating a cluster needs TLS and the client certificate of root; give \
-                  --certs-dir, or run raft-kv init on each node's machine";
+pub(super) fn authorize(remote: &Remote, command: &str) -> Result<(), Error> {
+    let reason = format!(
+        "creating a cluster needs TLS and the client certificate of root; give --certs-dir, or run \
+         raft-kv {command} on each node's machine"
+    );
     let is_root = remote.certificate_name.as_deref() == Some(ROOT);
-    is_root.then_some(()).ok_or_else(|| Error::Denied { reason: reason.to_owned() })
+    is_root.then_some(()).ok_or(Error::Denied { reason })
+}
+
+/// Checks that the client knows of the node's archive, if it has one.
+///
+/// # Errors
+/// [`Error::Invalid`].
+pub(super) fn check_archive(settings: &Settings, ignores_archive: bool) -> Result<(), Error> {
+    match &settings.options.archive {
+        Some(url) if !ignores_archive => Err(Error::Invalid { reason: restore_first(url) }),
+        _ => Ok(()),
+    }
 }
 
 /// Marks the data directory as `raft-kv init` does, if the node waits for a cluster.
@@ -46,7 +59,7 @@ pub(super) async fn permit(settings: &Settings) -> Result<(), String> {
     try_join_all(checks).await?;
     // The node may restart as soon as the marker exists, which ends this task.
     info!(target: "audit", user = ?ROOT, "audit: permit a bootstrap");
-    match spawn_blocking(move || bootstrap_marker::create(&dir)).await {
+    match spawn_blocking(move || bootstrap_marker::create(&dir, true)).await {
         Ok(Err(error)) => Err(error.message),
         _ => Ok(()),
     }

@@ -171,7 +171,7 @@ impl Collector for Scrape {
         out.gauge("raft_kv_ready", "Whether the node is ready.", u64::from(is_ready))?;
         if let Some(status) = &self.status {
             consensus(out, status)?;
-            store(out, status)?;
+            store(out, status, self.api.settings.options.archive.is_some())?;
         }
         activity(out, &self.api.metrics)?;
         requests(out, &self.api.methods.requests)?;
@@ -232,7 +232,7 @@ fn consensus(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     out.gauges("raft_kv_alarm", "Whether a condition holds that needs an operator.", alarms)
 }
 
-fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
+fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Result {
     let store = &status.store;
     for (name, help, value) in [
         ("raft_kv_keys", "The number of keys.", status.keys),
@@ -254,6 +254,8 @@ fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
         });
     let help = "The time since the last backup that raft-cli has reported as stored.";
     out.gauges("raft_kv_backup_age_seconds", help, ages)?;
+    let help = "1 if the node has --archive, and no archiver has reported a backup.";
+    out.gauge("raft_kv_archive_missing", help, u32::from(has_archive && continuous.is_none()))?;
     let quota = store.quota_bytes.map(|bytes| (Vec::new(), bytes as f64));
     out.gauges("raft_kv_store_quota_bytes", "The cluster's quota.", quota)
 }

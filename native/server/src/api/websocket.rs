@@ -10,7 +10,7 @@ mod codec;
 use crate::api::admission::wrong_port;
 use crate::api::auth::Remote;
 use crate::api::monitoring::{self, Query};
-use crate::api::{Api, backup_stream, init, relay};
+use crate::api::{Api, backup_stream, init, relay, restore};
 use crate::budget::meter::{self, SMALL_BYTES_MAX};
 use crate::budget::turns::pause_if_due;
 use crate::budget::{Account, Charge, CurrentAccount, ELEMENT_BYTES, OVERLOADED, REQUEST_BYTES};
@@ -518,8 +518,15 @@ impl<'a> Connection<'a> {
                 return self.feed(socket, &Frame::Relayed(Ok(self.welcome.clone()))).await;
             }
             Frame::Relay { to } => return self.relay(socket, to).await,
-            Frame::PermitBootstrap => {
-                init::authorize(self.remote).map_err(ConnectionError::Protocol)?;
+            Frame::Restore(step) => {
+                init::authorize(self.remote, "restore").map_err(ConnectionError::Protocol)?;
+                let accepted = restore::step(self.api, step).await;
+                return self.feed(socket, &Frame::RestoreAccepted(accepted)).await;
+            }
+            Frame::PermitBootstrap { ignores_archive } => {
+                init::authorize(self.remote, "init")
+                    .and_then(|()| init::check_archive(&self.api.settings, ignores_archive))
+                    .map_err(ConnectionError::Protocol)?;
                 let permitted = init::permit(&self.api.settings).await;
                 return self.feed(socket, &Frame::BootstrapPermitted(permitted)).await;
             }

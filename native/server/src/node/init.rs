@@ -6,7 +6,7 @@
 //! an entry.
 
 use crate::settings::Settings;
-use crate::storage::bootstrap_marker;
+use crate::storage::{bootstrap_marker, upload};
 use crate::view::ReplicaView;
 use std::future::pending;
 use std::time::Duration;
@@ -22,22 +22,35 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn requested(settings: &Settings, view: &ReplicaView, was_marked: bool) {
     let (options, is_waiting) = (&settings.options, settings.awaits_init);
     if is_waiting {
+        let (source, flag) = options.archive.as_ref().map_or(("BACKUP", ""), |it| (it, " --empty"));
         info!(
-            "the data directory is empty, so this node waits for an existing cluster; to create a \
-             new one, run `raft-cli init`, or `raft-kv init --data-dir {}` on every initial member",
+            "the data directory is empty, so this node waits for an existing cluster; if all nodes \
+             have lost their data, run `raft-cli restore {source}`; to create a new, empty \
+             cluster, run `raft-cli init{flag}`, or `raft-kv init{flag} --data-dir {}` on every \
+             initial member",
             options.data_dir.display()
         );
     }
     if is_waiting || was_marked {
+        let mut archive = options.archive.as_ref().filter(|_| is_waiting);
         while view.known_commit().0 == 0 {
-            if is_waiting && bootstrap_marker::exists(&options.data_dir) {
+            // This comes first, because the marker is empty for a moment.
+            let is_present = bootstrap_marker::exists(&options.data_dir, false);
+            sleep(POLL_INTERVAL).await;
+            if is_waiting && bootstrap_marker::exists(&options.data_dir, options.archive.is_some())
+            {
                 info!("restarting as an initial member, as init requested");
                 return;
+            } else if let Some(url) = archive.take_if(|_| is_present) {
+                warn!("ignoring raft-kv init, because {}", bootstrap_marker::restore_first(url));
             }
-            sleep(POLL_INTERVAL).await;
         }
         let dir = options.data_dir.clone();
-        if let Ok(Err(error)) = spawn_blocking(move || bootstrap_marker::remove(&dir)).await {
+        let clean_up = move || {
+            upload::discard(&dir);
+            bootstrap_marker::remove(&dir)
+        };
+        if let Ok(Err(error)) = spawn_blocking(clean_up).await {
             warn!(%error, "cannot remove the file `bootstrap` from the data directory; delete it");
         }
     }

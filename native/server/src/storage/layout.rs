@@ -31,7 +31,7 @@ const MEMBER_NEW: &str = "member.tmp";
 const MOVING: &str = "moving";
 
 /// The files of a flat directory that have no [`Name`].
-const OTHER_FLAT_FILES: [&str; 5] =
+pub(super) const OTHER_FLAT_FILES: [&str; 5] =
     ["labels", "raft-kv.history", "superseded", "diverged", "restoring"];
 
 /// The folder `member` of the data directory `root`.

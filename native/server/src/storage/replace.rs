@@ -6,10 +6,11 @@
 //! point or a link.
 
 use crate::error::NodeError;
+use crate::storage::bootstrap_marker::ARCHIVE;
 use crate::storage::datadir::{DataDir, create_directory, io_error, sync_directory};
 use crate::storage::import;
-use crate::storage::layout::{self, MEMBER, member};
-use crate::storage::name::IDENTITY;
+use crate::storage::layout::{self, MEMBER, OTHER_FLAT_FILES, SNAP, WAL, member};
+use crate::storage::name::{IDENTITY, Name, own_files};
 use raft_kv_backup::Progress;
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::wal::Snapshot;
@@ -56,6 +57,21 @@ pub fn move_aside(path: &Path) -> Result<Option<PathBuf>, NodeError> {
     }
     let _lock = lock(path)?;
     rename_member(path).map(Some)
+}
+
+/// Deletes the data directory `aside` of a node that had no log, unless it has quarantined files or
+/// an operator's. Returns whether it is gone.
+pub(super) fn delete_if_empty(aside: &Path) -> bool {
+    let member = member(aside);
+    let Ok(files) = own_files(&member).map(Vec::from_iter) else { return false };
+    if files.iter().any(|(name, _)| *name == Name::Quarantined) {
+        return false;
+    }
+    let others = OTHER_FLAT_FILES.iter().chain(&[SNAP, ARCHIVE]).map(|name| member.join(name));
+    for file in files.into_iter().map(|(_, file)| file).chain(others) {
+        let _ = fs::remove_file(file);
+    }
+    [&*member.join(WAL), &*member, aside].into_iter().try_for_each(fs::remove_dir).is_ok()
 }
 
 /// Finishes or undoes a replacement or a [move](layout) that a crash has interrupted.

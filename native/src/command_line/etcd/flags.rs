@@ -76,7 +76,7 @@ pub(super) static TABLE: &[Row] = &[
     Row {
         flags: "force-new-cluster",
         treatment: Applied,
-        note: "Only at the first start that has it. The cluster gets a new ID and a higher revision",
+        note: "Only at the first start that has it. The cluster ID and the revision change",
     },
     Row {
         flags: "wal-dir=",
@@ -156,6 +156,11 @@ pub(super) static TABLE: &[Row] = &[
         flags: "etcd-version=",
         treatment: Applied,
         note: "Only in raft-kv: the version that the node reports",
+    },
+    Row {
+        flags: "archive=",
+        treatment: Applied,
+        note: "Only in raft-kv: the URL of the archive, so that a missing backup is reported",
     },
     Row {
         flags: "pre-vote strict-reconfig-check socket-reuse-address",
