@@ -70,6 +70,49 @@ fn restore_all(cluster: &mut Cluster, source: &[&str]) -> Value {
 }
 
 #[test]
+fn archiver_goes_on_after_a_restore_from_a_snapshot_in_etcds_format() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let (url, file) = (url(&cluster), cluster.dir().join("snapshot.db"));
+    let archiver = follow(&cluster, &url);
+    wait_for_revision(&url, &set(&cluster, "key", "before"));
+    cluster.kill(1);
+    let dir = cluster.data_dir(1);
+    parse(&offline(&["export", "--format=etcd", "--data-dir", text(&dir), text(&file), "--json"]));
+    parse(&restore_from(&cluster, 1, &[text(&file), "--replace"]));
+    cluster.start_node(1);
+    wait_for_revision(&url, &set(&cluster, "key", "after"));
+    stop(archiver);
+}
+
+#[test]
+fn archiver_reloads_its_certificates() {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.use_tls();
+    cluster.start_node(1);
+    let url = url(&cluster);
+    let archiver = follow(&cluster, &url);
+    wait_for_revision(&url, &set(&cluster, "key", "before"));
+    // All certificates are replaced by those of another CA.
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.certs_dir()).unwrap();
+    assert_eq!(cluster.cli(["certs", "init", text(&cluster.certs_dir()), "localhost"]).code, 0);
+    cluster.start_node(1);
+    wait_for_revision(&url, &set(&cluster, "key", "after"));
+    stop(archiver);
+}
+
+#[test]
+fn archiver_exits_if_it_can_list_but_not_store() {
+    let cluster = Cluster::start_with_size(1, 0);
+    // Not even root can create a file there.
+    assert_fails(
+        &cli(&cluster, &["backup", "--follow", "file:///proc/sys/fs"]),
+        1,
+        "cannot write to",
+    );
+}
+
+#[test]
 fn archive_survives_crashes_and_restores_the_moment_before_a_delete() {
     let mut cluster = Cluster::start();
     enable(&mut cluster);

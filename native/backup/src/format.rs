@@ -41,7 +41,7 @@ impl Format {
     pub fn encode(self, backup: &Backup, on_measured: impl FnMut(usize)) -> Chunks<'_> {
         let (length, pieces) = match self {
             Self::RaftKv => raft_kv::encode(backup, on_measured),
-            Self::Etcd => etcd::encode(&backup.snapshot.store, on_measured),
+            Self::Etcd => etcd::encode(&backup.snapshot, on_measured),
         };
         let (remaining_bytes, hash) = (length + CHECKSUM_BYTES as u64, Context::new(&SHA256));
         Chunks { pieces, piece: Vec::new(), offset: 0, remaining_bytes, hash }

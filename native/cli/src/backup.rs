@@ -7,17 +7,21 @@ use clap::Args;
 use raft_kv_backup::archive::{Archive, Event, FollowOptions, Keys, Recipient, Saved, is_url};
 use raft_kv_backup::file::{PartialBackup, Verified};
 use raft_kv_backup::{BackupError, ErrorKind, Progress, Size};
-use raft_kv_client::{Client, ClientError};
+use raft_kv_client::{CertificatePaths, Client, ClientError, ConnectOptions};
 use raft_kv_core::archive::Point;
 use raft_kv_core::error::Error;
 use raft_kv_core::store::backups::BackupRecord;
 use raft_kv_net::clock::{format_time, wall_time};
+use raft_kv_net::tls::Connector;
 use serde_json::json;
+use std::convert::Infallible;
 use std::future::pending;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::sleep;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -34,6 +38,9 @@ With --follow, the command runs until it is stopped, and stores every change wit
 Give it the addresses of all nodes. S3's settings and credentials come from the AWS_* variables.
 
 All forms need the role root. See also raft-kv inspect and raft-kv restore.";
+
+/// How often an archiver reads its certificates.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug)]
 pub(super) struct BackupArgs {
@@ -65,6 +72,7 @@ pub(super) async fn run(
     args: BackupArgs,
     addresses: &[String],
     client: &Client,
+    certificates: &CertificatePaths,
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
@@ -78,9 +86,14 @@ pub(super) async fn run(
     }
     let archive = url.map(|url| Archive::open(url, Keys::for_writing(recipient)?)).transpose()?;
     if let Some(archive) = archive.as_ref().filter(|_| follow) {
-        let (addresses, connect) = (addresses.to_vec(), client.options().clone());
+        let (addresses, (renewed, connect)) =
+            (addresses.to_vec(), watch::channel(client.options().clone()));
         let options = FollowOptions { addresses, connect, timeout, full_interval, retention };
-        return Ok(archive.follow(&options, interrupted(), &|event| log(&event, output)).await?);
+        let report = |event| log(&event, output);
+        return tokio::select! {
+            result = archive.follow(&options, interrupted(), &report) => Ok(result?),
+            never = reload_certificates(certificates, renewed, output) => match never {},
+        };
     }
     let (time, progress) = (wall_time(), Progress::new(!output.json));
     let is_piped = destination.as_os_str() == "-";
@@ -117,6 +130,34 @@ pub(super) async fn run(
     }
     Ok(output
         .line(&json!({ "revision": revision, "bytes": bytes, "checksum": checksum }), &text)?)
+}
+
+/// Updates `options` whenever the files at `paths` have changed and are usable. An archiver runs
+/// for longer than a certificate is valid.
+async fn reload_certificates(
+    paths: &CertificatePaths,
+    options: watch::Sender<ConnectOptions>,
+    output: &Output,
+) -> Infallible {
+    if options.borrow().tls.is_none() {
+        return pending().await;
+    }
+    let mut known = paths.read_for_client().ok();
+    loop {
+        sleep(RELOAD_INTERVAL).await;
+        let Some(files) = paths.read_for_client().ok().filter(|it| Some(it) != known.as_ref())
+        else {
+            continue;
+        };
+        match Connector::new(&files) {
+            Ok(connector) => {
+                options.send_modify(|options| options.tls = Some(connector));
+                output.info("reloaded the certificates");
+            }
+            Err(error) => output.info(&format!("warning: keeping the old certificates: {error}")),
+        }
+        known = Some(files);
+    }
 }
 
 /// Prints an event of the archiver. A closed pipe must not end the backups.

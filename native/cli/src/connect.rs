@@ -66,17 +66,22 @@ impl ConnectArgs {
         self.user.as_ref().filter(|user| !user.is_empty()).map(UserArg::login).transpose()
     }
 
+    /// The files that the flags name.
+    pub(super) fn paths(&self) -> CertificatePaths {
+        CertificatePaths {
+            dir: self.certs_dir.clone(),
+            ca: self.ca_file.clone(),
+            own: self.cert_file.clone().zip(self.key_file.clone()),
+        }
+    }
+
     /// Reads the files that the flags name.
     pub(super) fn options(&self, cluster: &Endpoints) -> Result<ConnectOptions, TlsError> {
         if self.cert_file.is_some() != self.key_file.is_some() {
             let message = "--cert-file and --key-file belong together; give both";
             return Err(TlsError::new(message.to_owned()));
         }
-        let paths = CertificatePaths {
-            dir: self.certs_dir.clone(),
-            ca: self.ca_file.clone(),
-            own: self.cert_file.clone().zip(self.key_file.clone()),
-        };
+        let paths = self.paths();
         if paths == CertificatePaths::default() {
             if cluster.requires_tls {
                 let message = "an https URL needs the cluster's CA; add --ca-file or --certs-dir";

@@ -179,7 +179,15 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         Command::Usage(args) => usage::run(args, &client, output).await,
         Command::Compact { revision } => keys::compact(&client, revision, output).await,
         Command::Backup(args) => {
-            backup::run(args, &cli.cluster.addresses, &client, cli.timeout, output).await
+            backup::run(
+                args,
+                &cli.cluster.addresses,
+                &client,
+                &cli.connect.paths(),
+                cli.timeout,
+                output,
+            )
+            .await
         }
         Command::ImportEtcd(args) => {
             import::run(args, cli.connect.login()?, cli.timeout, output).await

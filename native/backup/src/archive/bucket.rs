@@ -12,6 +12,7 @@ use object_store::{
     RetryConfig,
 };
 use raft_kv_core::time::UnixTime;
+use raft_kv_net::clock::wall_time;
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
@@ -156,6 +157,18 @@ impl Bucket {
             }
             Err(error) => Err(self.error("write to", &error)),
         }
+    }
+
+    /// Checks that objects can be listed and stored. A service may lack conditional writes, or the
+    /// credentials may allow only reading.
+    pub(crate) async fn test(&self) -> Result<(), BackupError> {
+        self.prepare()?;
+        self.folders().await?;
+        let name = format!("raft-kv-test-{}", wall_time().0);
+        self.put(&name, PutPayload::from_static(b"test")).await?;
+        // A bucket may forbid deletes.
+        let _ = self.store.delete(&self.path(&name)).await;
+        Ok(())
     }
 
     /// Reads an object, or returns `None` if it does not exist. One that is too large to be ours is

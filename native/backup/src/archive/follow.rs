@@ -23,8 +23,10 @@ use serde::Serialize;
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::fmt;
+use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The pause of a loop that has nothing to do.
@@ -41,6 +43,9 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a new cluster may take to get its lineage.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long an archiver whose certificate is refused waits for a new one before it exits.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A failure that goes on is reported again after this long.
 const FAILURE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -52,8 +57,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct FollowOptions {
     /// The `host:port` of the nodes.
     pub addresses: Vec<String>,
-    /// How to connect to them. The user needs the role `root`.
-    pub connect: raft_kv_client::ConnectOptions,
+    /// How to connect to them. The user needs the role `root`. After a change, such as a renewed
+    /// certificate, the archiver connects again.
+    pub connect: watch::Receiver<raft_kv_client::ConnectOptions>,
     /// The timeout of one request to the cluster.
     pub timeout: Duration,
     /// The time between full backups. A busy cluster gets them sooner, and an idle one later.
@@ -136,7 +142,8 @@ impl fmt::Display for Event {
 
 /// Why the archiver cannot go on with its timeline.
 enum Interruption {
-    /// The addresses now lead to another cluster, or the archive is no longer as it was.
+    /// The addresses now lead to another cluster, the archive is no longer as it was, or there are
+    /// new credentials.
     Replaced,
     /// The cluster's log does not continue the timeline.
     Forked,
@@ -158,7 +165,7 @@ struct Follower<'a> {
 
 impl FollowOptions {
     fn client(&self, addresses: Vec<String>) -> Client {
-        Client::new(addresses, self.timeout).with_options(self.connect.clone())
+        Client::new(addresses, self.timeout).with_options(self.connect.borrow().clone())
     }
 }
 
@@ -177,19 +184,21 @@ impl Archive {
     ) -> Result<(), BackupError> {
         let (mut stop, mut forked) = (pin!(stop), None);
         // Wrong settings should be an error, and not a warning every minute.
-        self.bucket.prepare()?;
-        self.bucket.folders().await?;
+        self.bucket.test().await?;
         new_spool_file()?;
+        let mut connect = options.connect.clone();
         loop {
+            connect.mark_unchanged();
             let start = retry(report, RETRY_DELAY_MAX, async || {
                 Follower::start(self, options, report, forked).await
             });
             let follower = tokio::select! {
                 follower = start => follower,
                 () = &mut stop => return Ok(()),
+                Ok(()) = connect.changed() => continue,
             };
             let interruption = match follower {
-                Ok(follower) => match follower.run(&mut stop).await {
+                Ok(follower) => match follower.run(&mut stop, &mut connect).await {
                     Ok(()) => return Ok(()),
                     Err(Interruption::Forked) => {
                         forked = Some(follower.timeline);
@@ -200,7 +209,17 @@ impl Archive {
                 Err(interruption) => interruption,
             };
             match interruption {
-                Interruption::Fatal(error) => return Err(error),
+                Interruption::Fatal(error) => {
+                    // The nodes may have noticed new certificates sooner.
+                    let is_denied = matches!(
+                        error.kind,
+                        ErrorKind::Cluster(ClientError::Api(Error::Denied { .. }))
+                    );
+                    let grace = if is_denied { RENEWAL_TIMEOUT } else { Duration::ZERO };
+                    if !matches!(timeout(grace, connect.changed()).await, Ok(Ok(()))) {
+                        return Err(error);
+                    }
+                }
                 Interruption::Replaced | Interruption::Forked => sleep(RETRY_DELAY_MAX).await,
             }
         }
@@ -321,7 +340,11 @@ impl<'a> Follower<'a> {
         Ok(Self { archive, options, report, client, lineage, timeline, backlog, last_part })
     }
 
-    async fn run(&self, stop: impl Future<Output = ()>) -> Result<(), Interruption> {
+    async fn run(
+        &self,
+        stop: impl Future<Output = ()>,
+        connect: &mut watch::Receiver<raft_kv_client::ConnectOptions>,
+    ) -> Result<(), Interruption> {
         let work = async {
             tokio::try_join!(
                 self.read(),
@@ -331,13 +354,26 @@ impl<'a> Follower<'a> {
                 self.watch_archive()
             )
         };
+        let reconnect = async {
+            if connect.changed().await.is_err() {
+                return pending().await;
+            }
+            // What has been read is stored first, because the cluster may be lost by now.
+            let last = self.backlog.borrow().read().index;
+            self.backlog.borrow_mut().flush(last);
+            while self.backlog.borrow().uploaded().index < last {
+                sleep(POLL_INTERVAL / 4).await;
+            }
+        };
         let finish = async {
-            stop.await;
-            self.finish().await
+            tokio::select! {
+                () = stop => self.finish().await.map_err(Interruption::Fatal),
+                () = reconnect => Err(Interruption::Replaced),
+            }
         };
         tokio::select! {
             Err(interruption) = work => Err(interruption),
-            stopped = finish => stopped.map_err(Interruption::Fatal),
+            stopped = finish => stopped,
         }
     }
 

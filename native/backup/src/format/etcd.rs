@@ -50,6 +50,9 @@ struct Extension {
     nonce: Vec<u8>,
     #[prost(uint32, optional, tag = "2")]
     bcrypt_cost: Option<u32>,
+    /// The incarnation of the first cluster that had this data, by which an archive knows its own.
+    #[prost(uint64, tag = "3")]
+    first_cluster: u64,
 }
 
 /// Leaves out field 3, the remaining time, because a restored lease gets its whole time again.

@@ -8,17 +8,21 @@ use crate::etcd_messages::{key_value, permission_message};
 use crate::format::Content;
 use crate::format::bbolt::{self, Bucket, Record};
 use prost::Message as _;
-use raft_kv_core::id::{LeaseId, Revision};
+use raft_kv_core::archive::Lineage;
+use raft_kv_core::id::{Incarnation, LeaseId, Revision};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::{AuthTables, Name, Permission, UserRecord};
+use raft_kv_core::wal::Snapshot;
 use raft_kv_etcd_api::authpb::UserAddOptions;
 use raft_kv_net::password::{BCRYPT_COST_DEFAULT, bcrypt_cost_of, random_bytes};
 use std::iter;
 
 /// Encodes a snapshot up to its checksum; see [`Format::encode`](crate::Format::encode).
-pub(crate) fn encode(store: &Store, on_measured: impl FnMut(usize)) -> Content<'_> {
+pub(crate) fn encode(snapshot: &Snapshot, on_measured: impl FnMut(usize)) -> Content<'_> {
     let nonce = random_bytes::<32>();
-    bbolt::write(|| buckets(store, &nonce), on_measured)
+    let Snapshot { meta, store } = snapshot;
+    let Lineage { first_cluster, .. } = Lineage::of(&meta.configuration, store);
+    bbolt::write(|| buckets(store, &nonce, first_cluster), on_measured)
 }
 
 /// Names the users whose passwords etcd cannot verify, if there are any.
@@ -35,13 +39,18 @@ pub(crate) fn warning(store: &Store) -> Option<String> {
     })
 }
 
-pub(super) fn buckets<'a>(store: &'a Store, nonce: &[u8]) -> Vec<Bucket<'a>> {
+pub(super) fn buckets<'a>(
+    store: &'a Store,
+    nonce: &[u8],
+    first_cluster: Incarnation,
+) -> Vec<Bucket<'a>> {
     let AuthTables { token_key, revision, bcrypt_cost, users, roles } = store.auth().to_tables();
     let auth = [
         (AUTH_ENABLED.into(), vec![token_key.is_some().into()]),
         (AUTH_REVISION.into(), revision.to_be_bytes().into()),
     ];
-    let meta = meta(store.compact_revision(), &Extension { nonce: nonce.into(), bcrypt_cost });
+    let extension = Extension { nonce: nonce.into(), bcrypt_cost, first_cluster: first_cluster.0 };
+    let meta = meta(store.compact_revision(), &extension);
     vec![
         (bucket::KEYS, Box::new(changes(store))),
         (bucket::LEASES, Box::new(store.granted_leases().map(lease))),

@@ -16,7 +16,7 @@ use hashbrown::HashMap;
 use prost::Message;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
-use raft_kv_core::id::{ClusterId, EntryId, LeaseId, Revision};
+use raft_kv_core::id::{ClusterId, EntryId, Incarnation, LeaseId, Revision};
 use raft_kv_core::raft::{Configuration, SnapshotMeta};
 use raft_kv_core::store::auth::{
     AUTH_BYTES_MAX, Access, Auth, AuthTables, NAME_BYTES_MAX, Name, Permission, ROOT, Secret,
@@ -44,12 +44,20 @@ pub(crate) fn decode(
 ) -> Result<Backup, FormatError> {
     let mut decoder =
         Decoder { reader: Reader::open(file, length, progress)?, warnings: Vec::new() };
-    let (compacted, extension) = decoder.meta()?;
+    let (compacted, mut extension) = decoder.meta()?;
+    // A restore makes this the ancestor of the new cluster.
+    let cluster_incarnation = Incarnation(extension.as_ref().map_or(0, |it| it.first_cluster));
+    // An etcd that was restored from our snapshot passes the extension on, but adds members.
+    decoder.reader.scan(bucket::MEMBERS, |_, _| {
+        extension = None;
+        Ok(())
+    })?;
     decoder.alarms()?;
     let auth = decoder.auth(extension)?;
     let store = decoder.keys_and_leases(compacted)?.finish(auth);
     let (last, time) = (EntryId::new(1, 1), store.last_command_time());
-    let meta = SnapshotMeta { last, time, configuration: Configuration::default() };
+    let configuration = Configuration { cluster_incarnation, ..Configuration::default() };
+    let meta = SnapshotMeta { last, time, configuration };
     let backup = Backup::new(Source::Etcd, ClusterId(0), Snapshot { meta, store });
     Ok(Backup { created_at: 0, warnings: decoder.warnings, ..backup })
 }
@@ -60,7 +68,7 @@ struct Decoder<'a, F> {
 }
 
 impl<F: Read + Seek> Decoder<'_, F> {
-    /// Returns the compacted revision, and the extension if raft-kv has written the file.
+    /// Returns the compacted revision, and the extension if the data comes from raft-kv.
     fn meta(&mut self) -> Result<(Revision, Option<Extension>), FormatError> {
         let (mut compacted, mut extension) = (Revision(0), None);
         self.reader.scan(bucket::META, |key, value| {
@@ -80,11 +88,6 @@ impl<F: Read + Seek> Decoder<'_, F> {
                 EXTENSION => extension = Some(parse(bucket::META, &value)?),
                 _ => {}
             }
-            Ok(())
-        })?;
-        // An etcd that was restored from our snapshot passes the extension on, but adds members.
-        self.reader.scan(bucket::MEMBERS, |_, _| {
-            extension = None;
             Ok(())
         })?;
         Ok((compacted, extension))

@@ -36,7 +36,7 @@ fn records(file: &[u8], bucket: &str) -> Vec<Record> {
 fn read_with(replaced: &[(&str, Vec<Record>)]) -> Result<Backup, FormatError> {
     let store = Store::default();
     let buckets = || {
-        let mut buckets = export::buckets(&store, &[]);
+        let mut buckets = export::buckets(&store, &[], Default::default());
         for (name, records) in replaced {
             let bucket = buckets.iter_mut().find(|bucket| bucket.0 == *name).unwrap();
             bucket.1 = Box::new(records.iter().cloned());
