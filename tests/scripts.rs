@@ -64,7 +64,8 @@
 //!   corrupt 1                    like `wipe`, but the node detects the loss and waits to rejoin
 //!   backup 1, restore 1          copies the disk; puts the copy back into the stopped node
 //!   finish 1                     runs the node's oldest job, which waits for this command
-//!   quota 1 9000 disk=5000       announces the node's quota; `disk=` is what its disk allows
+//!   capacity 1 9000 disk=5000    announces the node's capacity; `disk=` is what its disk allows
+//!   quota 1 bytes=900            gives the node a quota, or none without `bytes=`
 //!   supports 1 2                 announces the highest cluster version that node 1 supports
 //!   join 4                       starts a new node that waits to be added
 //!
@@ -106,7 +107,7 @@
 //!                                not yet durable, `[5]` is compacted up to index 5
 //!   log, store, members          the entries; the keys; the configuration
 //!   history                      the store's revisions and size, and the snapshot's index
-//!   space                        the store's memory, with garbage, and its quota
+//!   space                        the store's memory, with garbage, and its limits
 //!   version                      the cluster version
 //!   incarnations                 the admitted incarnations as id:incarnation. A node's first
 //!                                incarnation equals its id, and each data loss adds 100

@@ -234,7 +234,7 @@ pub struct Limits {
     pub apply_entries_max: usize,
     /// A snapshot is taken after this many bytes of entries have been applied since the last one.
     /// If the last saved snapshot is several times this size, only one in that many is saved, but
-    /// at least one for each half of the quota.
+    /// at least one for each half of the capacity.
     pub snapshot_log_bytes: usize,
     /// A snapshot is also taken after this many entries have been applied since the last one.
     pub snapshot_log_entries: u64,
@@ -266,23 +266,29 @@ pub struct Limits {
     pub watch_work_max: usize,
     /// How much history the leader keeps before it proposes a compaction.
     pub history_retention: Retention,
-    /// The log on disk and the compacted history are each bounded by a fraction of the quota, but
+    /// The log on disk and the compacted history are each bounded by a fraction of the capacity, but
     /// may always take this many bytes.
     pub backlog_bytes_min: u64,
 }
 
-/// Bounds on the store's history. It is compacted when `age` or `bytes` is exceeded.
+/// Bounds on the store's history. It is compacted when `age`, `bytes` or `revisions` is exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     /// How long a replaced version stays readable.
     pub age: Option<Duration>,
     /// How much memory the replaced versions may take, in bytes.
     pub bytes: Option<u64>,
-    /// How long a replaced version stays readable in any case, unless the quota has no room for it.
+    /// How many revisions before the current one stay readable, as in etcd's compaction by
+    /// revision.
+    pub revisions: Option<u64>,
+    /// How long a replaced version stays readable in any case, unless the capacity has no room for it.
     pub age_min: Option<Duration>,
 }
 
 impl Retention {
+    /// Keeps all history, until a client compacts it or the capacity has no room for it.
+    pub const ALL: Self = Self { age: None, bytes: None, revisions: None, age_min: None };
+
     /// The default for [`Retention::age_min`].
     pub(crate) const AGE_MIN: Duration = Duration::from_secs(10 * 60);
 }
@@ -293,6 +299,7 @@ impl Default for Retention {
         Self {
             age: Some(Duration::from_secs(60 * 60)),
             bytes: Some(256 << 20),
+            revisions: None,
             age_min: Some(Self::AGE_MIN),
         }
     }

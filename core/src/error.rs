@@ -3,9 +3,11 @@
 
 mod alarm;
 mod auth;
+mod limit;
 
 pub use alarm::AlarmKind;
 pub use auth::AuthError;
+pub use limit::Limit;
 
 use crate::id::{ClusterId, NodeId, Revision};
 use crate::raft;
@@ -131,10 +133,14 @@ pub enum Error {
     /// The node has stopped, because its state differs from the majority's. The request was not
     /// executed.
     Diverged,
-    /// The store has reached its quota, and the write would add to it. Nothing was written.
+    /// The store has reached its quota or its capacity, and the write would add to it. Nothing was
+    /// written.
     QuotaExceeded {
-        /// The quota in bytes.
+        /// The size of the limit in bytes.
         quota: u64,
+        /// Which limit that is.
+        #[serde(default)]
+        limit: Limit,
     },
     /// The node cannot apply the cluster's writes. The request was not executed.
     Unavailable,
@@ -307,10 +313,11 @@ impl fmt::Display for Error {
                 "alarm {kind}: an administrator has stopped writes; once the cause is gone, run \
                  raft-cli alarm disarm"
             ),
-            Self::QuotaExceeded { quota } => write!(
+            Self::QuotaExceeded { quota, limit } => write!(
                 f,
-                "quota exceeded: the store has reached its {quota} bytes, and nothing was written; \
-                 find the cause with raft-cli usage and delete keys, or raise --quota on every node"
+                "{limit} exceeded: the store has reached its {quota} bytes, and nothing was \
+                 written; find the cause with raft-cli usage and delete keys, or {}",
+                limit.remedy()
             ),
             Self::Refused { reason } => write!(f, "rejected: {reason}"),
             Self::NodeTaken { node } => {

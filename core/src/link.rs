@@ -103,10 +103,10 @@ impl Settings {
         }
     }
 
-    /// Bounds the messages by what a node with this quota can hold. The cluster's quota is no
+    /// Bounds the messages by what a node with this capacity can hold. The cluster's capacity is no
     /// larger, so no node admits a write that this one cannot receive.
     #[must_use]
-    pub fn with_quota(self, bytes: u64) -> Self {
+    pub fn with_capacity(self, bytes: u64) -> Self {
         Self { message_bytes_max: write_bytes_max(Some(bytes)) + MESSAGE_OVERHEAD_BYTES, ..self }
     }
 

@@ -172,12 +172,14 @@ pub enum Input {
     /// The time that this node, as leader, records in the commands that it proposes from now on. It
     /// may jump in either direction, and affects nothing else.
     WallClock(UnixTime),
-    /// The quota of this incarnation of a node, in bytes. The driver reports the node's own at
-    /// startup, and a peer's whenever it connects. Without any report, the store has no quota.
-    Quota(NodeId, Incarnation, u64),
-    /// The quota in bytes for which this node's disk has space at present.
-    DiskQuota(u64),
-    /// The highest cluster version that a node supports, reported like its quota. Without any
+    /// The capacity of this incarnation of a node, in bytes. The driver reports the node's own at
+    /// startup, and a peer's whenever it connects. Without any report, the store has no capacity.
+    Capacity(NodeId, Incarnation, u64),
+    /// The capacity in bytes for which this node's disk has space at present.
+    DiskCapacity(u64),
+    /// The quota in bytes that this node was given, if any. The smallest among the voters applies.
+    Quota(Option<u64>),
+    /// The highest cluster version that a node supports, reported like its capacity. Without any
     /// report, the cluster keeps its version.
     SupportedVersion(NodeId, u32),
     /// This node's name and client URLs, which it then has published in the configuration.
@@ -335,10 +337,11 @@ impl Replica {
             Input::JobDone(result) => self.on_job_done(result),
             Input::SnapshotLoaded(snapshot) => self.load_snapshot(*snapshot),
             Input::WallClock(time) => self.wall_clock = time,
-            Input::Quota(node, incarnation, bytes) => {
+            Input::Capacity(node, incarnation, bytes) => {
                 self.quotas.record(&self.state, node, incarnation, bytes);
             }
-            Input::DiskQuota(bytes) => self.quotas.record_own_disk(&self.state, bytes),
+            Input::DiskCapacity(bytes) => self.quotas.record_own_disk(&self.state, bytes),
+            Input::Quota(bytes) => self.quotas.set_own_quota(bytes),
             Input::SupportedVersion(node, version) => {
                 self.versions.record(&self.state, node, version);
             }

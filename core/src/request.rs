@@ -9,7 +9,7 @@ pub use size::ReplySize;
 
 use crate::archive::LogPage;
 use crate::config::Limits;
-use crate::error::Error;
+use crate::error::{Error, Limit};
 use crate::fair::Purpose;
 use crate::id::{Incarnation, Index, NodeId, Revision, Term};
 use crate::raft::{Change, ChangePreview, Configuration, DiskHealth, Member, NotReady, RoleName};
@@ -273,19 +273,27 @@ pub struct StoreStatus {
     pub compact_revision: Revision,
     /// The approximate memory of the keys, the leases and the history.
     pub bytes: u64,
-    /// The part of `bytes` that counts against the quota: all but the history.
+    /// How much of `quota_bytes` the keys and leases use. If the capacity is the nearest limit,
+    /// this is the share of `quota_bytes` that they use of the capacity.
     #[serde(default)]
     pub used_bytes: u64,
-    /// The cluster's quota, or `None` until a leader has set one.
+    /// The cluster's quota, or its capacity if there is no smaller quota. `None` until a leader has
+    /// set either.
     #[serde(default)]
     pub quota_bytes: Option<u64>,
+    /// The limit on `bytes` that follows from the nodes' memory and disks.
+    #[serde(default)]
+    pub capacity_bytes: Option<u64>,
+    /// The limit of which the store uses the larger share.
+    #[serde(default)]
+    pub nearest_limit: Limit,
     /// The number of leases.
     pub leases: u64,
     /// The number of watches at this node.
     pub watches: u64,
     /// The version of the command set that every member can apply.
     pub cluster_version: u32,
-    /// How often the quota has forced out history before its time, since the node started.
+    /// How often the capacity has forced out history before its time, since the node started.
     #[serde(default)]
     pub history_evictions: u64,
     /// If that happened in the last 10 minutes, how far back the history then reached.
@@ -294,16 +302,37 @@ pub struct StoreStatus {
 }
 
 impl StoreStatus {
-    /// Whether the store has reached its quota, and so rejects writes that add to it.
+    /// Whether the store has reached a limit, and so rejects writes that add to it.
     pub fn is_full(&self) -> bool {
         self.quota_bytes.is_some_and(|quota| self.used_bytes >= quota)
     }
 
-    /// How much of its quota the store uses, such as `12 % of 2.0 GiB`, if it has one.
+    /// The size of the nearest limit in bytes.
+    pub fn limit_bytes(&self) -> Option<u64> {
+        match self.nearest_limit {
+            Limit::Capacity => self.capacity_bytes.or(self.quota_bytes),
+            Limit::Quota => self.quota_bytes,
+        }
+    }
+
+    /// How much of its nearest limit the store uses, such as `12 % of 2.0 GiB`, if it has one.
     pub fn quota_use(&self) -> Option<String> {
-        let quota = self.quota_bytes?;
-        let percent = self.used_bytes.saturating_mul(100) / quota.max(1);
-        Some(format!("{percent} % of {}", crate::text::size(quota)))
+        let percent = self.used_bytes.saturating_mul(100) / self.quota_bytes?.max(1);
+        Some(format!("{percent} % of {}", crate::text::size(self.limit_bytes()?)))
+    }
+
+    /// The size that etcd's tools should compare with `quota_bytes`. It includes the history, and
+    /// is never 0, because they divide by it.
+    pub fn database_bytes(&self) -> u64 {
+        self.scale_to_quota(self.bytes).max(self.used_bytes).max(1)
+    }
+
+    /// Converts a part of the capacity into the same share of `quota_bytes`.
+    pub(crate) fn scale_to_quota(&self, bytes: u64) -> u64 {
+        let Some((quota, capacity)) = self.quota_bytes.zip(self.capacity_bytes) else {
+            return bytes;
+        };
+        (u128::from(bytes) * u128::from(quota) / u128::from(capacity.max(1))) as u64
     }
 }
 

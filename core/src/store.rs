@@ -15,7 +15,7 @@
 //! | [`auth`] | Users, roles and permissions |
 //! | [`session`], `digest`, `failure` | Deduplication of retried writes, and what it stores |
 //! | `budget` | The bound on the work of one operation |
-//! | `quota` | The bound on the store's memory |
+//! | `capacity`, `quota` | The bounds on the store's memory, and on its logical size |
 //! | [`alarm`] | Alarms with which an administrator stops writes |
 //! | `history` | How much history is kept |
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
@@ -28,6 +28,7 @@ pub mod alarm;
 pub mod auth;
 pub mod backups;
 mod budget;
+mod capacity;
 pub mod changes;
 mod claims;
 pub mod command;
@@ -52,8 +53,8 @@ pub mod watch;
 pub use accounts::{Accounts, Unlimited};
 pub(crate) use budget::BYTES_PER_UNIT;
 pub use budget::{Budget, ReadError};
+pub use capacity::write_bytes_max;
 pub use history::Evictions;
-pub use quota::write_bytes_max;
 
 use crate::config::Limits;
 use crate::error::Error;
@@ -79,7 +80,7 @@ use value::Value;
 /// The most leases that one tick ends. The next tick follows at once if more have expired.
 const EXPIRIES_MAX: usize = 1_000;
 
-/// The store is defragmented whenever this fraction of the quota may have been left in holes.
+/// The store is defragmented whenever this fraction of the capacity may have been left in holes.
 const HOLES_DIVISOR: u64 = 8;
 
 /// How many leading bytes of a value to prefetch. The hardware prefetcher handles the rest.
@@ -97,6 +98,7 @@ pub struct Store {
     sessions: Sessions,
     settings: Settings,
     auth: Auth,
+    capacity: Option<u64>,
     quota: Option<u64>,
     alarms: BTreeSet<Alarm>,
     stamps: Stamps,
@@ -236,6 +238,7 @@ impl Store {
                     return Err(Failure::LeaseExists);
                 }
                 self.check_space_for_lease()?;
+                self.check_quota()?;
                 let has_owners = self.settings.cluster_version >= OWNERS_VERSION;
                 let (ttl, owner) = (TTL_MIN.max(*ttl), self.stamps.user().filter(|_| has_owners));
                 self.leases.grant(id, ttl, owner.cloned());
@@ -264,7 +267,8 @@ impl Store {
                 self.settings = Settings { cluster_version, ..*settings };
             }
             Write::Auth(change) => self.auth.apply(change).map_err(Failure::Auth)?,
-            Write::SetQuota { bytes } => self.quota = Some(*bytes),
+            Write::SetCapacity { bytes } => self.capacity = Some(*bytes),
+            Write::SetQuota { bytes } => self.quota = *bytes,
             Write::Raise(alarm) => self.raise(*alarm)?,
             Write::Disarm(alarm) => _ = self.alarms.remove(alarm),
             Write::RecordBackup(record) => self.backups.record(*record),
@@ -329,6 +333,7 @@ impl Store {
             mvcc: Mvcc::restore(self.revision(), self.compact_revision()),
             settings: self.settings,
             auth: self.auth.clone(),
+            capacity: self.capacity,
             quota: self.quota,
             alarms: self.alarms.clone(),
             backups: self.backups,
@@ -351,7 +356,7 @@ impl Store {
     /// Does a bounded part of the work that lets the allocator free sparsely used pages. Returns
     /// `false` if there is none. The store must have no clone that lives on.
     pub(crate) fn defragment(&mut self, limits: &Limits) -> bool {
-        let is_due = self.mvcc.hole_bytes() > self.quota.unwrap_or(u64::MAX) / HOLES_DIVISOR;
+        let is_due = self.mvcc.hole_bytes() > self.capacity.unwrap_or(u64::MAX) / HOLES_DIVISOR;
         if is_due {
             let work_max = limits.inline_work_max.saturating_mul(2);
             self.mvcc.defragment(work_max, &mut self.leases, &mut self.claims);
@@ -359,10 +364,10 @@ impl Store {
         is_due
     }
 
-    /// Whether the store with its holes may take much more than its quota.
+    /// Whether the store with its holes may take much more than its capacity.
     pub(crate) fn must_defragment(&self) -> bool {
         let excess = self.mvcc.hole_bytes().saturating_sub(self.unused_bytes());
-        self.quota.is_some_and(|quota| excess > quota / HOLES_DIVISOR * 3 / 2)
+        self.capacity.is_some_and(|capacity| excess > capacity / HOLES_DIVISOR * 3 / 2)
     }
 
     /// When a [`Write::Tick`] can end the next lease, or `None` if there are no leases.

@@ -207,9 +207,9 @@ pub struct PeerId {
     pub requires_tls: bool,
     /// The highest cluster version whose commands the sender can apply.
     pub cluster_version_max: u32,
-    /// The sender's quota in bytes, or `None` in a probe.
+    /// The sender's capacity in bytes, or `None` in a probe.
     #[serde(default)]
-    pub quota_bytes: Option<u64>,
+    pub capacity_bytes: Option<u64>,
 }
 
 impl PeerId {
@@ -220,7 +220,7 @@ impl PeerId {
 
     /// Whether the sender is about to start, and only asks whether it would be accepted.
     pub fn is_probe(&self) -> bool {
-        self.quota_bytes.is_none()
+        self.capacity_bytes.is_none()
     }
 }
 

@@ -134,10 +134,10 @@ struct Args {
     #[arg(long, value_name = "DURATION|SIZE", value_delimiter = ',')]
     history_retention: Vec<Bound>,
 
-    /// The size of the keys and leases, such as 2GiB, at which writes that add to them are
-    /// rejected. History is compacted to fit too. The smallest value among the voters applies, or
-    /// less if disk space is short [default: about 40 % of the memory, at most a quarter of the
-    /// disk]
+    /// The size of the keys and values, such as 2GiB, at which writes that add to them are
+    /// rejected. Each key and lease counts for 32 bytes more, and history does not count. The
+    /// smallest value among the voters applies [default: only the capacity, which is about 40 % of
+    /// the memory, and at most a quarter of the disk]
     #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
     quota: Option<u64>,
 
@@ -194,6 +194,10 @@ struct Args {
     /// For tests of upgrades: act as a build that supports cluster versions up to this one
     #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
     test_cluster_version: u32,
+
+    /// For tests of a full store: act as a node whose memory holds only this much
+    #[arg(long, hide = true, value_name = "SIZE", value_parser = retention::parse_size)]
+    test_capacity: Option<u64>,
 
     /// For the nodes of `raft-kv demo`: stop when the demo releases its lock on this file
     #[arg(long, hide = true, value_name = "FILE")]
@@ -412,6 +416,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         bcrypt_cost: args.bcrypt_cost,
         slow_request_ms: args.slow_request,
         quota_bytes: args.quota,
+        capacity_bytes_max: args.test_capacity,
         connections_max: args.max_connections.map(|count| count as usize),
         request_bytes_max: args
             .max_request_bytes
@@ -483,7 +488,12 @@ mod tests {
             (vec![flag, "off"], None, None),
         ] {
             let age_min = args.is_empty().then_some(Duration::from_secs(600));
-            let expected = Retention { age: seconds.map(Duration::from_secs), bytes, age_min };
+            let expected = Retention {
+                age: seconds.map(Duration::from_secs),
+                bytes,
+                age_min,
+                ..Retention::ALL
+            };
             assert_eq!(options(&args).history_retention, expected, "{args:?}");
         }
     }

@@ -18,7 +18,7 @@ use crate::model::keys::{Claims, Draft, Keys};
 use crate::model::sessions::Sessions;
 use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::Limits;
-use raft_kv_core::error::Error;
+use raft_kv_core::error::{Error, Limit};
 use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
 use raft_kv_core::request::{Reply, Response};
 use raft_kv_core::store::alarm::{Alarm, AlarmKind};
@@ -46,7 +46,10 @@ pub(crate) const EXPIRIES_MAX: usize = 1_000;
 
 const TTL_MIN: u64 = 2;
 
-/// What the quota counts for a key and for a claim, apart from their bytes.
+/// What the quota counts for a key apart from its bytes, and for a lease.
+const ITEM_BYTES: usize = 32;
+
+/// What the capacity counts for a key and for a claim, apart from their bytes.
 const KEY_BYTES: usize = 416;
 const CLAIM_BYTES: usize = 64;
 
@@ -77,6 +80,7 @@ pub(crate) struct State {
     pub(crate) compacted: Revision,
     /// The latest time of any command, and the author of the last one.
     stamp: Stamp,
+    capacity: Option<u64>,
     quota: Option<u64>,
     pub(crate) cluster_version: u32,
     alarms: BTreeSet<Alarm>,
@@ -223,14 +227,15 @@ impl Model {
                 if state.leases.contains_key(&id) {
                     return Err(Error::LeaseExists);
                 }
-                self.check_space(state)?;
+                self.check_space(state, Limit::Capacity)?;
                 // A grant makes no revision, so it cannot evict the newest one.
-                if let Some(quota) = state.quota.filter(|_| state.has_version_3())
+                if let Some(quota) = state.capacity.filter(|_| state.has_version_3())
                     && self.used(state) + self.own_bytes(state.revision)
                         >= quota.saturating_add(quota / 16)
                 {
-                    return Err(Error::QuotaExceeded { quota });
+                    return Err(Error::QuotaExceeded { quota, limit: Limit::Capacity });
                 }
+                self.check_space(state, Limit::Quota)?;
                 let owner = caller.name().filter(|_| state.has_version_3()).cloned();
                 return Ok(state.start_lease(id, TTL_MIN.max(*ttl), owner));
             }
@@ -274,7 +279,8 @@ impl Model {
             Write::Raise(alarm) => _ = state.alarms.insert(*alarm),
             Write::Disarm(alarm) => _ = state.alarms.remove(alarm),
             Write::RecordBackup(_) => {}
-            Write::SetQuota { bytes } => state.quota = Some(*bytes),
+            Write::SetCapacity { bytes } => state.capacity = Some(*bytes),
+            Write::SetQuota { bytes } => state.quota = *bytes,
             Write::Configure(settings) => {
                 self.sessions.limit = settings.sessions_max as usize;
                 state.cluster_version = state.cluster_version.max(settings.cluster_version);
@@ -321,14 +327,33 @@ impl Model {
         Ok((result, draft))
     }
 
-    /// Fails if the keys and leases have reached the quota.
-    fn check_space(&self, state: &State) -> Result<(), Error> {
-        let Some(quota) = state.quota else { return Ok(()) };
-        if self.used(state) < quota { Ok(()) } else { Err(Error::QuotaExceeded { quota }) }
+    /// Fails if the keys and leases have reached `limit`.
+    fn check_space(&self, state: &State, limit: Limit) -> Result<(), Error> {
+        let reached = match limit {
+            Limit::Capacity => state.capacity.filter(|it| self.used(state) >= *it),
+            Limit::Quota => state.quota.filter(|it| self.logical(state) >= *it),
+        };
+        reached.map_or(Ok(()), |quota| Err(Error::QuotaExceeded { quota, limit }))
     }
 
+    /// The limit of which `state` uses the larger share.
+    fn nearest_limit(&self, state: &State) -> Limit {
+        let share = |used: u64, of: u64| used as f64 / of as f64;
+        let of_capacity = share(self.used(state), state.capacity.unwrap_or(u64::MAX));
+        let is_nearer = |quota| share(self.logical(state), quota) >= of_capacity;
+        if state.quota.is_some_and(is_nearer) { Limit::Quota } else { Limit::Capacity }
+    }
+
+    /// What counts against the quota.
+    fn logical(&self, state: &State) -> u64 {
+        let keys = self.keys(state.revision).values().map(|item| size(item, Limit::Quota));
+        (keys.sum::<usize>() + state.leases.len() * ITEM_BYTES) as u64
+    }
+
+    /// What counts against the capacity.
     fn used(&self, state: &State) -> u64 {
-        let keys: usize = self.keys(state.revision).values().map(size).sum();
+        let keys = self.keys(state.revision).values();
+        let keys: usize = keys.map(|item| size(item, Limit::Capacity)).sum();
         let claimed = state.claims.keys().filter(|_| state.has_version_3()).map(|key| key.len());
         let claims = state.claims.len() * CLAIM_BYTES + claimed.sum::<usize>();
         (keys + claims) as u64 + state.owners().iter().map(|it| it.quota_bytes).sum::<u64>()
@@ -341,10 +366,10 @@ impl Model {
         (changes.len() * CHANGE_BYTES + tombstones.map(version_size).sum::<usize>()) as u64
     }
 
-    /// If the history exceeds its room in the quota, compacts it to 15/16 of that room.
+    /// If the history exceeds its room in the capacity, compacts it to 15/16 of that room.
     fn evict(&self, state: &mut State) {
-        let Some(quota) = state.quota else { return };
-        let room = quota.saturating_sub(self.used(state)).max(quota / 16);
+        let Some(capacity) = state.capacity else { return };
+        let room = capacity.saturating_sub(self.used(state)).max(capacity / 16);
         let (mut bytes, mut oldest_fitting) = (0, state.revision);
         for revision in (state.compacted.0..=state.revision.0).rev().map(Revision) {
             bytes += self.own_bytes(revision);
@@ -362,8 +387,14 @@ impl Model {
 
     /// Fails if the store is full and the draft adds a key or makes one larger.
     fn check_growth(&self, state: &State, draft: &Draft) -> Result<(), Error> {
-        let grows = |it: &KeyChange| size(&it.item) > it.previous.as_ref().map_or(0, size);
-        if draft.changes.iter().any(grows) { self.check_space(state) } else { Ok(()) }
+        for limit in [Limit::Capacity, Limit::Quota] {
+            let size = |item: &Item| size(item, limit);
+            let grows = |it: &KeyChange| size(&it.item) > it.previous.as_ref().map_or(0, size);
+            if draft.changes.iter().any(grows) {
+                self.check_space(state, limit)?;
+            }
+        }
+        Ok(())
     }
 
     fn run(
@@ -517,9 +548,12 @@ impl Model {
     }
 }
 
-/// What an item counts for against the quota. A deleted one counts for nothing.
-fn size(item: &Item) -> usize {
-    item.value.as_ref().map_or(0, |value| KEY_BYTES + memory(&item.key) + memory(value))
+/// What an item counts for against `limit`. A deleted one counts for nothing.
+fn size(item: &Item, limit: Limit) -> usize {
+    item.value.as_ref().map_or(0, |value| match limit {
+        Limit::Capacity => KEY_BYTES + memory(&item.key) + memory(value),
+        Limit::Quota => ITEM_BYTES + item.key.len() + value.len(),
+    })
 }
 
 /// What a replaced version or a tombstone counts for in the history.
@@ -535,14 +569,18 @@ fn memory(bytes: &[u8]) -> usize {
 }
 
 impl State {
-    /// Whether leases get owners, and the quota counts as it does from cluster version 3 on.
+    /// Whether leases get owners, and the capacity counts as it does from cluster version 3 on.
     fn has_version_3(&self) -> bool {
         self.cluster_version >= 3
     }
 
     /// Whether every build that may be in the cluster can apply `write`.
     pub(crate) fn supports(&self, write: &Write) -> bool {
-        self.has_version_3() || !matches!(write, Write::RevokeOwned(_) | Write::KeepAliveBatch(_))
+        self.has_version_3()
+            || !matches!(
+                write,
+                Write::RevokeOwned(_) | Write::KeepAliveBatch(_) | Write::SetQuota { .. }
+            )
     }
 
     fn readable(&self, revision: Revision) -> Result<Revision, Error> {

@@ -5,6 +5,7 @@ pub(crate) mod limits;
 
 pub use focus::Focus;
 
+use crate::random::mix;
 use crate::random::{Purpose, Random, mix};
 use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::id::NodeId;
@@ -307,8 +308,8 @@ pub struct StoreOptions {
     pub job_max: Duration,
     /// Gives some nodes other limits for the store and for requests than [`Options::limits`].
     pub limits_differ: bool,
-    /// The nodes' quota in bytes. It is lifted when the faults end, so that all writes complete.
-    pub quota_bytes: Option<u64>,
+    /// The nodes' capacity in bytes. It is lifted when the faults end, so that all writes complete.
+    pub capacity_bytes: Option<u64>,
     /// Makes the first client an administrator, who turns authentication on and keeps changing the
     /// permissions. The others then act as random users.
     pub has_auth: bool,
@@ -461,7 +462,8 @@ impl Options {
             (fuzz.bulk_keys, fuzz.leases) =
                 random.pick(&[(300, 1_050), (600, 80), (1_600, 10), (1_600, 80), (3_600, 10)]);
             fuzz.watches = random.pick(&[6, 200]);
-            store.quota_bytes = store.quota_bytes.map(|it| it * u64::from(fuzz.bulk_keys) / 10);
+            store.capacity_bytes =
+                store.capacity_bytes.map(|it| it * u64::from(fuzz.bulk_keys) / 10);
             store.think_max = store.think_max.max(self.timing.election_timeout_max);
             store.limits_differ = false;
             self.network.kib_time /= 16;
@@ -488,7 +490,7 @@ impl Options {
             // Each may leave its key behind, and the next then waits for that lease to expire.
             faults.recovery_timeout += Duration::from_secs(2 * TTL_MAX) * store.contenders.into();
             // A full store has no room for their keys.
-            store.quota_bytes.take_if(|_| random.chance(750_000));
+            store.capacity_bytes.take_if(|_| random.chance(750_000));
             // The other clients slow down, so that the seed costs about the same.
             store.think_max *= 2;
             workload.think_max *= 2;
@@ -535,7 +537,7 @@ impl Options {
             acknowledge_ppm: random.pick(&[50_000, 500_000, 1_000_000]),
             job_max: heartbeat_interval * random.pick(&[1, 5, 20]) / 10,
             limits_differ: random.chance(500_000),
-            quota_bytes: random.pick(&[None, None, Some(6_000), Some(1_500), Some(3_000)]),
+            capacity_bytes: random.pick(&[None, None, Some(6_000), Some(1_500), Some(3_000)]),
             contenders: 0,
             has_readers: false,
             has_auth: false,
@@ -559,6 +561,13 @@ impl Options {
     /// Returns the options of the store clients, if there are any.
     pub(crate) fn store(&self) -> Option<&StoreOptions> {
         self.workload.as_ref()?.store.as_ref()
+    }
+
+    /// Returns the quota of one node. A third of the seeds with a capacity have quotas, and all
+    /// their nodes have different ones.
+    pub(crate) fn quota_of(&self, node: NodeId) -> Option<u64> {
+        let capacity = self.store()?.capacity_bytes?;
+        mix(self.seed).is_multiple_of(3).then_some(capacity / 8 + node.0)
     }
 
     /// Returns the limits of one node.

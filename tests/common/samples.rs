@@ -1,6 +1,7 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
 use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
+use raft_kv_core::error::Limit;
 use raft_kv_core::error::{AuthError, ConfChangeError, Error};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{
@@ -187,7 +188,7 @@ fn peer_hello() -> (String, Frame) {
         address: "h1:8000".to_owned(),
         requires_tls: true,
         cluster_version_max: 1,
-        quota_bytes: Some(8192),
+        capacity_bytes: Some(8192),
     };
     ("hello of a peer".to_owned(), hello(Some(peer)))
 }
@@ -236,7 +237,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::ResultOmitted { revision: Revision(9), succeeded: true },
         Error::Auth { reason: AuthError::PermissionDenied },
         Error::Diverged,
-        Error::QuotaExceeded { quota: 8192 },
+        Error::QuotaExceeded { quota: 8192, limit: Limit::Quota },
         Error::Alarm { kind: AlarmKind::Corrupt },
     ];
     errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
@@ -309,6 +310,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
     bodies.push(("disk quota".to_owned(), PeerBody::Quota(QuotaMessage::Disk(8192))));
+    bodies.push(("own quota".to_owned(), PeerBody::Quota(QuotaMessage::Quota(Some(8192)))));
     bodies.push(("quota refusal".to_owned(), PeerBody::Quota(QuotaMessage::Refused(8192))));
     let check = StateCheckId { index: Index(901), time: ClusterTime(7) };
     for (name, message) in [
@@ -501,7 +503,8 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("grant with an ID", write(Write::Grant { id: Some(LEASE), ttl: 60 }, None)),
         ("keep alive", write(Write::KeepAlive { id: LEASE }, None)),
         ("revoke", write(Write::Revoke { id: LEASE }, None)),
-        ("set quota", write(Write::SetQuota { bytes: 8192 }, None)),
+        ("set capacity", write(Write::SetCapacity { bytes: 8192 }, None)),
+        ("set quota", write(Write::SetQuota { bytes: Some(8192) }, None)),
         ("tick", write(Write::Tick, None)),
         (
             "revoke by owner",
@@ -798,6 +801,8 @@ fn node_history() -> NodeHistory {
         store_bytes: 900,
         used_bytes: 800,
         quota_bytes: Some(1 << 30),
+        capacity_bytes: Some(1 << 31),
+        nearest_limit: Limit::Quota,
     };
     NodeHistory {
         now,

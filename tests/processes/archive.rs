@@ -121,7 +121,7 @@ fn archive_survives_crashes_and_restores_the_moment_before_a_delete() {
 #[test]
 fn an_archiver_that_has_fallen_behind_records_the_gap_and_takes_a_full_backup() {
     let mut cluster = Cluster::with_size(1, 0);
-    cluster.add_flags(["--quota", "8MiB"]);
+    cluster.add_flags(["--test-capacity", "8MiB"]);
     cluster.start_node(1);
     let url = url(&cluster);
     let archiver = follow(&cluster, &url);

@@ -3,6 +3,7 @@
 use crate::fake::{Action, FakeNode, reject};
 use crate::harness::{Cluster, CommandOutput, cli_command, is_committed};
 use raft_kv_core::error::Error;
+use raft_kv_core::error::Limit;
 use raft_kv_core::id::ClusterId;
 use serde_json::{Value, json};
 use std::ffi::OsStr;
@@ -266,7 +267,7 @@ fn every_error_has_its_exit_code_and_a_one_line_message() {
         (reject(Error::Overloaded { retry_after_ms: 5 }), 8, "overloaded"),
         (reject(Error::TooLarge { limit: 4_096, actual: 5_000 }), 8, "4096"),
         (reject(Error::DiskFull), 8, "disk full"),
-        (reject(Error::QuotaExceeded { quota: 1 }), 8, "quota exceeded"),
+        (reject(Error::QuotaExceeded { quota: 1, limit: Limit::Quota }), 8, "quota exceeded"),
     ];
     let foreign = Error::ClusterMismatch { have: ClusterId(1), want: ClusterId(2) };
     let handshake_errors = [

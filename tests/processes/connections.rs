@@ -101,12 +101,12 @@ fn older_peer_is_rejected_but_its_probe_learns_this_version() {
     let cluster = Cluster::start_with_size(1, 0);
     let ours = Some(ClusterId::of(cluster.addresses()));
     block_on(async {
-        for quota_bytes in [None, Some(1 << 30)] {
+        for capacity_bytes in [None, Some(1 << 30)] {
             let mut socket = dial(cluster.address(1), PEER_PATH).await;
-            let peer = Some(PeerId { quota_bytes, ..peer_id(2, 1) });
+            let peer = Some(PeerId { capacity_bytes, ..peer_id(2, 1) });
             let hello = Frame::Hello(Hello { version: VERSION_MIN - 1, cluster: ours, peer });
             socket.send(Message::Binary(hello.encode().into())).await.unwrap();
-            if quota_bytes.is_some() {
+            if capacity_bytes.is_some() {
                 assert_goodbye(&mut socket, "an older peer", "version_mismatch").await;
             } else {
                 let Some(Frame::Welcome(welcome)) = next_frame(&mut socket).await else { panic!() };
@@ -403,24 +403,24 @@ pub(crate) fn peer_id(node: u64, to: u64) -> PeerId {
         address: "localhost:1".to_owned(),
         requires_tls: false,
         cluster_version_max: CLUSTER_VERSION_MAX,
-        quota_bytes: None,
+        capacity_bytes: None,
     }
 }
 
-/// Only a probe has no quota.
-fn with_quota(peer: PeerId) -> PeerId {
-    PeerId { quota_bytes: Some(1 << 30), ..peer }
+/// Only a probe has no capacity.
+fn with_capacity(peer: PeerId) -> PeerId {
+    PeerId { capacity_bytes: Some(1 << 30), ..peer }
 }
 
 /// The part with which the first packet after [`greet_as_peer`] must begin.
 pub(crate) fn start_of(peer: PeerId) -> Part {
-    Part::start(&with_quota(peer), Prefix::default())
+    Part::start(&with_capacity(peer), Prefix::default())
 }
 
 /// Exchanges hellos with a node. The next packet makes the connection its link to `peer`.
 pub(crate) async fn greet_as_peer(cluster: ClusterId, address: &str, peer: PeerId) -> Socket {
     let mut socket = dial(address, PEER_PATH).await;
-    let peer = Some(with_quota(peer));
+    let peer = Some(with_capacity(peer));
     let hello = Frame::Hello(Hello { version: VERSION, cluster: Some(cluster), peer });
     socket.send(Message::Binary(hello.encode().into())).await.unwrap();
     assert!(matches!(next_frame(&mut socket).await, Some(Frame::Hello(_))));

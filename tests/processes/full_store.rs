@@ -1,4 +1,4 @@
-//! A store at its default quota fits into its node's memory, whatever happens to the cluster.
+//! A store at its capacity fits into its node's memory, whatever happens to the cluster.
 
 use crate::backup::maintenance;
 use crate::harness::{Cluster, WAIT_TIMEOUT, binary, wait_until};
@@ -7,6 +7,7 @@ use crate::load::block_on;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use raft_kv_client::{Client, ClientError};
 use raft_kv_core::error::Error;
+use raft_kv_core::error::Limit;
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::txn::{Op, Put, Txn};
 use raft_kv_etcd_api::etcdserverpb::SnapshotRequest;
@@ -20,7 +21,7 @@ const MEMORY_KIB: u64 = 1 << 20;
 /// The keys of one transaction. Unlike a single put, it does not share its values with the log.
 const GROUP_KEYS: u32 = 12;
 
-/// The size of the values, and how many groups of them nearly fill the quota.
+/// The size of the values, and how many groups of them nearly fill the capacity.
 const VALUE_BYTES: usize = 30_000;
 const GROUPS: u32 = 1_000;
 
@@ -44,7 +45,7 @@ async fn put_groups(
 async fn fill(client: &Client, first_group: u32, value_bytes: usize) {
     let result = put_groups(client, first_group.., value_bytes).await;
     let Err(ClientError::Api(error)) = result else { panic!("{result:?}") };
-    assert_eq!(error, Error::QuotaExceeded { quota: 400 << 20 });
+    assert_eq!(error, Error::QuotaExceeded { quota: 400 << 20, limit: Limit::Capacity });
 }
 
 fn start_all(cluster: &mut Cluster) {

@@ -14,7 +14,7 @@ use std::process::Command;
 use tokio::io::AsyncWriteExt as _;
 use tonic::transport::Channel;
 
-/// The limit on the data segment in KiB, and the default quota that follows from it in bytes.
+/// The limit on the data segment in KiB, and the capacity that follows from it in bytes.
 const MEMORY_KIB: u64 = 432 << 10;
 const QUOTA_BYTES: u64 = 121 << 20;
 
@@ -76,7 +76,8 @@ fn smallest_quota_applies_on_every_api_and_a_delete_clears_its_alarm() {
     assert_eq!(ask(&cluster, "PUT /v1/kv/large", &[b'x'; 100_000]).0, 200);
     wait_for_log(&cluster, "alarm NOSPACE raised");
 
-    assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 8);
+    let refused = cluster.cli(["set", "name", "Alice"]);
+    assert!(refused.code == 8 && refused.stderr.contains("raise --quota"), "{refused:?}");
     assert_eq!(ask(&cluster, "PUT /v1/kv/name", b"Alice").0, 507);
     let (_, error) = ask(&cluster, "POST /v3/kv/put", br#"{"key": "YQ=="}"#);
     assert!(error.contains("etcdserver: mvcc: database space exceeded"), "{error}");
@@ -91,12 +92,13 @@ fn smallest_quota_applies_on_every_api_and_a_delete_clears_its_alarm() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux enforces the limit on memory")]
-fn default_quota_keeps_a_node_within_its_memory_limit() {
+fn capacity_keeps_a_node_within_its_memory_limit() {
     let mut cluster = Cluster::with_size(1, 0);
     start_with_little_memory(&mut cluster);
     let value = vec![b'x'; 1 << 20];
     let put = |number| ask(&cluster, &format!("PUT /v1/kv/{number}"), &value).0;
     assert_eq!((0..200).position(|number| put(number) == 507), Some(121));
+    assert!(cluster.cli(["set", "name", "Alice"]).stderr.contains("more memory"));
     cluster.kill(1);
     start_with_little_memory(&mut cluster);
     assert!(is_committed(&cluster.cli(["delete", "0"])));

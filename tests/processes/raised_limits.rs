@@ -53,9 +53,9 @@ fn nodes_with_default_limits_store_and_serve_what_another_has_admitted() {
 }
 
 #[test]
-fn small_quota_bounds_a_write_despite_a_raised_limit() {
+fn small_capacity_bounds_a_write_despite_a_raised_limit() {
     let mut cluster = Cluster::with_size(1, 0);
-    cluster.add_flags(["--max-request-bytes=4MiB", "--quota=16MiB"]);
+    cluster.add_flags(["--max-request-bytes=4MiB", "--test-capacity=16MiB"]);
     cluster.start_node(1);
     block_on(async {
         let client = client(&cluster, 1);

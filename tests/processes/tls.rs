@@ -220,7 +220,7 @@ fn pose_as_peer_of(
         address: format!("{host}:1"),
         requires_tls: true,
         cluster_version_max: CLUSTER_VERSION_MAX,
-        quota_bytes: None,
+        capacity_bytes: None,
     };
     let hello = Frame::Hello(Hello { version: VERSION, cluster: Some(named), peer: Some(peer) });
     block_on(async {

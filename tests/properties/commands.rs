@@ -95,7 +95,11 @@ fn valid_command(tape: &mut Tape) -> Option<Command> {
     assert_eq!(Command::decode(&command.encode()).as_ref(), Some(&command));
     let is_leaders = matches!(
         command.write,
-        Write::Tick | Write::RenewAll | Write::Configure(_) | Write::SetQuota { .. }
+        Write::Tick
+            | Write::RenewAll
+            | Write::Configure(_)
+            | Write::SetCapacity { .. }
+            | Write::SetQuota { .. }
     );
     (is_leaders || command.write.validate().is_ok()).then_some(command)
 }

@@ -202,7 +202,7 @@ fn run(started: &mpsc::Sender<u16>) {
             identity,
             start: StartId::new(1, 1),
             tls: Default::default(),
-            quota_bytes: 1 << 30,
+            capacity_bytes: 1 << 30,
             startup_members: Vec::new(),
             startup_addresses: vec![ADDRESS.to_owned()],
             awaits_init: false,

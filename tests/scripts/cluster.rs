@@ -145,11 +145,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Tells all running nodes the quota of node `id`, as its hello would.
-    pub(crate) fn set_quota(&mut self, id: NodeId, bytes: u64) -> Result<(), String> {
+    /// Tells all running nodes the capacity of node `id`, as its hello would.
+    pub(crate) fn set_capacity(&mut self, id: NodeId, bytes: u64) -> Result<(), String> {
         let incarnation = self.node(id)?.config.incarnation;
         for replica in self.testbed.nodes.values_mut().filter_map(|node| node.replica.as_mut()) {
-            replica.step(self.testbed.now, Input::Quota(id, incarnation, bytes));
+            replica.step(self.testbed.now, Input::Capacity(id, incarnation, bytes));
         }
         Ok(())
     }

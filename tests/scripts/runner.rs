@@ -105,11 +105,16 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                     .step(now, Input::Profile(Profile { name, client_urls: Vec::new() }));
             }
             "quota" => {
+                let (id, bytes) = (args.node()?, args.named("bytes")?);
+                let now = cluster.testbed.now;
+                cluster.replica(id)?.step(now, Input::Quota(bytes));
+            }
+            "capacity" => {
                 let (id, bytes) = (args.node()?, parse(args.word("a number of bytes")?)?);
-                cluster.set_quota(id, bytes)?;
+                cluster.set_capacity(id, bytes)?;
                 if let Some(bytes) = args.named("disk")? {
                     let now = cluster.testbed.now;
-                    cluster.replica(id)?.step(now, Input::DiskQuota(bytes));
+                    cluster.replica(id)?.step(now, Input::DiskCapacity(bytes));
                 }
             }
             "supports" => {

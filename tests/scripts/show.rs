@@ -197,7 +197,8 @@ fn change(write: &Write) -> String {
         Write::KeepAlive { id } => format!("renew lease {}", id.0),
         Write::Revoke { id } => format!("revoke lease {}", id.0),
         Write::Auth(change) => change.to_string(),
-        Write::SetQuota { bytes } => format!("set_quota {bytes}"),
+        Write::SetCapacity { bytes } => format!("set_capacity {bytes}"),
+        Write::SetQuota { bytes } => format!("set_quota {bytes:?}"),
         Write::Tick => "tick".to_owned(),
         Write::Raise(alarm) => format!("raise {}", alarm.kind),
         Write::Disarm(alarm) => format!("disarm {}", alarm.kind),
@@ -365,17 +366,16 @@ pub(crate) fn store(replica: &Replica) -> String {
     if items.is_empty() { "empty".to_owned() } else { items.join(", ") }
 }
 
-/// The quota, and the memory that the store takes.
+/// The limits of the store, and the memory that it takes.
 pub(crate) fn space(replica: &Replica) -> String {
     let store = replica.status().store;
-    match (replica.refused_for_quota(), store.quota_bytes) {
-        (Some(quota), _) => format!("is too small for a quota of {quota}"),
-        (None, None) => "has no quota".to_owned(),
-        (None, Some(quota)) => {
-            format!(
-                "holds {} bytes, quota {quota}, {} evictions",
-                store.bytes, store.history_evictions
-            )
-        }
+    let quota = replica.store().quota().map(|it| format!(", quota {it}")).unwrap_or_default();
+    match (replica.refused_for_capacity(), store.capacity_bytes) {
+        (Some(capacity), _) => format!("is too small for a capacity of {capacity}"),
+        (None, None) => "has no capacity".to_owned(),
+        (None, Some(capacity)) => format!(
+            "holds {} bytes, capacity {capacity}{quota}, {} evictions",
+            store.bytes, store.history_evictions
+        ),
     }
 }

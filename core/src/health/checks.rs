@@ -194,7 +194,7 @@ fn versions(state: &ClusterState) -> Finding {
     Finding::ok(found)
 }
 
-/// The store's size against its quota, and any alarm that stops writes before that is reached.
+/// The store's size against its nearest limit, and any alarm that stops writes before that is reached.
 fn quota(state: &ClusterState) -> Finding {
     if let Some(alarm) = state.reference.alarms.first() {
         let advice = "once its cause is gone, run raft-cli alarm disarm";
@@ -205,11 +205,12 @@ fn quota(state: &ClusterState) -> Finding {
     let Some((quota, used)) = store.quota_bytes.zip(store.quota_use()) else {
         return Finding::ok("no leader has set a quota yet");
     };
-    let found = format!("the store uses {used}");
-    let advice = "delete keys, or raise --quota on every node";
+    let limit = store.nearest_limit;
+    let found = format!("the store uses {used}, its {limit}");
+    let advice = &format!("delete keys, or {}", limit.remedy());
     if store.is_full() {
         let found = format!("{found}, and rejects writes that add to it");
-        Level::Critical.because("Alarm: the quota is reached", found, advice)
+        Level::Critical.because("Alarm: the store is full", found, advice)
     } else if is_nearly_used(store.used_bytes, quota) {
         Level::Warn.because("The store is nearly full", found, advice)
     } else {
@@ -217,15 +218,15 @@ fn quota(state: &ClusterState) -> Finding {
     }
 }
 
-/// Whether the quota has recently forced out history.
+/// Whether the capacity has recently forced out history.
 fn history(state: &ClusterState) -> Finding {
     match state.reference.store.history_cut_to_seconds {
         Some(seconds) => Level::Warn.because(
             "The history is cut short",
-            format!("the quota has forced out history older than {seconds} s"),
-            "raise --quota on every node, or paged lists and resumed watches may fail as compacted",
+            format!("the capacity has forced out history older than {seconds} s"),
+            "give every node more memory, or paged lists and resumed watches may fail as compacted",
         ),
-        None => Finding::ok("the quota has room for the retained history"),
+        None => Finding::ok("the capacity has room for the retained history"),
     }
 }
 

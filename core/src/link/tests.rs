@@ -10,7 +10,7 @@ use crate::wire::{DecodeError, Lane, Packet, Part, Prefix};
 use std::collections::VecDeque;
 
 fn settings() -> Settings {
-    Settings::new(&Timing::default()).with_quota(100 << 20)
+    Settings::new(&Timing::default()).with_capacity(100 << 20)
 }
 
 fn at(millis: u64) -> Instant {
@@ -27,7 +27,7 @@ fn process(node: u64, count: u32) -> PeerId {
         address: format!("node-{node}:1"),
         requires_tls: false,
         cluster_version_max: 1,
-        quota_bytes: Some(1),
+        capacity_bytes: Some(1),
     }
 }
 

@@ -59,7 +59,7 @@ fn validate(state: &State, origin: Origin, request: &Request) -> Result<(), Erro
     let limits = &state.config.limits;
     let Request::Write { write, .. } = request else { return request.validate(limits) };
     let (valid, bytes_max) = match origin {
-        Origin::Client(..) => (request.validate(limits), write_bytes_max(state.store.quota())),
+        Origin::Client(..) => (request.validate(limits), write_bytes_max(state.store.capacity())),
         Origin::Peer { .. } => (write.validate(), REQUEST_BYTES_CEILING),
     };
     valid.and_then(|()| Error::check_size(bytes_max, write.size()))

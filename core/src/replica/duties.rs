@@ -32,7 +32,7 @@ impl Replica {
         {
             self.ticks.on_proposed(id, self.state.now);
         }
-        if let Some(report) = self.quotas.poll_report(&self.state) {
+        for report in self.quotas.poll_reports(&self.state).into_iter().flatten() {
             self.send_to_leader(PeerBody::Quota(report));
         }
         match self.publisher.poll(&self.state) {

@@ -19,7 +19,7 @@ pub(super) const SUBSCRIPTION: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Maintenance {
     /// The last proposal of each [`Task`], which makes no other until that is applied.
-    proposed: [EntryId; 3],
+    proposed: [EntryId; 4],
     /// When the leader next checks whether a command is due.
     check_at: Instant,
     /// The term and time of this follower's last subscription.
@@ -30,6 +30,7 @@ pub(super) struct Maintenance {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Task {
     Settings,
+    Capacity,
     Quota,
     Compaction,
 }
@@ -47,13 +48,15 @@ impl Maintenance {
             return Vec::new();
         }
         self.check_at = state.now + state.config.timing.heartbeat_interval / 2;
+        let cluster_version = versions.next_cluster_version(state);
         let command = |task| match task {
             _ if state.applied < self.proposed[task as usize] => None,
-            Task::Settings => next_settings(state, versions.next_cluster_version(state)),
-            Task::Quota => quotas.correction(state),
+            Task::Settings => next_settings(state, cluster_version),
+            Task::Capacity => quotas.capacity_correction(state, cluster_version),
+            Task::Quota => quotas.quota_correction(state),
             Task::Compaction => next_compaction(state),
         };
-        let tasks = [Task::Settings, Task::Quota, Task::Compaction];
+        let tasks = [Task::Settings, Task::Capacity, Task::Quota, Task::Compaction];
         tasks.into_iter().filter_map(|task| Some((task, command(task)?))).collect()
     }
 

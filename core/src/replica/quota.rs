@@ -1,14 +1,17 @@
-//! Chooses the store's quota, and keeps out the nodes that cannot hold it.
+//! Chooses the store's capacity and its quota, and keeps out the nodes that cannot hold it.
 //!
-//! Every member holds the whole store, so the leader proposes the smallest of the voters' quotas. A
-//! learner never lowers it, and is refused if its own is smaller.
+//! Every member holds the whole store, so the leader proposes the smallest of the voters'
+//! capacities. A learner never lowers it, and is refused if its own is smaller.
 //!
-//! The quota also follows the disk space that a quorum has. The store therefore fills up before the
-//! disks do, and can still log deletes. One full disk stops only its own node.
+//! The capacity also follows the disk space that a quorum has. The store therefore fills up before
+//! the disks do, and can still log deletes. One full disk stops only its own node.
+//!
+//! The quota is the smallest that any running voter was given. A follower reports its own for as
+//! long as that differs from the store's, so one that reports nothing has the present quota.
 
 use crate::id::{Incarnation, NodeId, Term};
 use crate::replica::state::State;
-use crate::store::command::Write;
+use crate::store::command::{OWNERS_VERSION, Write};
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,30 +20,33 @@ use std::time::Duration;
 /// Beyond this many reports, those of nodes that are not members are forgotten.
 const REPORTS_MAX: usize = 64;
 
-/// A node's quota may be below the cluster's by this fraction, because machines of one type report
+/// A node's capacity may be below the cluster's by this fraction, because machines of one type report
 /// slightly different amounts of memory.
 const TOLERANCE_DIVISOR: u64 = 16;
 
-/// How often a follower repeats a [`QuotaMessage::Disk`], and for how long the leader uses it.
-const DISK_INTERVAL: Duration = Duration::from_millis(500);
-const DISK_VALIDITY: Duration = Duration::from_secs(3);
+/// How often a follower repeats its reports, and for how long the leader uses them.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+const REPORT_VALIDITY: Duration = Duration::from_secs(3);
 
-/// A message about the quota. Variant order is part of the wire format: only append.
+/// A message about the capacity or the quota. Variant order is part of the wire format: only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuotaMessage {
-    /// A follower's disk has space for only this many bytes of its quota.
+    /// A follower's disk has space for only this many bytes of its capacity.
     Disk(u64),
-    /// The leader refuses a learner, whose quota is below this one of the cluster.
+    /// The leader refuses a learner, whose capacity is below this one of the cluster.
     Refused(u64),
+    /// A follower's own quota in bytes, which is not that of the store.
+    Quota(Option<u64>),
 }
 
-/// What a node knows about the quotas of all nodes, including itself. All are in bytes.
+/// What a node knows about the limits of all nodes, including itself. All are in bytes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quotas {
     reports: BTreeMap<NodeId, Report>,
-    /// The term and time of this follower's last [`QuotaMessage::Disk`].
+    /// The term and time of this follower's last reports.
     sent: Option<(Term, Instant)>,
     refused: Option<u64>,
+    own_quota: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -49,14 +55,16 @@ struct Report {
     bytes: u64,
     /// What the node's disk has space for, and until when that is valid.
     disk: Option<(u64, Instant)>,
+    /// The quota that a follower has reported, and until when that is valid.
+    quota: Option<(Option<u64>, Instant)>,
 }
 
-fn is_too_small(bytes: u64, quota: u64) -> bool {
-    bytes < quota - quota / TOLERANCE_DIVISOR
+fn is_too_small(bytes: u64, capacity: u64) -> bool {
+    bytes < capacity - capacity / TOLERANCE_DIVISOR
 }
 
 impl Quotas {
-    /// Records the quota of `node` in bytes.
+    /// Records the capacity of `node` in bytes.
     pub(super) fn record(
         &mut self,
         state: &State,
@@ -69,11 +77,15 @@ impl Quotas {
             let members = &state.raft.configuration().members;
             reports.retain(|node, _| *node == state.config.id || members.contains_key(node));
         }
-        let disk = reports.get(&node).and_then(|report| report.disk);
-        reports.insert(node, Report { incarnation, bytes, disk });
+        let (disk, quota) = reports.get(&node).map_or((None, None), |it| (it.disk, it.quota));
+        reports.insert(node, Report { incarnation, bytes, disk, quota });
     }
 
-    /// Records the quota in bytes for which this node's disk has space at present.
+    pub(super) fn set_own_quota(&mut self, bytes: Option<u64>) {
+        self.own_quota = bytes;
+    }
+
+    /// Records the capacity in bytes for which this node's disk has space at present.
     pub(super) fn record_own_disk(&mut self, state: &State, bytes: u64) {
         if let Some(own) = self.reports.get_mut(&state.config.id) {
             own.disk = (bytes < own.bytes).then_some((bytes, Instant::MAX));
@@ -84,39 +96,50 @@ impl Quotas {
         self.refused
     }
 
-    /// Whether the disks have pushed the quota far below the store's size. A put would then fail,
+    /// Whether the disks have pushed the capacity far below the store's size. A put would then fail,
     /// and its entry would take space that deletes need.
     pub(super) fn is_short_of_disk(&self, state: &State) -> bool {
         let mut disks = self.reports.values().filter_map(|report| report.disk);
-        state.store.room().is_none() && disks.any(|(bytes, _)| Some(bytes) <= state.store.quota())
+        state.store.room().is_none()
+            && disks.any(|(bytes, _)| Some(bytes) <= state.store.capacity())
     }
 
-    /// The message for the leader that is due, if this node's disk has no space for its quota.
-    pub(super) fn poll_report(&mut self, state: &State) -> Option<QuotaMessage> {
-        let (bytes, _) = self.reports.get(&state.config.id)?.disk?;
+    /// The messages for the leader that are due: if this node's disk has no space for its capacity,
+    /// and if its quota is not the store's.
+    pub(super) fn poll_reports(&mut self, state: &State) -> [Option<QuotaMessage>; 2] {
+        let disk = self.reports.get(&state.config.id).and_then(|own| own.disk);
+        let quota = (self.own_quota != state.store.quota()).then_some(self.own_quota);
+        let reports = [disk.map(|it| QuotaMessage::Disk(it.0)), quota.map(QuotaMessage::Quota)];
         let (term, now) = (state.raft.term(), state.now);
-        let is_due = state.remote_leader().is_some()
-            && self.sent.is_none_or(|(of, at)| of != term || now - at >= DISK_INTERVAL);
-        is_due.then(|| {
-            self.sent = Some((term, now));
-            QuotaMessage::Disk(bytes)
-        })
+        let is_due = reports != [None; 2]
+            && state.remote_leader().is_some()
+            && self.sent.is_none_or(|(of, at)| of != term || now - at >= REPORT_INTERVAL);
+        if !is_due {
+            return [None; 2];
+        }
+        self.sent = Some((term, now));
+        reports
     }
 
     pub(super) fn on_message(&mut self, state: &State, from: NodeId, message: QuotaMessage) {
         match message {
             QuotaMessage::Disk(bytes) => {
                 if let Some(report) = self.reports.get_mut(&from) {
-                    report.disk = Some((bytes, state.now + DISK_VALIDITY));
+                    report.disk = Some((bytes, state.now + REPORT_VALIDITY));
                 }
             }
-            QuotaMessage::Refused(quota) => {
+            QuotaMessage::Quota(bytes) => {
+                if let Some(report) = self.reports.get_mut(&from) {
+                    report.quota = Some((bytes, state.now + REPORT_VALIDITY));
+                }
+            }
+            QuotaMessage::Refused(capacity) => {
                 // The message may be meant for an earlier start with less memory.
                 let own = self.reports.get(&state.config.id);
                 if state.raft.leader() == Some(from)
-                    && own.is_some_and(|own| is_too_small(own.bytes, quota))
+                    && own.is_some_and(|own| is_too_small(own.bytes, capacity))
                 {
-                    self.refused = Some(quota);
+                    self.refused = Some(capacity);
                 }
             }
         }
@@ -128,32 +151,34 @@ impl Quotas {
         if state.raft.configuration().learners.contains_key(&node)
             && term <= state.raft.term()
             && state.is_current_leader()
-            && let Some((bytes, quota)) = self.reported_quota(state, node).zip(state.store.quota())
-            && is_too_small(bytes, quota)
+            && let Some((bytes, capacity)) =
+                self.reported_capacity(state, node).zip(state.store.capacity())
+            && is_too_small(bytes, capacity)
         {
-            return Some(QuotaMessage::Refused(quota));
+            return Some(QuotaMessage::Refused(capacity));
         }
         None
     }
 
-    /// The quota of a member. A node that returns without its data is not that member yet.
-    fn reported_quota(&self, state: &State, node: NodeId) -> Option<u64> {
+    /// The capacity of a member. A node that returns without its data is not that member yet.
+    fn reported_capacity(&self, state: &State, node: NodeId) -> Option<u64> {
         let (report, admitted) =
             (self.reports.get(&node)?, state.raft.configuration().incarnation_of(node));
         [report.incarnation, Incarnation::UNKNOWN].contains(&admitted).then_some(report.bytes)
     }
 
-    /// The command that a leader should propose, if the store has the wrong quota.
-    pub(super) fn correction(&self, state: &State) -> Option<Write> {
-        let (current, configuration) = (state.store.quota(), state.raft.configuration());
+    /// The command that a leader should propose, if the store has the wrong capacity.
+    /// `cluster_version` is the one that the leader has in its log, or is about to propose.
+    pub(super) fn capacity_correction(&self, state: &State, cluster_version: u32) -> Option<Write> {
+        let (current, configuration) = (state.store.capacity(), state.raft.configuration());
         let is_confirmed =
-            configuration.all_voters().any(|it| self.reported_quota(state, it) >= current);
-        let limit = |node: &NodeId| match (self.reported_quota(state, *node), current) {
-            (Some(bytes), Some(quota))
+            configuration.all_voters().any(|it| self.reported_capacity(state, it) >= current);
+        let limit = |node: &NodeId| match (self.reported_capacity(state, *node), current) {
+            (Some(bytes), Some(capacity))
                 if !configuration.is_voter(*node)
-                    || (is_confirmed && !is_too_small(bytes, quota)) =>
+                    || (is_confirmed && !is_too_small(bytes, capacity)) =>
             {
-                Some(bytes.max(quota))
+                Some(bytes.max(capacity))
             }
             // A member that has not reported may be the one with the least memory.
             (reported, _) => reported.or(current),
@@ -165,6 +190,25 @@ impl Quotas {
         };
         let fits = |bytes: &u64| configuration.has_quorum(|voter| disk(voter) >= *bytes);
         let bytes = configuration.all_voters().map(disk).filter(fits).max()?;
-        (Some(bytes) != current).then_some(Write::SetQuota { bytes })
+        // Until its upgrade is finalized, a cluster has only the one limit of raft-kv 0.3.
+        let quota = self.smallest_quota(state).filter(|_| cluster_version < OWNERS_VERSION);
+        let bytes = bytes.min(quota.unwrap_or(u64::MAX));
+        (Some(bytes) != current).then_some(Write::SetCapacity { bytes })
+    }
+
+    /// The command that a leader should propose, if the store has the wrong quota.
+    pub(super) fn quota_correction(&self, state: &State) -> Option<Write> {
+        let bytes = self.smallest_quota(state);
+        (bytes != state.store.quota() && state.cluster_version() >= OWNERS_VERSION)
+            .then_some(Write::SetQuota { bytes })
+    }
+
+    fn smallest_quota(&self, state: &State) -> Option<u64> {
+        let quota_of = |voter| match self.reports.get(&voter).and_then(|report| report.quota) {
+            _ if voter == state.config.id => self.own_quota,
+            Some((bytes, until)) if state.now < until => bytes,
+            _ => state.store.quota().filter(|_| state.raft.inspect().is_up(voter)),
+        };
+        state.raft.configuration().all_voters().filter_map(quota_of).min()
     }
 }

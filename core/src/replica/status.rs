@@ -2,6 +2,7 @@
 
 use crate::archive::Lineage;
 use crate::config::Limits;
+use crate::error::Limit;
 use crate::id::{Index, NodeId};
 use crate::raft::{Progress, Raft, SnapshotMeta};
 use crate::replica::{Availability, Replica};
@@ -22,7 +23,6 @@ impl Replica {
                 .heard_at
                 .map(|at| u64::try_from((self.state.now - at).as_millis()).unwrap_or(u64::MAX)),
         };
-        let (history_evictions, reach) = self.early_evictions();
         Status {
             node: raft.id(),
             role: raft.role_name(),
@@ -38,18 +38,7 @@ impl Replica {
             },
             snapshot_index: raft.snapshot_last().index,
             keys: self.state.store.len() as u64,
-            store: StoreStatus {
-                revision: self.state.store.revision(),
-                compact_revision: self.state.store.compact_revision(),
-                bytes: self.state.store.total_bytes(),
-                used_bytes: self.state.store.used_bytes(),
-                quota_bytes: self.state.store.quota(),
-                leases: self.state.store.lease_count() as u64,
-                watches: self.watchers.len() as u64,
-                cluster_version: self.state.cluster_version(),
-                history_evictions,
-                history_cut_to_seconds: reach.map(|reach| reach.as_secs()),
-            },
+            store: self.store_status(),
             disk: raft.inspect().disk_health(),
             resources: Resources::default(),
             configuration: raft.configuration().clone(),
@@ -63,11 +52,34 @@ impl Replica {
             wall_time_lead_seconds: self.state.store.wall_time_lead().as_secs(),
             txn_limits: TxnLimits {
                 operations_max: self.state.config.limits.txn_ops_max as u64,
-                bytes_max: write_bytes_max(self.state.store.quota())
+                bytes_max: write_bytes_max(self.state.store.capacity())
                     .min(self.state.config.limits.request_bytes_max)
                     as u64,
             },
         }
+    }
+
+    /// The part of the status that describes the store. Takes constant time.
+    pub fn store_status(&self) -> StoreStatus {
+        let (store, (history_evictions, reach)) = (&self.state.store, self.early_evictions());
+        let mut status = StoreStatus {
+            revision: store.revision(),
+            compact_revision: store.compact_revision(),
+            bytes: store.total_bytes(),
+            used_bytes: store.logical_bytes(),
+            quota_bytes: store.quota().into_iter().chain(store.capacity()).min(),
+            capacity_bytes: store.capacity(),
+            nearest_limit: store.nearest_limit(),
+            leases: store.lease_count() as u64,
+            watches: self.watchers.len() as u64,
+            cluster_version: self.state.cluster_version(),
+            history_evictions,
+            history_cut_to_seconds: reach.map(|reach| reach.as_secs()),
+        };
+        if status.nearest_limit == Limit::Capacity {
+            status.used_bytes = status.scale_to_quota(store.used_bytes());
+        }
+        status
     }
 
     /// Whether the store is a complete, though possibly old, state of the cluster. It is not before
@@ -118,9 +130,9 @@ impl Replica {
         self.tracker.is_starting(&self.state)
     }
 
-    /// The cluster's quota in bytes, if the leader refuses this node because its own is smaller.
+    /// The cluster's capacity in bytes, if the leader refuses this node because its own is smaller.
     /// The driver should then stop the node.
-    pub fn refused_for_quota(&self) -> Option<u64> {
+    pub fn refused_for_capacity(&self) -> Option<u64> {
         self.quotas.refused()
     }
 
@@ -141,7 +153,7 @@ impl Replica {
         self.state.raft.inspect().is_diverged()
     }
 
-    /// How often the quota has forced out history that the retention promises to keep. If it did
+    /// How often the capacity has forced out history that the retention promises to keep. If it did
     /// so in the last 10 minutes, also how far back the history then reached.
     pub fn early_evictions(&self) -> (u64, Option<Duration>) {
         self.garbage.early_evictions(&self.state)

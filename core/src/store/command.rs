@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 /// is [`OWNERS_VERSION`].
 pub const CLUSTER_VERSION_MAX: u32 = 3;
 
-/// The cluster version from which leases have owners. It also changes what the quota counts for
-/// leases, claims and tombstones.
+/// The cluster version from which leases have owners. It also adds the quota, and changes what the
+/// capacity counts for leases, claims and tombstones.
 pub const OWNERS_VERSION: u32 = 3;
 
 /// Identifies a write within a client session, for deduplication. See [`crate::store::session`].
@@ -75,8 +75,8 @@ pub enum Write {
     Configure(Settings),
     /// Changes users, roles or permissions.
     Auth(AuthChange),
-    /// Sets the store's quota. Only leaders propose it.
-    SetQuota {
+    /// Sets the store's capacity, which raft-kv 0.3 called its quota. Only leaders propose it.
+    SetCapacity {
         /// The limit on [`Store::used_bytes`](crate::store::Store::used_bytes).
         bytes: u64,
     },
@@ -94,6 +94,11 @@ pub enum Write {
     RevokeOwned(OwnedLeases),
     /// Renews those of several leases that exist.
     KeepAliveBatch(LeaseBatch),
+    /// Sets the store's quota. Only leaders propose it.
+    SetQuota {
+        /// The limit on [`Store::logical_bytes`](crate::store::Store::logical_bytes), if any.
+        bytes: Option<u64>,
+    },
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -276,7 +281,7 @@ impl Write {
             | Self::Grant { .. }
             | Self::KeepAlive { .. }
             | Self::Revoke { .. }
-            | Self::SetQuota { .. }
+            | Self::SetCapacity { .. }
             | Self::Tick
             | Self::RenewAll
             | Self::Configure(_)
@@ -284,7 +289,7 @@ impl Write {
             | Self::Disarm(_)
             | Self::RecordBackup(_)
             | Self::Auth(_) => 1,
-            Self::RevokeOwned(_) => OWNERS_VERSION,
+            Self::RevokeOwned(_) | Self::SetQuota { .. } => OWNERS_VERSION,
             Self::KeepAliveBatch(_) => LeaseBatch::VERSION,
         }
     }
@@ -298,6 +303,7 @@ impl Write {
             Self::KeepAlive { .. } | Self::KeepAliveBatch(_) => "renew",
             Self::Revoke { .. } | Self::RevokeOwned(_) => "revoke",
             Self::SetQuota { .. } => "quota",
+            Self::SetCapacity { .. } => "capacity",
             Self::Tick => "tick",
             Self::Raise(_) => "alarm",
             Self::Disarm(_) => "disarm",
@@ -355,7 +361,11 @@ impl Write {
             Self::Compact { .. } | Self::Grant { .. } | Self::Raise(_) | Self::Disarm(_) => Ok(()),
             Self::KeepAlive { .. } | Self::Revoke { .. } | Self::RecordBackup(_) => Ok(()),
             Self::RevokeOwned(_) | Self::KeepAliveBatch(_) => Ok(()),
-            Self::Tick | Self::RenewAll | Self::Configure(_) | Self::SetQuota { .. } => {
+            Self::Tick
+            | Self::RenewAll
+            | Self::Configure(_)
+            | Self::SetCapacity { .. }
+            | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")
             }
         }

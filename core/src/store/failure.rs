@@ -1,11 +1,11 @@
 //! Why the store rejects a command.
 
-use crate::error::{AuthError, Error};
+use crate::error::{AuthError, Error, Limit};
 use crate::id::Revision;
 use crate::store::alarm::AlarmKind;
 use serde::{Deserialize, Serialize};
 
-/// The errors that depend on the store's state, each named after its [`Error`]. Sessions cache
+/// The errors that depend on the store's state, in a form smaller than [`Error`]. Sessions cache
 /// them, so variant order is part of the snapshot format: only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Failure {
@@ -14,9 +14,10 @@ pub(crate) enum Failure {
     FutureRevision { revision: Revision },
     LeaseNotFound,
     LeaseExists,
-    QuotaExceeded { quota: u64 },
+    CapacityExceeded { capacity: u64 },
     Auth(AuthError),
     Alarm(AlarmKind),
+    QuotaExceeded { quota: u64 },
 }
 
 impl From<Failure> for Error {
@@ -27,7 +28,10 @@ impl From<Failure> for Error {
             Failure::FutureRevision { revision } => Self::FutureRevision { revision },
             Failure::LeaseNotFound => Self::LeaseNotFound,
             Failure::LeaseExists => Self::LeaseExists,
-            Failure::QuotaExceeded { quota } => Self::QuotaExceeded { quota },
+            Failure::QuotaExceeded { quota } => Self::QuotaExceeded { quota, limit: Limit::Quota },
+            Failure::CapacityExceeded { capacity } => {
+                Self::QuotaExceeded { quota: capacity, limit: Limit::Capacity }
+            }
             Failure::Auth(reason) => Self::Auth { reason },
             Failure::Alarm(kind) => Self::Alarm { kind },
         }

@@ -1,7 +1,7 @@
 //! How much history the store keeps.
 //!
 //! The leader proposes compactions according to its [retention](crate::config::Retention). The
-//! quota needs no proposal: a command that leaves more history than the quota has room for *evicts*
+//! capacity needs no proposal: a command that leaves more history than the capacity has room for *evicts*
 //! the oldest revisions as part of being applied. Every version counts in full, even if it shares
 //! its value in memory, so a state counts for the same after a restart.
 //!
@@ -13,16 +13,16 @@ use crate::store::Store;
 use crate::time::{ClusterTime, micros};
 use std::time::Duration;
 
-/// The history may always take this fraction of the quota, so that watches work in a full store.
+/// The history may always take this fraction of the capacity, so that watches work in a full store.
 pub(super) const HISTORY_DIVISOR: u64 = 16;
 
 /// An eviction leaves this fraction of the history's room free, so that evictions are batched.
 const EVICTION_DIVISOR: u64 = 16;
 
-/// The backlog may take this fraction of the quota.
+/// The backlog may take this fraction of the capacity.
 const BACKLOG_DIVISOR: u64 = 16;
 
-/// The compactions that the quota has forced since the store was created or read from a snapshot.
+/// The compactions that the capacity has forced since the store was created or read from a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evictions {
     /// How many there were.
@@ -42,7 +42,7 @@ pub(super) struct Notes {
 }
 
 impl Store {
-    /// The compactions that the quota has forced.
+    /// The compactions that the capacity has forced.
     pub fn evictions(&self) -> Evictions {
         self.history_notes.evictions
     }
@@ -57,9 +57,9 @@ impl Store {
         self.used_bytes() + self.mvcc.history_bytes_from(self.compact_revision())
     }
 
-    /// The part of the quota that neither keys nor history take.
+    /// The part of the capacity that neither keys nor history take.
     pub fn unused_bytes(&self) -> u64 {
-        self.quota.unwrap_or(0).saturating_sub(self.total_bytes())
+        self.capacity.unwrap_or(0).saturating_sub(self.total_bytes())
     }
 
     /// The bytes that were replaced and freed since `clone` was made, and that it may keep alive.
@@ -74,10 +74,10 @@ impl Store {
         self.history_notes.added_bytes.cast_signed() - self.total_bytes().cast_signed()
     }
 
-    /// How many bytes of history the quota leaves room for.
+    /// How many bytes of history the capacity leaves room for.
     pub(crate) fn history_bytes_max(&self) -> u64 {
-        let unused = |quota: u64| quota.saturating_sub(self.used_bytes());
-        self.quota.map_or(u64::MAX, |quota| unused(quota).max(quota / HISTORY_DIVISOR))
+        let unused = |capacity: u64| capacity.saturating_sub(self.used_bytes());
+        self.capacity.map_or(u64::MAX, |capacity| unused(capacity).max(capacity / HISTORY_DIVISOR))
     }
 
     /// Evicts the history that no longer fits after a command. `bytes_before` is the result of
@@ -107,7 +107,7 @@ impl Store {
     /// How many bytes of history may be in memory with this fraction of the full backlog. The
     /// largest command does not count, because no watch can deliver it before it is applied.
     fn bytes_with_backlog(&self, limits: &Limits, divisor: u64) -> u64 {
-        let backlog = limits.backlog_bytes_min.max(self.quota.unwrap_or(0) / BACKLOG_DIVISOR);
+        let backlog = limits.backlog_bytes_min.max(self.capacity.unwrap_or(0) / BACKLOG_DIVISOR);
         self.history_bytes_max().saturating_add(backlog / divisor + self.largest_growth())
     }
 
@@ -127,12 +127,13 @@ impl Store {
     /// A limit must be exceeded by a tenth before it triggers a compaction, so that compactions are
     /// batched.
     pub fn compaction_target(&self, limits: &Limits, now: ClusterTime) -> Option<Revision> {
-        let Retention { age, bytes, age_min } = limits.history_retention;
+        let Retention { age, bytes, revisions, age_min } = limits.history_retention;
         let is_kept = |revision, tenths: u64| {
             let exceeds = |value, limit: u64| value > limit.saturating_add(limit / 10 * tenths);
             let (since, size) = (self.age(revision, now), self.mvcc.history_bytes_from(revision));
             let is_excess = age.is_some_and(|age| exceeds(since, micros(age)))
-                || bytes.is_some_and(|bytes| exceeds(size, bytes));
+                || bytes.is_some_and(|bytes| exceeds(size, bytes))
+                || revisions.is_some_and(|count| exceeds(self.revision().0 - revision.0, count));
             !is_excess || age_min.is_some_and(|age| !exceeds(since, micros(age)))
         };
         let oldest = self.compact_revision();

@@ -19,8 +19,8 @@ use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
 use crate::id::{LeaseId, Revision};
 use crate::store::auth::Name;
+use crate::store::capacity::owner_bytes;
 use crate::store::key::Key;
-use crate::store::quota::owner_bytes;
 use crate::text;
 use crate::time::{ClusterTime, micros};
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,7 @@ pub(crate) struct Leases {
     keys: CowMap<(LeaseId, Key), ()>,
     /// How many leases each owner has. They share this copy of the name.
     owners: CowMap<Option<Arc<Name>>, u64>,
-    /// What the owners count for against the quota.
+    /// What the owners count for against the capacity.
     owner_bytes: u64,
 }
 

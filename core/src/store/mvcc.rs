@@ -167,6 +167,8 @@ pub(crate) struct Mvcc {
     collected: Position,
     live_keys: usize,
     live_bytes: usize,
+    /// The length of the current keys and values.
+    live_data_bytes: usize,
     history_bytes: usize,
     /// A running total of the bytes that a compaction to the current revision frees. Only the
     /// difference between two readings has a meaning.
@@ -197,6 +199,7 @@ impl Mvcc {
             collected: Position::after(compacted),
             live_keys: 0,
             live_bytes: 0,
+            live_data_bytes: 0,
             history_bytes: 0,
             freeable_total: 0,
             newest_bytes: 0,
@@ -227,6 +230,10 @@ impl Mvcc {
 
     pub(crate) fn live_bytes(&self) -> usize {
         self.live_bytes
+    }
+
+    pub(crate) fn live_data_bytes(&self) -> usize {
+        self.live_data_bytes
     }
 
     pub(crate) fn history_bytes(&self) -> usize {
@@ -327,11 +334,13 @@ impl Mvcc {
         if let Some(old) = &replaced {
             self.live_keys -= 1;
             self.live_bytes -= old.size();
+            self.live_data_bytes -= old.data_bytes();
             self.freeable_total += old.size() as u64;
         }
         if change.new.is_live() {
             self.live_keys += 1;
             self.live_bytes += change.new.size();
+            self.live_data_bytes += change.new.data_bytes();
         }
         self.history_bytes += change.garbage_bytes();
         if change.is_landmark() {
@@ -427,6 +436,7 @@ impl Mvcc {
     pub(crate) fn restore_base(&mut self, version: Arc<Version>) -> bool {
         self.live_keys += 1;
         self.live_bytes += version.size();
+        self.live_data_bytes += version.data_bytes();
         version.is_live()
             && version.position.revision < self.compacted
             && self.index.insert(version.key.clone(), version).is_none()

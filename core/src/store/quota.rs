@@ -1,218 +1,72 @@
-//! The quota, which bounds the memory of the store.
+//! The quota, with which an operator bounds the logical size of the store.
 //!
-//! The quota counts the current keys, the leases and the claims. Once their sum reaches it, the
-//! store is *full* and rejects the writes that would add to it. That raises no
-//! [alarm](super::alarm), so none has to be disarmed.
+//! The quota counts the current keys and values, and [`ITEM_BYTES`] for each key and each lease.
+//! etcd's database file takes more for each, so whatever has fitted etcd's quota fits the same
+//! quota here. It does not count the history, and never evicts any.
 //!
-//! The [history](super::history) gets the part of the quota that is unused, so a delete frees space
-//! at once. The log and the sessions are bounded in proportion to the quota.
-//!
-//! `tests/quota.rs` compares these counts with the real heap. They decide the results of commands,
-//! so changing one needs a new cluster version.
+//! What the nodes can hold is another limit, the [capacity](super::capacity). A store without a
+//! quota has only that one. Both reject the same kinds of writes.
 
-use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
+use crate::error::Limit;
 use crate::store::Store;
-use crate::store::auth::Name;
-use crate::store::command::OWNERS_VERSION;
+use crate::store::capacity::OVERSHOOT_BYTES_MAX;
 use crate::store::failure::Failure;
-use crate::store::history::HISTORY_DIVISOR;
-use crate::store::key::Key;
-use crate::store::mvcc::{VERSION_OVERHEAD_BYTES, allocated};
-use crate::store::txn::{Op, Put};
+use crate::store::txn::Op;
 
-/// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
-/// headers of allocations, and an entry in the index of leases. The rest is for its tombstone,
-/// because one command can delete all keys before any of them is freed.
-pub(super) const KEY_OVERHEAD_BYTES: u64 = 256;
-
-/// What a lease counts for, in bytes. Half of it is for a copy, because one command renews all
-/// leases on a clone of the store.
-const LEASE_BYTES: u64 = 256;
-
-/// What a lease counts for before [`OWNERS_VERSION`].
-const OLD_LEASE_BYTES: u64 = 128;
-
-/// What an owner of leases counts for apart from its name, in bytes.
-const OWNER_BYTES: u64 = 128;
-
-/// What a claim counts for apart from its key, which a snapshot repeats.
-const CLAIM_BYTES: u64 = 64;
-
-/// The most memory of a session in bytes.
-const SESSION_BYTES: u64 = 288;
-
-/// The most memory that a change in the history takes beyond what it counts for, in bytes.
-const CHANGE_EXCESS_BYTES: u64 = 96;
-
-/// Users and roles take at most this many times what their own limit counts.
-const AUTH_FACTOR: u64 = 4;
-
-/// How far a write may take the store beyond its quota, in bytes. Any put within the default
-/// limit can cross it, so the store is full, and says so, before it rejects one.
-const OVERSHOOT_BYTES_MAX: u64 = 2 << 20;
-
-/// The quota allows one session for this many bytes, which is about 16 times a session's size.
-const QUOTA_BYTES_PER_SESSION: u64 = 4 << 10;
-
-/// The number of sessions that every quota allows.
-const SESSIONS_MIN: u64 = 8_192;
-
-/// One write may take this fraction of the quota.
-const WRITE_DIVISOR: u64 = 8;
-
-/// The most bytes of keys and values that a node admits in one write under the cluster's `quota`,
-/// whatever its own limit. Every member must buffer and log the write, even if the store then
-/// rejects it, and the quota reflects the memory and the disk of the smallest one.
-pub fn write_bytes_max(quota: Option<u64>) -> usize {
-    let bytes = quota.unwrap_or(u64::MAX) / WRITE_DIVISOR;
-    bytes.clamp(REQUEST_BYTES_DEFAULT as u64, REQUEST_BYTES_CEILING as u64) as usize
-}
-
-/// What an owner counts for while it has leases.
-pub(super) fn owner_bytes(owner: Option<&Name>) -> u64 {
-    owner.map_or(0, |name| OWNER_BYTES + name.len() as u64)
-}
+/// What a key counts for in addition to its name and its value, and what a lease counts for.
+pub(super) const ITEM_BYTES: u64 = 32;
 
 impl Store {
-    /// The replicated quota in bytes, or `None` if no leader has set one.
+    /// The replicated quota in bytes, or `None` if no voter has one.
     pub fn quota(&self) -> Option<u64> {
         self.quota
     }
 
-    /// The bytes that count against the quota: the approximate memory of keys, leases and claims.
-    pub fn used_bytes(&self) -> u64 {
-        self.mvcc.live_bytes() as u64
-            + self.len() as u64 * KEY_OVERHEAD_BYTES
-            + self.lease_count() as u64 * self.lease_bytes()
-            + self.leases.owner_bytes()
-            + self.claim_bytes(self.claims.by_key().len(), self.claims.key_bytes())
+    /// The bytes that count against the quota.
+    pub fn logical_bytes(&self) -> u64 {
+        self.mvcc.live_data_bytes() as u64 + (self.len() + self.lease_count()) as u64 * ITEM_BYTES
     }
 
-    /// An upper bound on the heap of the whole store, without its clones and the allocator's holes.
-    /// It takes time in proportion to the number of users, roles and permissions.
-    pub fn heap_bytes(&self) -> u64 {
-        self.data_heap_bytes() + self.auth.size() as u64 * AUTH_FACTOR
+    /// The limit of which the store uses the larger share. That is the quota if they are equal.
+    pub fn nearest_limit(&self) -> Limit {
+        let Some(quota) = self.quota else { return Limit::Capacity };
+        let product = |a: u64, b: u64| u128::from(a) * u128::from(b);
+        let capacity = self.capacity.unwrap_or(u64::MAX);
+        if product(self.logical_bytes(), capacity) >= product(self.used_bytes(), quota) {
+            Limit::Quota
+        } else {
+            Limit::Capacity
+        }
     }
 
-    /// The same without the users and roles, in constant time.
-    pub(crate) fn data_heap_bytes(&self) -> u64 {
-        // A value may keep its log entry alive, if that is only a sixteenth longer.
-        self.total_bytes()
-            + self.bytes() as u64 / 16
-            + self.mvcc.history().len() as u64 * CHANGE_EXCESS_BYTES
-            + self.sessions.len() as u64 * SESSION_BYTES
-            + self.stamps.known_bytes as u64
-    }
-
-    /// Whether the quota counts as in raft-kv 0.3, whose logs must keep their results.
-    fn has_old_counts(&self) -> bool {
-        self.settings.cluster_version < OWNERS_VERSION
-    }
-
-    /// What one lease counts for.
-    pub(super) fn lease_bytes(&self) -> u64 {
-        if self.has_old_counts() { OLD_LEASE_BYTES } else { LEASE_BYTES }
-    }
-
-    /// What `count` claims count for, whose keys have this total length.
-    fn claim_bytes(&self, count: usize, key_bytes: usize) -> u64 {
-        count as u64 * CLAIM_BYTES + if self.has_old_counts() { 0 } else { key_bytes as u64 }
-    }
-
-    /// How far the newest revision exceeds the history's own part of `quota`. Only a later revision
-    /// can evict its tombstones, so a write that makes none must leave room for them.
-    fn unevictable_bytes(&self, quota: u64) -> u64 {
-        let bytes = if self.has_old_counts() { 0 } else { self.mvcc.newest_bytes() };
-        bytes.saturating_sub(quota / HISTORY_DIVISOR)
-    }
-
-    /// The approximate memory of the history in bytes, including garbage. It differs between nodes.
-    pub fn history_bytes(&self) -> u64 {
-        self.mvcc.history_bytes() as u64
-    }
-
-    /// Whether the store has reached its quota.
-    pub fn is_full(&self) -> bool {
-        self.check_space().is_err()
-    }
-
-    /// The most bytes that one write may add, or `None` if the store rejects every put.
-    pub(crate) fn room(&self) -> Option<u64> {
-        let limit = self.quota.unwrap_or(u64::MAX).saturating_add(OVERSHOOT_BYTES_MAX);
-        limit.checked_sub(self.used_bytes())
-    }
-
-    /// Fails if the store is full.
-    fn check_space(&self) -> Result<(), Failure> {
+    /// Fails if the store has reached its quota.
+    pub(super) fn check_quota(&self) -> Result<(), Failure> {
         match self.quota {
-            Some(quota) if self.used_bytes() >= quota => Err(Failure::QuotaExceeded { quota }),
+            Some(quota) if self.logical_bytes() >= quota => Err(Failure::QuotaExceeded { quota }),
             _ => Ok(()),
         }
     }
 
-    /// Fails if the store is full, or would be with the history that a grant cannot evict.
-    pub(super) fn check_space_for_lease(&self) -> Result<(), Failure> {
-        match self.quota {
-            Some(quota) if self.used_bytes() + self.unevictable_bytes(quota) >= quota => {
-                Err(Failure::QuotaExceeded { quota })
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Fails if the store is full and a put adds a key or lengthens a value. Also fails if the
-    /// operations have a put or a new claim, and would leave the store far beyond its quota. A
-    /// store whose quota has shrunk thus keeps its remaining disk space for deletes.
-    pub(super) fn check_space_for(&self, operations: &[Op]) -> Result<(), Failure> {
+    /// Fails if a put adds a key or lengthens a value, and the store has reached its quota or would
+    /// end up far beyond it.
+    pub(super) fn check_quota_for(&self, operations: &[Op]) -> Result<(), Failure> {
         let Some(quota) = self.quota else { return Ok(()) };
-        let has_put = operations.iter().any(|op| matches!(op, Op::Put(_)));
-        let taken = if has_put { 0 } else { self.unevictable_bytes(quota) };
-        let room = self.room().and_then(|room| room.checked_sub(taken));
-        let size = |put: &Put| {
-            let bytes = allocated(put.key.len())
-                + put.value.as_ref().map_or(0, |value| allocated(value.len()));
-            KEY_OVERHEAD_BYTES + (VERSION_OVERHEAD_BYTES + bytes) as u64
+        let room = match self.check_quota() {
+            Ok(()) => (quota - self.logical_bytes()).saturating_add(OVERSHOOT_BYTES_MAX),
+            Err(_) => 0,
         };
+        let puts = operations.iter().filter_map(|op| {
+            let Op::Put(put) = op else { return None };
+            Some((&put.key, ITEM_BYTES + (put.key.len() + put.value.as_ref()?.len()) as u64))
+        });
         // Most writes fit even if they replace nothing, which saves the lookups.
-        let most = |op: &Op| match op {
-            Op::Put(put) => size(put),
-            Op::Claim { key, .. } => self.claim_bytes(1, key.len()),
-            _ => 0,
-        };
-        if !self.is_full() && Some(operations.iter().map(most).sum()) <= room {
+        if puts.clone().map(|(_, bytes)| bytes).sum::<u64>() <= room {
             return Ok(());
         }
-        let mut total = 0;
-        for op in operations {
-            total += match op {
-                Op::Put(put) => {
-                    let old = self.mvcc.get(&put.key);
-                    let old = old.map_or(0, |old| KEY_OVERHEAD_BYTES + old.size() as u64);
-                    if size(put) > old {
-                        self.check_space()?;
-                    }
-                    size(put).saturating_sub(old)
-                }
-                Op::Claim { key, .. } if self.claims.get(&Key::new(key)).is_none() => most(op),
-                _ => continue,
-            };
-            if Some(total) > room {
-                return Err(Failure::QuotaExceeded { quota });
-            }
-        }
-        Ok(())
-    }
-
-    /// After how many bytes of log a node must save a snapshot. The disk must hold that log, and
-    /// even a write that changes nothing adds to it.
-    pub(crate) fn log_bytes_max(&self, limits: &Limits) -> usize {
-        let bytes = self.quota.map(|quota| limits.backlog_bytes_min.max(quota / 2));
-        bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
-    }
-
-    /// The limit on sessions that a leader should replicate.
-    pub(crate) fn sessions_max(&self, limits: &Limits) -> u32 {
-        let fitting = self.quota.unwrap_or(u64::MAX) / QUOTA_BYTES_PER_SESSION;
-        fitting.max(SESSIONS_MIN).min(limits.sessions_max as u64).try_into().unwrap_or(u32::MAX)
+        let growth = puts.map(|(key, bytes)| {
+            let old = self.mvcc.get(key).map_or(0, |old| ITEM_BYTES + old.data_bytes() as u64);
+            bytes.saturating_sub(old)
+        });
+        if growth.sum::<u64>() <= room { Ok(()) } else { Err(Failure::QuotaExceeded { quota }) }
     }
 }

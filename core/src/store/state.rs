@@ -64,18 +64,20 @@ pub(crate) enum Part {
     Session(ClientId, CachedResponse),
     /// The users and roles, unless there have never been any.
     Auth(Auth),
-    /// The quota in bytes, if there is one. It precedes all other parts.
-    Quota(u64),
+    /// The capacity in bytes, if there is one. It precedes all other parts.
+    Capacity(u64),
     /// In key order.
     Claim(Key, ClaimId),
     /// [`Auth::bcrypt_cost`], if there is one. It precedes the claims.
     BcryptCost(u32),
-    /// In ascending order, between the quota and the keys.
+    /// In ascending order, between the provenance and the keys.
     Alarm(Alarm),
-    /// It follows the quota, unless all its fields are unset.
+    /// It follows the limits, unless all its fields are unset.
     Provenance(Provenance),
     /// A lease with its owner. In ID order, among the other leases.
     OwnedLease(LeaseId, Lease, Name),
+    /// The quota in bytes, if there is one. It follows the capacity.
+    Quota(u64),
 }
 
 /// The store's times, [`Store::backups`] and [`Store::ancestor`].
@@ -125,6 +127,7 @@ impl Serialize for Stored {
 pub(crate) enum Cursor {
     #[default]
     Start,
+    Capacity,
     Quota,
     Provenance,
     Alarm(Alarm),
@@ -135,6 +138,15 @@ pub(crate) enum Cursor {
     Auth,
     BcryptCost,
     Claim(Key),
+}
+
+impl Cursor {
+    fn precedes_keys(&self) -> bool {
+        matches!(
+            self,
+            Self::Start | Self::Capacity | Self::Quota | Self::Provenance | Self::Alarm(_)
+        )
+    }
 }
 
 impl Store {
@@ -160,8 +172,11 @@ impl Store {
         };
         let (index, history) = (self.mvcc.index(), self.mvcc.history());
 
-        let quota = self.quota.filter(|_| *cursor == Cursor::Start);
-        let quota = quota.map(|bytes| (Cursor::Quota, Some(Part::Quota(bytes))));
+        let capacity = self.capacity.filter(|_| *cursor == Cursor::Start);
+        let capacity = capacity.map(|bytes| (Cursor::Capacity, Some(Part::Capacity(bytes))));
+        let quota = self.quota.filter(|_| *cursor < Cursor::Quota);
+        let limits =
+            capacity.into_iter().chain(quota.map(|it| (Cursor::Quota, Some(Part::Quota(it)))));
 
         let provenance = Provenance {
             wall_time: self.wall_time(),
@@ -176,10 +191,8 @@ impl Store {
         let alarms =
             self.alarms().skip(passed).map(|it| (Cursor::Alarm(it), Some(Part::Alarm(it))));
         let keys = match cursor {
-            Cursor::Start | Cursor::Quota | Cursor::Provenance | Cursor::Alarm(_) => {
-                Some(index.iter())
-            }
             Cursor::Key(last) => Some(index.iter_after(Some(last))),
+            _ if cursor.precedes_keys() => Some(index.iter()),
             _ => None,
         };
         let keys = keys.into_iter().flatten().map(move |(key, newest)| {
@@ -187,12 +200,10 @@ impl Store {
         });
 
         let changes = match cursor {
-            Cursor::Start
-            | Cursor::Quota
-            | Cursor::Provenance
-            | Cursor::Alarm(_)
-            | Cursor::Key(_) => Some(history.iter_from(&Position::start_of(compacted))),
             Cursor::Change(last) => Some(history.iter_after(Some(last))),
+            _ if cursor.precedes_keys() || matches!(cursor, Cursor::Key(_)) => {
+                Some(history.iter_from(&Position::start_of(compacted)))
+            }
             _ => None,
         };
         let changes = changes.into_iter().flatten().map(move |(position, change)| {
@@ -235,7 +246,7 @@ impl Store {
             .by_key()
             .iter_after(last_claim)
             .map(|(key, id)| (Cursor::Claim(key.clone()), Some(Part::Claim(key.clone(), *id))));
-        let data = quota.into_iter().chain(provenance).chain(alarms).chain(keys).chain(changes);
+        let data = limits.chain(provenance).chain(alarms).chain(keys).chain(changes);
         data.chain(leases).chain(sessions).chain(auth).chain(cost).chain(claims)
     }
 
@@ -338,6 +349,7 @@ impl Builder {
     /// Adds the next part. Returns `false` if it is invalid or out of order.
     pub(crate) fn push(&mut self, part: Part) -> bool {
         let cursor = match &part {
+            Part::Capacity(_) => Cursor::Capacity,
             Part::Quota(_) => Cursor::Quota,
             Part::Provenance(_) => Cursor::Provenance,
             Part::Alarm(alarm) => Cursor::Alarm(*alarm),
@@ -355,6 +367,7 @@ impl Builder {
         self.last = cursor;
         match part {
             Part::BcryptCost(cost) => self.store.auth.bcrypt_cost.replace(cost).is_none(),
+            Part::Capacity(bytes) => self.store.capacity.replace(bytes).is_none(),
             Part::Quota(bytes) => self.store.quota.replace(bytes).is_none(),
             Part::Provenance(provenance) => {
                 let Provenance { wall_time, proposed_at, backups, ancestor } = provenance;

@@ -7,6 +7,7 @@ use super::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnR
 use super::*;
 use crate::bytes::Bytes;
 use crate::config::Retention;
+use crate::error::Limit;
 use crate::id::{ClaimId, ClientId, NodeId, Sequence};
 use crate::time::UnixTime;
 use std::time::Duration;
@@ -203,7 +204,7 @@ fn history_is_compacted_by_age_and_by_size() {
         it.txn(put("a", &"x".repeat(10_000))).unwrap();
     }
     let target = |age: Option<u64>, bytes| {
-        let retention = Retention { age: age.map(Duration::from_secs), bytes, age_min: None };
+        let retention = Retention { age: age.map(Duration::from_secs), bytes, ..Retention::ALL };
         it.store
             .compaction_target(
                 &Limits { history_retention: retention, ..Limits::default() },
@@ -217,14 +218,56 @@ fn history_is_compacted_by_age_and_by_size() {
 }
 
 #[test]
+fn retention_by_revision_keeps_that_many_and_compacts_in_batches() {
+    let mut it = Fixture::default();
+    let history_retention = Retention { revisions: Some(20), ..Retention::ALL };
+    let limits = Limits { history_retention, ..Limits::default() };
+    let mut target_at = |revision| {
+        while it.store.revision() < Revision(revision) {
+            it.txn(put("a", "")).unwrap();
+        }
+        it.store.compaction_target(&limits, ClusterTime(0))
+    };
+    assert_eq!([22, 23, 50].map(&mut target_at), [None, Some(Revision(3)), Some(Revision(30))]);
+}
+
+fn capacity_exceeded(capacity: u64) -> Error {
+    Failure::CapacityExceeded { capacity }.into()
+}
+
+#[test]
+fn quota_counts_logical_bytes_and_evicts_no_history() {
+    let mut it = Fixture::default();
+    it.write(Write::SetCapacity { bytes: 1 << 20 }).unwrap();
+    it.write(Write::SetQuota { bytes: Some(100) }).unwrap();
+    it.write(Write::Grant { id: None, ttl: 3 }).unwrap();
+    it.txn(put("a", "12")).unwrap();
+    assert_eq!((it.store.logical_bytes(), it.store.is_full()), (32 + 35, false));
+    it.txn(put("b", "")).unwrap();
+    let full = Some(Error::QuotaExceeded { quota: 100, limit: Limit::Quota });
+    assert_eq!(it.txn(put("c", "")).err(), full);
+    assert_eq!(it.txn(put("a", "123")).err(), full);
+    assert_eq!(it.write(Write::Grant { id: None, ttl: 3 }).err(), full);
+    it.txn(put("a", "34")).unwrap();
+    it.txn(delete(key("b"))).unwrap();
+    assert_eq!(it.txn(put("c", &"x".repeat(3 << 20))).err(), Some(capacity_exceeded(1 << 20)));
+    it.write(Write::SetCapacity { bytes: 1 << 30 }).unwrap();
+    assert_eq!(it.txn(put("c", &"x".repeat(3 << 20))).err(), full, "far beyond the quota");
+    assert_eq!(
+        (it.store.compact_revision(), it.store.nearest_limit()),
+        (Revision(0), Limit::Quota)
+    );
+}
+
+#[test]
 fn a_full_store_rejects_only_the_writes_that_add_to_it() {
     let mut it = Fixture::default();
     let (id, large) = (LeaseId(7), "x".repeat(1_000));
-    it.write(Write::SetQuota { bytes: 2_500 }).unwrap();
+    it.write(Write::SetCapacity { bytes: 2_500 }).unwrap();
     it.write(Write::Grant { id: Some(id), ttl: 3 }).unwrap();
     it.txn(put("a", &large)).unwrap();
     it.txn(put("b", &large)).unwrap();
-    let full = Some(Error::QuotaExceeded { quota: 2_500 });
+    let full = Some(capacity_exceeded(2_500));
     assert_eq!(it.txn(ops([delete(key("a")), put("c", "")])).err(), full);
     assert_eq!(it.txn(put("a", &large.repeat(2))).err(), full);
     assert_eq!(it.write(Write::Grant { id: None, ttl: 3 }).err(), full);
@@ -241,7 +284,7 @@ fn tombstones_limit_leases_until_the_next_revision_but_not_in_an_old_log() {
     for (cluster_version, counts) in [(2, [1_250, 0]), (3, [117, 507])] {
         let mut it = Fixture::default();
         it.write(Write::Configure(Settings { cluster_version, ..Settings::default() })).unwrap();
-        it.write(Write::SetQuota { bytes: 160_000 }).unwrap();
+        it.write(Write::SetCapacity { bytes: 160_000 }).unwrap();
         (0..125).for_each(|number| _ = it.txn(put(&format!("{number:1000}"), "")));
         it.txn(delete(all())).unwrap();
         for count in counts {
@@ -293,10 +336,10 @@ fn reload(store: &Store) -> (Store, usize) {
 }
 
 #[test]
-fn every_state_fits_its_quota_in_a_snapshot_and_evicts_alike_after_a_restart() {
+fn every_state_fits_its_capacity_in_a_snapshot_and_evicts_alike_after_a_restart() {
     let (mut it, mut restarted) = (Fixture::default(), Fixture::default());
     let long = "x".repeat(10_000);
-    it.write(Write::SetQuota { bytes: 100_000 }).unwrap();
+    it.write(Write::SetCapacity { bytes: 100_000 }).unwrap();
     it.txn(ops([put("a", &long), put("b", &long)])).unwrap();
     let txns = [ops([touch("a"), touch("b")]), ops([put(&long, "")]), ops([delete(key(&long))])];
     for txn in txns.iter().cycle().take(60) {
@@ -310,17 +353,17 @@ fn every_state_fits_its_quota_in_a_snapshot_and_evicts_alike_after_a_restart() {
 }
 
 #[test]
-fn no_transaction_leaves_the_store_far_beyond_its_quota() {
+fn no_transaction_leaves_the_store_far_beyond_its_capacity() {
     let mut it = Fixture::default();
-    let (large, quota) = ("x".repeat(1 << 20), 1 << 20);
-    it.write(Write::SetQuota { bytes: quota }).unwrap();
+    let (large, capacity) = ("x".repeat(1 << 20), 1 << 20);
+    it.write(Write::SetCapacity { bytes: capacity }).unwrap();
     let puts = ["a", "b", "c"].map(|key| put(key, &large));
-    assert_eq!(it.txn(ops(&puts[..])), Err(Error::QuotaExceeded { quota }));
+    assert_eq!(it.txn(ops(&puts[..])), Err(capacity_exceeded(capacity)));
     it.txn(ops(&puts[..2])).unwrap();
     it.txn(ops(&puts[..2])).unwrap();
-    it.write(Write::SetQuota { bytes: 1 }).unwrap();
+    it.write(Write::SetCapacity { bytes: 1 }).unwrap();
     for op in [touch("a"), Op::Claim { key: "a".into(), id: ClaimId(1) }] {
-        assert_eq!(it.txn(op), Err(Error::QuotaExceeded { quota: 1 }));
+        assert_eq!(it.txn(op), Err(capacity_exceeded(1)));
     }
     it.txn(delete(all())).unwrap();
 }
@@ -493,14 +536,14 @@ fn placeholder_keeps_everything_but_the_data() {
     for write in [
         Write::Configure(Settings { cluster_version: 1, sessions_max: 9 }),
         Write::Auth(auth::AuthChange::AddRole { role: "app".into() }),
-        Write::SetQuota { bytes: 1 << 20 },
+        Write::SetCapacity { bytes: 1 << 20 },
         Write::Raise(Alarm { kind: alarm::AlarmKind::NoSpace, node: NodeId(1) }),
         Write::RecordBackup(backups::BackupRecord { index, revision, time, is_continuous: true }),
     ] {
         it.write(write).unwrap();
     }
     let rest = |it: &Store| {
-        (it.revision(), it.settings, it.auth.clone(), it.quota, it.alarms.clone(), it.backups)
+        (it.revision(), it.settings, it.auth.clone(), it.capacity, it.alarms.clone(), it.backups)
     };
     let taken = it.store.take_data();
     assert_eq!((rest(&it.store), it.store.len(), taken.len()), (rest(&taken), 0, 1));

@@ -645,7 +645,8 @@ impl Store {
                 self.mvcc.check_readable(*revision)?;
             }
         }
-        self.check_space_for(&plan.operations)
+        self.check_space_for(&plan.operations)?;
+        self.check_quota_for(&plan.operations)
     }
 
     /// Evaluates the comparisons, and adds the operations that they select to `plan`.

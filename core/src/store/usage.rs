@@ -2,10 +2,12 @@
 
 use crate::bytes::Bytes;
 use crate::config::Limits;
+use crate::error::Limit;
 use crate::id::Revision;
+use crate::store::capacity::KEY_OVERHEAD_BYTES;
 use crate::store::key::Key;
 use crate::store::mvcc::Version;
-use crate::store::quota::KEY_OVERHEAD_BYTES;
+use crate::store::quota::ITEM_BYTES;
 use crate::store::{Budget, ReadError, Store};
 use crate::text;
 use crate::time::UnixTime;
@@ -41,7 +43,7 @@ pub struct PrefixUsage {
     pub keys: u64,
     /// The length of their names and values.
     pub bytes: u64,
-    /// The bytes that they count for against the quota.
+    /// The bytes that they count for against the [nearest limit](Store::nearest_limit).
     pub quota_bytes: u64,
     /// The number of recent puts and deletes.
     pub writes: u64,
@@ -111,7 +113,10 @@ impl Store {
         let mut usage = PrefixUsage::default();
         if newest.is_live() {
             (usage.keys, usage.bytes) = (1, newest.data_bytes() as u64);
-            usage.quota_bytes = newest.size() as u64 + KEY_OVERHEAD_BYTES;
+            usage.quota_bytes = match self.nearest_limit() {
+                Limit::Capacity => newest.size() as u64 + KEY_OVERHEAD_BYTES,
+                Limit::Quota => usage.bytes + ITEM_BYTES,
+            };
         }
         let is_recent =
             |it: &&Version| it.stamp.time > since && it.position.revision > self.compact_revision();

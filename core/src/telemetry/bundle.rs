@@ -107,7 +107,7 @@ pub struct NodeSettings {
     pub has_tls: bool,
     /// `--allow-anonymous`.
     pub allow_anonymous: bool,
-    /// The quota that it proposes: `--quota`, or what fits its memory.
+    /// The smaller of its `--quota` and its capacity.
     pub quota_bytes: u64,
     /// `--data-dir`.
     pub data_dir: String,

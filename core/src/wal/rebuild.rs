@@ -1,6 +1,6 @@
 //! Applies the log on disk to a snapshot, one segment at a time.
 //!
-//! That log can be half as large as the quota, so it does not fit into memory beside a full store.
+//! That log can be half as large as the capacity, so it does not fit into memory beside a full store.
 //! A starting node [skips](crate::raft::Durable::skip_committed) its committed part, and
 //! reads it again while it loads its state.
 

@@ -22,7 +22,7 @@ Examples:
   raft-cli usage /registry/events/ --since 1m
 Prints one line for each folder or key below the prefix, the heaviest first. A folder ends at the
 next /, and one that holds everything is opened. BYTES counts names and values, and QUOTA adds what
-each key costs the store. WRITES counts puts and deletes as far back as the history reaches.
+each key counts for. WRITES counts puts and deletes as far back as the history reaches.
 Without a prefix, an administrator also sees the leases of each owner.";
 
 const COLUMNS: [&str; 7] = ["PREFIX", "KEYS", "BYTES", "QUOTA", "WRITES", "WRITES/S", "WRITTEN"];

@@ -198,13 +198,8 @@ impl Driver {
             }
             self.execute(effects);
             if self.replica.has_complete_state() {
-                let evictions = self.replica.early_evictions();
-                self.quota_log.update(
-                    self.replica.store(),
-                    evictions,
-                    self.shared.settings.quota_bytes,
-                    &self.shared.budget,
-                );
+                let Shared { settings, budget, .. } = &self.shared;
+                self.quota_log.update(&self.replica, settings, budget);
             }
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
             self.warn_of_restarted_transfer();
@@ -269,13 +264,13 @@ impl Driver {
         for input in batch.drain(..) {
             match input {
                 Inbound::PeerProcess(peer) => {
-                    if let Some(bytes) = peer.quota_bytes {
-                        self.replica.step(now, Input::Quota(peer.node, peer.incarnation, bytes));
+                    if let Some(bytes) = peer.capacity_bytes {
+                        self.replica.step(now, Input::Capacity(peer.node, peer.incarnation, bytes));
                     }
                     self.replica
                         .step(now, Input::SupportedVersion(peer.node, peer.cluster_version_max));
                 }
-                Inbound::DiskQuota(bytes) => self.replica.step(now, Input::DiskQuota(bytes)),
+                Inbound::DiskCapacity(bytes) => self.replica.step(now, Input::DiskCapacity(bytes)),
                 Inbound::Peer(input) => self.replica.step(now, input),
                 Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
                 Inbound::Room(holder, charge) => {
@@ -449,14 +444,14 @@ impl Driver {
         }
     }
 
-    /// Stops the node if the leader has refused it for the cluster's quota.
+    /// Stops the node if the leader has refused it for the cluster's capacity.
     fn stop_if_too_small(&self) {
-        if let Some(quota) = self.replica.refused_for_quota() {
-            let own = self.shared.settings.quota_bytes;
+        if let Some(capacity) = self.replica.refused_for_capacity() {
+            let own = self.shared.settings.capacity_bytes;
             self.fatal.set(NodeError::other(format!(
-                "this node is too small to join: its quota is {own} bytes, and the cluster's is \
-                 {quota}; give it more memory, disk or --quota, or lower --quota on the voters \
-                 first"
+                "this node is too small to join: its capacity is {own} bytes, and the cluster's is \
+                 {capacity}; give it more memory or disk space, or first restart a voter with as \
+                 little memory"
             )));
         }
     }

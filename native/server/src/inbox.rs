@@ -39,8 +39,8 @@ const CLIENT_INPUTS_MAX: usize = 4_096;
 pub enum Inbound {
     /// This process of a peer has a new link, or is about to start.
     PeerProcess(PeerId),
-    /// The disk has space for a quota of this many bytes.
-    DiskQuota(u64),
+    /// The disk has space for a capacity of this many bytes.
+    DiskCapacity(u64),
     /// A peer's message, or news of its link.
     Peer(Input),
     /// Requests from one caller.
@@ -189,10 +189,10 @@ mod tests {
         let (inbox, mut inputs) = Inbox::new(Timing::default(), Limits::default());
         let client = || Inbound::Watch(Ticket(0), Caller::Anonymous, WatchRequest::Close, None);
         (0..2 * CLIENT_INPUTS_MAX).for_each(|_| inbox.send_for_client(client()));
-        assert!(inbox.send(Inbound::DiskQuota(0)).now_or_never().is_some());
+        assert!(inbox.send(Inbound::DiskCapacity(0)).now_or_never().is_some());
         let mut batch = Vec::new();
         inputs.take_ready(&mut batch);
-        assert!(matches!(batch[0], Inbound::DiskQuota(_)));
+        assert!(matches!(batch[0], Inbound::DiskCapacity(_)));
         assert_eq!(batch.len(), 1 + CLIENT_INPUTS_MAX);
     }
 }

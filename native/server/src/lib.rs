@@ -60,7 +60,6 @@ pub use embed::Node;
 pub use error::{NodeError, NodeErrorKind};
 pub use memory::{MemoryGauge, MemoryReading};
 pub use node::control::Hooks;
-pub use node::resources::quota_bytes_max;
 pub use options::{
     Admission, BootstrapMode, HostPattern, InitialCluster, Keepalive, NodeOptions, Port, Profile,
     Traffic, cluster_id,

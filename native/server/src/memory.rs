@@ -1,5 +1,5 @@
 //! The memory that the process really holds, as opposed to what the [budget](crate::budget) and the
-//! quota estimate.
+//! capacity estimate.
 //!
 //! The node's backstop takes a reading every few milliseconds, and sheds load in [`steps`] as it
 //! nears the limit. In between, [`Memory`] adds what the heap has grown by, so that a burst of

@@ -8,10 +8,10 @@
 mod backstop;
 mod bootstrap;
 mod by_address;
+mod capacity;
 mod certificates;
 pub(crate) mod control;
 mod init;
-mod quota;
 pub(crate) mod resources;
 mod restored;
 mod systemd;
@@ -170,8 +170,7 @@ async fn run_incarnation(
     if is_by_address {
         etcd_directory::keep_etcd_out(&options.data_dir, opened.identity.incarnation);
     }
-    let quota_bytes =
-        options.quota_bytes.unwrap_or_else(|| quota::default_bytes(plan, &options.data_dir));
+    let capacity_bytes = capacity::own_bytes(plan, options);
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
     let awaits_init =
@@ -181,12 +180,12 @@ async fn run_incarnation(
         identity,
         start,
         tls: tls.clone(),
-        quota_bytes,
+        capacity_bytes,
         startup_members: peers,
         startup_addresses: addresses.clone(),
         awaits_init,
     };
-    let metrics = Metrics::new(reported_settings(options, listener, quota_bytes));
+    let metrics = Metrics::new(reported_settings(options, listener, settings.limit_bytes()));
     let capacity = plan.capacity(options.connections_max);
     let api = Arc::new(Api::new(settings, inbox, metrics, capacity, control.hooks.page, clock));
     let Api { settings, view, inbox, metrics, transport, .. } = &*api;
@@ -201,7 +200,11 @@ async fn run_incarnation(
         clock,
         is_marked,
     )?;
-    replica.step(clock.now(), Input::Quota(options.id, settings.identity.incarnation, quota_bytes));
+    replica.step(
+        clock.now(),
+        Input::Capacity(options.id, settings.identity.incarnation, capacity_bytes),
+    );
+    replica.step(clock.now(), Input::Quota(options.quota_bytes));
     replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
 
@@ -217,13 +220,13 @@ async fn run_incarnation(
             info!("the web page is at {scheme}://{}/", options.client_address());
         }
         warn_if_unreachable(options, listener);
-        warn_if_overcommitted(options, plan, &api);
+        warn_if_overcommitted(options, &api);
     }
     warn_if_moved(options, replica.raft().configuration());
 
     threads.recorder = Recorder::start(&options.data_dir, metrics.clone());
     threads.server = Some(Server::start(&api, listener)?);
-    tokio::spawn(quota::measure_disk(settings.clone(), metrics.clone(), inbox.clone()));
+    tokio::spawn(capacity::measure_disk(settings.clone(), metrics.clone(), inbox.clone()));
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
     threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;
     tokio::spawn(mark_if_diverged(view.clone(), options.data_dir.clone()));
@@ -331,20 +334,20 @@ fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
 }
 
 /// Warns if the flags ask for more memory or file descriptors than the process may use.
-fn warn_if_overcommitted(options: &NodeOptions, plan: MemoryPlan, api: &Api) {
-    let (quota, clients) = (plan.quota_bytes(), api.limits.clients_max());
-    if options.quota_bytes.is_some_and(|bytes| bytes > quota) {
+fn warn_if_overcommitted(options: &NodeOptions, api: &Api) {
+    let (capacity, clients) = (api.settings.capacity_bytes, api.limits.clients_max());
+    if let Some(quota) = options.quota_bytes.filter(|quota| *quota > capacity) {
         warn!(
-            "the node may run out of memory before it reaches its quota; give it more memory, or \
-             set --quota to at most {}MiB",
-            quota >> 20
+            "this node's memory and disk hold only {capacity} bytes, less than its quota of \
+             {quota}; to reach the quota, it needs 2.5 times as much memory and 4 times as much \
+             disk space"
         );
     }
-    let write_bytes = write_bytes_max(Some(api.settings.quota_bytes));
+    let write_bytes = write_bytes_max(Some(capacity));
     if options.request_bytes_max > write_bytes {
         warn!(
-            "the quota allows writes of only {write_bytes} bytes; raise --quota, or lower \
-             --max-request-bytes"
+            "the node's capacity allows writes of only {write_bytes} bytes; give it more memory or \
+             disk space, or lower --max-request-bytes"
         );
     }
     if options.connections_max.is_some_and(|count| count > clients) {

@@ -64,13 +64,17 @@ pub struct NodeOptions {
     pub timing: Timing,
     /// How much history this node keeps while it is the leader.
     pub history_retention: Retention,
-    /// The memory from which the node derives its default quota and limits, if not all that the
+    /// The memory from which the node derives its capacity and its limits, if not all that the
     /// process may use. Set it if the node shares the process.
     pub memory_bytes: Option<u64>,
     /// Requests that take at least this long are logged, unless it is 0.
     pub slow_request_ms: u64,
-    /// This node's quota in bytes, unless it follows the memory.
+    /// The limit on the logical size of the store in bytes: its keys and values, and 32 bytes for
+    /// each key and lease. The smallest among the voters applies, in addition to the capacity.
     pub quota_bytes: Option<u64>,
+    /// For tests: a capacity in bytes below the one that the memory and the disk allow.
+    #[doc(hidden)]
+    pub capacity_bytes_max: Option<u64>,
     /// The limit on client connections, unless it follows the limits on open files and memory.
     pub connections_max: Option<usize>,
     /// The most bytes of keys and values in a request of this node's clients, up to 64 MiB. The
@@ -173,6 +177,7 @@ impl NodeOptions {
             memory_bytes: None,
             slow_request_ms: Self::SLOW_REQUEST_MS,
             quota_bytes: None,
+            capacity_bytes_max: None,
             connections_max: None,
             request_bytes_max: REQUEST_BYTES_DEFAULT,
             txn_ops_max: TXN_OPS_DEFAULT,

@@ -18,8 +18,8 @@ pub struct Settings {
     pub start: StartId,
     /// The node's certificates.
     pub tls: Tls,
-    /// This node's quota in bytes. The smallest among the members applies.
-    pub quota_bytes: u64,
+    /// This node's capacity in bytes. The smallest among the members applies.
+    pub capacity_bytes: u64,
     /// The other members as known at startup, from the data directory, the flags or `--join`.
     pub startup_members: Vec<(NodeId, String)>,
     /// The addresses of the cluster as known at startup.
@@ -49,5 +49,12 @@ impl Tls {
     /// Whether every connection with a peer must use TLS, in both directions.
     pub fn is_required_of_peers(&self) -> bool {
         self.peers.is_some() && !self.allows_plain_peers
+    }
+}
+
+impl Settings {
+    /// The smaller of this node's quota and its capacity, in bytes.
+    pub(crate) fn limit_bytes(&self) -> u64 {
+        self.capacity_bytes.min(self.options.quota_bytes.unwrap_or(u64::MAX))
     }
 }

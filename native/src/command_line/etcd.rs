@@ -15,9 +15,7 @@ use clap::error::{ContextKind, ErrorKind};
 use members::{DEFAULT_TOKEN, Members, PeerUrl};
 use raft_kv_core::config::{Retention, Timing};
 use raft_kv_net::address::Url;
-use raft_kv_server::{
-    BootstrapMode, InitialCluster, NodeOptions, Port, Profile, Traffic, quota_bytes_max,
-};
+use raft_kv_server::{BootstrapMode, InitialCluster, NodeOptions, Port, Profile, Traffic};
 use settings::{Settings, flag_of_variable};
 use std::ffi::OsString;
 use std::path::Path;
@@ -203,11 +201,11 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     let state_check_interval =
         settings.duration("corrupt-check-time")?.or(options.timing.state_check_interval);
     options.timing = Timing { state_check_interval, ..Timing::new(election, heartbeat) };
-    options.history_retention =
-        Retention { age: history_age(settings)?, bytes: None, age_min: None };
+    options.history_retention = history_retention(settings)?;
     override_with(&mut options.txn_ops_max, settings.take("max-txn-ops")?);
     override_with(&mut options.request_bytes_max, settings.take("max-request-bytes")?);
-    options.quota_bytes = quota(settings, options.request_bytes_max)?;
+    let quota = settings.take::<i64>("quota-backend-bytes")?;
+    options.quota_bytes = quota.filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
     override_with(&mut options.etcd_version, settings.take("etcd-version")?);
     let progress = settings.duration("watch-progress-notify-interval")?;
     override_with(&mut options.watch_progress_interval, progress.map(|it| it.max(millis(100))));
@@ -223,33 +221,27 @@ fn override_with<T>(option: &mut T, value: Option<T>) {
 }
 
 /// By default, etcd keeps all history until a client compacts it.
-fn history_age(settings: &mut Settings) -> Result<Option<Duration>, String> {
+fn history_retention(settings: &mut Settings) -> Result<Retention, String> {
+    /// etcd compacts by revision only every 5 minutes, so its clients expect time for a paged list
+    /// or to resume a watch, however fast the revisions pass.
+    const AGE_MIN: Duration = Duration::from_secs(10);
     let counts_revisions = settings.take_with("auto-compaction-mode", |text| match text {
         "periodic" | "revision" => Ok(text == "revision"),
         _ => Err("unknown mode; give periodic or revision"),
-    })?;
-    let age =
+    })? == Some(true);
+    // etcd keeps both kinds of value in a duration, whose nanoseconds then count revisions.
+    let unit = if counts_revisions { Duration::from_nanos(1) } else { Duration::from_hours(1) };
+    let value =
         settings.take_with("auto-compaction-retention", |text| match text.parse::<u32>() {
-            Ok(hours) => Ok(Duration::from_hours(hours.into())),
+            Ok(count) => Ok(unit * count),
             Err(_) => humantime::parse_duration(text),
         })?;
-    if counts_revisions == Some(true) {
-        let reason = "history is compacted when it no longer fits into the quota";
-        settings.notices.push(format!("ignoring --auto-compaction-mode=revision: {reason}"));
-        return Ok(None);
-    }
-    Ok(age.filter(|age| !age.is_zero()))
-}
-
-/// etcd's quota is for a disk, and ours must fit into memory.
-fn quota(settings: &mut Settings, request_bytes_max: usize) -> Result<Option<u64>, String> {
-    let Some(bytes @ 1..) = settings.take::<i64>("quota-backend-bytes")? else { return Ok(None) };
-    let (bytes, fitting) = (bytes.unsigned_abs(), quota_bytes_max(request_bytes_max));
-    if bytes > fitting {
-        settings.notices.push(format!(
-            "lowering --quota-backend-bytes to {fitting}, because the store is kept in memory; for \
-             more, give the node twice the quota as memory"
-        ));
-    }
-    Ok(Some(bytes.min(fitting)))
+    Ok(match value.filter(|value| !value.is_zero()) {
+        Some(value) if counts_revisions => Retention {
+            revisions: value.as_nanos().try_into().ok(),
+            age_min: Some(AGE_MIN),
+            ..Retention::ALL
+        },
+        age => Retention { age, ..Retention::ALL },
+    })
 }

@@ -64,5 +64,5 @@ pub(super) fn combine(bounds: &[Bound]) -> Option<Retention> {
         }
         _ => return None,
     };
-    Some(Retention { age, bytes, age_min: None })
+    Some(Retention { age, bytes, ..Retention::ALL })
 }

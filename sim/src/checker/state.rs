@@ -12,7 +12,7 @@ use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::Limits;
-use raft_kv_core::error::Error;
+use raft_kv_core::error::{Error, Limit};
 use raft_kv_core::id::{ClientId, Index, LeaseId, NodeId, Revision, Sequence};
 use raft_kv_core::raft::{Durable, Entry, Payload};
 use raft_kv_core::request::{Reply, Response};
@@ -103,8 +103,12 @@ impl Reference {
         sometimes.hit_if(!is_executed && !is_stale, Point::RetryDeduplicated);
         sometimes.hit_if(expected == Err(Error::SequencePassed), Point::SequencePassed);
         sometimes.hit_if(expected == Err(Error::SessionExpired), Point::SessionExpired);
-        sometimes
-            .hit_if(matches!(expected, Err(Error::QuotaExceeded { .. })), Point::QuotaExceeded);
+        if let Err(Error::QuotaExceeded { limit, .. }) = expected {
+            sometimes.hit(match limit {
+                Limit::Capacity => Point::CapacityExceeded,
+                Limit::Quota => Point::QuotaExceeded,
+            });
+        }
         sometimes.hit_if(matches!(expected, Err(Error::Alarm { .. })), Point::StoppedByAlarm);
         let property = match access::property_of(result.as_ref().err(), expected.as_ref().err()) {
             Property::Model if !is_executed => Property::ExactlyOnce,

@@ -149,29 +149,32 @@ impl Sim {
         }
     }
 
-    /// Tells a node the quota of every node, as their hellos would.
+    /// Tells a node the capacity of every node, as their hellos would, and its own quota.
     fn report_quotas(&mut self, index: usize) {
-        let Some(quota) = self.options.store().and_then(|store| store.quota_bytes) else { return };
-        let bytes = if self.is_recovering { u64::MAX } else { quota };
+        let Some(capacity) = self.options.store().and_then(|it| it.capacity_bytes) else { return };
+        let bytes = if self.is_recovering { u64::MAX } else { capacity };
+        let quota = self.options.quota_of(self.nodes[index].id).filter(|_| !self.is_recovering);
         let nodes: Vec<_> = self.nodes.iter().map(|node| (node.id, node.incarnation())).collect();
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
         if let Some(replica) = &mut node.replica {
             for (id, incarnation) in nodes {
-                // The quota rises only with a report from every member, even one that is gone.
+                // The capacity rises only with a report from every member, even one that is gone.
                 let admitted = replica.raft().configuration().incarnation_of(id);
                 replica.step(
                     now,
-                    Input::Quota(
+                    Input::Capacity(
                         id,
                         if self.is_recovering { admitted } else { incarnation },
                         bytes,
                     ),
                 );
             }
-            // Nodes with odd IDs are short of disk space, so the quota changes with the quorum.
+            // Nodes with odd IDs are short of disk space, so the capacity changes with the quorum.
             let is_short = node.id.0 % 2 == 1 && !self.is_recovering;
-            replica.step(now, Input::DiskQuota(if is_short { bytes - bytes / 8 } else { bytes }));
+            replica
+                .step(now, Input::DiskCapacity(if is_short { bytes - bytes / 8 } else { bytes }));
+            replica.step(now, Input::Quota(quota));
         }
     }
 

@@ -40,7 +40,7 @@ impl Sim {
             address: address(node.id),
             requires_tls: false,
             cluster_version_max: node.cluster_version_max,
-            quota_bytes: Some(u64::MAX),
+            capacity_bytes: Some(u64::MAX),
         };
         let mut links = Links::new(self.connections.settings, cluster_id(&self.members), identity);
         links.set_members(replica.raft().configuration());
@@ -185,7 +185,7 @@ impl Sim {
             address: address(from),
             requires_tls: false,
             cluster_version_max: u32::MAX,
-            quota_bytes: Some(u64::MAX),
+            capacity_bytes: Some(u64::MAX),
         };
         let (ticket, term, flow) = (Ticket(1), replica.raft().term(), Flow::default());
         let forward = PeerBody::Forward { ticket, term, caller, request: Box::new(request), flow };

@@ -1,12 +1,13 @@
 //! The model's lists of leases by owner.
 
-use crate::model::{Model, State};
+use crate::model::{ITEM_BYTES, Model, State};
+use raft_kv_core::error::Limit;
 use raft_kv_core::id::LeaseId;
 use raft_kv_core::store::lease::{LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// What the quota counts for a lease, before and from version 3, and for an owner.
+/// What the capacity counts for a lease, before and from version 3, and for an owner.
 const OLD_LEASE_BYTES: u64 = 128;
 const LEASE_BYTES: u64 = 256;
 const OWNER_BYTES: u64 = 128;
@@ -53,6 +54,9 @@ impl Model {
         let count = owners.len() as u64;
         owners.sort_by_key(|it| Reverse(it.leases));
         owners.truncate(self.limits.list_keys_max);
+        if self.nearest_limit(state) == Limit::Quota {
+            owners.iter_mut().for_each(|it| it.quota_bytes = it.leases * ITEM_BYTES as u64);
+        }
         LeaseUsage { owners, count }
     }
 }

@@ -71,7 +71,7 @@ impl Model {
         let writes = recent.flat_map(|it| self.changes(it)).map(|change| (&change.item, true));
         let items = self.keys(state.revision).values().map(|item| (item, false)).chain(writes);
         let mut total = PrefixUsage { prefix: prefix.clone(), ..PrefixUsage::default() };
-        let mut parts = BTreeMap::new();
+        let (mut parts, limit) = (BTreeMap::new(), self.nearest_limit(state));
         for (item @ Item { key, value, .. }, is_write) in items {
             let Some(name) = key.strip_prefix(&prefix[..]) else { continue };
             let name = name.split_inclusive(|byte| *byte == b'/').next().unwrap_or_default();
@@ -86,7 +86,7 @@ impl Model {
                         (usage.writes + 1, usage.written_bytes + bytes);
                 } else {
                     (usage.keys, usage.bytes) = (usage.keys + 1, usage.bytes + bytes);
-                    usage.quota_bytes += size(item) as u64;
+                    usage.quota_bytes += size(item, limit) as u64;
                 }
             }
         }

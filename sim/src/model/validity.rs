@@ -152,7 +152,11 @@ impl<'a> Review<'a> {
             Write::KeepAliveBatch(batch) => self.bytes += 8 * batch.ids().len(),
             Write::RevokeOwned(it) => self.bytes += it.owner.as_deref().map_or(0, str::len),
             Write::Auth(change) => self.auth_change(change),
-            Write::Tick | Write::RenewAll | Write::Configure(_) | Write::SetQuota { .. } => {
+            Write::Tick
+            | Write::RenewAll
+            | Write::Configure(_)
+            | Write::SetCapacity { .. }
+            | Write::SetQuota { .. } => {
                 self.flaws.push(Flaw::LeaderOnly);
             }
             Write::Compact { .. } | Write::KeepAlive { .. } | Write::Revoke { .. } => {}

@@ -36,7 +36,7 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         log_keep_bytes: raft.pick(&[200, 16 << 20]),
         snapshot_chunk_bytes: raft.pick(&[128, 1 << 10, 16 << 10]),
         // The age depends on the timing, so the caller chooses it.
-        history_retention: Retention { age: None, age_min: None, bytes: Some(history_bytes) },
+        history_retention: Retention { bytes: Some(history_bytes), ..Retention::ALL },
         // A single-key client sends up to two values of 1,000 bytes.
         request_bytes_max: vary!(request_bytes_max: 2_100, 3_000),
         // `Options::limits_of` varies it between nodes.
@@ -89,14 +89,15 @@ pub(crate) fn standalone(random: &mut Random, is_large: bool) -> Limits {
     let (raft, default) =
         (&mut Random::new(random.below(u64::MAX), Purpose::Options), Limits::default());
     let drawn = draw(raft, random, true);
-    let (age, bytes) = random.pick(&[
-        (None, None),
-        (None, None),
-        (None, Some(8 << 10)),
-        (Some(Duration::from_secs(2)), None),
+    let history_retention = random.pick(&[
+        Retention::ALL,
+        Retention::ALL,
+        Retention { bytes: Some(8 << 10), ..Retention::ALL },
+        Retention { age: Some(Duration::from_secs(2)), ..Retention::ALL },
+        Retention { revisions: Some(20), ..Retention::ALL },
     ]);
     let limits = Limits {
-        history_retention: Retention { age, age_min: None, bytes },
+        history_retention,
         requests_max: default.requests_max,
         write_window_bytes: default.write_window_bytes,
         write_bytes_max: default.write_bytes_max,

@@ -34,6 +34,7 @@ pub(super) struct Driver<'a> {
     pub(super) now: Instant,
     pub(super) requests: u64,
     config: Config,
+    capacity_bytes: Option<u64>,
     quota_bytes: Option<u64>,
     cluster_version_max: u32,
     last_reply: Option<Reply>,
@@ -73,7 +74,8 @@ impl<'a> Driver<'a> {
             now: Instant(0),
             requests: 0,
             config,
-            quota_bytes: random.chance(300_000).then_some(tight),
+            capacity_bytes: random.chance(300_000).then_some(tight),
+            quota_bytes: random.chance(150_000).then_some(tight / 8),
             cluster_version_max: CLUSTER_VERSION_MAX - random.pick(&[0, 0, 1]),
             last_reply: None,
             trace,
@@ -94,10 +96,11 @@ impl<'a> Driver<'a> {
         self.checker.on_start(NODE, &durable)?;
         self.replica = Replica::restore(self.config.clone(), durable, self.now);
         self.replica.step(self.now, Input::SupportedVersion(NODE, self.cluster_version_max));
-        if let Some(bytes) = self.quota_bytes {
-            self.replica.step(self.now, Input::Quota(NODE, self.config.incarnation, bytes));
-            self.replica.step(self.now, Input::DiskQuota(bytes));
+        if let Some(bytes) = self.capacity_bytes {
+            self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, bytes));
+            self.replica.step(self.now, Input::DiskCapacity(bytes));
         }
+        self.replica.step(self.now, Input::Quota(self.quota_bytes));
         if let Some(snapshot) = snapshot {
             self.replica.step(self.now, Input::SnapshotLoaded(Box::new(snapshot)));
         }
@@ -116,7 +119,7 @@ impl<'a> Driver<'a> {
             CheckFailure { property: Property::Restore, facts }
         })?;
         self.checker.on_snapshot_read(NODE, meta.last.index, &loaded.store)?;
-        let summary = |it: &Store| (it.state_hash(0), it.used_bytes());
+        let summary = |it: &Store| (it.state_hash(0), it.used_bytes(), it.logical_bytes());
         ensure(summary(&store) == summary(&loaded.store), Property::Restore, || {
             format!(
                 "a snapshot has changed the hash or the size of the state at entry {}",

@@ -147,7 +147,7 @@ fn alarms_and_stalls_replace_the_title() {
         title(&observer).unwrap()
     };
     assert_eq!(title_after(|it| it.store.used_bytes = 81), "The store is nearly full");
-    assert_eq!(title_after(|it| it.store.used_bytes = 100), "Alarm: the quota is reached");
+    assert_eq!(title_after(|it| it.store.used_bytes = 100), "Alarm: the store is full");
     assert_eq!(title_after(|it| it.last_index = Index(9)), "Writes are stalled");
     let differs = title_after(|it| {
         it.state_check.result = StateCheckResult::NoMajority;

@@ -163,6 +163,7 @@ impl Store {
             | Write::Disarm(_)
             | Write::RecordBackup(_)
             | Write::Configure(_)
+            | Write::SetCapacity { .. }
             | Write::SetQuota { .. }
             | Write::Auth(_) => Err(AuthError::PermissionDenied),
         }

@@ -27,7 +27,7 @@ const DELETE_FORM_TAG: u8 = 1;
 const AUTH_TAG: u8 = 7;
 
 /// A value shares the buffer of its command if the rest takes at most this many bytes, plus a
-/// sixteenth of the value. The value keeps that rest alive, and the quota does not count it.
+/// sixteenth of the value. The value keeps that rest alive, and the capacity does not count it.
 const SHARED_EXTRA_BYTES: usize = 48;
 
 /// A write in the log. Variant order is part of the log format: only append.

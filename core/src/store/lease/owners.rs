@@ -4,10 +4,12 @@
 //! leases in the order of their IDs, so a whole listing visits each lease once.
 
 use crate::config::Limits;
+use crate::error::Limit;
 use crate::id::{LeaseId, Revision};
 use crate::store::auth::Name;
+use crate::store::capacity::owner_bytes;
 use crate::store::lease::{Lease, Leases};
-use crate::store::quota::owner_bytes;
+use crate::store::quota::ITEM_BYTES;
 use crate::store::{Budget, ReadError, Store};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -77,7 +79,7 @@ pub struct OwnerUsage {
     pub owner: Option<Name>,
     /// The number of leases.
     pub leases: u64,
-    /// The bytes that they count for against the quota, without their keys.
+    /// The bytes that they count for against the [nearest limit](Store::nearest_limit), without their keys.
     pub quota_bytes: u64,
 }
 
@@ -137,7 +139,10 @@ impl Store {
         let owners = all.iter().take(limits.list_keys_max).map(|&(owner, &leases)| OwnerUsage {
             owner: owner.as_deref().cloned(),
             leases,
-            quota_bytes: leases * self.lease_bytes() + owner_bytes(owner.as_deref()),
+            quota_bytes: match self.nearest_limit() {
+                Limit::Capacity => leases * self.lease_bytes() + owner_bytes(owner.as_deref()),
+                Limit::Quota => leases * ITEM_BYTES,
+            },
         });
         Ok(LeaseUsage { owners: owners.collect(), count: all.len() as u64 })
     }

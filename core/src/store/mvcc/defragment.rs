@@ -2,7 +2,7 @@
 //!
 //! An allocator keeps blocks of one size together in a page. If values are deleted, or replaced by
 //! values of another size, a few survivors keep most pages in use, and a full store takes twice its
-//! quota. Copies of the survivors fill the holes of some pages, and leave the others empty. Redis
+//! capacity. Copies of the survivors fill the holes of some pages, and leave the others empty. Redis
 //! calls this active defragmentation. It does not change the logical state.
 
 use super::{Change, Mvcc, Version};

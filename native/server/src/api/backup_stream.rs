@@ -26,7 +26,7 @@ use tokio::task::yield_now;
 use tracing::info;
 
 /// How many backups a node streams at once. Each may need a temporary file as large as itself,
-/// so a store that takes more than half of its quota allows only one.
+/// so a store that takes more than half of its capacity allows only one.
 const BACKUPS_MAX: usize = 2;
 
 /// How many encoded chunks may wait for the client.
@@ -83,7 +83,7 @@ impl BackupStream {
         let snapshot = &clone.snapshot;
         snapshot.store.auth().require_root(caller)?;
         let is_large =
-            snapshot.store.quota().is_some_and(|it| snapshot.store.total_bytes() > it / 2);
+            snapshot.store.capacity().is_some_and(|it| snapshot.store.total_bytes() > it / 2);
         let permits = if is_large { BACKUPS_MAX as u32 } else { 1 };
         let permit = api.backups.0.clone().try_acquire_many_owned(permits).map_err(|_| BUSY)?;
         let point @ Point { revision, .. } = Point::of(snapshot);

@@ -245,7 +245,7 @@ fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     ] {
         out.gauge(name, help, value)?;
     }
-    let help = "Times that the quota forced out history before its retention ended.";
+    let help = "Times that the capacity forced out history before its retention ended.";
     out.counters("raft_kv_history_evictions_total", help, [(Vec::new(), store.history_evictions)])?;
     let Backups { single, continuous } = status.backups;
     let ages =
@@ -255,7 +255,9 @@ fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     let help = "The time since the last backup that raft-cli has reported as stored.";
     out.gauges("raft_kv_backup_age_seconds", help, ages)?;
     let quota = store.quota_bytes.map(|bytes| (Vec::new(), bytes as f64));
-    out.gauges("raft_kv_store_quota_bytes", "The cluster's quota.", quota)
+    out.gauges("raft_kv_store_quota_bytes", "The smaller of the quota and the capacity.", quota)?;
+    let capacity = store.capacity_bytes.map(|bytes| (Vec::new(), bytes as f64));
+    out.gauges("raft_kv_store_capacity_bytes", "What the nodes can hold.", capacity)
 }
 
 fn activity(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {

@@ -1,65 +1,70 @@
-//! Warnings about the quota.
+//! Warnings about the quota and the capacity.
 
 use crate::budget::MemoryBudget;
+use crate::settings::Settings;
 use crate::throttle::Throttle;
-use raft_kv_core::store::Store;
-use std::time::Duration;
+use raft_kv_core::replica::Replica;
 use tracing::{info, warn};
 
-/// Logs when the quota changes or forces out history, and when its alarm is raised or cleared.
+/// Logs when the cluster's limits are below this node's, when the capacity forces out history, and
+/// when the store becomes full or has room again.
 #[derive(Debug, Default)]
 pub(super) struct QuotaLog {
+    capacity: Option<u64>,
     quota: Option<u64>,
     is_full: bool,
-    /// A store at its quota may fill up again after every delete.
+    /// A full store may fill up again after every delete.
     throttle: Throttle,
     evictions: u64,
     eviction_throttle: Throttle,
 }
 
 impl QuotaLog {
-    /// Compares the store with what was last logged. `own_quota` is this node's value.
-    pub(super) fn update(
-        &mut self,
-        store: &Store,
-        early_evictions: (u64, Option<Duration>),
-        own_quota: u64,
-        budget: &MemoryBudget,
-    ) {
-        let Some(quota) = store.quota() else { return };
-        if self.quota.replace(quota) != Some(quota) && quota < own_quota {
+    /// Compares the store with what was last logged.
+    pub(super) fn update(&mut self, replica: &Replica, settings: &Settings, budget: &MemoryBudget) {
+        let store = replica.store();
+        let Some(capacity) = store.capacity() else { return };
+        if self.capacity.replace(capacity) != Some(capacity) && capacity < settings.limit_bytes() {
             info!(
-                "the cluster's quota is {quota} bytes, less than this node's; it rises once every \
-                 member has connected with a higher --quota or more memory, and has the disk space"
+                "the cluster's capacity is {capacity} bytes, less than this node's; it rises once \
+                 every member has connected with more memory, and has the disk space"
             );
         }
-        if let (count, Some(reach)) = early_evictions
+        if std::mem::replace(&mut self.quota, store.quota()) != store.quota()
+            && let Some(quota) = store.quota().filter(|it| *it < settings.limit_bytes())
+        {
+            info!(
+                "the cluster's quota is {quota} bytes, less than this node's; it rises once every \
+                 voter runs with a higher --quota"
+            );
+        }
+        if let (count, Some(reach)) = replica.early_evictions()
             && std::mem::replace(&mut self.evictions, count) < count
             && self.eviction_throttle.allows()
         {
             warn!(
-                "the quota of {quota} bytes has forced out history older than {} s, so paged lists \
-                 and resumed watches may fail as compacted; raise --quota on every node, or check \
-                 {}, which has sent this node the most",
+                "the capacity of {capacity} bytes has forced out history older than {} s, so paged \
+                 lists and resumed watches may fail as compacted; give every node more memory, or \
+                 check {}, which has sent this node the most",
                 reach.as_secs() + 1,
                 budget.largest_sender()
             );
         }
-        match (self.is_full, store.is_full()) {
-            (false, true) if self.throttle.allows() => {
-                self.is_full = true;
-                warn!(
-                    "alarm NOSPACE raised: the store has reached its quota of {quota} bytes and \
-                     rejects writes that add data; delete keys, or raise --quota on every node; {} \
-                     has sent this node the most",
-                    budget.largest_sender()
-                );
-            }
-            (true, false) => {
-                self.is_full = false;
-                info!("alarm NOSPACE cleared: the store is below its quota of {quota} bytes");
-            }
-            _ => {}
+        if self.is_full == store.is_full() || (!self.is_full && !self.throttle.allows()) {
+            return;
+        }
+        self.is_full = store.is_full();
+        let status = replica.store_status();
+        let (limit, bytes) = (status.nearest_limit, status.limit_bytes().unwrap_or(capacity));
+        if self.is_full {
+            warn!(
+                "alarm NOSPACE raised: the store has reached its {limit} of {bytes} bytes and \
+                 rejects writes that add data; delete keys, or {}; {} has sent this node the most",
+                limit.remedy(),
+                budget.largest_sender()
+            );
+        } else {
+            info!("alarm NOSPACE cleared: the store is below its {limit} of {bytes} bytes");
         }
     }
 }

@@ -4,7 +4,6 @@ use crate::api::Capacity;
 use crate::budget::{ELEMENT_BYTES, NO_LOGIN_DIVISOR, REQUEST_BYTES, REQUEST_COPIES};
 use crate::error::NodeError;
 use crate::net::limits::SLOT_BYTES;
-use crate::storage::capacity::memory_bytes;
 use raft_kv_core::config::{Limits, REQUEST_BYTES_DEFAULT};
 use raft_kv_core::fair::share_max;
 
@@ -38,21 +37,14 @@ fn replication_bytes(bytes_max: usize) -> u64 {
     REPLICATION_COPIES.saturating_mul(bytes_max.saturating_sub(REQUEST_BYTES_DEFAULT) as u64)
 }
 
-/// The largest quota, in bytes, that fits into the memory of this process if a node admits
-/// requests of `request_bytes_max`.
-pub fn quota_bytes_max(request_bytes_max: usize) -> u64 {
-    let memory = memory_bytes(request_bytes_max);
-    MemoryPlan::new(memory.saturating_sub(replication_bytes(request_bytes_max))).quota_bytes()
-}
-
 /// The memory that a node divides between the store, the log and its connections.
 ///
-/// The clients get a quarter. Of what the margin and the base leave, 5/7 are the quota. The rest is
-/// for the log, the history beyond the quota, and the versions that only a snapshot or a backup
+/// The clients get a quarter. Of what the margin and the base leave, 5/7 are the capacity. The rest is
+/// for the log, the history beyond the capacity, and the versions that only a snapshot or a backup
 /// still has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryPlan {
-    quota_bytes: usize,
+    capacity_bytes: usize,
     client_bytes: usize,
 }
 
@@ -61,10 +53,11 @@ impl MemoryPlan {
     pub(crate) fn new(memory_bytes: u64) -> Self {
         let memory = memory_bytes.max(MEMORY_BYTES_MIN);
         let clients = (memory / 4).max(CLIENT_BYTES_MIN.min(memory / 16 * 5));
-        let quota = ((memory - memory / MARGIN_DIVISOR - BASE_BYTES - clients) / 7 * 5) >> 20 << 20;
-        let [quota_bytes, client_bytes] =
-            [quota, clients].map(|it| it.try_into().unwrap_or(usize::MAX));
-        Self { quota_bytes, client_bytes }
+        let capacity =
+            ((memory - memory / MARGIN_DIVISOR - BASE_BYTES - clients) / 7 * 5) >> 20 << 20;
+        let [capacity_bytes, client_bytes] =
+            [capacity, clients].map(|it| it.try_into().unwrap_or(usize::MAX));
+        Self { capacity_bytes, client_bytes }
     }
 
     /// Like [`MemoryPlan::new`], for a node that admits requests of `bytes_max` and `ops_max`.
@@ -97,15 +90,15 @@ impl MemoryPlan {
         )))
     }
 
-    /// The default quota in bytes. It is a whole number of MiB.
-    pub(crate) fn quota_bytes(self) -> u64 {
-        self.quota_bytes as u64
+    /// The capacity of the store in bytes. It is a whole number of MiB.
+    pub(crate) fn capacity_bytes(self) -> u64 {
+        self.capacity_bytes as u64
     }
 
     /// The default limits of the replica, lowered where they would take too much of the memory.
     pub(crate) fn limits(self) -> Limits {
         let default = Limits::default();
-        let log_bytes_max = LOG_BYTES_MIN.max(self.quota_bytes / 8);
+        let log_bytes_max = LOG_BYTES_MIN.max(self.capacity_bytes / 8);
         let (log_bytes, window_bytes) = (log_bytes_max / 2, self.client_bytes / 32);
         let entries = |bytes: usize| bytes as u64 / 128;
         Limits {
@@ -139,9 +132,9 @@ mod tests {
     use crate::memory::steps::Step;
 
     #[test]
-    fn quota_is_about_two_fifths_of_the_memory_unless_that_is_small() {
-        let quota = |mib: u64| MemoryPlan::new(mib << 20).quota_bytes() >> 20;
-        assert_eq!([256, 512, 1_024, 16_384].map(quota), [45, 171, 400, 7_257]);
+    fn capacity_is_about_two_fifths_of_the_memory_unless_that_is_small() {
+        let capacity = |mib: u64| MemoryPlan::new(mib << 20).capacity_bytes() >> 20;
+        assert_eq!([256, 512, 1_024, 16_384].map(capacity), [45, 171, 400, 7_257]);
     }
 
     #[test]
@@ -151,7 +144,7 @@ mod tests {
             let Capacity { connection_bytes, budget_bytes, .. } = plan.capacity(None);
             let clients = connection_bytes + budget_bytes + 2 * budget_bytes / NO_LOGIN_DIVISOR;
             // A full store still has history, and a backlog of it.
-            let store = plan.quota_bytes + 2 * plan.quota_bytes / 16;
+            let store = plan.capacity_bytes + 2 * plan.capacity_bytes / 16;
             let sum = BASE_BYTES + (clients + store + plan.limits().log_bytes_max) as u64;
             assert!(sum < Step::RefuseWork.threshold(memory), "{} MiB", memory >> 20);
         }

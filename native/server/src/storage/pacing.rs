@@ -7,7 +7,7 @@ use raft_kv_core::store::Store;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-/// The allowance starts with the unused part of the quota and this fraction of it, and with at
+/// The allowance starts with the unused part of the capacity and this fraction of it, and with at
 /// least these bytes.
 const ALLOWANCE_DIVISOR: u64 = 16;
 const ALLOWANCE_BYTES_MIN: u64 = 4 << 20;
@@ -51,8 +51,8 @@ impl Pacer {
     /// disk once the clone [is costly](Allowance::is_costly).
     pub(crate) fn register(self: &Arc<Self>, clone: &Store) -> Allowance {
         let room = clone
-            .quota()
-            .map(|quota| clone.unused_bytes().saturating_add(quota / ALLOWANCE_DIVISOR));
+            .capacity()
+            .map(|capacity| clone.unused_bytes().saturating_add(capacity / ALLOWANCE_DIVISOR));
         self.allow(room.unwrap_or(u64::MAX).max(ALLOWANCE_BYTES_MIN))
     }
 

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 const SPARES_MIN: usize = 2;
 
 /// The number of spares to keep ready. If the free space vanishes, the additional one takes the
-/// writes until the quota has followed, and then the deletes.
+/// writes until the capacity has followed, and then the deletes.
 const SPARES_TARGET: usize = SPARES_MIN + 1;
 
 /// Maximum number of spares kept for recycling. About this many segments fill up between two

@@ -27,7 +27,7 @@ pub struct StateClone {
 }
 
 /// Removes the temporary file when it is dropped. It has a name so that it counts as the node's
-/// own, and does not lower the quota.
+/// own, and does not lower the capacity.
 struct Spool(PathBuf);
 
 impl Drop for Spool {

@@ -32,7 +32,7 @@ pub(crate) fn introduction(
         address: address.to_owned(),
         requires_tls: false,
         cluster_version_max,
-        quota_bytes: None,
+        capacity_bytes: None,
     }
 }
 

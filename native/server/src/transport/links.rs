@@ -97,10 +97,11 @@ impl Transport {
         let Settings { options, identity, start, .. } = &*settings;
         let process = PeerId {
             requires_tls: settings.tls.is_required_of_peers(),
-            quota_bytes: Some(settings.quota_bytes),
+            capacity_bytes: Some(settings.capacity_bytes),
             ..introduction(identity, *start, &options.address, options.cluster_version_max)
         };
-        let link_settings = link::Settings::new(&options.timing).with_quota(settings.quota_bytes);
+        let link_settings =
+            link::Settings::new(&options.timing).with_capacity(settings.capacity_bytes);
         let links = Links::new(link_settings, identity.cluster, process);
         let state = Mutex::new(State { links, tasks: BTreeMap::new(), inputs: Vec::new() });
         Self {

@@ -76,12 +76,12 @@ pub(super) static TABLE: &[Row] = &[
     Row {
         flags: "quota-backend-bytes=",
         treatment: Applied,
-        note: "Lowered, with a notice, to what fits into the memory",
+        note: "Counts keys and values, but no history. The nodes' capacity applies as well",
     },
     Row {
         flags: "auto-compaction-mode= auto-compaction-retention=",
         treatment: Applied,
-        note: "Mode revision is ignored with a notice. History is also compacted to fit the quota",
+        note: "Mode revision compacts continually, but keeps the last 10 seconds",
     },
     Row { flags: "watch-progress-notify-interval=", treatment: Applied, note: "The default is 5s" },
     Row {

@@ -41,7 +41,7 @@ impl Generator<'_> {
                 Write::Tick,
                 Write::RenewAll,
                 Write::Configure(Settings::default()),
-                Write::SetQuota { bytes: 0 },
+                Write::SetCapacity { bytes: 0 },
             ]),
             1 => Write::Grant {
                 id: self.one_in(2).then(|| self.lease()),

@@ -28,13 +28,11 @@ impl Maintenance for Backend {
         }
         let alarms = alarms::reported(&status).into_iter();
         problems.extend(alarms.map(|it| format!("memberID:{} alarm:{}", it.node, it.kind)));
-        let quota = status.store.quota_bytes.unwrap_or(self.api.settings.quota_bytes);
-        // Tools divide by the size.
-        let size = status.store.bytes.max(1).cast_signed();
+        let quota = status.store.quota_bytes.unwrap_or(self.api.settings.limit_bytes());
         Ok(Response::new(pb::StatusResponse {
             header: self.header(status.store.revision),
             version: self.api.settings.options.etcd_version.clone(),
-            db_size: size,
+            db_size: status.store.database_bytes().cast_signed(),
             db_size_in_use: status.store.used_bytes.max(1).cast_signed(),
             leader: status.leader.map_or(0, |leader| leader.0),
             raft_index: status.commit_index.0,

@@ -12,13 +12,13 @@ use raft_kv_core::wal::snapshot;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-pub(crate) const QUOTA: u64 = 4 << 20;
+pub(crate) const CAPACITY: u64 = 4 << 20;
 pub(crate) const SESSIONS_MAX: u32 = 1_024;
 
-/// How far claims may cross the quota.
+/// How far claims may cross the capacity.
 const OVERSHOOT_BYTES: u64 = 2 << 20;
 
-/// Allows for the roots of empty trees, one put beyond the quota, and the test's own memory.
+/// Allows for the roots of empty trees, one put beyond the capacity, and the test's own memory.
 const SLACK_BYTES: u64 = 48 << 10;
 
 /// The buffer of the snapshot's decoder.
@@ -37,7 +37,7 @@ fn kind(write: &Write) -> usize {
         Write::Tick => 5,
         Write::Configure(_) => 6,
         Write::Auth(_) => 7,
-        Write::SetQuota { .. } => 8,
+        Write::SetCapacity { .. } => 8,
         Write::RenewAll => 9,
         Write::Raise(_) => 10,
         Write::Disarm(_) => 11,
@@ -75,7 +75,7 @@ impl Subject {
         let mut subject = Self { heap_before: in_use(), ..Self::default() };
         let (cluster_version, sessions_max) = (CLUSTER_VERSION_MAX, SESSIONS_MAX);
         subject.write(Write::Configure(Settings { cluster_version, sessions_max }));
-        subject.write(Write::SetQuota { bytes: QUOTA });
+        subject.write(Write::SetCapacity { bytes: CAPACITY });
         subject
     }
 
@@ -110,7 +110,7 @@ impl Subject {
         (in_use() - self.heap_before).try_into().unwrap()
     }
 
-    /// What the quota counts, and the stated sizes of the state that has limits of its own.
+    /// What the capacity counts, and the stated sizes of the state that has limits of its own.
     fn counted(&self) -> u64 {
         self.store.total_bytes()
             + self.store.sessions().len() as u64 * 288
@@ -131,7 +131,7 @@ impl Subject {
         let overshoot = if self.has_claims { OVERSHOOT_BYTES } else { 0 };
         let mut line = String::new();
         for (what, bytes, base, percent_max) in [
-            ("counted/quota", self.store.total_bytes(), QUOTA + overshoot, 107),
+            ("counted/capacity", self.store.total_bytes(), CAPACITY + overshoot, 107),
             ("heap/estimate", heap, self.store.heap_bytes(), 100),
             ("heap", heap, counted, 125),
             ("snapshot", bytes.len() as u64, counted, 125),

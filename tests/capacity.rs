@@ -1,11 +1,11 @@
-//! Measures stores that extreme commands have built, and compares them with what the quota counts.
-//! "The quota" in docs/guarantees.md states the bounds. `--nocapture` prints the measurements.
+//! Measures stores that extreme commands have built, and compares them with what the capacity counts.
+//! "The capacity" in docs/guarantees.md states the bounds. `--nocapture` prints the measurements.
 
 #[path = "common/heap.rs"]
 mod heap;
-#[path = "quota/loads.rs"]
+#[path = "capacity/loads.rs"]
 mod loads;
-#[path = "quota/subject.rs"]
+#[path = "capacity/subject.rs"]
 mod subject;
 
 use loads::{Load, Shape};

@@ -1,6 +1,6 @@
 //! Series of writes that take as much memory as they can for what they count.
 
-use crate::subject::{QUOTA, SESSIONS_MAX, Subject};
+use crate::subject::{CAPACITY, SESSIONS_MAX, Subject};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClaimId, ClientId, Index, LeaseId, NodeId, Sequence};
 use raft_kv_core::store::alarm::{Alarm, AlarmKind};
@@ -58,7 +58,8 @@ impl Load {
                 while put(it, it.index, shape) {}
             }
             Self::Versions(shape) => {
-                (0..QUOTA as usize / (240 + shape.value_bytes)).for_each(|_| _ = put(it, 0, shape));
+                (0..CAPACITY as usize / (240 + shape.value_bytes))
+                    .for_each(|_| _ = put(it, 0, shape));
             }
             Self::Claims => {
                 it.has_claims = true;

@@ -1,12 +1,12 @@
-//! Derives the quota from the disk.
+//! Derives the capacity from the disk.
 
 use crate::inbox::{Inbound, Inbox};
 use crate::metrics::Metrics;
 use crate::node::resources::MemoryPlan;
+use crate::options::NodeOptions;
 use crate::settings::Settings;
 use crate::storage::capacity::DiskSpace;
 use raft_kv_core::wal::SEGMENT_BYTES;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -16,27 +16,27 @@ use tracing::warn;
 /// The time between two measurements of the disk space.
 const DISK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The quota that even the smallest disk allows, in bytes.
-const DISK_QUOTA_MIN: u64 = 4 << 20;
+/// The capacity that even the smallest disk allows, in bytes.
+const DISK_CAPACITY_MIN: u64 = 4 << 20;
 
-/// The quota, in whole MiB, for a node that may use `bytes` of its disk. Besides the current
+/// The capacity, in whole MiB, for a node that may use `bytes` of its disk. Besides the current
 /// segment and the spares, the disk must hold two snapshots and the log between them.
 fn fitting(bytes: u64) -> u64 {
-    DISK_QUOTA_MIN.max((bytes.saturating_sub(4 * SEGMENT_BYTES) / 4) >> 20 << 20)
+    DISK_CAPACITY_MIN.max((bytes.saturating_sub(4 * SEGMENT_BYTES) / 4) >> 20 << 20)
 }
 
-/// The default quota in bytes. It follows the size of the disk and not its free space, because a
-/// voter that starts on a full disk must not lower the quota of the others.
-pub(super) fn default_bytes(plan: MemoryPlan, data_dir: &Path) -> u64 {
-    let disk = DiskSpace::measure(data_dir).map_or(u64::MAX, |disk| fitting(disk.total));
-    plan.quota_bytes().min(disk)
+/// The node's capacity in bytes. It follows the size of the disk and not its free space, because a
+/// voter that starts on a full disk must not lower the capacity of the others.
+pub(super) fn own_bytes(plan: MemoryPlan, options: &NodeOptions) -> u64 {
+    let disk = DiskSpace::measure(&options.data_dir).map_or(u64::MAX, |disk| fitting(disk.total));
+    plan.capacity_bytes().min(disk).min(options.capacity_bytes_max.unwrap_or(u64::MAX))
 }
 
 /// Measures the space of the data directory forever, and tells the driver of significant changes.
 /// Another thread measures, because a hung disk must not stop the driver.
 pub(super) async fn measure_disk(settings: Arc<Settings>, metrics: Arc<Metrics>, inbox: Inbox) {
-    let mut quota = settings.quota_bytes;
-    let own = quota;
+    let mut capacity = settings.capacity_bytes;
+    let own = capacity;
     loop {
         let path = settings.options.data_dir.clone();
         let disk = spawn_blocking(move || DiskSpace::measure(&path)).await.ok().flatten();
@@ -44,16 +44,16 @@ pub(super) async fn measure_disk(settings: Arc<Settings>, metrics: Arc<Metrics>,
         if let Some(disk) = disk {
             let [low, high] =
                 disk.own.map(|bytes| fitting(disk.free.saturating_add(bytes)).min(own));
-            let has_grown = low > quota && (low == own || low - quota > quota / 16);
-            if has_grown || high < quota - quota / 16 {
-                if quota == own {
+            let has_grown = low > capacity && (low == own || low - capacity > capacity / 16);
+            if has_grown || high < capacity - capacity / 16 {
+                if capacity == own {
                     warn!(
-                        "the disk has space for a quota of only {high} bytes, which applies if a \
+                        "the disk has space for a capacity of only {high} bytes, which applies if a \
                          majority has no more; free some space, or enlarge the disk"
                     );
                 }
-                quota = if has_grown { low } else { high };
-                inbox.send(Inbound::DiskQuota(quota)).await;
+                capacity = if has_grown { low } else { high };
+                inbox.send(Inbound::DiskCapacity(capacity)).await;
             }
         }
         sleep(DISK_INTERVAL).await;

@@ -1,0 +1,34 @@
+//! The limits on the size of the store.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A limit on the size of the store. Variant order is part of the wire format: only append.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Limit {
+    /// What the memory and the disks of the nodes can hold. A key counts for its memory.
+    #[default]
+    Capacity,
+    /// What the operator allows. A key counts for its name, its value and 32 bytes.
+    Quota,
+}
+
+impl Limit {
+    /// What raises the limit, as an instruction.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Capacity => "give every node more memory or disk space",
+            Self::Quota => "raise --quota or --quota-backend-bytes on every node",
+        }
+    }
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Capacity => "capacity",
+            Self::Quota => "quota",
+        })
+    }
+}
