@@ -5,7 +5,6 @@ pub(crate) mod limits;
 
 pub use focus::Focus;
 
-use crate::random::mix;
 use crate::random::{Purpose, Random, mix};
 use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::id::NodeId;

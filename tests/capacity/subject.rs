@@ -37,7 +37,7 @@ fn kind(write: &Write) -> usize {
         Write::Tick => 5,
         Write::Configure(_) => 6,
         Write::Auth(_) => 7,
-        Write::SetCapacity { .. } => 8,
+        Write::SetCapacity { .. } | Write::SetQuota { .. } => 8,
         Write::RenewAll => 9,
         Write::Raise(_) => 10,
         Write::Disarm(_) => 11,

@@ -801,8 +801,6 @@ fn node_history() -> NodeHistory {
         store_bytes: 900,
         used_bytes: 800,
         quota_bytes: Some(1 << 30),
-        capacity_bytes: Some(1 << 31),
-        nearest_limit: Limit::Quota,
     };
     NodeHistory {
         now,
@@ -915,6 +913,8 @@ fn status() -> Status {
             bytes: 4096,
             used_bytes: 3072,
             quota_bytes: Some(8192),
+            capacity_bytes: Some(16_384),
+            nearest_limit: Limit::Quota,
             leases: 2,
             watches: 3,
             cluster_version: 1,
