@@ -266,8 +266,8 @@ pub struct Limits {
     pub watch_work_max: usize,
     /// How much history the leader keeps before it proposes a compaction.
     pub history_retention: Retention,
-    /// The log on disk and the compacted history are each bounded by a fraction of the capacity, but
-    /// may always take this many bytes.
+    /// The log on disk and the compacted history are each bounded by a fraction of the capacity,
+    /// but may always take this many bytes.
     pub backlog_bytes_min: u64,
 }
 
@@ -281,7 +281,8 @@ pub struct Retention {
     /// How many revisions before the current one stay readable, as in etcd's compaction by
     /// revision.
     pub revisions: Option<u64>,
-    /// How long a replaced version stays readable in any case, unless the capacity has no room for it.
+    /// How long a replaced version stays readable in any case, unless the capacity has no room for
+    /// it.
     pub age_min: Option<Duration>,
 }
 

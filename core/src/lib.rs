@@ -77,6 +77,8 @@
 //!    on any thread. Give each request its [`Flow`](fair::Flow), and reserve its memory first.
 //! 8. Act on the node's [`availability`](replica::Replica::availability).
 //! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
+//! 10. For an [undo history](store::undo), step `UndoInput::Opened` first, and execute the `undo`
+//!     tasks in order. Finish them before a local snapshot is logged.
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
 //! `send` into frames, and frames into inputs.
@@ -89,6 +91,7 @@
 
 pub mod archive;
 mod binary;
+pub mod blocks;
 pub mod bytes;
 mod checksum;
 pub mod client;

@@ -37,6 +37,7 @@ mod renewals;
 mod state;
 mod state_check;
 mod ticks;
+mod undo;
 mod version;
 mod writes;
 
@@ -48,6 +49,7 @@ pub use jobs::{Job, JobResult};
 pub use message::{Envelope, PeerBody};
 pub use quota::QuotaMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
+pub use undo::UndoInput;
 
 use crate::config::Config;
 use crate::error::Error;
@@ -72,10 +74,12 @@ use crate::replica::snapshots::Snapshots;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
 use crate::replica::ticks::Ticks;
+use crate::replica::undo::Undo;
 use crate::replica::version::Versions;
 use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
 use crate::store::auth::Caller;
+use crate::store::undo::UndoTask;
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
 use crate::store::{Accounts, Store, Unlimited, command};
 use crate::time::{Instant, UnixTime};
@@ -184,6 +188,8 @@ pub enum Input {
     SupportedVersion(NodeId, u32),
     /// This node's name and client URLs, which it then has published in the configuration.
     Profile(Profile),
+    /// A report about the undo files.
+    Undo(UndoInput),
 }
 
 /// Work for the driver. The fields can be handled independently of each other; see the [driver
@@ -206,6 +212,9 @@ pub struct Effects {
     /// Long computations. The driver runs each, on any thread and in any order, and reports its
     /// result with [`Input::JobDone`].
     pub jobs: Vec<Job>,
+    /// Work on the undo files, which the driver reports with [`Input::Undo`]. It must finish these
+    /// tasks before it logs a local snapshot of this `write` or of a later one.
+    pub undo: Vec<UndoTask>,
     /// Events for logs, traces and visualization.
     pub events: Vec<Event>,
     /// Large values to free. That can be slow, so a driver with threads does it in the background.
@@ -241,6 +250,7 @@ pub struct Replica {
     quotas: Quotas,
     publisher: Publisher,
     garbage: Garbage,
+    undo: Undo,
     ticks: Ticks,
     snapshots: Snapshots,
     page_ends: PageEnds,
@@ -272,6 +282,7 @@ impl Replica {
             quotas: Quotas::default(),
             publisher: Publisher::default(),
             garbage: Garbage::default(),
+            undo: Undo::default(),
             snapshots: Snapshots::default(),
             page_ends: PageEnds::default(),
             pending: Pending::new(Ticket(rng.next_u64() >> 1)),
@@ -335,7 +346,12 @@ impl Replica {
                 self.on_watch_request(stream, flow, caller, request);
             }
             Input::JobDone(result) => self.on_job_done(result),
-            Input::SnapshotLoaded(snapshot) => self.load_snapshot(*snapshot),
+            Input::SnapshotLoaded(snapshot) => {
+                self.load_snapshot(*snapshot);
+                if !self.state.raft.inspect().is_loading() {
+                    self.undo.on_applied(&self.state, &mut self.effects.undo);
+                }
+            }
             Input::WallClock(time) => self.wall_clock = time,
             Input::Capacity(node, incarnation, bytes) => {
                 self.quotas.record(&self.state, node, incarnation, bytes);
@@ -346,6 +362,7 @@ impl Replica {
                 self.versions.record(&self.state, node, version);
             }
             Input::Profile(profile) => self.publisher.set(profile),
+            Input::Undo(input) => self.undo.on_input(input, &mut self.effects.undo),
         }
     }
 
@@ -516,6 +533,9 @@ impl Replica {
                 }
                 Some(SnapshotWrite::Received(meta)) => write.installed = Some(Box::new(meta)),
                 None => {}
+            }
+            if write.snapshot.is_some() {
+                self.undo.flush(&self.state, &mut self.effects.undo);
             }
             self.effects.write = Some(write);
         }

@@ -21,8 +21,10 @@ use crate::store::command::{History, LeaseList, Outcome, Read, Session, StoreHas
 use crate::store::lease::{LeaseInfo, LeasePage, LeaseUsage, Renewed};
 use crate::store::range::RangeResult;
 use crate::store::txn::{Receipt, ReplicaCount, Txn, TxnResult};
+use crate::store::undo::UndoSource;
 use crate::store::usage::Usage;
 use crate::store::{Budget, ReadError, Store};
+use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
 /// A client's request.
@@ -299,6 +301,15 @@ pub struct StoreStatus {
     /// If that happened in the last 10 minutes, how far back the history then reached.
     #[serde(default)]
     pub history_cut_to_seconds: Option<u64>,
+    /// The oldest revision to which this node can undo changes. It is at most `compact_revision`.
+    #[serde(default)]
+    pub oldest_revision: Revision,
+    /// The time of that revision, or 0 if it is unknown.
+    #[serde(default)]
+    pub oldest_time: UnixTime,
+    /// The total length of this node's undo files in bytes.
+    #[serde(default)]
+    pub undo_bytes: u64,
 }
 
 impl StoreStatus {
@@ -495,11 +506,26 @@ impl Store {
         limits: &Limits,
         budget: &mut Budget,
     ) -> Result<Reply, ReadError> {
+        self.read_with(UndoSource::default(), read, limits, budget)
+    }
+
+    /// Like [`Store::read`], but a read of the past continues into the `undo` history.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Store::read`], or [`ReadError::Damaged`].
+    pub fn read_with(
+        &self,
+        undo: UndoSource<'_>,
+        read: &Read,
+        limits: &Limits,
+        budget: &mut Budget,
+    ) -> Result<Reply, ReadError> {
         Ok(match read {
             Read::Range(range) => Reply::Range(self.read_range(range, budget)?),
             Read::Txn(txn) => Reply::Txn(self.read_txn(txn, budget)?),
             Read::History { key, before } => {
-                Reply::History(self.history(key, *before, limits, budget)?)
+                Reply::History(self.history(undo, key, *before, limits, budget)?)
             }
             Read::Lease { id, keys } => Reply::Lease(self.lease_info(*id, *keys, budget)?),
             Read::Leases => Reply::Leases(self.lease_list(limits, budget)?),
@@ -511,7 +537,9 @@ impl Store {
                 Reply::Hash(self.checksum(revision.unwrap_or(self.revision()), budget)?)
             }
             Read::Auth(query) => Reply::Auth(self.auth().query(query).map_err(Error::from)?),
-            Read::Changes(query) => Reply::Changes(Box::new(self.changes(query, limits, budget)?)),
+            Read::Changes(query) => {
+                Reply::Changes(Box::new(self.changes(undo, query, limits, budget)?))
+            }
             Read::Usage { prefix, since } => {
                 Reply::Usage(Box::new(self.usage(prefix, *since, limits, budget)?))
             }

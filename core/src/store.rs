@@ -18,6 +18,7 @@
 //! | `capacity`, `quota` | The bounds on the store's memory, and on its logical size |
 //! | [`alarm`] | Alarms with which an administrator stops writes |
 //! | `history` | How much history is kept |
+//! | [`undo`] | Compacted history in files, which are local to a node |
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
 //! | [`backups`] | The backups that clients have reported |
 //! | `mvcc` | The versions of keys, and compaction |
@@ -46,6 +47,7 @@ pub mod session;
 pub mod stamp;
 pub(crate) mod state;
 pub mod txn;
+pub mod undo;
 pub mod usage;
 mod value;
 pub mod watch;

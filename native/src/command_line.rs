@@ -134,6 +134,12 @@ struct Args {
     #[arg(long, value_name = "DURATION|SIZE", value_delimiter = ',')]
     history_retention: Vec<Bound>,
 
+    /// For how long raft-cli history, diff and revert can read a change after it was made, even if
+    /// it is compacted. It is kept in files, which take at most a tenth of the disk. 0 or `off`
+    /// removes them [default: 24h]
+    #[arg(long, value_name = "DURATION", value_parser = retention::parse_undo)]
+    undo_retention: Option<Duration>,
+
     /// The size of the keys and values, such as 2GiB, at which writes that add to them are
     /// rejected. Each key and lease counts for 32 bytes more, and history does not count. The
     /// smallest value among the voters applies [default: only the capacity, which is about 40 % of
@@ -413,6 +419,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         no_bootstrap,
         timing,
         history_retention,
+        undo_retention: args.undo_retention.unwrap_or(default.undo_retention),
         bcrypt_cost: args.bcrypt_cost,
         slow_request_ms: args.slow_request,
         quota_bytes: args.quota,

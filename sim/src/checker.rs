@@ -35,6 +35,7 @@ mod promises;
 mod queries;
 mod responses;
 mod state;
+mod undo;
 mod validity;
 mod view;
 mod violation;

@@ -19,6 +19,7 @@ mod telemetry;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod undo;
 mod upgrade;
 mod what_if;
 
@@ -59,6 +60,7 @@ use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_kv_core::raft::{Configuration, Member};
 use raft_kv_core::replica::Input;
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_core::store::undo::MemoryDirectory;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::Owner;
 use std::time::Duration;
@@ -424,7 +426,16 @@ impl Sim {
             Event::JobDone(id, start, job) => {
                 let node = &self.nodes[self.index_of(id)];
                 let is_same_process = node.is_up() && node.starts == start;
-                if is_same_process { self.deliver(id, Input::JobDone(job.run())) } else { Ok(()) }
+                if !is_same_process {
+                    return Ok(());
+                }
+                let none = MemoryDirectory::new();
+                let result = job.run(node.undo.as_ref().map_or(&none, |(_, undo)| &undo.files));
+                self.deliver(id, Input::JobDone(result))
+            }
+            Event::UndoDone(id, start) => {
+                self.on_undo_done(id, start);
+                Ok(())
             }
             Event::Client(client) => self.poll_client(client),
             // A late repair from the fault plan must not cure the sick node.

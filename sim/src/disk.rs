@@ -14,6 +14,7 @@ use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::id::{EntryId, Incarnation, Index, WriteSeq};
 use raft_kv_core::raft::{Durable, SnapshotMeta};
+use raft_kv_core::store::undo::{UndoHistory, UndoWrite};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{
     Op, Owner, Rebuild, ReplayError, Replayed, Snapshot, Tail, Wal, Write, snapshot,
@@ -165,11 +166,17 @@ impl Disk {
         Ok(snapshot)
     }
 
-    /// Applies the log up to entry `last` to the `saved` snapshot.
-    pub(crate) fn rebuild(&self, saved: Snapshot, last: Index) -> Result<Snapshot, ReplayError> {
-        let mut rebuild = Rebuild::new(self.salt(), saved, last);
+    /// Applies the log up to entry `last` to the `saved` snapshot. See [`Rebuild`] for the rest.
+    pub(crate) fn rebuild(
+        &self,
+        saved: Snapshot,
+        last: Index,
+        undo: Option<UndoHistory>,
+        save: &mut dyn FnMut(UndoWrite),
+    ) -> Result<Snapshot, ReplayError> {
+        let mut rebuild = Rebuild::new(self.salt(), saved, last, undo);
         for (number, segment) in &self.synced.segments {
-            rebuild.push(*number, &segment.read())?;
+            rebuild.push(*number, &segment.read(), save)?;
         }
         rebuild.finish()
     }

@@ -58,6 +58,7 @@ pub mod shrink;
 mod sometimes;
 pub mod standalone;
 pub mod trace;
+mod undo;
 mod workload;
 
 pub use checker::{Property, Violation};

@@ -23,7 +23,7 @@ use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
 use raft_kv_core::request::{Reply, Response};
 use raft_kv_core::store::alarm::{Alarm, AlarmKind};
 use raft_kv_core::store::auth::{Caller, Name};
-use raft_kv_core::store::command::{Command, History, LeaseList, Read, StoreHash, Write};
+use raft_kv_core::store::command::{Command, LeaseList, Read, StoreHash, Write};
 use raft_kv_core::store::lease::{LeaseBatch, LeaseInfo, OwnedLeases, Renewed};
 use raft_kv_core::store::range::{Item, KeyRange};
 use raft_kv_core::store::stamp::{Author, Stamp};
@@ -502,18 +502,8 @@ impl Model {
                 Reply::Range(keys::range(self.keys(at), range, revision))
             }
             Read::Txn(txn) => Reply::Txn(self.transact(state, txn)?.0),
-            Read::History { key, before } => {
-                let changes = (state.compacted.0 + 1..=revision.0).rev();
-                let changes = changes.flat_map(|revision| self.changes(Revision(revision)));
-                let items = changes.map(|change| &change.item).filter(|item| item.key == *key);
-                let items = items.chain(self.keys(state.compacted).get(key));
-                let is_shown = |item: &&Item| before.is_none_or(|it| item.mod_revision < it);
-                let mut items: Vec<Item> = items.filter(is_shown).cloned().collect();
-                let length = self.page_length(&items);
-                let next = (length < items.len()).then(|| items[length - 1].mod_revision);
-                items.truncate(length);
-                let stamps = items.iter().map(|it| self.stamp(it.mod_revision).clone()).collect();
-                Reply::History(History { items, stamps, next, compact_revision: state.compacted })
+            Read::History { .. } | Read::Changes(_) => {
+                self.read_reaching(index, read, state.compacted, &Err(Error::NotFound))?
             }
             Read::Lease { id, keys } => {
                 let (ttl, remaining) = state.lease(*id).map(|it| (it.ttl, it.remaining()))?;
@@ -530,7 +520,6 @@ impl Model {
                 Reply::LeasePage(self.lease_page(state, owner, *after))
             }
             Read::LeaseUsage => Reply::LeaseUsage(self.lease_usage(state)),
-            Read::Changes(query) => Reply::Changes(Box::new(self.change_page(state, query)?)),
             Read::Usage { prefix, since } => {
                 Reply::Usage(Box::new(self.usage(state, prefix, *since)))
             }

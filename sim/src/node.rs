@@ -5,6 +5,7 @@ use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::memory::Memory;
 use crate::queue::Key;
+use crate::undo::UndoDisk;
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Process, StartId, Term};
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::Durable;
@@ -26,6 +27,8 @@ pub struct Node {
     /// Set while the node is up, if the network has connections.
     pub(crate) links: Option<Links>,
     pub(crate) disk: Disk,
+    /// Its undo files, and the incarnation that they belong to.
+    pub(crate) undo: Option<(Incarnation, UndoDisk)>,
     pub(crate) clock: Clock,
     /// The node is configured with the cluster's initial members, as opposed to joining later.
     pub(crate) has_initial_members: bool,
@@ -71,6 +74,7 @@ impl Node {
             id,
             replica: None,
             links: None,
+            undo: None,
             clock,
             has_initial_members: disk.is_initial_member(),
             cluster_version_max,
@@ -194,6 +198,7 @@ impl Node {
                 Input::Persisted(_)
                     | Input::DiskFull(_)
                     | Input::JobDone(_)
+                    | Input::Undo(_)
                     | Input::Release(_)
                     | Input::Room { .. }
                     | Input::Watch { .. }

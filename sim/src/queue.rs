@@ -28,6 +28,8 @@ pub(crate) enum Event {
     Loaded(NodeId),
     /// A job finishes that a node began in its start with this number.
     JobDone(NodeId, u64, Job),
+    /// The next undo task finishes that a node began in its start with this number.
+    UndoDone(NodeId, u64),
     /// The clients of a node have read what takes this memory, in the given start of the node.
     Read(NodeId, u64, Vec<Share>),
     /// The first node is told that the process of the second has ended.

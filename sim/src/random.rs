@@ -31,6 +31,7 @@ pub(crate) enum Purpose {
     Targeted = 50,
     AuthOptions = 51,
     Extensions = 53,
+    Undo = 70,
 }
 
 #[derive(Clone, Debug)]

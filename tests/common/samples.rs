@@ -581,6 +581,7 @@ fn past_replies() -> [(&'static str, Response); 7] {
     let Point { revision, time, .. } = POINT;
     let (previous, stamp) = (Some(item(Some("Bob"))), stamp(Author::LeaseExpiry));
     let changes = ChangePage {
+        oldest: Revision(300),
         since: Revision(600),
         since_time: UnixTime(1),
         replaced_at: time,
@@ -741,7 +742,13 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
         ("range", Ok(Reply::Range(range))),
         (
             "history",
-            Ok(Reply::History(History { items, stamps, next: Some(revision), compact_revision })),
+            Ok(Reply::History(History {
+                items,
+                stamps,
+                next: Some(revision),
+                compact_revision,
+                oldest: Revision(300),
+            })),
         ),
         (
             "lease",
@@ -915,6 +922,9 @@ fn status() -> Status {
             quota_bytes: Some(8192),
             capacity_bytes: Some(16_384),
             nearest_limit: Limit::Quota,
+            oldest_revision: Revision(300),
+            oldest_time: POINT.time,
+            undo_bytes: 4096,
             leases: 2,
             watches: 3,
             cluster_version: 1,

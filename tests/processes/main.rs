@@ -42,6 +42,7 @@ mod startup;
 mod terminal;
 mod tls;
 mod undo;
+mod undo_files;
 mod versions;
 mod watches;
 

@@ -11,6 +11,7 @@ use raft_kv_core::replica::{Dropped, Effects, Envelope, Input, Job, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::Accounts;
 use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::undo::MemoryDirectory;
 use raft_kv_core::store::watch::WatchRequest;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{Snapshot, Wal, Write};
@@ -215,7 +216,7 @@ impl Cluster {
             .jobs
             .pop_front()
             .ok_or_else(|| format!("node {id} has no job"))?;
-        self.step(id, Input::JobDone(job.run()))
+        self.step(id, Input::JobDone(job.run(&MemoryDirectory::new())))
     }
 
     /// Executes the effects of all steps so far: sends messages and submits writes. Writes to a
@@ -224,7 +225,7 @@ impl Cluster {
         let mut was_polled = false;
         while let Some(id) = self.stepped.pop_first() {
             let (now, mut memory) = (self.testbed.now, std::mem::take(&mut self.memory));
-            let Effects { write, load, send, reply, watch, jobs, events, dropped } =
+            let Effects { write, load, send, reply, watch, jobs, undo: _, events, dropped } =
                 self.replica(id)?.effects_within(now, &mut memory);
             self.memory = memory;
             for dropped in dropped {

@@ -194,7 +194,8 @@ fn versions(state: &ClusterState) -> Finding {
     Finding::ok(found)
 }
 
-/// The store's size against its nearest limit, and any alarm that stops writes before that is reached.
+/// The store's size against its nearest limit, and any alarm that stops writes before that is
+/// reached.
 fn quota(state: &ClusterState) -> Finding {
     if let Some(alarm) = state.reference.alarms.first() {
         let advice = "once its cause is gone, run raft-cli alarm disarm";
@@ -226,7 +227,20 @@ fn history(state: &ClusterState) -> Finding {
             format!("the capacity has forced out history older than {seconds} s"),
             "give every node more memory, or paged lists and resumed watches may fail as compacted",
         ),
-        None => Finding::ok("the capacity has room for the retained history"),
+        None => Finding::ok(undo_reach(state)),
+    }
+}
+
+/// How far back the nodes can undo changes.
+fn undo_reach(state: &ClusterState) -> String {
+    let statuses = state.members.iter().filter_map(|member| member.status);
+    let reaches = statuses.map(|it| (it.store.oldest_revision.0.max(1), it.node));
+    match reaches.clone().min().zip(reaches.max()) {
+        Some(((furthest, _), (nearest, node))) if furthest < nearest => {
+            format!("undo reaches back to revision {furthest}, but node {node} only to {nearest}")
+        }
+        Some(((furthest, _), _)) => format!("undo reaches back to revision {furthest}"),
+        None => "no node reports".to_owned(),
     }
 }
 

@@ -9,7 +9,7 @@ use crate::replica::pending::PendingCount;
 use crate::request::{Applied, Reply};
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Outcome, Write};
-use crate::store::{BYTES_PER_UNIT, Budget, Store};
+use crate::store::{BYTES_PER_UNIT, Budget, ReadError, Store};
 
 impl Replica {
     /// Applies a bounded number of committed entries, so that heartbeats are not delayed.
@@ -45,6 +45,7 @@ impl Replica {
                 self.on_applied(id, command, result);
             } else if self.garbage.bars_clones
                 && !self.queries.has_jobs()
+                && !self.undo.is_writing()
                 && !self.state_checks.is_hashing()
             {
                 // The defragmentation can run now, and goes first.
@@ -75,6 +76,7 @@ impl Replica {
         self.state.applied = id;
         let size = LogSize::of(self.state.raft.log().entry(id.index));
         self.snapshots.on_applied(size);
+        self.undo.on_applied(&self.state, &mut self.effects.undo);
         self.page_ends.on_applied(&self.state, size);
         self.effects.jobs.extend(self.state_checks.hash_if_at_target(&self.state));
     }
@@ -84,6 +86,7 @@ impl Replica {
         self.state.applied.index < self.state.raft.commit_index()
             && self.state.applying.is_none()
             && !self.is_outdated()
+            && !self.undo.is_overdue(&self.state)
     }
 
     pub(super) fn on_job_done(&mut self, JobResult(done): JobResult) {
@@ -100,6 +103,9 @@ impl Replica {
                 self.check_state(|checks, state, actions| checks.on_hashed(state, hash, actions));
             }
             Done::Answered { ticket, result, work } => {
+                if let Err(ReadError::Damaged(last)) = result {
+                    self.undo.on_damaged(last, &mut self.effects.undo);
+                }
                 if let Some(response) = self.queries.on_job_done(ticket, result, work) {
                     self.reply(ticket, response);
                 }

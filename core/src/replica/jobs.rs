@@ -12,6 +12,7 @@ use crate::request::Reply;
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Outcome, Read};
 use crate::store::txn::{Receipt, Shape, Txn, TxnOutcome};
+use crate::store::undo::{UndoDirectory, UndoHistory, UndoSource};
 use crate::store::{Budget, ReadError, Store};
 use crate::time::ClusterTime;
 
@@ -43,9 +44,21 @@ pub struct Job(Box<(Store, Task)>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 enum Task {
-    Apply { id: EntryId, time: ClusterTime, command: Command },
-    Query { ticket: Ticket, query: Query, limits: Limits, items_max: usize },
-    Hash { round: u64 },
+    Apply {
+        id: EntryId,
+        time: ClusterTime,
+        command: Command,
+    },
+    Query {
+        ticket: Ticket,
+        query: Query,
+        undo: Option<UndoHistory>,
+        limits: Limits,
+        items_max: usize,
+    },
+    Hash {
+        round: u64,
+    },
 }
 
 /// The result of a [`Job`], for [`Input::JobDone`](super::Input::JobDone).
@@ -56,7 +69,7 @@ pub struct JobResult(pub(super) Box<Done>);
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 pub(super) enum Done {
     Applied { id: EntryId, command: Command, result: Executed, store: Store },
-    Answered { ticket: Ticket, result: Result<Built, Error>, work: usize },
+    Answered { ticket: Ticket, result: Result<Built, ReadError>, work: usize },
     Hashed(u32),
 }
 
@@ -102,10 +115,11 @@ impl Query {
     pub(super) fn run(
         &self,
         store: &Store,
+        undo: UndoSource<'_>,
         limits: &Limits,
         budget: &mut Budget,
     ) -> Result<Built, ReadError> {
-        let reply = self.evaluate(store, limits, budget)?;
+        let reply = self.evaluate(store, undo, limits, budget)?;
         let bytes = budget.shortfall().unwrap_or_else(|| reply.size().memory());
         Error::check_size(limits.reply_bytes_max, bytes).map_err(|reason| self.omitted(reason))?;
         let reply = budget.shortfall().is_none().then_some(reply);
@@ -115,6 +129,7 @@ impl Query {
     fn evaluate(
         &self,
         store: &Store,
+        undo: UndoSource<'_>,
         limits: &Limits,
         budget: &mut Budget,
     ) -> Result<Reply, ReadError> {
@@ -126,7 +141,7 @@ impl Query {
                     budget.spend(store.lease_count())?;
                 }
                 store.authorize_read(caller, read).map_err(Error::from)?;
-                store.read(read, limits, budget)
+                store.read_with(undo, read, limits, budget)
             }
             Self::TxnResult(txn, outcome, receipt) => {
                 let mut result = store.txn_result(txn, *outcome, budget)?;
@@ -145,20 +160,22 @@ impl Job {
     /// The job only measures a result with more than `items_max` items.
     pub(super) fn query(
         store: Store,
+        undo: Option<UndoHistory>,
         ticket: Ticket,
         query: Query,
         limits: Limits,
         items_max: usize,
     ) -> Self {
-        Self(Box::new((store, Task::Query { ticket, query, limits, items_max })))
+        Self(Box::new((store, Task::Query { ticket, query, undo, limits, items_max })))
     }
 
     pub(super) fn hash(store: Store, round: u64) -> Self {
         Self(Box::new((store, Task::Hash { round })))
     }
 
-    /// Does the work. This may take seconds, and touches nothing outside the job.
-    pub fn run(self) -> JobResult {
+    /// Does the work. This may take seconds, and touches nothing outside the job but the node's
+    /// undo files, which it reads from `directory`.
+    pub fn run(self, directory: &dyn UndoDirectory) -> JobResult {
         let (mut store, task) = *self.0;
         JobResult(Box::new(match task {
             Task::Apply { id, time, command } => {
@@ -166,15 +183,12 @@ impl Job {
                 Done::Applied { id, command, result, store }
             }
             Task::Hash { round } => Done::Hashed(store.state_hash(round)),
-            Task::Query { ticket, query, limits, items_max } => {
-                let mut work = 0;
-                let result = Budget::unlimited(|budget| {
-                    budget.limit_items(items_max);
-                    let result = query.run(&store, &limits, budget);
-                    work = budget.spent();
-                    result
-                });
-                Done::Answered { ticket, result, work }
+            Task::Query { ticket, query, undo, limits, items_max } => {
+                let undo = UndoSource { history: undo.as_ref(), directory: Some(directory) };
+                let mut budget = Budget::new(usize::MAX);
+                budget.limit_items(items_max);
+                let result = query.run(&store, undo, &limits, &mut budget);
+                Done::Answered { ticket, result, work: budget.spent() }
             }
         }))
     }

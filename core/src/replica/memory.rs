@@ -9,7 +9,8 @@ const JOB_BYTES_PER_KEY: u64 = 256;
 impl Replica {
     fn pinned_revision(&self) -> Revision {
         let results = [self.pending.pinned_revision(), self.queries.pinned_revision()];
-        self.garbage.pinned_revision(&self.state, &self.watchers, results)
+        let pinned = self.garbage.pinned_revision(&self.state, &self.watchers, results);
+        self.undo.pinned_revision().map_or(pinned, |saved| saved.min(pinned))
     }
 
     /// Whether a leader should hold back puts, because a watch or a snapshot transfer keeps it from
@@ -31,9 +32,10 @@ impl Replica {
         oldest.is_some_and(|oldest| self.state.store.has_garbage(oldest))
     }
 
-    /// Frees a bounded part of the compacted history.
+    /// Saves compacted history in undo files, and frees a bounded part of what is saved.
     pub(super) fn collect_garbage(&mut self) {
         self.garbage.note_evictions(&self.state);
+        self.undo.trim(&self.state, self.wall_clock, &mut self.effects.undo);
         if self.state.store.has_garbage(Revision(u64::MAX)) {
             self.garbage.update_pins(&self.state, &self.watchers);
         }
@@ -42,6 +44,10 @@ impl Replica {
                 .store
                 .collect_garbage(self.pinned_revision(), self.state.config.limits.inline_work_max);
             self.garbage.has_collected |= !self.state.store.has_garbage(Revision(u64::MAX));
+        }
+        // A write holds a clone of the history, which would keep the garbage alive.
+        if !self.has_garbage() && !self.garbage.bars_clones {
+            self.undo.poll_write(&self.state, &mut self.effects.undo);
         }
         self.garbage.update_delay(&self.state);
     }
@@ -55,6 +61,7 @@ impl Replica {
         let has_clone = driver_has_clone
             || self.state.applying.is_some()
             || self.queries.has_jobs()
+            || self.undo.is_writing()
             || self.state_checks.is_hashing()
             || self.snapshots.latest.is_some();
         if !has_clone {

@@ -5,7 +5,6 @@
 //! and built again later, so a waiting query holds nothing but its request. A write reaches this
 //! point only after it has been applied, so nothing here ever waits for a commit.
 
-use crate::error::Error;
 use crate::fair::{Demand, FairQueue, Flow, Holder};
 use crate::id::{Revision, Ticket};
 use crate::replica::admission::OVERLOADED;
@@ -15,6 +14,7 @@ use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
 use crate::request::{Reply, Response};
 use crate::store::command::Read;
+use crate::store::undo::{UndoHistory, UndoSource};
 use crate::store::{Accounts, Budget, ReadError};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,6 +45,7 @@ pub(super) struct Source<'a> {
     pub(super) state: &'a State,
     pub(super) page_ends: &'a PageEnds,
     pub(super) state_checks: &'a StateChecks,
+    pub(super) undo: UndoSource<'a>,
 }
 
 #[derive(Clone, Debug)]
@@ -139,8 +140,9 @@ impl Queries {
             // Only a node that is behind may acknowledge a write that it has not applied, so this
             // result must not wait until the node serves again. It reads no keys.
             query @ Query::TxnResult(_, it, _) if it.revision > state.store.revision() => {
-                let run =
-                    |budget: &mut Budget| query.run(&state.store, &state.config.limits, budget);
+                let run = |budget: &mut Budget| {
+                    query.run(&state.store, source.undo, &state.config.limits, budget)
+                };
                 return Some(Budget::unlimited(run).and_then(|it| it.reply.ok_or(OVERLOADED)));
             }
             _ => self.run_inline(source, work, &deferred),
@@ -174,13 +176,13 @@ impl Queries {
         work: &mut Work,
         deferred: &Deferred,
     ) -> Result<Built, ReadError> {
-        let Source { state, page_ends, state_checks } = source;
+        let Source { state, page_ends, state_checks, undo } = source;
         let (before, limits) = (work.0, &state.config.limits);
         let result = work.run(limits, |budget| match &deferred.query {
             Query::Read(caller, Read::Log { after }) => {
                 page_ends.read(state, caller, *after, state_checks.confirmed(), budget)
             }
-            query => query.run(&state.store, limits, budget),
+            query => query.run(&state.store, undo, limits, budget),
         });
         self.add_work(deferred.flow, work.0 - before);
         result
@@ -189,7 +191,8 @@ impl Queries {
     fn on_result(&mut self, ticket: Ticket, result: Result<Built, ReadError>) -> Option<Response> {
         match result {
             Ok(built) => self.built.push((ticket, built)),
-            Err(ReadError::OverBudget) => self.await_job(ticket),
+            // After damage, the next job sees the undo files that remain.
+            Err(ReadError::OverBudget | ReadError::Damaged(_)) => self.await_job(ticket),
             Err(ReadError::Failed(error)) => return self.remove(ticket).map(|_| Err(error)),
         }
         None
@@ -199,12 +202,12 @@ impl Queries {
     pub(super) fn on_job_done(
         &mut self,
         ticket: Ticket,
-        result: Result<Built, Error>,
+        result: Result<Built, ReadError>,
         work: usize,
     ) -> Option<Response> {
         let flow = self.jobs.remove(&ticket)?;
         self.add_work(flow, work);
-        self.on_result(ticket, result.map_err(ReadError::Failed))
+        self.on_result(ticket, result)
     }
 
     /// Runs a bounded number of queries. Returns the failures, and the results that have room.
@@ -232,12 +235,19 @@ impl Queries {
     }
 
     /// The job for the next query, if a slot is free.
-    pub(super) fn start_job(&mut self, state: &State) -> Option<Job> {
+    pub(super) fn start_job(&mut self, state: &State, undo: Option<&UndoHistory>) -> Option<Job> {
         let limits = &state.config.limits;
         let ticket = self.next_job(limits.query_jobs_max)?;
         let Deferred { query, reserved_items, .. } = self.by_ticket[&ticket].clone();
         let items_max = reserved_items + limits.inline_work_max * UNRESERVED_ITEMS_FACTOR;
-        Some(Job::query(state.store.clone(), ticket, query, limits.clone(), items_max))
+        Some(Job::query(
+            state.store.clone(),
+            undo.cloned(),
+            ticket,
+            query,
+            limits.clone(),
+            items_max,
+        ))
     }
 
     /// Reserves the memory of a result, and then returns it, or builds it if it was only measured.

@@ -20,15 +20,16 @@ use std::time::Duration;
 /// Beyond this many reports, those of nodes that are not members are forgotten.
 const REPORTS_MAX: usize = 64;
 
-/// A node's capacity may be below the cluster's by this fraction, because machines of one type report
-/// slightly different amounts of memory.
+/// A node's capacity may be below the cluster's by this fraction, because machines of one type
+/// report slightly different amounts of memory.
 const TOLERANCE_DIVISOR: u64 = 16;
 
 /// How often a follower repeats its reports, and for how long the leader uses them.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_VALIDITY: Duration = Duration::from_secs(3);
 
-/// A message about the capacity or the quota. Variant order is part of the wire format: only append.
+/// A message about the capacity or the quota. Variant order is part of the wire format: only
+/// append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuotaMessage {
     /// A follower's disk has space for only this many bytes of its capacity.
@@ -96,8 +97,8 @@ impl Quotas {
         self.refused
     }
 
-    /// Whether the disks have pushed the capacity far below the store's size. A put would then fail,
-    /// and its entry would take space that deletes need.
+    /// Whether the disks have pushed the capacity far below the store's size. A put would then
+    /// fail, and its entry would take space that deletes need.
     pub(super) fn is_short_of_disk(&self, state: &State) -> bool {
         let mut disks = self.reports.values().filter_map(|report| report.disk);
         state.store.room().is_none()

@@ -7,6 +7,7 @@ use crate::id::{Index, NodeId};
 use crate::raft::{Progress, Raft, SnapshotMeta};
 use crate::replica::{Availability, Replica};
 use crate::request::{FollowerStatus, Resources, Status, StoreStatus, TxnLimits};
+use crate::store::undo::UndoHistory;
 use crate::store::{Store, write_bytes_max};
 use crate::wal::Snapshot;
 use std::time::Duration;
@@ -59,9 +60,10 @@ impl Replica {
         }
     }
 
-    /// The part of the status that describes the store. Takes constant time.
+    /// The part of the status that describes the store.
     pub fn store_status(&self) -> StoreStatus {
         let (store, (history_evictions, reach)) = (&self.state.store, self.early_evictions());
+        let (oldest_revision, oldest_time) = self.undo.source().oldest(store);
         let mut status = StoreStatus {
             revision: store.revision(),
             compact_revision: store.compact_revision(),
@@ -75,6 +77,9 @@ impl Replica {
             cluster_version: self.state.cluster_version(),
             history_evictions,
             history_cut_to_seconds: reach.map(|reach| reach.as_secs()),
+            oldest_revision,
+            oldest_time,
+            undo_bytes: self.undo_history().map_or(0, UndoHistory::bytes),
         };
         if status.nearest_limit == Limit::Capacity {
             status.used_bytes = status.scale_to_quota(store.used_bytes());
@@ -107,6 +112,11 @@ impl Replica {
             SnapshotMeta { last: self.state.applied, time, configuration: configuration.clone() };
         (!self.state.raft.inspect().is_loading())
             .then(|| Snapshot { meta, store: self.state.store.clone() })
+    }
+
+    /// The compacted history that this node keeps in files, unless that is turned off.
+    pub fn undo_history(&self) -> Option<&UndoHistory> {
+        self.undo.history.as_ref()
     }
 
     /// The Raft state.

@@ -2,6 +2,7 @@
 
 mod admission;
 mod excerpt;
+mod undo;
 
 use super::*;
 use crate::config::Limits;

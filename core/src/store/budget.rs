@@ -1,6 +1,7 @@
 //! Bounds the work and the memory of one operation on the store.
 
 use crate::error::Error;
+use crate::id::Revision;
 use crate::store::failure::Failure;
 use crate::store::range::Item;
 
@@ -19,12 +20,14 @@ pub struct Budget {
 }
 
 /// Why a read has no result.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadError {
     /// The read has failed.
     Failed(Error),
     /// The read needs a larger [`Budget`].
     OverBudget,
+    /// The [undo file](super::undo) that ends with this revision is damaged or gone.
+    Damaged(Revision),
 }
 
 impl From<Error> for ReadError {
@@ -53,6 +56,7 @@ impl Budget {
     pub fn unlimited<T>(read: impl FnOnce(&mut Self) -> Result<T, ReadError>) -> Result<T, Error> {
         read(&mut Self::new(usize::MAX)).map_err(|error| match error {
             ReadError::Failed(error) => error,
+            ReadError::Damaged(compact_revision) => Error::Compacted { compact_revision },
             ReadError::OverBudget => unreachable!("the budget is unlimited"),
         })
     }

@@ -5,11 +5,11 @@
 //! store is *full* and rejects the writes that would add to it. That raises no
 //! [alarm](super::alarm), so none has to be disarmed.
 //!
-//! The [history](super::history) gets the part of the capacity that is unused, so a delete frees space
-//! at once. The log and the sessions are bounded in proportion to the capacity.
+//! The [history](super::history) gets the part of the capacity that is unused, so a delete frees
+//! space at once. The log and the sessions are bounded in proportion to the capacity.
 //!
-//! `tests/capacity.rs` compares these counts with the real heap. They decide the results of commands,
-//! so changing one needs a new cluster version.
+//! `tests/capacity.rs` compares these counts with the real heap. They decide the results of
+//! commands, so changing one needs a new cluster version.
 
 use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::store::Store;
@@ -48,8 +48,8 @@ const CHANGE_EXCESS_BYTES: u64 = 96;
 /// Users and roles take at most this many times what their own limit counts.
 const AUTH_FACTOR: u64 = 4;
 
-/// How far a write may take the store beyond its capacity or its quota, in bytes. Any put within the default
-/// limit can cross it, so the store is full, and says so, before it rejects one.
+/// How far a write may take the store beyond its capacity or its quota, in bytes. Any put within
+/// the default limit can cross it, so the store is full, and says so, before it rejects one.
 pub(super) const OVERSHOOT_BYTES_MAX: u64 = 2 << 20;
 
 /// The capacity allows one session for this many bytes, which is about 16 times a session's size.
@@ -61,9 +61,9 @@ const SESSIONS_MIN: u64 = 8_192;
 /// One write may take this fraction of the capacity.
 const WRITE_DIVISOR: u64 = 8;
 
-/// The most bytes of keys and values that a node admits in one write under the cluster's `capacity`,
-/// whatever its own limit. Every member must buffer and log the write, even if the store then
-/// rejects it, and the capacity reflects the memory and the disk of the smallest one.
+/// The most bytes of keys and values that a node admits in one write under the cluster's
+/// `capacity`, whatever its own limit. Every member must buffer and log the write, even if the
+/// store then rejects it, and the capacity reflects the memory and the disk of the smallest one.
 pub fn write_bytes_max(capacity: Option<u64>) -> usize {
     let bytes = capacity.unwrap_or(u64::MAX) / WRITE_DIVISOR;
     bytes.clamp(REQUEST_BYTES_DEFAULT as u64, REQUEST_BYTES_CEILING as u64) as usize
@@ -80,7 +80,8 @@ impl Store {
         self.capacity
     }
 
-    /// The bytes that count against the capacity: the approximate memory of keys, leases and claims.
+    /// The bytes that count against the capacity: the approximate memory of keys, leases and
+    /// claims.
     pub fn used_bytes(&self) -> u64 {
         self.mvcc.live_bytes() as u64
             + self.len() as u64 * KEY_OVERHEAD_BYTES
@@ -120,8 +121,8 @@ impl Store {
         count as u64 * CLAIM_BYTES + if self.has_old_counts() { 0 } else { key_bytes as u64 }
     }
 
-    /// How far the newest revision exceeds the history's own part of `capacity`. Only a later revision
-    /// can evict its tombstones, so a write that makes none must leave room for them.
+    /// How far the newest revision exceeds the history's own part of `capacity`. Only a later
+    /// revision can evict its tombstones, so a write that makes none must leave room for them.
     fn unevictable_bytes(&self, capacity: u64) -> u64 {
         let bytes = if self.has_old_counts() { 0 } else { self.mvcc.newest_bytes() };
         bytes.saturating_sub(capacity / HISTORY_DIVISOR)

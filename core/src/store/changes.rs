@@ -1,11 +1,13 @@
-//! Reads what has changed in a key range since a revision or a time, and who changed it.
+//! Reads what has changed in a key range since a revision or a time, and who changed it. The read
+//! continues into the [undo history](super::undo).
 
 use crate::config::Limits;
 use crate::id::Revision;
 use crate::store::failure::Failure;
-use crate::store::mvcc::{Change, Position};
+use crate::store::mvcc::{Position, Version};
 use crate::store::range::{Item, KeyRange};
 use crate::store::stamp::Stamp;
+use crate::store::undo::{Reader, UndoSource};
 use crate::store::{Budget, ReadError, Store};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
@@ -68,8 +70,12 @@ pub struct ChangePage {
     pub until: Revision,
     /// The changes, in the order in which they were made.
     pub changes: Vec<StampedChange>,
-    /// The `since` and the `skip` of the next page, if there is one.
+    /// The `since` and the `skip` of the next page, if there is one. A page that ends in the undo
+    /// history may be short or empty.
     pub next: Option<(Revision, u64)>,
+    /// The oldest state after which this node has every change. Another may reach further back.
+    #[serde(default)]
+    pub oldest: Revision,
 }
 
 impl Moment {
@@ -94,9 +100,9 @@ impl ChangeQuery {
 }
 
 impl StampedChange {
-    fn of(change: &Change, with_previous: bool) -> Self {
-        let previous = with_previous.then(|| change.previous_item()).flatten();
-        Self { item: change.new.item(false), previous, stamp: change.new.stamp.clone() }
+    fn of(new: &Version, previous: Option<&Version>) -> Self {
+        let previous = previous.filter(|old| old.is_live()).map(|old| old.item(false));
+        Self { item: new.item(false), previous, stamp: new.stamp.clone() }
     }
 
     /// The approximate size in bytes, in memory or encoded.
@@ -123,58 +129,103 @@ impl Store {
         first.map(|change| change.new.stamp.time).unwrap_or_default()
     }
 
-    /// The revision of `moment`, which must be readable.
-    fn resolve(&self, moment: Option<Moment>) -> Result<Revision, Failure> {
-        let compact_revision = self.compact_revision();
-        let oldest = compact_revision.max(Revision(1));
-        match moment {
-            None => Ok(oldest),
-            Some(Moment::Revision(at)) => self.mvcc.check_readable(at).map(|()| at.max(oldest)),
-            Some(Moment::Time(time)) if time < self.time_of(oldest) => {
-                Err(Failure::Compacted { compact_revision })
-            }
-            Some(Moment::Time(time)) => {
-                Ok(self.first_revision(oldest, |revision| self.time_of(revision.next()) > time))
-            }
+    /// Like [`Store::time_of`], for any revision that `undo` reaches.
+    fn time_in(
+        &self,
+        undo: &mut Reader<'_>,
+        revision: Revision,
+        budget: &mut Budget,
+    ) -> Result<UnixTime, ReadError> {
+        if revision >= undo.boundary {
+            Ok(self.time_of(revision))
+        } else if revision <= undo.oldest.0 {
+            Ok(undo.oldest.1)
+        } else {
+            Ok(undo.first_where(|it, _| it >= revision, budget)?.unwrap_or_default().1)
         }
+    }
+
+    /// The revision of `moment`, which `undo` must reach.
+    fn resolve(
+        &self,
+        undo: &mut Reader<'_>,
+        moment: Moment,
+        budget: &mut Budget,
+    ) -> Result<Revision, ReadError> {
+        let (oldest, oldest_time) = undo.oldest;
+        let revision = match moment {
+            Moment::Revision(at) if at > self.revision() => {
+                return Err(Failure::FutureRevision { revision: self.revision() }.into());
+            }
+            Moment::Revision(at) => Some(at.max(Revision(1))).filter(|at| *at >= oldest),
+            Moment::Time(time) if time < oldest_time => None,
+            Moment::Time(time) if time < self.time_of(undo.boundary) => {
+                undo.first_where(|_, it| it > time, budget)?.map(|(later, _)| later.prev())
+            }
+            Moment::Time(time) => {
+                let is_last = |revision: Revision| self.time_of(revision.next()) > time;
+                Some(self.first_revision(undo.boundary.max(Revision(1)), is_last))
+            }
+        };
+        Ok(revision.ok_or(Failure::Compacted { compact_revision: oldest })?)
     }
 
     /// Iterates over the retained changes after `revision`, to all keys.
     pub fn changes_after(&self, revision: Revision) -> impl Iterator<Item = StampedChange> {
         let first = Position::start_of(revision.next().max(self.compact_revision()));
-        self.mvcc.history().iter_from(&first).map(|(_, change)| StampedChange::of(change, false))
+        self.mvcc
+            .history()
+            .iter_from(&first)
+            .map(|(_, change)| StampedChange::of(&change.new, None))
     }
 
     /// Reads a page of changes. All pages of a query together visit the history once.
     ///
     /// # Errors
     ///
-    /// Either end is compacted or in the future, or the budget is too small.
+    /// Either end is older than `undo` reaches or in the future, the budget is too small, or an
+    /// undo file is damaged.
     pub fn changes(
         &self,
+        undo: UndoSource<'_>,
         query: &ChangeQuery,
         limits: &Limits,
         budget: &mut Budget,
     ) -> Result<ChangePage, ReadError> {
-        let (since, until) = (self.resolve(query.since)?, query.until.unwrap_or(self.revision()));
-        self.mvcc.check_readable(until)?;
-        let (mut changes, mut next, mut count, mut bytes) = (Vec::new(), None, 0, 0);
-        let first = Position { revision: since.next(), sub: query.skip };
-        let history = self.mvcc.history().iter_from(&first);
-        for (position, change) in history.take_while(|(position, _)| position.revision <= until) {
-            budget.spend(change.new.work())?;
-            if !query.keys.contains(change.new.key.as_bytes()) {
-                continue;
-            }
-            let change = StampedChange::of(change, query.previous);
+        let undo = &mut undo.reader(self);
+        let oldest = undo.oldest.0;
+        let since = self.resolve(undo, query.since.unwrap_or(Moment::Revision(oldest)), budget)?;
+        let until = query.until.unwrap_or(self.revision());
+        self.resolve(undo, Moment::Revision(until), budget)?;
+        let since_time = self.time_in(undo, since, budget)?;
+        let replaced_at = self.time_in(undo, since.next(), budget)?;
+
+        let (mut changes, mut count, mut bytes) = (Vec::new(), 0, 0);
+        let mut add = |new: &Version, previous: Option<&Version>, budget: &mut Budget| {
+            let change = StampedChange::of(new, previous.filter(|_| query.previous));
             (count, bytes) = (count + 1, bytes + change.size());
-            if count > 1 && (count > limits.list_keys_max || bytes > limits.list_bytes_max) {
-                next = Some((position.revision.prev(), position.sub));
+            let fits =
+                count == 1 || (count <= limits.list_keys_max && bytes <= limits.list_bytes_max);
+            if fits {
+                changes.extend(budget.keeps(change.size()).then_some(change));
+            }
+            fits
+        };
+        let first = Position { revision: since.next(), sub: query.skip };
+        let mut next = undo.changes(&query.keys, (first, until), budget, &mut add)?;
+        let history = self.mvcc.history().iter_from(&first.max(Position::after(undo.boundary)));
+        for (position, change) in history.take_while(|(position, _)| position.revision <= until) {
+            if next.is_some() {
                 break;
             }
-            changes.extend(budget.keeps(change.size()).then_some(change));
+            budget.spend(change.new.work())?;
+            if query.keys.contains(change.new.key.as_bytes())
+                && !add(&change.new, change.previous.as_deref(), budget)
+            {
+                next = Some(*position);
+            }
         }
-        let (since_time, replaced_at) = (self.time_of(since), self.time_of(since.next()));
-        Ok(ChangePage { since, since_time, replaced_at, until, changes, next })
+        let next = next.map(|position| (position.revision.prev(), position.sub));
+        Ok(ChangePage { since, since_time, replaced_at, until, changes, next, oldest })
     }
 }

@@ -127,12 +127,14 @@ pub enum Read {
     Range(Range),
     /// Evaluates a transaction that has no puts or deletes.
     Txn(Txn),
-    /// Reads one page of a key's retained versions, newest first.
+    /// Reads one page of a key's retained versions, newest first, including those in the
+    /// [undo history](super::undo).
     History {
         /// The key.
         #[serde(with = "text")]
         key: Bytes,
-        /// Start below this revision: the `next` cursor of the previous page.
+        /// Start below this revision: the `next` cursor of the previous page. With any other one,
+        /// the pages may lack a version that was written before [`History::oldest`].
         #[serde(default)]
         before: Option<Revision>,
     },
@@ -214,10 +216,14 @@ pub struct History {
     /// The time and the author of each of the `items`.
     #[serde(default)]
     pub stamps: Vec<Stamp>,
-    /// The cursor for the next page, if any.
+    /// The cursor for the next page, if any. A page that ends in the undo history may be short or
+    /// empty.
     pub next: Option<Revision>,
-    /// The lowest readable revision. Versions that were replaced by then are gone.
+    /// The lowest revision at which a range can be read.
     pub compact_revision: Revision,
+    /// This node has no version that was replaced by this revision. Another may reach further back.
+    #[serde(default)]
+    pub oldest: Revision,
 }
 
 /// All leases.

@@ -1,9 +1,9 @@
 //! How much history the store keeps.
 //!
 //! The leader proposes compactions according to its [retention](crate::config::Retention). The
-//! capacity needs no proposal: a command that leaves more history than the capacity has room for *evicts*
-//! the oldest revisions as part of being applied. Every version counts in full, even if it shares
-//! its value in memory, so a state counts for the same after a restart.
+//! capacity needs no proposal: a command that leaves more history than the capacity has room for
+//! *evicts* the oldest revisions as part of being applied. Every version counts in full, even if it
+//! shares its value in memory, so a state counts for the same after a restart.
 //!
 //! A node may keep a bounded *backlog* of compacted history for its own clients.
 
@@ -22,7 +22,8 @@ const EVICTION_DIVISOR: u64 = 16;
 /// The backlog may take this fraction of the capacity.
 const BACKLOG_DIVISOR: u64 = 16;
 
-/// The compactions that the capacity has forced since the store was created or read from a snapshot.
+/// The compactions that the capacity has forced since the store was created or read from a
+/// snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evictions {
     /// How many there were.

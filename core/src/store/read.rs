@@ -8,8 +8,9 @@ use crate::id::{LeaseId, Revision};
 use crate::store::command::{History, LeaseList, StoreHash};
 use crate::store::key::Key;
 use crate::store::lease::LeaseInfo;
-use crate::store::mvcc::Position;
+use crate::store::mvcc::{Position, Version};
 use crate::store::range::{Item, Page, Range, RangeResult};
+use crate::store::undo::UndoSource;
 use crate::store::{Budget, ReadError, Store};
 
 impl Store {
@@ -46,34 +47,43 @@ impl Store {
 
     pub(crate) fn history(
         &self,
+        undo: UndoSource<'_>,
         key: &[u8],
         before: Option<Revision>,
         limits: &Limits,
         budget: &mut Budget,
     ) -> Result<History, ReadError> {
-        let compact_revision = self.compact_revision();
+        let mut undo = undo.reader(self);
+        let (oldest, boundary) = (undo.oldest.0, undo.boundary);
         budget.spend_bytes(key.len())?;
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
-        let (mut next, mut stamps) = (self.mvcc.index().get(&Key::new(key)), Vec::new());
+        let mut stamps = Vec::new();
+        let mut add = |version: &Version, budget: &mut Budget| {
+            let fits = page.push(version.item(false), budget);
+            stamps.resize(page.items.len(), version.stamp.clone());
+            fits
+        };
+        let mut next = self.mvcc.index().get(&Key::new(key));
         if let Some((newest, before)) = next.zip(before) {
-            let at = Position::start_of(before).max(Position::after(compact_revision));
+            let at = Position::start_of(before).max(Position::after(boundary));
             next = self.mvcc.version_at(newest, at, budget)?;
         }
-        while let Some(version) = next {
+        let before = before.unwrap_or(Revision(u64::MAX));
+        let (mut end, mut has_room) = (before.min(boundary.next()), true);
+        while let Some(version) = next.filter(|_| has_room) {
             budget.spend(1)?;
             let revision = version.position.revision;
             // Older versions may still be in memory, but that differs between nodes.
-            let is_oldest = revision <= compact_revision;
-            let is_shown =
-                before.is_none_or(|before| revision < before) && (version.is_live() || !is_oldest);
-            if is_shown && !page.push(version.item(false), budget) {
-                break;
+            let is_oldest = revision <= boundary;
+            if revision < before && (version.is_live() || !is_oldest) {
+                (end, has_room) = (end.min(revision), add(version, budget));
             }
-            stamps.resize(page.items.len(), version.stamp.clone());
             next = self.mvcc.previous(version).filter(|_| !is_oldest);
         }
+        let pause = if has_room { undo.versions(key, end, budget, add)? } else { None };
         let next = page.items.last().filter(|_| page.is_cut).map(|last| last.mod_revision);
-        Ok(History { items: page.items, stamps, next, compact_revision })
+        let (next, compact_revision) = (next.or(pause), self.compact_revision());
+        Ok(History { items: page.items, stamps, next, compact_revision, oldest })
     }
 
     pub(crate) fn lease_info(

@@ -1,13 +1,14 @@
 //! Applies the log on disk to a snapshot, one segment at a time.
 //!
-//! That log can be half as large as the capacity, so it does not fit into memory beside a full store.
-//! A starting node [skips](crate::raft::Durable::skip_committed) its committed part, and
+//! That log can be half as large as the capacity, so it does not fit into memory beside a full
+//! store. A starting node [skips](crate::raft::Durable::skip_committed) its committed part, and
 //! reads it again while it loads its state.
 
 use crate::config::Limits;
 use crate::id::{Index, Revision};
 use crate::raft::{Entry, Payload};
 use crate::store::command::Command;
+use crate::store::undo::{Removal, UndoHistory, UndoWrite};
 use crate::wal::record::VERSION;
 use crate::wal::{Replay, ReplayError, Snapshot, Unsupported};
 
@@ -24,13 +25,21 @@ impl Snapshot {
 
     /// Like [`Snapshot::apply`], with the entry's decoded command.
     pub(crate) fn apply_decoded(&mut self, entry: &Entry, command: Option<&Command>) {
+        self.advance(entry, command);
+        self.collect_garbage(Revision(u64::MAX));
+    }
+
+    fn advance(&mut self, entry: &Entry, command: Option<&Command>) {
         self.meta.advance(entry);
         if let Some(command) = command {
             // The result is for the client. A rejected write leaves the store consistent.
             let _ = self.store.apply(self.meta.last.index, entry.time, command);
-            while self.store.has_garbage(Revision(u64::MAX)) {
-                self.store.collect_garbage(Revision(u64::MAX), 1_024);
-            }
+        }
+    }
+
+    fn collect_garbage(&mut self, pinned: Revision) {
+        while self.store.has_garbage(pinned) {
+            self.store.collect_garbage(pinned, 1_024);
         }
     }
 }
@@ -48,29 +57,53 @@ pub struct Rebuild {
     replay: Replay,
     state: Snapshot,
     last: Index,
+    undo: Option<UndoHistory>,
 }
 
 impl Rebuild {
     /// Starts from `saved`, which is the default if the log has no snapshot, and ends after entry
-    /// `last`. The WAL was written with `salt`.
-    pub fn new(salt: u32, saved: Snapshot, last: Index) -> Self {
-        Self { replay: Replay::new(salt), state: saved, last }
+    /// `last`. The WAL was written with `salt`. The state keeps the compacted changes that the
+    /// node's `undo` history lacks.
+    pub fn new(salt: u32, saved: Snapshot, last: Index, undo: Option<UndoHistory>) -> Self {
+        Self { replay: Replay::new(salt), state: saved, last, undo }
     }
 
-    /// Applies what the next segment commits.
+    /// Applies what the next segment commits. If the compacted changes take too much memory, passes
+    /// them to `save`. That must run the write, and report it to the replica before the state.
     ///
     /// # Errors
     ///
     /// If the segment is corrupt or of another version.
-    pub fn push(&mut self, number: u64, bytes: &[u8]) -> Result<(), ReplayError> {
+    pub fn push(
+        &mut self,
+        number: u64,
+        bytes: &[u8],
+        save: &mut dyn FnMut(UndoWrite),
+    ) -> Result<(), ReplayError> {
         self.replay.push(number, bytes)?;
-        for (index, entry) in self.replay.take_committed() {
+        for (index, entry) in Vec::from_iter(self.replay.take_committed()) {
             if index == self.state.meta.last.index.next() && index <= self.last {
-                self.state.apply(&entry)?;
+                self.state.advance(&entry, command_of(&entry)?.as_ref());
+                let pinned = self.save_undo(save);
+                self.state.collect_garbage(pinned);
             }
         }
         while self.state.store.defragment(&Limits::default()) {}
         Ok(())
+    }
+
+    /// Returns the oldest revision that must stay in memory.
+    fn save_undo(&mut self, save: &mut dyn FnMut(UndoWrite)) -> Revision {
+        let Some(undo) = &mut self.undo else { return Revision(u64::MAX) };
+        // The replica has its own copy of the history, and removes the files.
+        let (Snapshot { meta, store }, removals) = (&self.state, &mut Vec::new());
+        undo.follow(store, meta.last.index, removals);
+        while undo.is_write_urgent(store, &Limits::default()) {
+            let write = undo.next_write(store, undo.saved(), u64::MAX);
+            undo.skip_to(write.last(), Removal::Merged, removals);
+            save(write);
+        }
+        undo.saved()
     }
 
     /// Returns the state.

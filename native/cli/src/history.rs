@@ -1,6 +1,7 @@
 //! `raft-cli history` and `diff`: what has changed, who changed it, and when.
 
 use super::error::CliError;
+use super::furthest::{Furthest, compacted_at};
 use super::output::{Output, escape, event_name, print};
 use super::shared::{ArchiveArgs, EXIT_IDENTITY, MomentArgs};
 use super::values::bytes;
@@ -9,11 +10,12 @@ use raft_kv_backup::Progress;
 use raft_kv_backup::archive::check_clock;
 use raft_kv_client::{Author, Client, ClientError, Error, Item, KeyRange, Scan, Stamp};
 use raft_kv_core::archive::Lineage;
+use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::revert::{Diff, Difference};
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Request, Status};
 use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_kv_core::store::command::Read;
+use raft_kv_core::store::command::{History, Read};
 use raft_kv_core::time::UnixTime;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_net::clock::format_time;
@@ -29,8 +31,8 @@ Examples:
   raft-cli history app/ --prefix --from s3://backups/db | grep DELETE
 Each line has a revision, its time, its user, PUT or DELETE, the key and the value, separated by
 tabs and escaped as in `list`. The user is - without a log-in or a certificate. With --revision or
---time, only later changes are shown. The cluster has forgotten what was replaced before its last
-compaction; an archive has not.";
+--time, only later changes are shown. The cluster reaches back as far as the nodes'
+--undo-retention, by default 24 hours; an archive may reach further.";
 
 pub(super) const DIFF_EXAMPLES: &str = "\
 Examples:
@@ -39,6 +41,9 @@ Examples:
   raft-cli diff app/ --prefix --time 2027-03-01T14:05:00Z --from s3://backups/db
 Shows each key whose value or lease is not what it was then, with its last change. A line with - has
 the start of the old value, and one with + that of the new. --json prints the whole values.";
+
+/// The step that the progress line names.
+const READING: &str = "Reading revisions";
 
 /// How much of a value `diff` shows, in bytes.
 const VALUE_BYTES_MAX: usize = 160;
@@ -116,14 +121,18 @@ impl Past {
         &self,
         client: &Client,
         previous: bool,
+        progress: &Progress,
         mut visit: impl FnMut(ChangePage) -> io::Result<()>,
     ) -> Result<(), CliError> {
+        let (mut source, mut first) = (Furthest::new(client), None);
         let mut next =
             Some(ChangeQuery { previous, ..ChangeQuery::new(self.keys(), self.moment.moment()) });
         while let Some(query) = next {
-            let page: ChangePage =
-                client.call(Read::Changes(query.clone())).await.map_err(too_old)?;
+            let cut_at = |page: &ChangePage| query.since.is_none().then_some(page.oldest);
+            let page = source.read(Read::Changes(query.clone()), cut_at).await.map_err(too_old)?;
             check_clock(query.since, page.replaced_at)?;
+            let first = first.get_or_insert(page.since).0;
+            progress.items(READING, page.since.0 - first, page.until.0.saturating_sub(first));
             next = query.after(&page);
             visit(page)?;
         }
@@ -170,7 +179,7 @@ impl Past {
                 page.changes.into_iter().for_each(|change| diff.add_change(change));
                 Ok(())
             };
-            self.read_pages(client, true, add).await?;
+            self.read_pages(client, true, &Progress::new(!output.json), add).await?;
         }
         let (revision, time) = earlier.unwrap_or_default();
         Ok(Comparison { revision, time, differences: diff.finish() })
@@ -178,12 +187,9 @@ impl Past {
 }
 
 fn too_old(failure: ClientError) -> CliError {
-    let ClientError::Api(Error::Compacted { compact_revision }) = failure else {
-        return failure.into();
-    };
+    let Some(oldest) = compacted_at(&failure) else { return failure.into() };
     let message = format!(
-        "the cluster's history starts later, at revision {compact_revision}; give a later moment, \
-         or an archive as --from URL"
+        "the cluster's history starts later, at revision {oldest}; give a later moment, or an archive as --from URL"
     );
     CliError::reworded(&failure, message)
 }
@@ -195,6 +201,7 @@ pub(super) async fn history(
 ) -> Result<(), CliError> {
     let (HistoryArgs { past, keys_only }, mut count) = (args, 0);
     let (keys, since) = (past.keys(), past.moment.moment());
+    let (progress, mut oldest) = (Progress::new(!output.json), None);
     let mut show = |item: Item, stamp: Stamp| {
         count += 1;
         print_change(item, &stamp, keys_only, output)
@@ -203,23 +210,48 @@ pub(super) async fn history(
         (Some(url), _) => from_archive(&past, url, since, output, &mut show).await?,
         // This also shows a version from before the last compaction that is still current.
         (None, KeyRange::Key(key)) if since.is_none() => {
-            client
-                .history(key.clone())
-                .await?
-                .into_iter()
-                .try_for_each(|(item, it)| show(item, it))?;
+            let (versions, reach) = read_versions(client, key, &progress).await?;
+            progress.erase();
+            oldest = Some(reach);
+            versions.into_iter().rev().try_for_each(|(item, stamp)| show(item, stamp))?;
         }
         (None, _) => {
             let show = |page: ChangePage| {
+                oldest.get_or_insert(page.oldest);
+                if !page.changes.is_empty() {
+                    progress.erase();
+                }
                 page.changes.into_iter().try_for_each(|it| show(it.item, it.stamp))
             };
-            past.read_pages(client, false, show).await?;
+            past.read_pages(client, false, &progress, show).await?;
         }
+    }
+    drop(progress);
+    if let Some(oldest) = oldest.filter(|oldest| since.is_none() && *oldest > Revision(1)) {
+        output.info(&format!("the cluster's history starts at revision {oldest}"));
     }
     if count == 0 && !past.prefix && since.is_none() {
         return Err(ClientError::Api(Error::NotFound).into());
     }
     Ok(())
+}
+
+/// Reads the versions of `key`, newest first, and the revision to which they reach back.
+async fn read_versions(
+    client: &Client,
+    key: &Bytes,
+    progress: &Progress,
+) -> Result<(Vec<(Item, Stamp)>, Revision), ClientError> {
+    let (mut source, mut before, mut versions) = (Furthest::new(client), None, Vec::new());
+    loop {
+        let cut_at = |page: &History| page.next.is_none().then_some(page.oldest);
+        let page = source.read(Read::History { key: key.clone(), before }, cut_at).await?;
+        versions.extend(page.items.into_iter().zip(page.stamps));
+        let Some(next) = page.next else { return Ok((versions, page.oldest)) };
+        let since = |revision: Revision| page.compact_revision.0.saturating_sub(revision.0);
+        progress.items(READING, since(next), since(page.oldest));
+        before = Some(next);
+    }
 }
 
 async fn from_archive(

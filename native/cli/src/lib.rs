@@ -25,6 +25,7 @@ mod connect;
 mod doctor;
 mod error;
 mod events;
+mod furthest;
 mod history;
 mod import;
 mod init;

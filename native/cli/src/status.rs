@@ -7,6 +7,8 @@ use raft_kv_client::ClientError;
 use raft_kv_core::health::{Health, Level};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::{Configuration, DiskHealth, RoleName};
+use raft_kv_core::request::StoreStatus;
+use raft_kv_net::clock::wall_time;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -102,9 +104,21 @@ fn version(node: &Node) -> Option<String> {
     Some(diagnostics.settings.version.clone())
 }
 
+/// The oldest revision to which a node can undo changes, and its age if that is known.
+fn undo_reach(store: &StoreStatus) -> String {
+    let revision = store.oldest_revision.0.max(1);
+    if store.oldest_time.0 == 0 {
+        return revision.to_string();
+    }
+    let minutes = (wall_time() - store.oldest_time).as_secs() / 60;
+    format!("{revision} ({} h {} min ago)", minutes / 60, minutes % 60)
+}
+
 /// Prints the table of `--verbose`.
 fn print_table(survey: &Survey) -> io::Result<()> {
-    let header = ["NODE", "ADDRESS", "VERSION", "TERM", "LAG", "CONTACT", "KEYS", "SIZE", "QUOTA"];
+    let header = [
+        "NODE", "ADDRESS", "VERSION", "TERM", "LAG", "CONTACT", "KEYS", "SIZE", "QUOTA", "UNDO TO",
+    ];
     let mut rows = vec![header.map(str::to_owned)];
     for node in &survey.nodes {
         let status = node.result.as_ref().ok().map(|contact| &contact.status);
@@ -120,6 +134,7 @@ fn print_table(survey: &Survey) -> io::Result<()> {
             status.map(|status| status.keys.to_string()),
             status.map(|status| size(status.store.bytes)),
             status.and_then(|status| status.store.quota_use()),
+            status.map(|status| undo_reach(&status.store)),
         ];
         rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
     }

@@ -69,6 +69,17 @@ impl Client {
         Self { timeout, ..self }
     }
 
+    /// The timeout of this clone's calls.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// The addresses that the client knows: those it was given, and any leader's that it has
+    /// learnt.
+    pub fn addresses(&self) -> Vec<String> {
+        self.endpoints.addresses()
+    }
+
     /// How the client connects.
     pub fn options(&self) -> &ConnectOptions {
         &self.endpoints.options

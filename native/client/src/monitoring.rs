@@ -3,7 +3,9 @@
 use crate::connection::Connection;
 use crate::error::{ClientError, unreachable};
 use crate::options::ConnectOptions;
+use raft_kv_core::error::Error;
 use raft_kv_core::id::NodeId;
+use raft_kv_core::request::Reply;
 use raft_kv_core::request::{Request, Status};
 use raft_kv_core::telemetry::ClientUsage;
 use raft_kv_core::telemetry::bundle::{ClockOffset, Diagnostics};
@@ -53,7 +55,15 @@ impl Monitor {
 
     /// Fetches the node's status.
     pub async fn status(&mut self) -> Result<Status, ClientError> {
-        match self.ask(&Frame::Request { id: 0, request: Request::Status }).await? {
+        self.call(Request::Status).await
+    }
+
+    /// Sends a request once, and returns the type of reply that it yields.
+    pub async fn call<T: TryFrom<Reply, Error = Error>>(
+        &mut self,
+        request: impl Into<Request>,
+    ) -> Result<T, ClientError> {
+        match self.ask(&Frame::Request { id: 0, request: request.into() }).await? {
             Frame::Response { response, .. } => Ok(response?.try_into()?),
             _ => Err(self.unexpected()),
         }

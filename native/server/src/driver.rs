@@ -27,6 +27,7 @@ use crate::net::limits::ConnectionLimits;
 use crate::settings::Settings;
 use crate::storage::recovery::{RecoveryError, StoredState, unsupported_error};
 use crate::storage::spool::StateClone;
+use crate::storage::undo::{UndoFiles, UndoTasks, UndoWriter};
 use crate::storage::writer::{DiskState, WriterHandle, disk_error};
 use crate::transport::Transport;
 use crate::view::ReplicaView;
@@ -41,7 +42,7 @@ use raft_kv_core::error::{ConfChangeError, Error};
 use raft_kv_core::id::Ticket;
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::{Configuration, Event, Member};
-use raft_kv_core::replica::{Effects, Input, Job, Replica};
+use raft_kv_core::replica::{Effects, Input, Job, Replica, UndoInput};
 use raft_kv_core::request::{Reply, Request, Resources};
 use raft_kv_core::store::auth::{AuthChange, AuthInfo, ROOT, Secret};
 use raft_kv_core::store::command::Write;
@@ -55,6 +56,7 @@ use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
+use std::thread::JoinHandle;
 use tokio::sync::{SetOnce, watch};
 use tokio::task::yield_now;
 use tracing::warn;
@@ -101,6 +103,8 @@ pub(crate) struct Driver {
     replica: Replica,
     clock: Clock,
     writer: WriterHandle,
+    /// For the jobs that read them.
+    pub(crate) undo_files: Arc<UndoFiles>,
     console: Console,
     transcript: Transcript,
     instruments: Instruments,
@@ -139,6 +143,7 @@ impl Driver {
                 clock.now(),
             ),
             clients: Clients::new(&shared),
+            undo_files: Arc::new(UndoFiles::new(&writer.dir)),
             transcript: Transcript::new(&shared.settings.identity, &configuration),
             shared,
             fatal,
@@ -167,6 +172,29 @@ impl Driver {
         if let Err(error) = self.loader.load(state, self.shared.inbox.clone(), self.fatal.clone()) {
             self.fatal.set(NodeError::cannot_start(error));
         }
+    }
+
+    /// Opens the undo history if the node keeps one, and returns the thread that writes it. This
+    /// precedes the load of `state`, which must not free the changes that the history lacks.
+    pub(crate) fn open_undo(
+        &mut self,
+        tasks: UndoTasks,
+        state: Option<&mut StoredState>,
+    ) -> Result<Option<JoinHandle<()>>, NodeError> {
+        let (Settings { identity, options, .. }, dir) = (&*self.shared.settings, &self.writer.dir);
+        let (files, log_end) = (self.undo_files.clone(), self.replica.raft().log().last_index());
+        let opened =
+            UndoWriter::open(dir.clone(), files, identity, log_end, options.undo_retention);
+        let opened =
+            opened.map_err(|error| disk_error("open the undo files in", dir.path(), &error));
+        let Some((writer, history)) = opened? else { return Ok(None) };
+        if let Some(state) = state {
+            state.undo = Some((history.clone(), self.writer.undo.clone()));
+        }
+        self.replica.step(self.clock.now(), Input::Undo(UndoInput::Opened(Box::new(history))));
+        let inbox = self.shared.inbox.clone();
+        let report = move |input| inbox.blocking_send(Inbound::Undo(input));
+        writer.start(tasks, report, self.fatal.clone()).map(Some).map_err(NodeError::cannot_start)
     }
 
     /// Runs until a fatal error, or until all senders of the inbox are dropped.
@@ -292,6 +320,7 @@ impl Driver {
                     }
                 }
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
+                Inbound::Undo(input) => self.replica.step(now, Input::Undo(input)),
                 Inbound::SnapshotLoaded(_, Ok(snapshot)) => {
                     self.replica.step(now, Input::SnapshotLoaded(snapshot));
                 }
@@ -374,7 +403,7 @@ impl Driver {
             report
         };
         self.shared.observers.publish(&mut self.next_report, &effects, now, build_report);
-        let Effects { write, load, send, reply, watch, jobs, events, dropped } = effects;
+        let Effects { write, load, send, reply, watch, jobs, undo, events, dropped } = effects;
         self.shared.view.publish(&self.replica, &events);
         if now >= self.instruments.deadline() {
             self.instruments.poll(now, &self.replica.status());
@@ -384,6 +413,7 @@ impl Driver {
         if !dropped.is_empty() {
             self.loader.free(dropped);
         }
+        undo.into_iter().for_each(|task| self.writer.undo.push(task));
         if let Some(meta) = load {
             self.load(StoredState::of(&self.writer.dir, *meta));
         }
@@ -467,7 +497,8 @@ impl Driver {
     /// Runs a large read or command on another thread. The replica bounds the number of jobs.
     fn start_job(&self, job: Job) {
         let (inbox, fatal) = (self.shared.inbox.clone(), self.fatal.clone());
-        let run = move || inbox.blocking_send(Inbound::JobDone(job.run()));
+        let files = self.undo_files.clone();
+        let run = move || inbox.blocking_send(Inbound::JobDone(job.run(&*files)));
         tokio::task::spawn_blocking(move || fatal.catch_panic(run));
     }
 

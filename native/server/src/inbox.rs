@@ -17,6 +17,7 @@ use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Holder;
 use raft_kv_core::id::{EntryId, Ticket};
+use raft_kv_core::replica::UndoInput;
 use raft_kv_core::replica::{Input, JobResult};
 use raft_kv_core::request::{Request, Response};
 use raft_kv_core::store::auth::Caller;
@@ -55,6 +56,8 @@ pub enum Inbound {
     CloneState(oneshot::Sender<StateClone>),
     /// A job of the replica has finished.
     JobDone(JobResult),
+    /// A report about the undo files.
+    Undo(UndoInput),
     /// The result of loading the state after this entry.
     SnapshotLoaded(EntryId, Result<Box<Snapshot>, RecoveryError>),
 }

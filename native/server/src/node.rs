@@ -30,6 +30,7 @@ use crate::settings::{Settings, Tls};
 use crate::storage::capacity::memory_bytes;
 use crate::storage::history_file::Recorder;
 use crate::storage::recovery::Opened;
+use crate::storage::undo::{UndoQueue, UndoTasks};
 use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::storage::{bootstrap_marker, diverged, etcd_directory, superseded};
 use crate::view::ReplicaView;
@@ -75,6 +76,7 @@ enum Exit {
 struct Threads {
     server: Option<Server>,
     writer: Option<JoinHandle<()>>,
+    undo: Option<JoinHandle<()>>,
     recorder: Option<Recorder>,
     sampler: Option<Sampler>,
 }
@@ -109,6 +111,7 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
             recorder.stop(exit.is_ok() && control.fatal.check().is_ok());
         }
         let _ = threads.writer.map(JoinHandle::join);
+        let _ = threads.undo.map(JoinHandle::join);
         control.fatal.check()?;
         data_loss = match exit? {
             Exit::DataLoss(loss) => Some(loss),
@@ -190,8 +193,8 @@ async fn run_incarnation(
     let api = Arc::new(Api::new(settings, inbox, metrics, capacity, control.hooks.page, clock));
     let Api { settings, view, inbox, metrics, transport, .. } = &*api;
     let has_quarantined_files = opened.has_quarantined_files;
-    let state = opened.take_state(inbox.limits().log_keep_bytes);
-    let (mut replica, writer, disk_state, thread) = restore(
+    let mut state = opened.take_state(inbox.limits().log_keep_bytes);
+    let (mut replica, writer, disk_state, thread, undo_tasks) = restore(
         options,
         inbox.limits().clone(),
         metrics,
@@ -226,7 +229,6 @@ async fn run_incarnation(
 
     threads.recorder = Recorder::start(&options.data_dir, metrics.clone());
     threads.server = Some(Server::start(&api, listener)?);
-    tokio::spawn(capacity::measure_disk(settings.clone(), metrics.clone(), inbox.clone()));
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
     threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;
     tokio::spawn(mark_if_diverged(view.clone(), options.data_dir.clone()));
@@ -240,6 +242,14 @@ async fn run_incarnation(
     let mut driver =
         Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
     let corruption = driver.corruption.clone();
+    threads.undo = driver.open_undo(undo_tasks, state.as_mut())?;
+    let undo_files = driver.undo_files.clone();
+    tokio::spawn(capacity::measure_disk(
+        settings.clone(),
+        metrics.clone(),
+        undo_files,
+        inbox.clone(),
+    ));
     if let Some(state) = state {
         driver.load(state);
     }
@@ -412,14 +422,15 @@ fn restore(
     opened: Opened,
     clock: Clock,
     is_marked: bool,
-) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), NodeError> {
+) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>, UndoTasks), NodeError>
+{
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
-    let fsyncs = metrics.fsyncs.clone();
+    let (fsyncs, (undo, undo_tasks)) = (metrics.fsyncs.clone(), UndoQueue::new());
     let (writer, disk_state, thread) =
-        writer::start(dir, wal, current, spares, limits.writes_max, fsyncs, fatal.clone())
+        writer::start(dir, wal, current, spares, limits.writes_max, fsyncs, undo, fatal.clone())
             .map_err(NodeError::cannot_start)?;
     // An earlier start without --no-bootstrap may have stored the initial members.
     let must_wait = options.no_bootstrap
@@ -443,5 +454,5 @@ fn restore(
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
     let mut replica = Replica::restore(config, durable, timer_start);
     replica.step(timer_start, Input::SupportedVersion(node, options.cluster_version_max));
-    Ok((replica, writer, disk_state, thread))
+    Ok((replica, writer, disk_state, thread, undo_tasks))
 }

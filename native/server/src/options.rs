@@ -64,6 +64,9 @@ pub struct NodeOptions {
     pub timing: Timing,
     /// How much history this node keeps while it is the leader.
     pub history_retention: Retention,
+    /// For how long this node keeps a change in its undo files after the history has lost it,
+    /// counted from the change. With zero it keeps none, and removes the files.
+    pub undo_retention: Duration,
     /// The memory from which the node derives its capacity and its limits, if not all that the
     /// process may use. Set it if the node shares the process.
     pub memory_bytes: Option<u64>,
@@ -176,6 +179,7 @@ impl NodeOptions {
             history_retention: Retention::default(),
             memory_bytes: None,
             slow_request_ms: Self::SLOW_REQUEST_MS,
+            undo_retention: Duration::from_hours(24),
             quota_bytes: None,
             capacity_bytes_max: None,
             connections_max: None,

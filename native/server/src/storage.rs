@@ -6,7 +6,7 @@
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
 //! on memory and disk space. [`export`] and [`import`] convert between backups and data
 //! directories. [`pacing`] bounds the cost of clones. [`history_file`] keeps the events and
-//! samples.
+//! samples, and [`undo`] the compacted changes.
 
 pub(crate) mod bootstrap_marker;
 pub(crate) mod capacity;
@@ -25,4 +25,5 @@ pub(crate) mod process;
 pub(crate) mod recovery;
 pub(crate) mod spool;
 pub(crate) mod superseded;
+pub(crate) mod undo;
 pub(crate) mod writer;

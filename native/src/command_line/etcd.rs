@@ -202,6 +202,8 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
         settings.duration("corrupt-check-time")?.or(options.timing.state_check_interval);
     options.timing = Timing { state_check_interval, ..Timing::new(election, heartbeat) };
     options.history_retention = history_retention(settings)?;
+    let undo_retention = settings.take_with("undo-retention", super::retention::parse_undo)?;
+    override_with(&mut options.undo_retention, undo_retention);
     override_with(&mut options.txn_ops_max, settings.take("max-txn-ops")?);
     override_with(&mut options.request_bytes_max, settings.take("max-request-bytes")?);
     let quota = settings.take::<i64>("quota-backend-bytes")?;

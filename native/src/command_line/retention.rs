@@ -1,4 +1,4 @@
-//! The values of `--history-retention`.
+//! The values of `--history-retention` and `--undo-retention`.
 
 use raft_kv_core::config::Retention;
 use std::str::FromStr;
@@ -49,6 +49,15 @@ pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
     match text.parse().map(Bound::Bytes).or_else(|_| text.parse()) {
         Ok(Bound::Bytes(bytes @ 1..)) => Ok(bytes),
         _ => Err("not a size above zero; write it like 512MiB or 8GB"),
+    }
+}
+
+/// Parses the value of `--undo-retention`.
+pub(super) fn parse_undo(text: &str) -> Result<Duration, &'static str> {
+    match text {
+        "0" | "off" => Ok(Duration::ZERO),
+        _ => humantime::parse_duration(text)
+            .map_err(|_| "not a duration; write it like 30m, 24h, 7d or off"),
     }
 }
 

@@ -161,11 +161,17 @@ impl Responses {
                 if is_allowed { Ok(()) } else { Err(wrong(None)) }
             }
             Request::Read { read, consistency } => {
-                let expected = |at| model.read_as(caller, at, read);
+                let expected = |at| model.read_answered(caller, at, read, response);
                 let at = positions(view.applied).rfind(|at| model.allows(&expected(*at), response));
                 let at = at.ok_or_else(|| wrong(Some(expected(view.applied))))?;
                 sometimes.hit_if(response.as_ref().is_err_and(is_denial), Point::ReadDenied);
                 sometimes.hit_if(at < view.applied, Point::ReadJobOvertaken);
+                if let Ok(Reply::Changes(page)) = response {
+                    let is_compacted = page.since < model.state(at).compacted;
+                    sometimes.hit_if(is_compacted && !page.changes.is_empty(), Point::UndoRead);
+                    sometimes
+                        .hit_if(page.changes.is_empty() && page.next.is_some(), Point::UndoPaused);
+                }
                 let is_stale = model.state(at).revision < model.state(model.last()).revision;
                 sometimes
                     .hit_if(is_stale && *consistency == Consistency::Local, Point::LocalReadStale);

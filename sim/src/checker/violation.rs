@@ -76,11 +76,13 @@ pub enum Property {
     /// With a healthy quorum, a client that knows all nodes is served in bounded time, and a node
     /// that cannot apply entries does not keep its clients.
     Availability,
+    /// A node's undo history has the changes of the model, and loses none without a fault.
+    Undo,
 }
 
 impl Property {
     /// All properties, starting with those of Figure 3.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::ElectionSafety,
         Self::LeaderAppendOnly,
         Self::LogMatching,
@@ -113,6 +115,7 @@ impl Property {
         Self::Access,
         Self::Lock,
         Self::Availability,
+        Self::Undo,
     ];
 }
 
@@ -150,6 +153,7 @@ impl fmt::Display for Property {
             Self::Lease => "Lease",
             Self::Access => "Access",
             Self::Lock => "Lock",
+            Self::Undo => "Undo",
             Self::Availability => "Availability",
         })
     }

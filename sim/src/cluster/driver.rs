@@ -15,9 +15,10 @@ use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::Config;
 use raft_kv_core::fair::{Holder, Share};
 use raft_kv_core::id::{Index, NodeId, Process};
-use raft_kv_core::raft::{Event as RaftEvent, LogSize, Profile};
-use raft_kv_core::replica::{Effects, Input, Replica};
+use raft_kv_core::raft::{Durable, Event as RaftEvent, LogSize, Profile};
+use raft_kv_core::replica::{Effects, Input, Replica, UndoInput};
 use raft_kv_core::store::Accounts;
+use raft_kv_core::store::undo::UndoTask;
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_core::wal::Snapshot;
 use std::time::Duration;
@@ -89,14 +90,26 @@ impl Sim {
         } else {
             now
         };
+        let Durable { snapshot, entries, .. } = &recovered.durable;
+        let base = snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
+        let undo = self.open_undo(index, Index(base + entries.len() as u64));
+        let mut undo_inputs = Vec::from_iter(undo.clone().map(|it| UndoInput::Opened(it.into())));
+        let node = &mut self.nodes[index];
         let mut skipped = LogSize::default();
         if self.options.native_fast_paths {
             skipped = recovered.durable.skip_committed(config.limits.log_keep_bytes);
         }
         if let Some(meta) = recovered.durable.snapshot.as_ref().filter(|_| skipped.entries > 0) {
             self.coverage.sometimes.hit(Point::StateRebuilt);
-            let rebuilt =
-                node.disk.rebuild(recovered.snapshot.unwrap_or_default(), meta.last.index);
+            let mut save = |write| {
+                let (points, task) =
+                    (&mut self.coverage.sometimes, UndoTask::Write(Box::new(write)));
+                points.hit(Point::UndoWrittenAtStart);
+                let (_, disk) = node.undo.as_mut().expect("the node has an undo history");
+                undo_inputs.extend(disk.execute(task, points));
+            };
+            let saved = recovered.snapshot.unwrap_or_default();
+            let rebuilt = node.disk.rebuild(saved, meta.last.index, undo, &mut save);
             recovered.snapshot = Some(rebuilt.map_err(|error| cannot_load(node.id, error))?);
         }
         if is_checked && let Some(Snapshot { meta, store }) = &recovered.snapshot {
@@ -104,6 +117,7 @@ impl Sim {
         }
         let mut replica = Replica::restore(config, recovered.durable, silent_since);
         replica.set_skipped(skipped);
+        undo_inputs.into_iter().for_each(|it| replica.step(silent_since, Input::Undo(it)));
         if self.options.has_profiles {
             let name = format!("start-{}", node.starts / 2);
             replica.step(silent_since, Input::Profile(Profile { name, client_urls: Vec::new() }));
@@ -194,7 +208,7 @@ impl Sim {
         Ok(())
     }
 
-    fn schedule_run(&mut self, index: usize) {
+    pub(super) fn schedule_run(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         if node.run.is_none() {
             let work = self.random.duration(Duration::ZERO, self.options.input_delay_max);
@@ -252,7 +266,7 @@ impl Sim {
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
-        let effects = take(replica, now, &mut node.memory);
+        let mut effects = take(replica, now, &mut node.memory);
         while replica.defragment(false) {}
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
@@ -285,8 +299,10 @@ impl Sim {
                 effects.events.iter().try_for_each(|event| self.check_event(replica, event));
             let (view, sometimes) = (View::of(replica), &mut self.coverage.sometimes);
             let check = check.and_then(|()| self.checker.on_step(&view, &effects, sometimes));
+            let check = check.and_then(|()| self.check_undo(index, &effects));
             self.tolerate(check)?;
         }
+        self.start_undo_tasks(index, &mut effects);
         self.counters.commits = self.checker.committed().0;
         self.coverage.on_step(&self.nodes, id, self.network.has_cuts(), &effects);
         self.nodes[index].disk.note_commit(self.now, commit);

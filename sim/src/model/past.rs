@@ -6,9 +6,10 @@ use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::store::auth::AuthChange;
+use raft_kv_core::request::{Reply, Response};
+use raft_kv_core::store::auth::{AuthChange, Caller};
 use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_kv_core::store::command::{Command, Write};
+use raft_kv_core::store::command::{Command, History, Read, Write};
 use raft_kv_core::store::range::{Item, Range, RangeResult};
 use raft_kv_core::store::usage::{NAME_BYTES_MAX, PrefixUsage, Usage};
 use raft_kv_core::time::UnixTime;
@@ -21,15 +22,107 @@ impl Model {
         if revision > state.revision { UnixTime(0) } else { self.stamp(revision).time }
     }
 
-    pub(super) fn change_page(
+    /// The time of a revision that exists.
+    pub(crate) fn time_of(&self, revision: Revision) -> UnixTime {
+        self.stamp(revision).time
+    }
+
+    /// Like [`Model::read_as`], for a node that has given `response`. That says how far back the
+    /// node's undo history reaches, and where it has paused. Other checks judge that reach.
+    pub(crate) fn read_answered(
+        &self,
+        caller: &Caller,
+        index: Index,
+        read: &Read,
+        response: &Response,
+    ) -> Response {
+        let without_undo = self.read_as(caller, index, read);
+        let is_denied = matches!(without_undo, Err(Error::Auth { .. }));
+        if is_denied || !matches!(read, Read::History { .. } | Read::Changes(_)) {
+            return without_undo;
+        }
+        let compacted = self.state(index).compacted;
+        let reaching = |oldest| self.read_reaching(index, read, compacted.min(oldest), response);
+        match response {
+            Ok(Reply::History(page)) => reaching(page.oldest),
+            Ok(Reply::Changes(page)) => reaching(page.oldest),
+            Err(Error::Compacted { compact_revision }) => reaching(*compact_revision),
+            // No other error names the reach.
+            _ => (0..compacted.0)
+                .map(|oldest| reaching(Revision(oldest)))
+                .find(|expected| self.allows(expected, response))
+                .unwrap_or(without_undo),
+        }
+    }
+
+    /// The correct response to a read of the past after entry `index`, at a node that reaches back
+    /// to `oldest`. Among compacted changes, the page may end as early as that in `found`.
+    pub(crate) fn read_reaching(
+        &self,
+        index: Index,
+        read: &Read,
+        oldest: Revision,
+        found: &Response,
+    ) -> Response {
+        let compacted = self.state(index).compacted;
+        let state = &State { compacted: oldest, ..self.state(index).clone() };
+        let may_pause = oldest < compacted;
+        Ok(match (read, found) {
+            (Read::Changes(query), found) => {
+                let next = if let Ok(Reply::Changes(page)) = found { page.next } else { None };
+                let pause = next.filter(|(since, _)| may_pause && *since < compacted);
+                Reply::Changes(Box::new(self.change_page(state, query, pause)?))
+            }
+            (Read::History { key, before }, found) => {
+                let found = if let Ok(Reply::History(page)) = found { Some(page) } else { None };
+                let page =
+                    self.history_page(state, key, *before, found.filter(|_| may_pause), compacted);
+                Reply::History(page)
+            }
+            _ => unreachable!("only these reads reach into the undo history"),
+        })
+    }
+
+    /// `found` is the node's own page, if it may have read undo files.
+    fn history_page(
+        &self,
+        state: &State,
+        key: &Bytes,
+        before: Option<Revision>,
+        found: Option<&History>,
+        compact_revision: Revision,
+    ) -> History {
+        let (oldest, before) = (state.compacted, before.unwrap_or(Revision(u64::MAX)));
+        let changes = (oldest.0 + 1..=state.revision.0).rev();
+        let changes = changes.flat_map(|revision| self.changes(Revision(revision)));
+        let changes = changes.map(|change| &change.item).filter(|item| item.key == *key);
+        // In the files, only the first change to a key leads to the version from before them.
+        let first_change = changes.clone().next_back().map(|item| item.mod_revision);
+        let is_out_of_sight = first_change.is_some_and(|it| before < it && it <= compact_revision)
+            && found.is_some_and(|page| page.items.is_empty());
+        let items = changes.chain(self.keys(oldest).get(key).filter(|_| !is_out_of_sight));
+        let mut items: Vec<Item> = items.filter(|it| it.mod_revision < before).cloned().collect();
+        let pause = found.and_then(|page| page.next);
+        let pause = pause.filter(|it| *it < before && *it <= compact_revision.next());
+        items.retain(|item| pause.is_none_or(|pause| item.mod_revision >= pause));
+        let length = self.page_length(&items);
+        let next = (length < items.len()).then(|| items[length - 1].mod_revision).or(pause);
+        items.truncate(length);
+        let stamps = items.iter().map(|it| self.stamp(it.mod_revision).clone()).collect();
+        History { items, stamps, next, compact_revision, oldest }
+    }
+
+    /// The page ends at `pause` at the latest, if that is beyond its start.
+    fn change_page(
         &self,
         state: &State,
         query: &ChangeQuery,
+        pause: Option<(Revision, u64)>,
     ) -> Result<ChangePage, Error> {
         let oldest = state.compacted.max(Revision(1));
         let since = match query.since {
             None => oldest,
-            Some(Moment::Revision(revision)) => state.readable(revision)?.max(oldest),
+            Some(Moment::Revision(revision)) => state.readable(revision.max(Revision(1)))?,
             Some(Moment::Time(time)) => {
                 let mut revisions = (1..=state.revision.0).map(Revision);
                 state.readable(
@@ -37,10 +130,15 @@ impl Model {
                 )?
             }
         };
-        let until = state.readable(query.until.unwrap_or(state.revision))?;
-        let (mut changes, mut next, mut bytes) = (Vec::new(), None, 0);
+        let pause = pause.filter(|pause| *pause > (since, query.skip));
+        let until = query.until.unwrap_or(state.revision);
+        state.readable(until.max(Revision(1)))?;
+        let (mut changes, mut next, mut bytes) = (Vec::new(), pause, 0);
         'page: for revision in (since.0 + 1..=until.0).map(Revision) {
             for (number, change) in (0..).zip(self.changes(revision)) {
+                if pause.is_some_and(|pause| (revision.prev(), number) >= pause) {
+                    break 'page;
+                }
                 let is_skipped = revision == since.next() && number < query.skip;
                 if is_skipped || !contains(&query.keys, &change.item.key) {
                     continue;
@@ -61,7 +159,15 @@ impl Model {
             }
         }
         let (since_time, replaced_at) = (self.time(state, since), self.time(state, since.next()));
-        Ok(ChangePage { since, since_time, replaced_at, until, changes, next })
+        Ok(ChangePage {
+            since,
+            since_time,
+            replaced_at,
+            until,
+            changes,
+            next,
+            oldest: state.compacted,
+        })
     }
 
     pub(super) fn usage(&self, state: &State, prefix: &Bytes, since: UnixTime) -> Usage {

@@ -4,13 +4,14 @@ use crate::checker::{Check, CheckFailure, Checker, Property, Report, View, ensur
 use crate::options::{FuzzOptions, limits};
 use crate::random::{Random, mix};
 use crate::sometimes::{Point, Sometimes};
+use crate::undo::UndoDisk;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::{Config, Extensions, Timing};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::{Configuration, Durable, HardState, Member};
-use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::replica::{Input, Replica, UndoInput};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::Caller;
@@ -34,6 +35,7 @@ pub(super) struct Driver<'a> {
     pub(super) now: Instant,
     pub(super) requests: u64,
     config: Config,
+    undo: UndoDisk,
     capacity_bytes: Option<u64>,
     quota_bytes: Option<u64>,
     cluster_version_max: u32,
@@ -73,6 +75,7 @@ impl<'a> Driver<'a> {
             sometimes: Sometimes::default(),
             now: Instant(0),
             requests: 0,
+            undo: UndoDisk::new(config.seed),
             config,
             capacity_bytes: random.chance(300_000).then_some(tight),
             quota_bytes: random.chance(150_000).then_some(tight / 8),
@@ -96,6 +99,9 @@ impl<'a> Driver<'a> {
         self.checker.on_start(NODE, &durable)?;
         self.replica = Replica::restore(self.config.clone(), durable, self.now);
         self.replica.step(self.now, Input::SupportedVersion(NODE, self.cluster_version_max));
+        if let Some(history) = self.undo.open(self.replica.applied_index(), &mut self.sometimes) {
+            self.replica.step(self.now, Input::Undo(UndoInput::Opened(history.into())));
+        }
         if let Some(bytes) = self.capacity_bytes {
             self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, bytes));
             self.replica.step(self.now, Input::DiskCapacity(bytes));
@@ -209,8 +215,14 @@ impl<'a> Driver<'a> {
             if let Some((_, response)) = effects.reply.pop() {
                 self.last_reply = response.ok();
             }
-            let mut inputs =
-                Vec::from_iter(effects.jobs.into_iter().map(|job| Input::JobDone(job.run())));
+            let mut inputs = Vec::new();
+            for task in effects.undo {
+                let reports = self.undo.execute(task, &mut self.sometimes);
+                inputs.extend(reports.into_iter().map(Input::Undo));
+            }
+            inputs.extend(
+                effects.jobs.into_iter().map(|it| Input::JobDone(it.run(&self.undo.files))),
+            );
             if let Some(write) = effects.write {
                 self.checker.on_sync(NODE, write.seq)?;
                 inputs.push(Input::Persisted(write.seq));

@@ -265,7 +265,9 @@ impl<'a> Generator<'a> {
             0 => Read::Usage { prefix: self.range().keys.start().clone(), since: time },
             1 => Read::Log { after: (!self.one_in(8)).then(|| self.index()) },
             _ => {
-                let moments = [Moment::Time(time), Moment::Revision(self.revision())];
+                let any = Revision(self.random.between(0, self.store.revision().0));
+                let moments =
+                    [Moment::Time(time), Moment::Revision(self.revision()), Moment::Revision(any)];
                 Read::Changes(ChangeQuery {
                     keys: self.range().keys,
                     since: (!self.one_in(3)).then(|| self.random.pick(&moments)),

@@ -6,6 +6,7 @@ use crate::request::{Reply, Request};
 use crate::store::changes::{ChangeQuery, Moment};
 use crate::store::command::{Command, Condition, Outcome, Write};
 use crate::store::txn::TxnResult;
+use crate::store::undo::UndoSource;
 use crate::store::{Budget, Store};
 use crate::time::ClusterTime;
 use rand_core::{Rng as _, SeedableRng as _};
@@ -37,7 +38,10 @@ fn from_history(store: &Store, since: Revision) -> Vec<Difference> {
     let (mut next, mut diff) = (Some(ChangeQuery { previous: true, ..query }), Diff::default());
     let limits = Limits { list_keys_max: 3, ..Limits::default() };
     while let Some(query) = next {
-        let page = Budget::unlimited(|budget| store.changes(&query, &limits, budget)).unwrap();
+        let page = Budget::unlimited(|budget| {
+            store.changes(UndoSource::default(), &query, &limits, budget)
+        })
+        .unwrap();
         next = query.after(&page);
         page.changes.into_iter().for_each(|change| diff.add_change(change));
     }

@@ -7,6 +7,7 @@ use crate::replica::{Effects, Envelope, Input, PeerBody, Replica};
 use crate::request::{Consistency, Request, Response};
 use crate::store::auth::Caller;
 use crate::store::command::{CLUSTER_VERSION_MAX, Command, Condition, Read, Write};
+use crate::store::undo::MemoryDirectory;
 use StateCheckResult::{Diverged, NoMajority, Verified};
 use std::time::Duration;
 
@@ -59,7 +60,10 @@ impl Cluster {
                 let Effects { write, send, jobs, .. } = node.effects();
                 self.jobs += jobs.len();
                 self.inputs.extend(write.map(|write| (index, Input::Persisted(write.seq))));
-                self.inputs.extend(jobs.into_iter().map(|job| (index, Input::JobDone(job.run()))));
+                self.inputs.extend(
+                    jobs.into_iter()
+                        .map(|job| (index, Input::JobDone(job.run(&MemoryDirectory::new())))),
+                );
                 self.inputs
                     .extend(send.into_iter().map(|it| (it.to.0 as usize - 1, Input::Peer(it))));
             }

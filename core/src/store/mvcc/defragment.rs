@@ -2,8 +2,8 @@
 //!
 //! An allocator keeps blocks of one size together in a page. If values are deleted, or replaced by
 //! values of another size, a few survivors keep most pages in use, and a full store takes twice its
-//! capacity. Copies of the survivors fill the holes of some pages, and leave the others empty. Redis
-//! calls this active defragmentation. It does not change the logical state.
+//! capacity. Copies of the survivors fill the holes of some pages, and leave the others empty.
+//! Redis calls this active defragmentation. It does not change the logical state.
 
 use super::{Change, Mvcc, Version};
 use crate::bytes::Bytes;

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::store::changes::ChangeQuery;
+use crate::store::undo::UndoSource;
 
 /// Puts these keys, one per revision, at a time after 0.
 fn with_puts(keys: &[&str]) -> Fixture {
@@ -19,8 +20,9 @@ fn with_puts(keys: &[&str]) -> Fixture {
 fn history_has_every_version_and_a_delete_has_no_number() {
     let mut it = with_puts(&["a", "a"]);
     it.txn(delete(key("a"))).unwrap();
-    let history =
-        Budget::unlimited(|budget| it.store.history(b"a", None, &Limits::default(), budget));
+    let history = Budget::unlimited(|budget| {
+        it.store.history(UndoSource::default(), b"a", None, &Limits::default(), budget)
+    });
     let items = history.unwrap().items.into_iter();
     assert!(items.map(|it| (it.create_revision.0, it.version)).eq([(0, 0), (2, 2), (2, 1)]));
 }
@@ -35,8 +37,10 @@ fn pages_of_changes_are_bounded_never_empty_and_end_where_the_first_did() {
         let limits = Limits { list_keys_max, list_bytes_max, ..Limits::default() };
         let (mut next, mut lengths) = (Some(ChangeQuery::new(all(), None)), Vec::new());
         while let Some(query) = next.filter(|_| lengths.len() < 9) {
-            let page =
-                Budget::unlimited(|budget| it.store.changes(&query, &limits, budget)).unwrap();
+            let page = Budget::unlimited(|budget| {
+                it.store.changes(UndoSource::default(), &query, &limits, budget)
+            })
+            .unwrap();
             lengths.push(page.changes.len());
             next = query.after(&page);
             it.txn(put("later", "1")).unwrap();

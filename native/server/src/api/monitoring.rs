@@ -240,6 +240,8 @@ fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
         ("raft_kv_store_used_bytes", "The size that counts against the quota.", store.used_bytes),
         ("raft_kv_revision", "The current revision.", store.revision.0),
         ("raft_kv_compact_revision", "The oldest readable revision.", store.compact_revision.0),
+        ("raft_kv_undo_oldest_revision", "How far back undo reaches.", store.oldest_revision.0),
+        ("raft_kv_undo_bytes", "The size of the undo files.", store.undo_bytes),
         ("raft_kv_leases", "The number of leases.", store.leases),
         ("raft_kv_watches", "The number of watches at this node.", store.watches),
     ] {

@@ -1,4 +1,4 @@
-//! Derives the capacity from the disk.
+//! Derives the capacity, and the space for undo files, from the disk.
 
 use crate::inbox::{Inbound, Inbox};
 use crate::metrics::Metrics;
@@ -6,6 +6,8 @@ use crate::node::resources::MemoryPlan;
 use crate::options::NodeOptions;
 use crate::settings::Settings;
 use crate::storage::capacity::DiskSpace;
+use crate::storage::undo::UndoFiles;
+use raft_kv_core::replica::UndoInput;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,16 +36,25 @@ pub(super) fn own_bytes(plan: MemoryPlan, options: &NodeOptions) -> u64 {
 
 /// Measures the space of the data directory forever, and tells the driver of significant changes.
 /// Another thread measures, because a hung disk must not stop the driver.
-pub(super) async fn measure_disk(settings: Arc<Settings>, metrics: Arc<Metrics>, inbox: Inbox) {
+pub(super) async fn measure_disk(
+    settings: Arc<Settings>,
+    metrics: Arc<Metrics>,
+    undo: Arc<UndoFiles>,
+    inbox: Inbox,
+) {
     let mut capacity = settings.capacity_bytes;
     let own = capacity;
     loop {
-        let path = settings.options.data_dir.clone();
+        let (path, undo_before) = (settings.options.data_dir.clone(), undo.bytes());
         let disk = spawn_blocking(move || DiskSpace::measure(&path)).await.ok().flatten();
         metrics.disk_free_bytes.send_replace(disk.map(|disk| disk.free));
         if let Some(disk) = disk {
-            let [low, high] =
-                disk.own.map(|bytes| fitting(disk.free.saturating_add(bytes)).min(own));
+            // The undo files give way, so their space counts as free.
+            let free = disk.free.saturating_add(undo_before.max(undo.bytes()));
+            let available_bytes = free.saturating_sub(2 * SEGMENT_BYTES);
+            let space = UndoInput::Space { disk_bytes: disk.total, available_bytes };
+            inbox.send(Inbound::Undo(space)).await;
+            let [low, high] = disk.own.map(|bytes| fitting(free.saturating_add(bytes)).min(own));
             let has_grown = low > capacity && (low == own || low - capacity > capacity / 16);
             if has_grown || high < capacity - capacity / 16 {
                 if capacity == own {

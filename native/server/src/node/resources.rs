@@ -39,9 +39,9 @@ fn replication_bytes(bytes_max: usize) -> u64 {
 
 /// The memory that a node divides between the store, the log and its connections.
 ///
-/// The clients get a quarter. Of what the margin and the base leave, 5/7 are the capacity. The rest is
-/// for the log, the history beyond the capacity, and the versions that only a snapshot or a backup
-/// still has.
+/// The clients get a quarter. Of what the margin and the base leave, 5/7 are the capacity. The rest
+/// is for the log, the history beyond the capacity, and the versions that only a snapshot or a
+/// backup still has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryPlan {
     capacity_bytes: usize,

@@ -8,6 +8,7 @@
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `damaged-<name>` | a file of an earlier incarnation, kept until this one is a voter |
 //! | `raft-kv.history` | events and samples, see [`history_file`](super::history_file) |
+//! | `undo/` | compacted changes, see [`undo`](super::undo) |
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
 //!
 //! The lock is on the directory itself, so that a rejected start leaves no lock file behind.
@@ -27,7 +28,7 @@ use tracing::warn;
 
 /// Files and directories are for their owner alone, because they hold all keys and values.
 pub(super) const FILE_MODE: u32 = 0o600;
-const DIRECTORY_MODE: u32 = 0o700;
+pub(super) const DIRECTORY_MODE: u32 = 0o700;
 
 /// The permission bits of the group and of other users.
 const SHARED_BITS: u32 = 0o077;

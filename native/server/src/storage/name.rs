@@ -54,7 +54,7 @@ impl Name {
 }
 
 /// Parses exactly 16 lower-case hexadecimal digits.
-fn hex(text: &str) -> Option<u64> {
+pub(super) fn hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok().filter(|number| format!("{number:016x}") == text)
 }
 

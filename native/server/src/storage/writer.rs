@@ -16,6 +16,7 @@ use crate::storage::live_files::{Fingerprint, LiveFiles};
 use crate::storage::name::{IDENTITY, Name};
 use crate::storage::pacing::{Allowance, Pacer};
 use crate::storage::preallocate::Preallocator;
+use crate::storage::undo::UndoQueue;
 use raft_kv_core::id::{EntryId, Index, WriteSeq};
 use raft_kv_core::raft::LogSize;
 use raft_kv_core::wal::{Op, Wal, Write};
@@ -66,6 +67,8 @@ pub(crate) struct WriterHandle {
     commit: Arc<AtomicU64>,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) pacer: Arc<Pacer>,
+    /// A local snapshot is logged only after the tasks in this queue.
+    pub(crate) undo: UndoQueue,
 }
 
 #[derive(Debug)]
@@ -114,6 +117,7 @@ impl WriterHandle {
 ///
 /// # Errors
 /// The current segment cannot be opened, or a thread cannot be spawned.
+#[allow(clippy::too_many_arguments)]
 pub(crate) fn start(
     dir: DataDir,
     wal: Wal,
@@ -121,14 +125,20 @@ pub(crate) fn start(
     spares: Vec<PathBuf>,
     writes_max: usize,
     fsyncs: Arc<Fsyncs>,
+    undo: UndoQueue,
     fatal: Fatal,
 ) -> io::Result<(WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>)> {
     let (queue, jobs) = sync_channel(writes_max + 1);
     let (report, state) = watch::channel(DiskState::default());
     let (dir, commit) = (Arc::new(dir), Arc::new(AtomicU64::new(0)));
     let open = |number| File::options().write(true).open(dir.segment(number));
-    let handle =
-        WriterHandle { queue, commit: commit.clone(), dir: dir.clone(), pacer: Arc::default() };
+    let handle = WriterHandle {
+        queue,
+        commit: commit.clone(),
+        dir: dir.clone(),
+        pacer: Arc::default(),
+        undo,
+    };
     let writer = Writer {
         segments: current.zip(current.map(open).transpose()?).into_iter().collect(),
         live_files: LiveFiles::new(&dir)?,
@@ -144,6 +154,7 @@ pub(crate) fn start(
         fsyncs,
         saves: Saves::default(),
         pacer: handle.pacer.clone(),
+        undo: handle.undo.clone(),
         incoming: None,
         is_marked: false,
         has_unsynced: false,
@@ -173,6 +184,7 @@ struct Writer {
     preallocator: Preallocator,
     saves: Saves,
     pacer: Arc<Pacer>,
+    undo: UndoQueue,
     /// The file for the chunks of a leader's snapshot.
     incoming: Option<File>,
     /// Whether the log ends in a sync marker that covers all entries as committed. The marker lets

@@ -138,6 +138,11 @@ pub(super) static TABLE: &[Row] = &[
         note: "The messages and fields are raft-kv's own",
     },
     Row {
+        flags: "undo-retention=",
+        treatment: Applied,
+        note: "Only in raft-kv: how long compacted changes stay on disk. The default is 24h",
+    },
+    Row {
         flags: "etcd-version=",
         treatment: Applied,
         note: "Only in raft-kv: the version that the node reports",

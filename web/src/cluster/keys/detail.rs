@@ -15,6 +15,9 @@ use raft_kv_core::store::stamp::Stamp;
 
 const PAGE_VERSIONS: usize = 10;
 
+/// A list of versions stops after this many empty pages, and lets the user continue.
+const SEARCHED_PAGES_MAX: usize = 8;
+
 /// A put or a delete.
 #[derive(Clone)]
 pub(super) struct Version {
@@ -33,7 +36,7 @@ pub(super) struct Versions {
     pub page: Vec<(Version, String)>,
     /// The cursor of the next page, if any.
     pub next: Option<Revision>,
-    pub compact_revision: Revision,
+    pub oldest: Revision,
 }
 
 /// The shown version, prepared for the screen.
@@ -133,15 +136,40 @@ async fn load(client: Client, key: Bytes, selection: Selection) -> Result<Versio
     let read = async |before| -> Result<History, Error> {
         client.read(Read::History { key: key.clone(), before }).await?.try_into()
     };
-    let history = read(selection.before).await?;
-    let (compact_revision, has_more) = (history.compact_revision, history.next.is_some());
+    // A search in the undo history pauses now and then.
+    let search = async |before, pages_max| -> Result<History, Error> {
+        let mut history = read(before).await?;
+        for _ in 1..pages_max {
+            if !history.items.is_empty() || history.next.is_none() {
+                break;
+            }
+            history = read(history.next).await?;
+        }
+        Ok(history)
+    };
+    let history = search(selection.before, SEARCHED_PAGES_MAX).await?;
+    let (oldest, cursor) = (history.oldest, history.next);
     let mut versions = versions_of(history);
     let version_before = async |before: Option<Revision>| -> Result<Option<Version>, Error> {
         let limit = |before: Option<Revision>| before.unwrap_or(Revision(u64::MAX));
         let in_page = versions.iter().find(|it| it.item.mod_revision < limit(before));
         match in_page.filter(|_| limit(before) <= limit(selection.before)) {
             Some(version) => Ok(Some(version.clone())),
-            None => Ok(versions_of(read(before).await?).into_iter().next()),
+            // The current version is in memory, so it needs no search.
+            None if before.is_none() => Ok(versions_of(read(None).await?).into_iter().next()),
+            None => {
+                let mut found = versions_of(search(before, usize::MAX).await?).into_iter().next();
+                // Only the later versions lead to one that is older than the undo history.
+                let mut next = Some(None);
+                while let Some(cursor) = next.filter(|_| found.is_none()) {
+                    let history = read(cursor).await?;
+                    next = history.next.filter(|it| *it >= limit(before)).map(Some);
+                    found = versions_of(history)
+                        .into_iter()
+                        .find(|it| it.item.mod_revision < limit(before));
+                }
+                Ok(found)
+            }
         }
     };
     let current = version_before(None).await?.map(|it| it.item).filter(|it| it.value.is_some());
@@ -153,14 +181,14 @@ async fn load(client: Client, key: Bytes, selection: Selection) -> Result<Versio
         (Some(Base::At(revision)), Some(_)) => version_before(Some(revision.next())).await?,
         _ => None,
     };
-    let has_more = has_more || versions.len() > PAGE_VERSIONS;
+    let has_more = versions.len() > PAGE_VERSIONS;
     versions.truncate(PAGE_VERSIONS + 1);
     let summarized = |(index, version): (usize, &Version)| {
         (version.clone(), summarize(&version.item, versions.get(index + 1).map(|it| &it.item)))
     };
     let page: Vec<_> = versions.iter().take(PAGE_VERSIONS).enumerate().map(summarized).collect();
-    let next = page.last().filter(|_| has_more).map(|(last, _)| last.item.mod_revision);
-    Ok(Versions { current, shown, base, page, next, compact_revision })
+    let next = page.last().filter(|_| has_more).map(|(last, _)| last.item.mod_revision).or(cursor);
+    Ok(Versions { current, shown, base, page, next, oldest })
 }
 
 fn versions_of(History { items, stamps, .. }: History) -> Vec<Version> {

@@ -47,10 +47,10 @@ pub(super) struct Recent {
 
 /// Reads what has followed the `known` result.
 pub(super) async fn load(client: Client, prefix: Bytes, known: Recent) -> Result<Recent, Error> {
-    let StoreStatus { revision, compact_revision, .. } =
+    let StoreStatus { revision, oldest_revision, .. } =
         Status::try_from(client.call(Request::Status).await?)?.store;
     let known = if known.until <= revision { known } else { Recent::default() };
-    let oldest = known.until.max(compact_revision).max(Revision(1));
+    let oldest = known.until.max(oldest_revision).max(Revision(1));
     let (mut commits, mut until, mut window, mut bytes) =
         (Vec::new(), revision, COMMITS_MAX as u64, 0);
     for _ in 0..READS_MAX {

@@ -82,12 +82,17 @@ fn connection(model: &Model) -> Option<VNode> {
     Some(widgets::warning(text))
 }
 
-/// The oldest readable revision, if the selected one is compacted.
+/// The oldest revision that the node can undo to, if the selected one is older.
 fn compacted(model: &Model) -> Option<Revision> {
-    match model.folder.listing.page.error() {
+    match model.folder.moment.error() {
         Some(Error::Compacted { compact_revision }) => Some(*compact_revision),
         _ => None,
     }
+}
+
+/// Whether only the undo history has the selected revision. It has changes, but no list of keys.
+fn has_only_changes(model: &Model) -> bool {
+    matches!(model.folder.listing.page.error(), Some(Error::Compacted { .. }))
 }
 
 /// Names the earlier moment that is shown.
@@ -97,8 +102,8 @@ fn moment(model: &Model, buttons: &mut Buttons) -> Option<VNode> {
     let bar = VNode::of("div", "row key-moment");
     let bar = if let Some(oldest) = compacted(model) {
         let explanation = format!(
-            "This moment has been compacted: the cluster’s history starts at revision {oldest}. If \
-             you keep an archive, raft-cli diff and revert read older moments from it with --from."
+            "This moment is too old: this node’s history starts at revision {oldest}. raft-cli \
+             diff and revert also ask the other nodes, and read an archive with --from."
         );
         let oldest = buttons.add("small", "Show the oldest", go_to(Some(oldest)));
         bar.child(text("p", "", &explanation)).child(oldest)
@@ -106,7 +111,12 @@ fn moment(model: &Model, buttons: &mut Buttons) -> Option<VNode> {
         let time = model.folder.moment.value().map(|moment| moment.since_time);
         let time = time.and_then(|time| widgets::time(time, model.clock));
         let time = time.map(|time| format!(", written {time}")).unwrap_or_default();
-        bar.child(text("p", "", &format!("The keys as they were at revision {at}{time}")))
+        let title = if has_only_changes(model) {
+            format!("What has changed since the compacted revision {at}{time}")
+        } else {
+            format!("The keys as they were at revision {at}{time}")
+        };
+        bar.child(text("p", "", &title))
     };
     Some(bar.child(buttons.add("small", "Back to now", go_to(None))))
 }

@@ -114,6 +114,7 @@ const GROUPS: [(&str, &[Property]); 7] = [
             Property::Watch,
             Property::Lease,
             Property::Access,
+            Property::Undo,
         ],
     ),
     (
@@ -214,6 +215,7 @@ fn status(property: Property, sim: &Sim) -> Status {
         | Property::Liveness
         | Property::Stability
         | Property::Availability
+        | Property::Undo
         | Property::Lock
         | Property::NoLoss
         | Property::Determinism => Status::TestsOnly,
@@ -257,6 +259,7 @@ fn description(property: Property) -> &'static str {
         Property::Lease => "A lease expires on time, and never early.",
         Property::Access => "Users can do exactly what their permissions allow.",
         Property::Lock => "A lock has one holder, however its calls are canceled or retried.",
+        Property::Undo => "A node keeps every compacted change, or says how far back it reaches.",
         Property::Availability => "While a majority is healthy, one sick node blocks no client.",
     }
 }

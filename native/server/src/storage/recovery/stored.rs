@@ -4,8 +4,10 @@ use super::Opened;
 use super::state::{RecoveryError, StoredSnapshot, read_error, replay_error};
 use crate::descriptors;
 use crate::storage::datadir::DataDir;
+use crate::storage::undo::UndoQueue;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::{LogSize, SnapshotMeta};
+use raft_kv_core::store::undo::{UndoHistory, UndoTask};
 use raft_kv_core::wal::{Rebuild, Snapshot};
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -21,6 +23,8 @@ pub(crate) struct StoredState {
     /// The segments to read for them, each with its number and the length that no longer changes.
     segments: Vec<(u64, PathBuf, u64)>,
     salt: u32,
+    /// The undo history at startup, and where to write the changes that it lacks.
+    pub(crate) undo: Option<(UndoHistory, UndoQueue)>,
 }
 
 impl Opened {
@@ -77,8 +81,14 @@ impl StoredState {
     pub(crate) fn read(self, proceed: impl Fn() -> bool) -> Result<Snapshot, RecoveryError> {
         let saved =
             self.snapshot.map(|(path, meta)| StoredSnapshot::open(path, &meta)?.read(&proceed));
-        let mut rebuild =
-            Rebuild::new(self.salt, saved.transpose()?.unwrap_or_default(), self.last.index);
+        let (saved, (history, queue)) = (saved.transpose()?.unwrap_or_default(), self.undo.unzip());
+        let mut rebuild = Rebuild::new(self.salt, saved, self.last.index, history);
+        let mut save = |write| {
+            if let Some(queue) = &queue {
+                queue.push(UndoTask::Write(Box::new(write)));
+                queue.wait();
+            }
+        };
         let mut bytes = Vec::new();
         for (number, path, length) in self.segments.iter().take_while(|_| proceed()) {
             let read = descriptors::retry(|| File::open(path)).and_then(|mut file| {
@@ -86,7 +96,7 @@ impl StoredState {
                 file.read_exact(&mut bytes)
             });
             read.map_err(|error| read_error(path, error))?;
-            rebuild.push(*number, &bytes).map_err(|error| replay_error(path, error))?;
+            rebuild.push(*number, &bytes, &mut save).map_err(|error| replay_error(path, error))?;
         }
         rebuild.finish().map_err(|error| RecoveryError::Corrupt(error.to_string()))
     }

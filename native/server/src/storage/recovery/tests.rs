@@ -2,6 +2,7 @@ use super::*;
 use crate::error::NodeErrorKind as Kind;
 use crate::fatal::Fatal;
 use crate::identity::Origin;
+use crate::storage::undo::UndoQueue;
 use crate::storage::writer;
 use raft_kv_core::id::{EntryId, Incarnation, Index, Term, WriteSeq};
 use raft_kv_core::raft::{Entry, HardState, Payload, SnapshotMeta};
@@ -100,9 +101,17 @@ fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
     let opened = open(directory.path(), &identity(1));
     let wal = Wal::resume(identity(1).owner(), 7, SEGMENT_BYTES, &opened.replayed);
     let fatal = Fatal::default();
-    let (disk, mut state, thread) =
-        writer::start(opened.dir, wal, None, opened.spares, 4, Default::default(), fatal.clone())
-            .unwrap();
+    let (disk, mut state, thread) = writer::start(
+        opened.dir,
+        wal,
+        None,
+        opened.spares,
+        4,
+        Default::default(),
+        UndoQueue::new().0,
+        fatal.clone(),
+    )
+    .unwrap();
     let hard_state = Some(HardState { term: Term(3), vote: None });
     let entries = vec![noop(3), noop(3)];
     let (seq, first) = (WriteSeq(1), Index(1));

@@ -6,6 +6,7 @@ use crate::metrics::Fsyncs;
 use crate::storage::capacity::DiskSpace;
 use crate::storage::datadir::{DataDir, create_private};
 use crate::storage::pacing::{Allowance, Pacer};
+use crate::storage::undo::UndoQueue;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
 use raft_kv_core::wal::Snapshot;
@@ -51,15 +52,27 @@ impl Saves {
     }
 
     /// Starts to save the waiting snapshot, if its turn has come.
-    fn start(&mut self, dir: &Arc<DataDir>, pacer: &Arc<Pacer>, fsyncs: &Arc<Fsyncs>) {
+    fn start(
+        &mut self,
+        dir: &Arc<DataDir>,
+        pacer: &Arc<Pacer>,
+        fsyncs: &Arc<Fsyncs>,
+        undo: &UndoQueue,
+    ) {
         let is_due = |it: &mut (_, Instant)| self.running.is_none() && it.1 <= Instant::now();
         let Some((snapshot, _)) = self.waiting.take_if(is_due) else { return };
         let (dir, allowance) = (dir.clone(), pacer.register(&snapshot.store));
-        let fsyncs = fsyncs.clone();
+        let (fsyncs, undo) = (fsyncs.clone(), undo.clone());
         let save = move || {
             match store_snapshot(&dir, &snapshot, &allowance, &fsyncs) {
-                // The snapshot is large, so it is dropped here, off the critical path.
-                Ok(()) => Ok(snapshot.meta),
+                Ok(()) => {
+                    let Snapshot { meta, store } = *snapshot;
+                    // The store is large, so it is dropped here, off the critical path.
+                    drop((store, allowance));
+                    // Only the log has the compacted changes, until they are in undo files.
+                    undo.wait();
+                    Ok(meta)
+                }
                 Err(failure) => Err((snapshot, failure)),
             }
         };
@@ -109,7 +122,7 @@ impl Writer {
     pub(super) fn save_in_background(&mut self, snapshot: Box<Snapshot>) {
         self.saves.waiting = Some((snapshot, Instant::now()));
         self.saves.registration = Some(self.pacer.register_waiting());
-        self.saves.start(&self.dir, &self.pacer, &self.fsyncs);
+        self.saves.start(&self.dir, &self.pacer, &self.fsyncs, &self.undo);
     }
 
     /// Logs a snapshot whose save has finished, and starts the next. On shutdown, waits for the
@@ -141,7 +154,7 @@ impl Writer {
             self.saves.registration = None;
         }
         if !is_shutdown {
-            self.saves.start(&self.dir, &self.pacer, &self.fsyncs);
+            self.saves.start(&self.dir, &self.pacer, &self.fsyncs, &self.undo);
         }
         Ok(())
     }

@@ -37,8 +37,17 @@ impl Running {
         let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
         let current = replayed.tail.segments.last().map(|(number, _)| *number);
         let fatal = Fatal::default();
-        let (disk, state, thread) =
-            start(dir, wal, current, spares, 4, Default::default(), fatal.clone()).unwrap();
+        let (disk, state, thread) = start(
+            dir,
+            wal,
+            current,
+            spares,
+            4,
+            Default::default(),
+            UndoQueue::new().0,
+            fatal.clone(),
+        )
+        .unwrap();
         Self { disk, state, thread, fatal }
     }
 

@@ -18,6 +18,7 @@ use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::{Command, Outcome, Read, Write};
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::txn::{Delete, Op, Put, TxnResult};
+use raft_kv_core::store::undo::{UndoHistory, UndoSource};
 use raft_kv_core::store::watch::{KeyChange, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_kv_core::store::{Budget, Store};
 use raft_kv_core::time::{ClusterTime, UnixTime};
@@ -27,6 +28,8 @@ use std::sync::Arc;
 pub(super) struct Fixture {
     pub model: Model,
     pub store: Store,
+    /// Set to keep what is compacted. The store frees nothing, so it needs no files.
+    pub undo: Option<UndoHistory>,
     pub caller: Caller,
     pub has_quorum: bool,
     pub operations_max: u64,
@@ -43,6 +46,7 @@ impl Fixture {
         let mut fixture = Self {
             model: Model::new(0, Clock::Elapsed),
             store: Store::default(),
+            undo: None,
             caller: Caller::Anonymous,
             has_quorum: true,
             operations_max: 128,
@@ -53,6 +57,10 @@ impl Fixture {
         keys.iter().for_each(|key| fixture.put(key, "old"));
         fixture.reconnect();
         fixture
+    }
+
+    fn undo(&self) -> UndoSource<'_> {
+        UndoSource { history: self.undo.as_ref(), directory: None }
     }
 
     pub(super) fn reconnect(&mut self) {
@@ -121,7 +129,8 @@ impl Fixture {
                 };
                 keys.map_or(Ok(()), |keys| self.store.auth().require_read(&self.caller, &keys))?;
                 Budget::unlimited(|budget| {
-                    let found = self.store.read(&read, &Limits::default(), budget);
+                    let found =
+                        self.store.read_with(self.undo(), &read, &Limits::default(), budget);
                     self.work += if matches!(read, Read::Range(_)) { budget.spent() } else { 0 };
                     found
                 })
@@ -148,7 +157,7 @@ impl Fixture {
         let run = Run::new(Session::from_link("v1.seed=1.nodes=1").unwrap());
         let mut status = run.sim().nodes().find_map(|node| node.replica()).unwrap().status();
         status.store.revision = self.store.revision();
-        status.store.compact_revision = self.store.compact_revision();
+        status.store.oldest_revision = self.undo().oldest(&self.store).0;
         status.txn_limits.operations_max = self.operations_max;
         status
     }

@@ -4,10 +4,13 @@ use super::fixture::Fixture;
 use super::rows;
 use super::values::{DEPLOYMENTS, SECRETS};
 use crate::cluster::keys::model::Action;
+use raft_kv_core::id::Index;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::store::changes::Moment;
 use raft_kv_core::store::command::Write;
+use raft_kv_core::store::undo::{MemoryDirectory, UndoHistory, UndoSettings};
 use raft_kv_core::time::UnixTime;
+use std::time::Duration;
 
 /// `app/` has lost `a`, changed `b` and gained `d` since revision 5.
 fn with_changes() -> Fixture {
@@ -58,6 +61,19 @@ fn compacted_moment_is_explained() {
     }
     browser.open("/app/b?version=3");
     browser.assert_shows("Revision 3 has been compacted");
+}
+
+#[test]
+fn compacted_moment_is_compared_and_reverted_from_the_undo_history() {
+    let mut browser = with_changes();
+    let settings = UndoSettings::new(Duration::MAX, Index(0), 0);
+    browser.undo = Some(UndoHistory::open(settings, [], &MemoryDirectory::new(), &mut Vec::new()));
+    browser.apply(Write::Compact { revision: Revision(9) });
+    browser.open("/app/?at=5");
+    browser.assert_shows("What has changed since the compacted revision 5");
+    browser.assert_shows("Since revision 5");
+    browser.click("Revert…");
+    browser.assert_shows("1 to create, 1 to change, 1 to delete.");
 }
 
 #[test]

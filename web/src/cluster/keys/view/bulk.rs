@@ -89,7 +89,7 @@ fn message(bulk: &Bulk) -> VNode {
         },
         Some(Preview::Delete(_)) if bulk.is_writing() => "Waiting for the cluster…".to_owned(),
         Some(Preview::Delete(listed)) => format!(
-            "{} to delete, in one transaction. Revision {} keeps them until it is compacted.",
+            "{} to delete, in one transaction. Revision {} keeps them, so this can be undone.",
             format::integer(listed.count),
             listed.revision
         ),

@@ -44,7 +44,7 @@ fn is_current(item: &Item, versions: &Versions) -> bool {
 }
 
 fn absence(detail: &Detail, versions: &Versions) -> String {
-    let oldest = versions.compact_revision;
+    let oldest = versions.oldest;
     match detail.selection.revision {
         Some(revision) if revision < oldest => {
             format!("Revision {revision} has been compacted. The history starts at {oldest}.")
@@ -61,7 +61,7 @@ fn controls(
     buttons: &mut Buttons,
 ) -> Vec<VNode> {
     let restore = |item: &Item| {
-        let goal = Goal::Revert(item.mod_revision.max(versions.compact_revision));
+        let goal = Goal::Revert(item.mod_revision.max(versions.oldest));
         Action::Preview(KeyRange::Key(item.key.clone()), goal)
     };
     let is_masked = detail.content.as_ref().is_some_and(|it| it.is_secret && !detail.is_revealed);
@@ -185,9 +185,10 @@ fn history(detail: &Detail, versions: &Versions, model: &Model, buttons: &mut Bu
         let compare = buttons.add_if("small quiet", "Compare", compare);
         row.child(compare.flag("aria-pressed", revision == base && revision != shown))
     });
-    let compacted = versions.compact_revision;
-    let end = (versions.next.is_none() && compacted.0 > 0)
-        .then(|| note(&format!("History before revision {compacted} has been compacted.")));
+    let compacted = versions.oldest;
+    let end = (versions.next.is_none() && compacted.0 > 1).then(|| {
+        note(&format!("This node’s history before revision {compacted} has been compacted."))
+    });
     let rows = VNode::new("ul").children(rows);
     VNode::of("section", "stack key-history").child(heading).child(rows).children(end)
 }

@@ -26,6 +26,9 @@ pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
     if let Some(search) = &model.search {
         return pane.children(results(search, location, buttons));
     }
+    if super::has_only_changes(model) {
+        return pane.child(note("The list of keys at this revision is compacted."));
+    }
     let Some(page) = listing.page.value() else {
         return pane.child(placeholder(listing.page.error(), IF_DENIED));
     };

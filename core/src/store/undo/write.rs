@@ -1,0 +1,171 @@
+//! Chooses the content of the next undo file, and writes it.
+//!
+//! A store that is compacted every second would leave 86,400 small files a day. A new file
+//! therefore takes over the small ones before it, as in a binary counter. Each change is copied
+//! only a few times that way, and the number of files stays within a few thousand.
+
+use super::format::{Group, Keys, MAGIC, Mark, Record, Row, Summary};
+use super::{UndoDirectory, UndoFile, UndoHistory, UndoSettings};
+use crate::binary;
+use crate::blocks::{BlockWriter, NoSpace, Sink};
+use crate::collections::cow_map::CowMap;
+use crate::config::Limits;
+use crate::id::Revision;
+use crate::store::Store;
+use crate::store::mvcc::{Change, Position};
+use crate::time::UnixTime;
+use std::fmt;
+
+/// A file spans at most this fraction of the retention.
+const SPAN_DIVISOR: u32 = 16;
+
+/// Files are merged up to this fraction of their total length.
+const MERGED_DIVISOR: u64 = 1_024;
+
+/// About how many bytes a row takes apart from its key.
+const ROW_BYTES: usize = 20;
+
+/// An undo file that is yet to be written. It holds a clone of the history in memory.
+#[derive(Clone)]
+pub struct UndoWrite {
+    changes: CowMap<Position, Change>,
+    /// The revision before the first new change, and its time.
+    after: (Revision, UnixTime),
+    last: Revision,
+    /// The files before it that it takes over.
+    merged: Vec<UndoFile>,
+    bytes_max: u64,
+    settings: UndoSettings,
+}
+
+impl UndoHistory {
+    /// Whether the compacted changes that are not saved take so much memory that they must not
+    /// wait for more.
+    pub(crate) fn is_write_urgent(&self, store: &Store, limits: &Limits) -> bool {
+        let bytes_from = |revision| store.mvcc.history_bytes_from(revision);
+        self.saved < store.compact_revision()
+            && (store.has_backlog(limits)
+                || bytes_from(self.saved) - bytes_from(store.compact_revision())
+                    >= self.settings.batch_bytes)
+    }
+
+    /// The file for the next changes `after` a revision, which `store` must have compacted and not
+    /// freed. It may take `bytes_max`.
+    pub(crate) fn next_write(&self, store: &Store, after: Revision, bytes_max: u64) -> UndoWrite {
+        let settings = self.settings;
+        let (span, first_time) = (settings.retention / SPAN_DIVISOR, store.time_of(after.next()));
+        let bytes_from = |revision| store.mvcc.history_bytes_from(revision);
+        let is_complete = |last: Revision| {
+            bytes_from(after) - bytes_from(last) >= settings.batch_bytes
+                || store.time_of(last.next()) - first_time > span
+        };
+        let last = store.first_revision(after.next(), is_complete).min(store.compact_revision());
+
+        let merged_max = settings.merged_bytes.max(self.bytes / MERGED_DIVISOR).min(bytes_max / 4);
+        let (mut count, mut bytes) = (0, 0);
+        let newest_first = self.files.iter().rev().take_while(|_| after == self.saved);
+        for (index, file) in newest_first.enumerate() {
+            if bytes + file.bytes > merged_max || store.time_of(last) - file.summary.after.1 > span
+            {
+                break;
+            }
+            if file.bytes <= bytes {
+                count = index + 1;
+            }
+            bytes += file.bytes;
+        }
+        let merged = self.files[self.files.len() - count..].to_vec();
+        let (changes, after) = (store.mvcc.history().clone(), (after, store.time_of(after)));
+        UndoWrite { changes, after, last, merged, bytes_max, settings }
+    }
+}
+
+impl UndoWrite {
+    /// The last revision of the file, which is its name.
+    pub fn last(&self) -> Revision {
+        self.last
+    }
+
+    /// Passes the bytes of the file to `sink`, one block at a time. Reads the files that it takes
+    /// over from `directory`.
+    ///
+    /// # Errors
+    ///
+    /// `sink` has failed, or the file is larger than all undo files may be together.
+    pub fn run(self, directory: &dyn UndoDirectory, sink: Sink<'_>) -> Result<UndoFile, NoSpace> {
+        let (mut writer, mut table) = (BlockWriter::new(sink, self.bytes_max), Vec::new());
+        let mut after = None;
+        for file in &self.merged {
+            if let Some(groups) = copy(file, directory, &mut writer)? {
+                table.extend(groups);
+                after.get_or_insert(file.summary.after);
+            } else {
+                // The damaged file stays in the run, until a read finds that out.
+                (table, after) = (Vec::new(), None);
+            }
+        }
+        self.write_changes(&mut writer, &mut table)?;
+        let last = table.last().expect("every revision has a change").last;
+        assert_eq!(last.position.revision, self.last, "the store has every change of the file");
+        let table = writer.write(&binary::encode(&[], &table))?;
+        let summary = Summary { after: after.unwrap_or(self.after), last, table };
+        Ok(UndoFile { summary, bytes: writer.finish(MAGIC, self.settings.salt, &summary)? })
+    }
+
+    fn write_changes(
+        &self,
+        writer: &mut BlockWriter<'_>,
+        table: &mut Vec<Group>,
+    ) -> Result<(), NoSpace> {
+        let changes = self.changes.iter_from(&Position::after(self.after.0));
+        let mut changes = changes.take_while(|it| it.0.revision <= self.last).peekable();
+        let (mut keys, mut key_bytes, mut records) = (Keys::default(), 0, Vec::new());
+        while let Some((&position, change)) = changes.next() {
+            let (key, mark) = (&change.new.key, Mark { position, time: change.new.stamp.time });
+            let (block, offset) = (keys.blocks.len(), records.len());
+            keys.rows.push(Row { key: key.clone(), mark, block, offset });
+            key_bytes += ROW_BYTES + key.as_bytes().len();
+            Record::append(change, &mut records);
+            let ends_group = key_bytes >= self.settings.block_bytes / 2 || changes.peek().is_none();
+            if ends_group || records.len() >= self.settings.block_bytes {
+                keys.blocks.push(writer.write(&records)?);
+                records.clear();
+            }
+            if ends_group {
+                let block = writer.write(&binary::encode(&[], &keys))?;
+                let first = keys.rows[0].mark.position;
+                table.push(Group { first, last: mark, keys: block, shift: 0 });
+                (keys, key_bytes) = (Keys::default(), 0);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Copies the groups of `file`, and returns their new entries unless the file is unreadable.
+fn copy(
+    file: &UndoFile,
+    directory: &dyn UndoDirectory,
+    writer: &mut BlockWriter<'_>,
+) -> Result<Option<Vec<Group>>, NoSpace> {
+    let (table, shift) = (file.summary.table, writer.length());
+    let Some(source) = directory.open(file.last()) else { return Ok(None) };
+    let Ok(mut groups) = table.decode::<Vec<Group>>(&*source) else { return Ok(None) };
+    groups.iter_mut().for_each(|group| group.shift += shift);
+    Ok(writer.copy(&*source, table.offset)?.ok().map(|()| groups))
+}
+
+/// The revisions identify the changes.
+impl PartialEq for UndoWrite {
+    fn eq(&self, other: &Self) -> bool {
+        (self.after, self.last, &self.merged) == (other.after, other.last, &other.merged)
+    }
+}
+
+impl Eq for UndoWrite {}
+
+impl fmt::Debug for UndoWrite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the changes after revision {} up to {}", self.after.0, self.last)
+    }
+}

@@ -1,0 +1,171 @@
+//! A simulated node's undo files, in the real format, and their faults.
+
+use crate::random::{Purpose, Random};
+use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{Index, Revision};
+use raft_kv_core::replica::UndoInput;
+use raft_kv_core::store::undo::{
+    MemoryDirectory, Removal, UndoHistory, UndoSettings, UndoTask, UndoWrite,
+};
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// The undo files of one incarnation, and the tasks that its driver has yet to execute.
+#[derive(Clone, Debug)]
+pub(crate) struct UndoDisk {
+    pub(crate) files: MemoryDirectory,
+    pub(crate) tasks: VecDeque<UndoTask>,
+    pub(crate) random: Random,
+    settings: UndoSettings,
+    /// Whether the node kept an undo history in its last start.
+    is_on: bool,
+    /// The probability of a fault after a write, and ten times that at a start.
+    fault_ppm: u32,
+    /// Whether the retention and the space are so short that the node may drop any history.
+    is_short: bool,
+    /// The files that were removed since the directory was last synced.
+    removed: Vec<(Revision, Bytes)>,
+    damaged: BTreeSet<Revision>,
+    /// The last revision of any file so far.
+    written: Revision,
+    /// A fault explains the loss of the changes up to this revision.
+    excused: Revision,
+}
+
+impl UndoDisk {
+    /// An empty directory. `seed` must differ between incarnations.
+    pub(crate) fn new(seed: u64) -> Self {
+        let mut random = Random::new(seed, Purpose::Undo);
+        let is_short = random.chance(200_000);
+        let seconds = if is_short { random.pick(&[1, 86_400]) } else { 86_400 };
+        let settings = UndoSettings {
+            block_bytes: random.pick(&[1, 200, 2 << 10, 128 << 10]),
+            batch_bytes: random.pick(&[500, 4 << 10, 1 << 20]),
+            merged_bytes: random.pick(&[0, 4 << 10, 32 << 10]),
+            scanned_blocks_max: random.pick(&[1, 4, 256]),
+            ..UndoSettings::new(Duration::from_secs(seconds), Index(0), seed as u32)
+        };
+        Self {
+            files: MemoryDirectory::new(),
+            tasks: VecDeque::new(),
+            settings,
+            is_on: false,
+            fault_ppm: random.pick(&[0, 0, 20_000, 80_000]),
+            is_short,
+            removed: Vec::new(),
+            damaged: BTreeSet::new(),
+            written: Revision(0),
+            excused: Revision(0),
+            random,
+        }
+    }
+
+    /// Finishes the last crash, and opens the history of a node whose log ends with `log_end`.
+    /// Returns `None` if an operator has turned it off for this start.
+    pub(crate) fn open(&mut self, log_end: Index, points: &mut Sometimes) -> Option<UndoHistory> {
+        let interrupted = std::mem::take(&mut self.tasks).pop_front();
+        points.hit_if(matches!(interrupted, Some(UndoTask::Write(_))), Point::UndoWriteInterrupted);
+        if let Some(task) = interrupted.filter(|_| self.random.chance(500_000)) {
+            self.execute(task, points);
+        }
+        for (last, bytes) in std::mem::take(&mut self.removed) {
+            self.files.extend(self.random.chance(500_000).then_some((last, bytes)));
+        }
+        self.maybe_damage(self.fault_ppm * 10);
+        let is_on = !self.random.chance(self.fault_ppm * 2);
+        if !(std::mem::replace(&mut self.is_on, is_on) && is_on) {
+            (self.files, self.settings.since) = (MemoryDirectory::new(), log_end);
+        }
+        let (names, mut tasks) = (self.files.keys().copied(), Vec::new());
+        let history = UndoHistory::open(self.settings, names, &self.files, &mut tasks);
+        tasks.into_iter().for_each(|task| drop(self.execute(task, points)));
+        is_on.then_some(history)
+    }
+
+    /// Executes a task, and returns the reports for the replica.
+    pub(crate) fn execute(&mut self, task: UndoTask, points: &mut Sometimes) -> Vec<UndoInput> {
+        match task {
+            UndoTask::Remove(last, reason) => {
+                points.hit(match reason {
+                    Removal::Merged => Point::UndoMerged,
+                    Removal::Expired => Point::UndoExpired,
+                    Removal::Space => Point::UndoGaveWay,
+                    Removal::Damage => Point::UndoDamaged,
+                    Removal::Gap => Point::UndoGap,
+                });
+                self.removed.extend(self.files.remove_entry(&last));
+                Vec::new()
+            }
+            UndoTask::Write(write) => {
+                let mut inputs = vec![self.write(*write)];
+                self.maybe_damage(self.fault_ppm);
+                if self.is_short {
+                    let available_bytes = self.random.pick(&[20 << 10, 1 << 30, 1 << 30]);
+                    inputs.push(UndoInput::Space { disk_bytes: 40 << 10, available_bytes });
+                }
+                inputs
+            }
+        }
+    }
+
+    fn write(&mut self, write: UndoWrite) -> UndoInput {
+        let (last, mut bytes) = (write.last(), Vec::new());
+        self.written = self.written.max(last);
+        let result = write.run(&self.files, &mut |block| {
+            bytes.extend_from_slice(block);
+            Ok(())
+        });
+        let Ok(file) = result else { return UndoInput::Failed(last) };
+        // A merge copies damage without noticing it.
+        if self.damaged.range(file.after().next()..last).next().is_some() {
+            self.mark_damaged(last);
+        }
+        self.files.insert(last, bytes.into());
+        self.removed.clear();
+        UndoInput::Written(Box::new(file))
+    }
+
+    /// With probability `ppm`, flips a bit of a file, truncates it or removes it.
+    fn maybe_damage(&mut self, ppm: u32) {
+        let index = self.random.below(self.files.len() as u64) as usize;
+        let file = self.files.iter().nth(index).filter(|_| self.random.chance(ppm));
+        let Some((last, mut bytes)) = file.map(|(last, bytes)| (*last, bytes.to_vec())) else {
+            return;
+        };
+        let at = self.random.below(bytes.len() as u64) as usize;
+        match self.random.below(4) {
+            0 => bytes.truncate(at),
+            1 => bytes.clear(),
+            _ => bytes[at] ^= 1 << self.random.below(8),
+        }
+        self.files.remove(&last);
+        self.files.extend((!bytes.is_empty()).then(|| (last, bytes.into())));
+        self.mark_damaged(last);
+    }
+
+    fn mark_damaged(&mut self, last: Revision) {
+        self.damaged.insert(last);
+        self.excuse(last);
+    }
+
+    /// Whether a fault has altered or removed the file that ends with revision `last`.
+    pub(crate) fn is_damaged(&self, last: Revision) -> bool {
+        self.damaged.contains(&last)
+    }
+
+    /// Allows the node to lose the changes up to `revision`.
+    pub(crate) fn excuse(&mut self, revision: Revision) {
+        self.excused = self.excused.max(revision);
+    }
+
+    /// Allows the node to lose all its files, and the changes up to `compacted`.
+    pub(crate) fn excuse_all(&mut self, compacted: Revision) {
+        self.excuse(compacted.max(self.written));
+    }
+
+    /// The revision to which the node must reach back, unless it may drop any history.
+    pub(crate) fn required(&self) -> Option<Revision> {
+        (self.is_on && !self.is_short).then_some(self.excused.max(Revision(1)))
+    }
+}

@@ -1,0 +1,112 @@
+//! Compacted history in undo files: it survives crashes, and never ends in silence.
+
+use crate::auth::{PASSWORD, cli, enable, ok};
+use crate::harness::{Cluster, cli_command, wait_until};
+use serde_json::Value;
+use std::fs;
+use std::path::PathBuf;
+
+/// The undo files of a node, oldest first.
+fn undo_files(cluster: &Cluster, id: u64) -> Vec<PathBuf> {
+    let entries = fs::read_dir(cluster.data_dir(id).join("undo")).into_iter().flatten();
+    let paths = entries.map(|entry| entry.unwrap().path());
+    let mut files =
+        Vec::from_iter(paths.filter(|it| it.extension().is_some_and(|it| it == "undo")));
+    files.sort();
+    files
+}
+
+/// Compacts all history, and waits until every node has written it to a file.
+fn compact(cluster: &Cluster) {
+    let newest = |id| undo_files(cluster, id).pop();
+    let before = Vec::from_iter(cluster.running().into_iter().map(|id| (id, newest(id))));
+    ok(cluster, "compact");
+    wait_until("the files are written", || before.iter().all(|(id, old)| newest(*id) > *old));
+}
+
+fn restart(cluster: &mut Cluster) {
+    let ids = cluster.running();
+    ids.iter().for_each(|id| cluster.kill(*id));
+    ids.iter().for_each(|id| cluster.start_node(*id));
+    cluster.wait_until_ready();
+}
+
+fn oldest_revision(cluster: &Cluster, id: u64) -> Value {
+    cluster.report()["nodes"][id as usize - 1]["status"]["store"]["oldest_revision"].take()
+}
+
+#[test]
+fn deleted_prefix_comes_back_after_two_compactions_and_a_crash_of_all_nodes() {
+    let mut cluster = Cluster::start();
+    ok(&cluster, "set ann/a 1");
+    ok(&cluster, "set ann/b 2");
+    ok(&cluster, "set private 3");
+    enable(&mut cluster);
+    ok(&cluster, "delete ann/ --prefix");
+    compact(&cluster);
+    ok(&cluster, "delete private");
+    compact(&cluster);
+    restart(&mut cluster);
+
+    assert!(cli(&cluster, "get ann/a --revision 3").stderr.contains("compacted"));
+    let as_ann = |line: &str| cli(&cluster, &format!("{line} --user ann:{PASSWORD}"));
+    for line in ["history private", "diff p --prefix --revision 4"] {
+        assert!(as_ann(line).stderr.contains("permission denied"), "{line}");
+    }
+    assert_eq!(as_ann("history ann/a").stdout.lines().count(), 2);
+    assert_eq!(as_ann("revert ann/ --prefix --revision 3 --yes").code, 0);
+    assert_eq!(ok(&cluster, "list"), "ann/a\t1\nann/b\t2\n");
+}
+
+#[test]
+fn node_with_a_damaged_file_says_so_and_the_cli_asks_another() {
+    let cluster = Cluster::start();
+    for value in ["first", "second"] {
+        ok(&cluster, &format!("set key {value}"));
+        compact(&cluster);
+    }
+    let damage = |id| {
+        let file = &undo_files(&cluster, id)[0];
+        let mut bytes = fs::read(file).unwrap();
+        bytes[3] ^= 1;
+        fs::write(file, bytes).unwrap();
+    };
+    let through_first = |line: &str| {
+        let output =
+            cli_command().args(["--cluster", cluster.address(1)]).args(line.split(' ')).output();
+        output.map(|it| String::from_utf8([it.stdout, it.stderr].concat()).unwrap()).unwrap()
+    };
+    damage(1);
+    for line in ["history key --revision 1", "history key", "history k --prefix"] {
+        assert_eq!(through_first(line).matches("PUT").count(), 2, "{line}");
+    }
+    assert_eq!([1, 2].map(|id| oldest_revision(&cluster, id)), [2, 1]);
+    cluster.diagnostics(1).wait_for("a warning", |line| line.contains("undo file is damaged"));
+
+    [2, 3].into_iter().for_each(damage);
+    assert!(through_first("diff key --revision 1").contains("starts later, at revision 2"));
+    assert!(through_first("history k --prefix").contains("history starts at revision 2"));
+}
+
+#[test]
+fn retention_of_zero_removes_a_secret_and_the_log_does_not_revive_it() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    ok(&cluster, "set key secret");
+    ok(&cluster, "delete key");
+    compact(&cluster);
+    assert!(ok(&cluster, "history key").contains("secret"));
+
+    cluster.kill(1);
+    let mut command = cluster.command(1);
+    command.args(["--undo-retention", "0"]);
+    cluster.start_as(1, command);
+    cluster.wait_until_ready();
+    assert!(undo_files(&cluster, 1).is_empty());
+    assert_eq!(cli(&cluster, "history key").code, 3);
+
+    restart(&mut cluster);
+    assert_eq!(cli(&cluster, "history key").code, 3);
+    ok(&cluster, "set key public");
+    compact(&cluster);
+    assert_eq!(oldest_revision(&cluster, 1), 3);
+}
