@@ -29,7 +29,7 @@ x-environment: &environment
 x-node: &node
   <<: *image
   restart: unless-stopped
-  # The default quota follows this limit.
+  # The capacity of the store follows this limit.
   mem_limit: 2g
   memswap_limit: 2g
   ulimits:

@@ -184,7 +184,7 @@ tests:
             exp_annotations:
               summary: raft-kv has reached its quota and rejects writes that add data
               description: >-
-                Delete keys, or raise --quota on every node. The alarm then clears by itself.
+                Delete keys, or raise the limit that raft-cli doctor names. The alarm then clears.
 
   - interval: 1m
     input_series:
@@ -198,8 +198,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: raft-kv}
             exp_annotations:
-              summary: The quota of raft-kv forces out recent history
-              description: Paged lists and resumed watches may fail. Raise --quota on every node.
+              summary: The capacity of raft-kv forces out recent history
+              description: Paged lists and resumed watches may fail. Give every node more memory.
 
   - interval: 1m
     input_series:
@@ -215,7 +215,7 @@ tests:
           - exp_labels: {severity: warning, job: raft-kv}
             exp_annotations:
               summary: raft-kv has used more than 80 % of its quota
-              description: Delete keys, or raise --quota on every node.
+              description: Delete keys, or raise the limit that raft-cli doctor names.
 
   - interval: 1m
     input_series:

@@ -106,7 +106,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has reached its quota and rejects writes that add data"
           description: >-
-            Delete keys, or raise --quota on every node. The alarm then clears by itself.
+            Delete keys, or raise the limit that raft-cli doctor names. The alarm then clears.
 
       - alert: RaftKvQuotaNearlyUsed
         expr: max by (job) (raft_kv_store_used_bytes / raft_kv_store_quota_bytes) > 0.8
@@ -115,15 +115,15 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has used more than 80 % of its quota"
-          description: Delete keys, or raise --quota on every node.
+          description: Delete keys, or raise the limit that raft-cli doctor names.
 
       - alert: RaftKvHistoryEvicted
         expr: max by (job) (increase(raft_kv_history_evictions_total[10m])) > 0
         labels:
           severity: warning
         annotations:
-          summary: "The quota of {{ $labels.job }} forces out recent history"
-          description: Paged lists and resumed watches may fail. Raise --quota on every node.
+          summary: "The capacity of {{ $labels.job }} forces out recent history"
+          description: Paged lists and resumed watches may fail. Give every node more memory.
 
       - alert: RaftKvSlowFsync
         expr: histogram_quantile(0.99, rate(raft_kv_fsync_duration_seconds_bucket[5m])) > 0.25

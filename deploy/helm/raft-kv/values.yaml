@@ -22,7 +22,7 @@ bootstrap: true
 # "[::]:8001" and, with monitoring, `metrics-listen` to "[::]:8002".
 settings: {}
 
-# The default quota is about 40 % of the memory limit. A CPU limit would make a leader miss
+# The capacity is about 40 % of the memory limit. A CPU limit would make a leader miss
 # heartbeats.
 resources:
   requests:
@@ -32,7 +32,7 @@ resources:
     memory: 2Gi
 
 storage:
-  # At least four times the quota. Kubernetes does not let these two change.
+  # At least four times the capacity. Kubernetes does not let these two change.
   size: 10Gi
   className: ""
 
