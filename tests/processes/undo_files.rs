@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// The undo files of a node, oldest first.
 fn undo_files(cluster: &Cluster, id: u64) -> Vec<PathBuf> {
-    let entries = fs::read_dir(cluster.data_dir(id).join("undo")).into_iter().flatten();
+    let entries = fs::read_dir(cluster.data_dir(id).join("member/undo")).into_iter().flatten();
     let paths = entries.map(|entry| entry.unwrap().path());
     let mut files =
         Vec::from_iter(paths.filter(|it| it.extension().is_some_and(|it| it == "undo")));

@@ -32,7 +32,7 @@ use crate::storage::history_file::Recorder;
 use crate::storage::recovery::Opened;
 use crate::storage::undo::{UndoQueue, UndoTasks};
 use crate::storage::writer::{self, DiskState, WriterHandle};
-use crate::storage::{bootstrap_marker, diverged, etcd_directory, superseded};
+use crate::storage::{bootstrap_marker, diverged, superseded};
 use crate::view::ReplicaView;
 use backstop::Sampler;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
@@ -170,9 +170,7 @@ async fn run_incarnation(
         bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
     };
     let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = bootstrapped;
-    if is_by_address {
-        etcd_directory::keep_etcd_out(&options.data_dir, opened.identity.incarnation);
-    }
+    let files = opened.dir.path().to_owned();
     let capacity_bytes = capacity::own_bytes(plan, options);
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
@@ -227,7 +225,7 @@ async fn run_incarnation(
     }
     warn_if_moved(options, replica.raft().configuration());
 
-    threads.recorder = Recorder::start(&options.data_dir, metrics.clone());
+    threads.recorder = Recorder::start(&files, metrics.clone());
     threads.server = Some(Server::start(&api, listener)?);
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
     threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;

@@ -6,6 +6,7 @@ use crate::node::resources::MemoryPlan;
 use crate::options::NodeOptions;
 use crate::settings::Settings;
 use crate::storage::capacity::DiskSpace;
+use crate::storage::layout;
 use crate::storage::undo::UndoFiles;
 use raft_kv_core::replica::UndoInput;
 use raft_kv_core::wal::SEGMENT_BYTES;
@@ -30,7 +31,8 @@ fn fitting(bytes: u64) -> u64 {
 /// The node's capacity in bytes. It follows the size of the disk and not its free space, because a
 /// voter that starts on a full disk must not lower the capacity of the others.
 pub(super) fn own_bytes(plan: MemoryPlan, options: &NodeOptions) -> u64 {
-    let disk = DiskSpace::measure(&options.data_dir).map_or(u64::MAX, |disk| fitting(disk.total));
+    let disk = DiskSpace::measure(&layout::member(&options.data_dir))
+        .map_or(u64::MAX, |disk| fitting(disk.total));
     plan.capacity_bytes().min(disk).min(options.capacity_bytes_max.unwrap_or(u64::MAX))
 }
 
@@ -45,7 +47,7 @@ pub(super) async fn measure_disk(
     let mut capacity = settings.capacity_bytes;
     let own = capacity;
     loop {
-        let (path, undo_before) = (settings.options.data_dir.clone(), undo.bytes());
+        let (path, undo_before) = (layout::member(&settings.options.data_dir), undo.bytes());
         let disk = spawn_blocking(move || DiskSpace::measure(&path)).await.ok().flatten();
         metrics.disk_free_bytes.send_replace(disk.map(|disk| disk.free));
         if let Some(disk) = disk {
