@@ -51,7 +51,10 @@ fn history_names_the_user_and_the_time_also_after_a_restart_from_a_backup() {
 
 #[test]
 fn revert_puts_keys_back_with_the_permissions_of_its_caller() {
-    let mut cluster = Cluster::start_with_size(1, 0);
+    let mut cluster = Cluster::with_size(1, 0);
+    // Only the archive then has what is compacted.
+    cluster.add_flags(["--undo-retention", "off"]);
+    cluster.start_node(1);
     enable(&mut cluster);
     let lease = field(&cluster, "set ann/leased old --ttl 9000", "lease");
     for line in ["ann/changed old", "ann/deleted old", "ann/same old", "other old"] {

@@ -189,7 +189,8 @@ impl Past {
 fn too_old(failure: ClientError) -> CliError {
     let Some(oldest) = compacted_at(&failure) else { return failure.into() };
     let message = format!(
-        "the cluster's history starts later, at revision {oldest}; give a later moment, or an archive as --from URL"
+        "the cluster's history starts later, at revision {oldest}; give a later moment, or an archive \
+         as --from URL"
     );
     CliError::reworded(&failure, message)
 }

@@ -227,7 +227,7 @@ impl Driver {
             self.execute(effects);
             if self.replica.has_complete_state() {
                 let Shared { settings, budget, .. } = &self.shared;
-                self.quota_log.update(&self.replica, settings, budget);
+                self.quota_log.update(self.replica.store_status(), settings, budget);
             }
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
             self.warn_of_restarted_transfer();

@@ -409,9 +409,11 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
     }
 }
 
+/// A replica with its writer, the writer's reports and thread, and the queue for the undo thread.
+type Restored = (Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>, UndoTasks);
+
 /// Restores the replica from the recovered state, and starts its writer thread. `is_marked` is
 /// whether `raft-kv init` has permitted a bootstrap.
-#[allow(clippy::type_complexity)]
 fn restore(
     options: &NodeOptions,
     limits: Limits,
@@ -420,8 +422,7 @@ fn restore(
     opened: Opened,
     clock: Clock,
     is_marked: bool,
-) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>, UndoTasks), NodeError>
-{
+) -> Result<Restored, NodeError> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);

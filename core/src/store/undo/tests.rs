@@ -1,9 +1,8 @@
 use super::*;
 use crate::config::Limits;
 use crate::error::Error;
-use crate::request::Reply;
 use crate::store::changes::{ChangePage, ChangeQuery, Moment};
-use crate::store::command::{Command, Condition, History, Read, Write};
+use crate::store::command::{Command, Condition, History, Write};
 use crate::store::range::KeyRange;
 use crate::store::{Budget, ReadError};
 use crate::time::ClusterTime;
@@ -74,14 +73,19 @@ impl Fixture {
         UndoSource { history: Some(&self.history), directory: Some(&self.files) }
     }
 
-    fn read<T: TryFrom<Reply, Error = Error>>(&self, read: &Read) -> Result<T, ReadError> {
-        let budget = &mut Budget::new(usize::MAX);
-        Ok(self.store.read_with(self.source(), read, &Limits::default(), budget)?.try_into()?)
-    }
-
     fn changes(&self, since: Option<Moment>) -> Result<ChangePage, ReadError> {
         let query = ChangeQuery::new(KeyRange::Prefix(Bytes::new()), since);
-        self.read(&Read::Changes(ChangeQuery { previous: true, ..query }))
+        let (query, budget) =
+            (ChangeQuery { previous: true, ..query }, &mut Budget::new(usize::MAX));
+        self.store.changes(self.source(), &query, &Limits::default(), budget)
+    }
+
+    fn versions(
+        &self,
+        undo: UndoSource<'_>,
+        before: Option<Revision>,
+    ) -> Result<History, ReadError> {
+        self.store.history(undo, b"key", before, &Limits::default(), &mut Budget::new(usize::MAX))
     }
 
     fn oldest(&self) -> u64 {
@@ -116,9 +120,7 @@ fn changes_are_the_same_after_a_compaction_and_a_restart() {
 fn main_loop_reads_no_file() {
     let it = with_three_files();
     let source = UndoSource { directory: None, ..it.source() };
-    let read = Read::History { key: "key".into(), before: None };
-    let result = it.store.read_with(source, &read, &Limits::default(), &mut Budget::new(9_999));
-    assert_eq!(result, Err(ReadError::OverBudget));
+    assert_eq!(it.versions(source, None), Err(ReadError::OverBudget));
 }
 
 #[test]
@@ -189,7 +191,7 @@ fn search_for_a_deleted_key_pauses_and_then_finds_all_its_versions() {
     it.compact();
     let (mut before, mut pages) = (None, Vec::new());
     while before.is_some() || pages.is_empty() {
-        let page: History = it.read(&Read::History { key: "key".into(), before }).unwrap();
+        let page = it.versions(it.source(), before).unwrap();
         pages.push(Vec::from_iter(page.items.iter().map(|item| item.mod_revision.0)));
         before = page.next;
     }

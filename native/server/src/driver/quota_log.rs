@@ -3,7 +3,7 @@
 use crate::budget::MemoryBudget;
 use crate::settings::Settings;
 use crate::throttle::Throttle;
-use raft_kv_core::replica::Replica;
+use raft_kv_core::request::StoreStatus;
 use tracing::{info, warn};
 
 /// Logs when the cluster's limits are below this node's, when the capacity forces out history, and
@@ -21,32 +21,37 @@ pub(super) struct QuotaLog {
 
 impl QuotaLog {
     /// Compares the store with what was last logged.
-    pub(super) fn update(&mut self, replica: &Replica, settings: &Settings, budget: &MemoryBudget) {
-        let store = replica.store();
-        let Some(capacity) = store.capacity() else { return };
+    pub(super) fn update(
+        &mut self,
+        store: StoreStatus,
+        settings: &Settings,
+        budget: &MemoryBudget,
+    ) {
+        let Some(capacity) = store.capacity_bytes else { return };
         if self.capacity.replace(capacity) != Some(capacity) && capacity < settings.limit_bytes() {
             info!(
                 "the cluster's capacity is {capacity} bytes, less than this node's; it rises once \
                  every member has connected with more memory, and has the disk space"
             );
         }
-        if std::mem::replace(&mut self.quota, store.quota()) != store.quota()
-            && let Some(quota) = store.quota().filter(|it| *it < settings.limit_bytes())
+        if std::mem::replace(&mut self.quota, store.quota_bytes) != store.quota_bytes
+            && let Some(quota) = store.quota_bytes
+            && quota < capacity.min(settings.limit_bytes())
         {
             info!(
                 "the cluster's quota is {quota} bytes, less than this node's; it rises once every \
                  voter runs with a higher --quota"
             );
         }
-        if let (count, Some(reach)) = replica.early_evictions()
-            && std::mem::replace(&mut self.evictions, count) < count
+        if let Some(seconds) = store.history_cut_to_seconds
+            && std::mem::replace(&mut self.evictions, store.history_evictions) < self.evictions
             && self.eviction_throttle.allows()
         {
             warn!(
                 "the capacity of {capacity} bytes has forced out history older than {} s, so paged \
                  lists and resumed watches may fail as compacted; give every node more memory, or \
                  check {}, which has sent this node the most",
-                reach.as_secs() + 1,
+                seconds + 1,
                 budget.largest_sender()
             );
         }
@@ -54,8 +59,7 @@ impl QuotaLog {
             return;
         }
         self.is_full = store.is_full();
-        let status = replica.store_status();
-        let (limit, bytes) = (status.nearest_limit, status.limit_bytes().unwrap_or(capacity));
+        let (limit, bytes) = (store.nearest_limit, store.limit_bytes().unwrap_or(capacity));
         if self.is_full {
             warn!(
                 "alarm NOSPACE raised: the store has reached its {limit} of {bytes} bytes and \

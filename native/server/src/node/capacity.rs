@@ -61,8 +61,8 @@ pub(super) async fn measure_disk(
             if has_grown || high < capacity - capacity / 16 {
                 if capacity == own {
                     warn!(
-                        "the disk has space for a capacity of only {high} bytes, which applies if a \
-                         majority has no more; free some space, or enlarge the disk"
+                        "the disk has space for a capacity of only {high} bytes, which applies if \
+                         a majority has no more; free some space, or enlarge the disk"
                     );
                 }
                 capacity = if has_grown { low } else { high };
