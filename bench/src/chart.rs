@@ -1,9 +1,10 @@
 //! An SVG chart of the main comparisons. Each bar points to the system that is ahead.
 
+use crate::cluster::Layout;
 use crate::measure::{Measurement, Row};
 use crate::results::{Outcome, median, number};
-use crate::scenarios::{Metric, Scenario};
-use crate::{coordination, mix, recovery};
+use crate::scenarios::Metric;
+use crate::{coordination, fixed_work, mix, recovery};
 use Better::{Higher, Lower};
 use std::fmt::Write as _;
 
@@ -25,7 +26,7 @@ enum Better {
 }
 
 /// The scenarios' metrics that the chart shows, whichever system is ahead.
-const METRICS: [(&str, Better); 14] = [
+const METRICS: [(&str, Better); 16] = [
     (mix::UPDATES, Higher),
     (mix::P99, Lower),
     (mix::MAX, Lower),
@@ -33,10 +34,12 @@ const METRICS: [(&str, Better); 14] = [
     (mix::IDLE_LIST, Lower),
     (mix::BUSY_LIST, Lower),
     (mix::CPU, Lower),
-    (mix::MEMORY, Lower),
-    (mix::MEMORY_PER_DATA, Lower),
-    (mix::ANONYMOUS, Lower),
-    (mix::DISK, Lower),
+    (fixed_work::CPU, Lower),
+    (fixed_work::HEAP, Lower),
+    (fixed_work::RESIDENT, Lower),
+    (fixed_work::DISK, Lower),
+    (fixed_work::WRITTEN, Lower),
+    (fixed_work::RESTART, Lower),
     (recovery::FAILOVER, Lower),
     (coordination::EVENTS, Higher),
     (coordination::RENEWALS, Higher),
@@ -73,8 +76,7 @@ pub(crate) fn draw(rows: &[Row], metrics: &[Metric], caption: &str) -> Option<St
         }
     }
     let _ = writeln!(body, "<path d='M{AXIS_X} 14V{}' stroke='#555'/>", y + 10.0);
-    let note = "Bars are logarithmic. The mix runs for a fixed time, so the faster system also \
-                stores more history.";
+    let note = "Bars are logarithmic. The fixed work runs on one node, and the rest on three.";
     for (offset, line) in [(36.0, note), (52.0, caption)] {
         body += &text(16.0, y + offset, "start", "font-size='11' fill='#555'", line);
     }
@@ -93,7 +95,7 @@ pub(crate) fn document(title: &str, height: f64, body: &str) -> String {
 impl Bar {
     fn of_metric(metric: &Metric) -> Option<Self> {
         // With TLS, the rate stands for the whole mix.
-        if metric.scenario == (Scenario::Mix { tls: true }) && metric.name != mix::UPDATES {
+        if metric.scenario.layout() == Layout::Tls && metric.name != mix::UPDATES {
             return None;
         }
         Some(Self {
@@ -151,12 +153,15 @@ pub(crate) fn text(x: f64, y: f64, anchor: &str, attributes: &str, content: &str
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenarios::Scenario;
+    use crate::values::Values;
 
     #[test]
     fn bar_points_to_the_system_that_is_ahead() {
-        for (name, bar) in [(mix::UPDATES, "h135.0v"), (mix::MEMORY, "h-135.0v")] {
+        let scenario = Scenario::Mix { tls: false, values: Values::Recorded };
+        for (name, bar) in [(mix::UPDATES, "h135.0v"), (mix::CPU, "h-135.0v")] {
             let (ours, etcd) = (vec![8.0.into()], vec![2.0.into()]);
-            let metric = Metric { scenario: Scenario::MIX, name, ours, etcd };
+            let metric = Metric { scenario, name, ours, etcd };
             let svg = draw(&[], &[metric], "").unwrap();
             assert!(svg.contains(bar) && svg.contains(">4.00x<"), "{svg}");
         }

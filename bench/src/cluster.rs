@@ -1,4 +1,4 @@
-//! A local three-node cluster of raft-kv or etcd, with fresh data directories on a real disk.
+//! A local cluster of raft-kv or etcd, with fresh data directories on a real disk.
 
 use crate::calls::TIMEOUT;
 use crate::grpc::WINDOW_BYTES;
@@ -17,7 +17,7 @@ use std::{fs, io};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-/// Cluster size.
+/// Cluster size, except with [`Layout::Single`].
 pub(crate) const NODES: usize = 3;
 
 /// Bytes per MiB.
@@ -45,6 +45,17 @@ pub(crate) enum System {
     Etcd,
 }
 
+/// The nodes of a cluster, and how they are connected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layout {
+    /// [`NODES`] nodes without TLS.
+    Plain,
+    /// [`NODES`] nodes with TLS for clients and peers.
+    Tls,
+    /// One node without TLS, whose use of resources is measured.
+    Single,
+}
+
 /// Paths of the two executables.
 #[derive(Clone, Debug)]
 pub(crate) struct Programs {
@@ -57,13 +68,14 @@ pub(crate) struct Programs {
 /// A running cluster. Dropping it kills the nodes and deletes their data.
 pub(crate) struct Cluster {
     system: System,
+    layout: Layout,
     programs: Programs,
     dir: PathBuf,
     /// Each node's ports for gRPC, peers and HTTP. raft-kv uses only the first.
-    ports: [(Port, Port, Port); NODES],
+    ports: Vec<(Port, Port, Port)>,
     /// Set if clients and peers use TLS, with certificates on both sides.
     tls: Option<Connector>,
-    nodes: [LoggedNode; NODES],
+    nodes: Vec<LoggedNode>,
 }
 
 impl System {
@@ -82,7 +94,7 @@ impl Cluster {
         system: System,
         programs: &Programs,
         root: &Path,
-        tls: bool,
+        layout: Layout,
     ) -> Result<Self, String> {
         let dir = root.join(system.name());
         let failed = |error: io::Error| format!("cannot prepare {} ({error})", dir.display());
@@ -99,14 +111,16 @@ impl Cluster {
         }
         // Flush dirty pages, so that this cluster does not pay for the previous one's writes.
         sync();
-        let ports = [(); NODES].map(|()| (Port::claim(), Port::claim(), Port::claim()));
-        let tls = tls.then(|| issue_certificates(&dir.join("certs")));
+        let size = if layout == Layout::Single { 1 } else { NODES };
+        let ports = (0..size).map(|_| (Port::claim(), Port::claim(), Port::claim())).collect();
+        let tls = (layout == Layout::Tls).then(|| issue_certificates(&dir.join("certs")));
         let tls = tls.transpose().map_err(|error| error.0)?;
-        let nodes = std::array::from_fn(|node| {
+        let nodes = (0..size).map(|node| {
             LoggedNode::new(dir.join(format!("data-{node}")), dir.join(format!("node-{node}.log")))
         });
-        let mut cluster = Self { system, programs: programs.clone(), dir, ports, tls, nodes };
-        for node in 0..NODES {
+        let (nodes, programs) = (nodes.collect(), programs.clone());
+        let mut cluster = Self { system, layout, programs, dir, ports, tls, nodes };
+        for node in 0..size {
             cluster.start_node(node)?;
         }
         cluster.wait_until_caught_up().await?;
@@ -138,8 +152,9 @@ impl Cluster {
     fn etcd_command(&self, node: usize) -> Command {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let url = |port: &Port| format!("{scheme}://127.0.0.1:{}", port.number());
-        let members: Vec<String> =
-            (0..NODES).map(|other| format!("node-{other}={}", url(&self.ports[other].1))).collect();
+        let members: Vec<String> = (0..self.nodes.len())
+            .map(|other| format!("node-{other}={}", url(&self.ports[other].1)))
+            .collect();
         let (client, peer) = (url(&self.ports[node].0), url(&self.ports[node].1));
         let mut command = Command::new(&self.programs.etcd);
         command
@@ -149,6 +164,10 @@ impl Cluster {
             // The benchmarks would exceed the default quota of 2 GiB.
             .args(["--log-level", "error", "--quota-backend-bytes", "8589934592", "--data-dir"])
             .arg(&self.nodes[node].data_dir);
+        if self.layout == Layout::Single {
+            // kubeadm sets this. By default, etcd 3.5 keeps ten times as many entries in memory.
+            command.args(["--snapshot-count", "10000"]);
+        }
         if self.tls.is_some() {
             // If gRPC shares a TLS port with HTTP, etcd serves it through a slower HTTP/2 server.
             command.args(["--listen-client-http-urls", &url(&self.ports[node].2)]);
@@ -185,7 +204,7 @@ impl Cluster {
     pub(crate) async fn leader(&self) -> Result<usize, String> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            for node in 0..NODES {
+            for node in 0..self.nodes.len() {
                 if let Some(StatusResponse { header: Some(header), leader, .. }) =
                     self.status(node).await
                     && header.member_id == leader
@@ -221,7 +240,7 @@ impl Cluster {
         let deadline = Instant::now() + TIMEOUT;
         let target =
             self.applied(self.leader().await?).await.ok_or("the leader does not respond")?;
-        for node in 0..NODES {
+        for node in 0..self.nodes.len() {
             while self.applied(node).await < Some(target) {
                 if Instant::now() > deadline {
                     return Err("timed out waiting for a node to catch up".to_owned());
@@ -246,7 +265,7 @@ impl Cluster {
 
     /// The indexes of all nodes except `node`.
     pub(crate) fn others(&self, node: usize) -> Vec<usize> {
-        (0..NODES).filter(|other| *other != node).collect()
+        (0..self.nodes.len()).filter(|other| *other != node).collect()
     }
 
     /// A node's applied index, or `None` if it does not respond.
@@ -307,6 +326,18 @@ impl Cluster {
         Ok(Duration::from_secs_f64(ticks / per_second))
     }
 
+    /// The running nodes' total for a `field` of /proc/PID/io, such as `write_bytes`, in MiB.
+    pub(crate) fn io_mib(&self, field: &str) -> Result<f64, String> {
+        let mib = |pid| {
+            let path = format!("/proc/{pid}/io");
+            let text = fs::read_to_string(&path).unwrap_or_default();
+            let bytes = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(": "));
+            let bytes = bytes.and_then(|bytes| bytes.parse::<f64>().ok());
+            bytes.map(|bytes| bytes / MIB).ok_or_else(|| format!("cannot read {field} in {path}"))
+        };
+        self.pids().into_iter().map(mib).sum()
+    }
+
     /// The largest value of any node for a `field` of /proc/PID/status, such as `VmRSS`, in MiB.
     pub(crate) fn memory_mib(&self, field: &str) -> Result<f64, String> {
         Ok(self.memories_mib(field)?.into_iter().fold(0.0, f64::max))
@@ -327,7 +358,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        (0..NODES).for_each(|node| self.kill(node));
+        (0..self.nodes.len()).for_each(|node| self.kill(node));
         let _ = fs::remove_dir_all(&self.dir);
     }
 }
@@ -350,14 +381,15 @@ fn disk_usage(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        let metadata = match entry.metadata() {
-            // The node has deleted the file meanwhile.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+        // `blocks` counts 512-byte units, whatever the file system's block size.
+        let usage = entry.metadata().and_then(|metadata| {
+            if metadata.is_dir() { disk_usage(&entry.path()) } else { Ok(metadata.blocks() * 512) }
+        });
+        bytes += match usage {
+            // The node has deleted the file or directory meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
             other => other?,
         };
-        // `blocks` counts 512-byte units, whatever the file system's block size.
-        bytes +=
-            if metadata.is_dir() { disk_usage(&entry.path())? } else { metadata.blocks() * 512 };
     }
     Ok(bytes)
 }

@@ -1,10 +1,11 @@
-//! Benchmarks raft-kv against etcd: `cargo xtask bench`. Both run on this machine as three-node
-//! clusters with fresh directories on a real disk, and take turns under the same load generator.
+//! Benchmarks raft-kv against etcd: `cargo xtask bench`. Both run on this machine with fresh
+//! directories on a real disk, and take turns under the same load generator.
 
 mod calls;
 mod chart;
 mod cluster;
 mod coordination;
+mod fixed_work;
 mod fsync_probe;
 mod growth;
 mod grpc;
@@ -16,9 +17,10 @@ mod results;
 mod scenarios;
 mod steady;
 mod targets;
+mod values;
 
 use clap::Parser;
-use cluster::{Cluster, Programs, System};
+use cluster::{Cluster, Layout, Programs, System};
 use measure::{Protocol, Row, Workload, fill, measure};
 use raft_kv_cli::load::Operation;
 use report::Machine;
@@ -26,6 +28,7 @@ use scenarios::Scenario;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
+use values::Values;
 
 /// Benchmarks raft-kv against etcd
 #[derive(Debug, Parser)]
@@ -49,16 +52,18 @@ struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// Number of distinct keys. The growth table also has a tenth and ten times as many
+    /// Number of distinct keys. The fixed work has half as many, and the growth table also a tenth
+    /// and ten times as many
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     keys: u64,
-    /// Value size in bytes, except in the mix and the growth table
+    /// Value size in bytes, except in the mix, the fixed work and the growth table
     #[arg(long, value_name = "N", default_value_t = 256)]
     value_bytes: usize,
     /// Run only benchmarks whose name contains this text, such as `mix`, `mix without TLS`,
-    /// `failover`, `growth`, `watchers`, `leases`, `catching up`, `many keys`, `many writes`,
-    /// `gRPC`, `put` or `256 clients`. `aims` selects the main comparisons. May be repeated
+    /// `fixed work`, `failover`, `growth`, `watchers`, `leases`, `catching up`, `many keys`,
+    /// `many writes`, `gRPC`, `put` or `256 clients`. `aims` selects the main comparisons. May be
+    /// repeated
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
     /// Measure only raft-kv, for example to profile it
@@ -72,6 +77,9 @@ struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 500, requires = "steady")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
+    /// The values with `--steady`
+    #[arg(long, value_name = "KIND", default_value = "recorded", requires = "steady")]
+    values: Values,
 }
 
 impl Arguments {
@@ -123,7 +131,7 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
     for repetition in 1..=rounds {
         let mut clusters = Vec::new();
         for &system in arguments.systems() {
-            let cluster = Cluster::start(system, &programs, &arguments.dir, false).await?;
+            let cluster = Cluster::start(system, &programs, &arguments.dir, Layout::Plain).await?;
             fill(&cluster, system, arguments.keys, arguments.value_bytes).await?;
             clusters.push((system, cluster));
         }

@@ -6,6 +6,7 @@
 use crate::calls::{self, BATCH, OBJECTS, below, in_time, object_key};
 use crate::cluster::{Cluster, MIB, NODES};
 use crate::results::{Outcome, Samples, ms};
+use crate::values::Values;
 use raft_kv_etcd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::request_op::Request;
@@ -30,13 +31,9 @@ pub(crate) const WATCH_DELAY: &str = "watch delay, p99 (ms)";
 pub(crate) const IDLE_LIST: &str = "list when idle (ms)";
 pub(crate) const BUSY_LIST: &str = "list under load (ms)";
 pub(crate) const CPU: &str = "server CPU per update (µs)";
-pub(crate) const MEMORY: &str = "peak memory per node (MiB)";
 pub(crate) const MEMORY_PER_DATA: &str = "peak memory / data and history";
-pub(crate) const ANONYMOUS: &str = "final memory without mapped files (MiB)";
-pub(crate) const DISK: &str = "disk per node (MiB)";
 
 pub(crate) const WRITERS: usize = 100;
-const VALUE_BYTES: usize = 4 << 10;
 
 /// A prime, by which a writer steps through its objects so that it does not follow the key order.
 pub(crate) const STRIDE: usize = 1_000_003;
@@ -46,6 +43,17 @@ const BACK_OFF: Duration = Duration::from_millis(10);
 
 /// Time limit for the idle list, and for the watches to catch up after the last update.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+
+/// An object in the store, as its writer knows it.
+#[derive(Clone, Debug)]
+pub(crate) struct Object {
+    pub(crate) number: usize,
+    /// The revision of its last change.
+    pub(crate) revision: i64,
+    values: Values,
+    /// Number of updates so far.
+    updates: usize,
+}
 
 /// What a writer or a watcher has seen.
 #[derive(Debug, Default)]
@@ -59,12 +67,13 @@ struct Tally {
 /// Stores `objects` objects, lists them, and then runs the mix for `duration`.
 pub(crate) async fn run(
     cluster: &Cluster,
+    values: Values,
     objects: usize,
     duration: Duration,
 ) -> Result<Samples, String> {
     let leader = cluster.leader().await?;
     let channels: Vec<Channel> = (0..NODES).map(|node| cluster.channel(node)).collect();
-    let (revisions, loaded) = store(cluster, &channels, objects).await?;
+    let (stored, loaded) = store(cluster, &channels, values, objects).await?;
     // Most nodes are followers, so most lists go to one.
     let lister = cluster.channel(cluster.others(leader)[0]);
     let idle_list = calls::list(&lister, objects, LIMIT).await;
@@ -77,7 +86,7 @@ pub(crate) async fn run(
     cluster.settle().await?;
     let (start, cpu, own_cpu) = (Instant::now(), cluster.cpu()?, cpu_time());
     let mut writers = JoinSet::new();
-    for (own, channel) in revisions.chunks(objects.div_ceil(WRITERS)).zip(channels.iter().cycle()) {
+    for (own, channel) in stored.chunks(objects.div_ceil(WRITERS)).zip(channels.iter().cycle()) {
         writers.spawn(writer(channel.clone(), own.to_vec(), epoch, start + duration));
     }
     let busy_list = calls::list(&lister, objects, duration).await;
@@ -99,7 +108,7 @@ pub(crate) async fn run(
     let updates = written.times.len() as f64;
     // Each revision after `loaded` has moved one version into the history.
     let history = last - in_time(oldest_revision(channel, loaded, last)).await?;
-    let data = ((objects + history as usize) * (object_key(0).len() + VALUE_BYTES)) as f64 / MIB;
+    let data = (objects as f64 + history as f64) * object_bytes(values) / MIB;
     let (peak, disk) = (cluster.memory_mib("VmHWM")?, cluster.disk_mib()?);
     Ok(vec![
         (UPDATES, (updates / seconds).into()),
@@ -115,50 +124,64 @@ pub(crate) async fn run(
         (CPU, (cpu.as_secs_f64() * 1e6 / updates).into()),
         ("load generator's CPU per update (µs)", (own_cpu.as_secs_f64() * 1e6 / updates).into()),
         ("data and history (MiB)", data.into()),
-        (MEMORY, peak.into()),
+        ("peak memory per node (MiB)", peak.into()),
         (MEMORY_PER_DATA, (peak / data).into()),
-        (ANONYMOUS, cluster.memory_mib("RssAnon")?.into()),
-        (DISK, disk.into()),
+        ("final memory without mapped files (MiB)", cluster.memory_mib("RssAnon")?.into()),
+        ("disk per node (MiB)", disk.into()),
         ("disk / data and history", (disk / data).into()),
     ])
 }
 
 /// Stores `objects` objects, and waits until each node's channel is connected and shows them all.
-/// Returns each object with its revision, and the latest revision.
+/// Returns them and the latest revision.
 pub(crate) async fn store(
     cluster: &Cluster,
     channels: &[Channel],
+    values: Values,
     objects: usize,
-) -> Result<(Vec<(usize, i64)>, i64), String> {
-    let puts = (0..objects).map(|object| put(object, Duration::ZERO));
+) -> Result<(Vec<Object>, i64), String> {
+    let puts = (0..objects).map(|number| put(number, values.get(number, 0), Duration::ZERO));
     let batches = calls::write_all(&channels[cluster.leader().await?], puts).await?;
     let mut loaded = 0;
     for channel in channels {
         loaded = calls::current_revision(channel).await?;
     }
     cluster.settle().await?;
-    Ok(((0..objects).map(|object| (object, batches[object / BATCH])).collect(), loaded))
+    let object = |number| Object { number, revision: batches[number / BATCH], values, updates: 0 };
+    Ok(((0..objects).map(object).collect(), loaded))
 }
 
-/// A put whose value starts with the time of sending, from which the watchers derive their delay.
-fn put(object: usize, sent: Duration) -> RequestOp {
-    let mut value = vec![b'v'; VALUE_BYTES];
+/// The mean length of an object's key and value.
+pub(crate) fn object_bytes(values: Values) -> f64 {
+    object_key(0).len() as f64 + values.mean_bytes()
+}
+
+fn put(number: usize, value: Vec<u8>, sent: Duration) -> RequestOp {
+    calls::put(object_key(number), stamp(value, sent).into())
+}
+
+/// Overwrites the start of a value with the time of sending, from which the watchers derive their
+/// delay, and with its length, by which they know that it is complete.
+fn stamp(mut value: Vec<u8>, sent: Duration) -> Vec<u8> {
+    let length = value.len() as u32;
     value[..8].copy_from_slice(&(sent.as_micros() as u64).to_le_bytes());
-    calls::put(object_key(object), value.into())
+    value[8..12].copy_from_slice(&length.to_le_bytes());
+    value
 }
 
-/// Updates its own objects, given with their revisions, until `end`. Latencies include retries.
-async fn writer(
-    channel: Channel,
-    mut own: Vec<(usize, i64)>,
-    epoch: Instant,
-    end: Instant,
-) -> Tally {
+/// The time in a value's [`stamp`], or `None` if the value is incomplete.
+fn read_stamp(value: &[u8]) -> Option<Duration> {
+    let (micros, rest) = value.split_first_chunk()?;
+    let is_complete = u32::from_le_bytes(*rest.first_chunk()?) as usize == value.len();
+    is_complete.then(|| Duration::from_micros(u64::from_le_bytes(*micros)))
+}
+
+/// Updates its own objects until `end`. Latencies include retries.
+async fn writer(channel: Channel, mut own: Vec<Object>, epoch: Instant, end: Instant) -> Tally {
     let (mut client, mut tally) = (KvClient::new(channel), Tally::default());
     while Instant::now() < end {
         let (position, sent) = (tally.times.len() * STRIDE % own.len(), epoch.elapsed());
-        let (object, revision) = &mut own[position];
-        while !update(&mut client, *object, revision, sent).await.unwrap_or(false) {
+        while !own[position].update(&mut client, sent).await.unwrap_or(false) {
             tally.retries += 1;
             sleep(BACK_OFF).await;
         }
@@ -167,31 +190,45 @@ async fn writer(
     tally
 }
 
-/// Sends "if the object is at `revision` then put, else get", and learns the new revision from
-/// either branch. Returns whether it took the put.
-pub(crate) async fn update(
-    client: &mut KvClient<Channel>,
-    object: usize,
-    revision: &mut i64,
-    sent: Duration,
-) -> Result<bool, Status> {
-    let get = RangeRequest { key: object_key(object), ..Default::default() };
-    let request = TxnRequest {
-        compare: vec![Compare {
-            key: get.key.clone(),
-            target: CompareTarget::Mod.into(),
-            target_union: Some(TargetUnion::ModRevision(*revision)),
-            ..Default::default()
-        }],
-        success: vec![put(object, sent)],
-        failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
-    };
-    let mut response = client.txn(request).await?.into_inner();
-    *revision = match response.responses.pop().and_then(|result| result.response) {
-        Some(Response::ResponseRange(got)) => got.kvs.first().map_or(0, |kv| kv.mod_revision),
-        _ => calls::revision(response.header),
-    };
-    Ok(response.succeeded)
+impl Object {
+    /// Sends "if the object is at its known revision then put its next value, else get", and learns
+    /// the new revision from either branch. Returns whether it took the put.
+    async fn update(
+        &mut self,
+        client: &mut KvClient<Channel>,
+        sent: Duration,
+    ) -> Result<bool, Status> {
+        let get = RangeRequest { key: object_key(self.number), ..Default::default() };
+        let request = TxnRequest {
+            compare: vec![Compare {
+                key: get.key.clone(),
+                target: CompareTarget::Mod.into(),
+                target_union: Some(TargetUnion::ModRevision(self.revision)),
+                ..Default::default()
+            }],
+            success: vec![put(self.number, self.values.get(self.number, self.updates + 1), sent)],
+            failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
+        };
+        let mut response = client.txn(request).await?.into_inner();
+        self.revision = match response.responses.pop().and_then(|result| result.response) {
+            Some(Response::ResponseRange(got)) => got.kvs.first().map_or(0, |kv| kv.mod_revision),
+            _ => calls::revision(response.header),
+        };
+        self.updates += usize::from(response.succeeded);
+        Ok(response.succeeded)
+    }
+
+    /// Makes an update that must succeed at the first attempt.
+    pub(crate) async fn update_once(
+        &mut self,
+        client: &mut KvClient<Channel>,
+        sent: Duration,
+    ) -> Result<(), String> {
+        if in_time(self.update(client, sent)).await? {
+            return Ok(());
+        }
+        Err(format!("object {} is not at the revision of its last update", self.number))
+    }
 }
 
 /// Measures the delay of each event that it [follows](follow).
@@ -245,12 +282,11 @@ pub(crate) async fn follow(
 
 /// When the update of `revision` was sent. Fails unless `event` is that update with both values.
 fn sent_at(event: &Event, revision: i64) -> Result<Duration, Status> {
-    let has_previous = event.prev_kv.as_ref().is_some_and(|kv| kv.value.len() == VALUE_BYTES);
+    let has_previous = event.prev_kv.as_ref().is_some_and(|kv| read_stamp(&kv.value).is_some());
     let kv = event.kv.as_ref().filter(|kv| kv.mod_revision == revision && has_previous);
-    let micros = kv.and_then(|kv| kv.value.first_chunk()).ok_or_else(|| {
+    kv.and_then(|kv| read_stamp(&kv.value)).ok_or_else(|| {
         Status::data_loss(format!("a watch missed revision {revision} or its previous value"))
-    })?;
-    Ok(Duration::from_micros(u64::from_le_bytes(*micros)))
+    })
 }
 
 /// Bisects for the oldest revision from `low` to `high` that has not been compacted.
@@ -290,10 +326,13 @@ mod tests {
 
     #[test]
     fn watcher_notices_gaps_duplicates_and_missing_previous_values() {
-        let value = vec![0; VALUE_BYTES].into();
+        let value = stamp(vec![0; 100], Duration::ZERO).into();
         let kv = Some(KeyValue { mod_revision: 7, value, ..Default::default() });
         let event = Event { kv: kv.clone(), prev_kv: kv, ..Default::default() };
         assert_eq!([6, 7, 8].map(|next| sent_at(&event, next).is_ok()), [false, true, false]);
+        let mut truncated = event.clone();
+        truncated.prev_kv.as_mut().unwrap().value.truncate(99);
+        assert!(sent_at(&truncated, 7).is_err());
         assert!(sent_at(&Event { prev_kv: None, ..event }, 7).is_err());
     }
 }

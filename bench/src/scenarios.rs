@@ -1,9 +1,10 @@
 //! The benchmarks that need a cluster of their own: their names, and how they are run.
 
-use crate::cluster::{Cluster, Programs, System};
+use crate::cluster::{Cluster, Layout, Programs, System};
 use crate::measure::{Workload, fill, measure};
 use crate::results::{Outcome, Samples, number};
-use crate::{Arguments, coordination, growth, mix, recovery};
+use crate::values::Values;
+use crate::{Arguments, coordination, fixed_work, growth, mix, recovery};
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;
@@ -27,7 +28,9 @@ pub(crate) const THROUGHPUT_RETAINED: &str =
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Scenario {
     /// Conditional updates, watches and a list at once; see [`mix`].
-    Mix { tls: bool },
+    Mix { tls: bool, values: Values },
+    /// The resources that one node needs for a fixed number of updates; see [`fixed_work`].
+    FixedWork { values: Values },
     /// Reads and lagging watches in a store of this size; see [`growth`].
     Growth { keys: usize },
     /// Events per second to 1,000 watchers.
@@ -46,12 +49,14 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    /// The variant of the mix that has targets.
-    pub(crate) const MIX: Self = Self::Mix { tls: false };
-
     /// All scenarios, in the order of the report. `keys` is the middle size of the growth table.
     pub(crate) fn all(keys: usize) -> Vec<Self> {
-        let mut all = vec![Self::MIX, Self::Mix { tls: true }, Self::Failover];
+        let mut all = Vec::new();
+        for tls in [false, true] {
+            all.extend(Values::ALL.map(|values| Self::Mix { tls, values }));
+        }
+        all.extend(Values::ALL.map(|values| Self::FixedWork { values }));
+        all.push(Self::Failover);
         all.extend([keys / 10, keys, keys * 10].map(|keys| Self::Growth { keys }));
         all.extend([
             Self::Watchers,
@@ -65,14 +70,31 @@ impl Scenario {
 
     /// Whether `--only aims` selects this scenario.
     pub(crate) fn is_aim(self) -> bool {
-        matches!(self, Self::MIX | Self::Failover | Self::Watchers | Self::Leases)
+        matches!(
+            self,
+            Self::Mix { tls: false, .. }
+                | Self::FixedWork { .. }
+                | Self::Failover
+                | Self::Watchers
+                | Self::Leases
+        )
+    }
+
+    /// The cluster on which it runs.
+    pub(crate) fn layout(self) -> Layout {
+        match self {
+            Self::Mix { tls: true, .. } => Layout::Tls,
+            Self::FixedWork { .. } => Layout::Single,
+            _ => Layout::Plain,
+        }
     }
 
     /// The name in the report, which `--only` matches.
     pub(crate) fn name(self) -> String {
         let name = match self {
-            Self::Mix { tls: false } => "the mix without TLS",
-            Self::Mix { tls: true } => "the mix with TLS",
+            Self::Mix { tls: false, values } => &format!("the mix without TLS, {}", values.name()),
+            Self::Mix { tls: true, values } => &format!("the mix with TLS, {}", values.name()),
+            Self::FixedWork { values } => &format!("fixed work, {}", values.name()),
             Self::Growth { keys } => &format!("growth to {} keys", number(keys as f64)),
             Self::Watchers => "watchers",
             Self::Leases => "leases",
@@ -96,16 +118,22 @@ impl Scenario {
         let duration = Duration::from_secs(seconds);
         let mut metrics: Vec<Metric> = Vec::new();
         let systems = match self {
-            Self::Mix { .. } | Self::CatchingUp => arguments.systems().repeat(repetitions.into()),
+            Self::Mix { .. } | Self::FixedWork { .. } | Self::CatchingUp => {
+                arguments.systems().repeat(repetitions.into())
+            }
             Self::ManyWrites => vec![System::RaftKv],
             _ => arguments.systems().to_vec(),
         };
         for system in systems {
-            let tls = self == Self::Mix { tls: true };
-            let mut cluster = Cluster::start(system, programs, dir, tls).await?;
+            let mut cluster = Cluster::start(system, programs, dir, self.layout()).await?;
             println!("{}: {}, processes {:?}", system.name(), self.name(), cluster.pids());
             let values = match self {
-                Self::Mix { .. } => mix::run(&cluster, keys as usize, 4 * duration).await?,
+                Self::Mix { values, .. } => {
+                    mix::run(&cluster, values, keys as usize, 4 * duration).await?
+                }
+                Self::FixedWork { values } => {
+                    fixed_work::run(&mut cluster, values, keys as usize / 2).await?
+                }
                 Self::Growth { keys } => growth::run(&cluster, keys, 2 * duration).await?,
                 Self::Watchers => {
                     coordination::watchers(&cluster, value_bytes, repetitions).await?
@@ -172,7 +200,7 @@ async fn many_writes(
         ("10,000,000 writes: disk per node (MiB)", old.disk_mib()?.into()),
     ];
     for _ in 0..repetitions {
-        let new = Cluster::start(System::RaftKv, programs, &dir.join("new"), false).await?;
+        let new = Cluster::start(System::RaftKv, programs, &dir.join("new"), Layout::Plain).await?;
         let (last, first) = (rate(old).await?, rate(&new).await?);
         values.extend([
             ("10,000,000 writes: throughput (ops/s)", last.into()),

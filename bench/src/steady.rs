@@ -6,8 +6,8 @@ mod samples;
 
 use crate::Arguments;
 use crate::calls::{self, TIMEOUT, in_time};
-use crate::cluster::{Cluster, NODES, Programs, System};
-use crate::mix::{self, LIMIT, STRIDE, WRITERS};
+use crate::cluster::{Cluster, Layout, NODES, Programs, System};
+use crate::mix::{self, LIMIT, Object, STRIDE, WRITERS};
 use crate::report::Machine;
 use crate::results::number;
 use futures_util::future::try_join_all;
@@ -50,14 +50,14 @@ pub(crate) async fn run(
     machine: &Machine,
     minutes: u32,
 ) -> Result<(), String> {
-    let Arguments { dir, rate, keys, .. } = arguments;
-    let cluster = Cluster::start(System::RaftKv, programs, dir, false).await?;
+    let Arguments { dir, rate, keys, values, .. } = arguments;
+    let cluster = Cluster::start(System::RaftKv, programs, dir, Layout::Plain).await?;
     let channels: Vec<Channel> = (0..NODES).map(|node| cluster.channel(node)).collect();
-    let (revisions, loaded) = mix::store(&cluster, &channels, *keys as usize).await?;
+    let (stored, loaded) = mix::store(&cluster, &channels, *values, *keys as usize).await?;
     let duration = Duration::from_secs(60) * minutes;
     let run = Run {
         cluster: &cluster,
-        objects: revisions.len(),
+        objects: stored.len(),
         rate: *rate,
         start: Instant::now(),
         duration,
@@ -65,15 +65,15 @@ pub(crate) async fn run(
         latencies: RefCell::default(),
     };
     let load = format!(
-        "{} updates per second of {} objects of 4 KiB, three watches, and a list and a compaction \
-         every {} s",
+        "{} updates per second of {} {}, three watches, and a list and a compaction every {} s",
         number(f64::from(*rate)),
         number(*keys as f64),
+        values.name(),
         run.period.as_secs()
     );
     println!("{load}");
     let mut samples = Vec::new();
-    let result = tokio::try_join!(run.load(&channels, revisions, loaded), run.sample(&mut samples));
+    let result = tokio::try_join!(run.load(&channels, stored, loaded), run.sample(&mut samples));
     let plot = plot::draw(&samples, minutes, [&load, &machine.to_string()]);
     let files = [("steady.csv", samples::csv(&samples)), ("steady.svg", plot)];
     for (name, text) in files.into_iter().chain([("steady.log", cluster.output())]) {
@@ -92,13 +92,13 @@ impl Run<'_> {
     async fn load(
         &self,
         channels: &[Channel],
-        mut revisions: Vec<(usize, i64)>,
+        mut stored: Vec<Object>,
         loaded: i64,
     ) -> Result<i64, String> {
         let (last_sender, last) = watch::channel(i64::MAX);
         let watcher = |node| mix::follow(self.cluster.channel(node), loaded, last.clone(), drop);
         let work = async {
-            let shares = revisions.chunks_mut(self.objects.div_ceil(WRITERS));
+            let shares = stored.chunks_mut(self.objects.div_ceil(WRITERS));
             let count = shares.len();
             let writers = shares.enumerate().zip(channels.iter().cycle());
             let writers = writers.map(|((first, own), to)| self.write(to, own, first, count));
@@ -122,7 +122,7 @@ impl Run<'_> {
     async fn write(
         &self,
         channel: &Channel,
-        own: &mut [(usize, i64)],
+        own: &mut [Object],
         first: usize,
         step: usize,
     ) -> Result<(), String> {
@@ -131,10 +131,7 @@ impl Run<'_> {
         let schedule = (first..).step_by(step).map(due).take_while(|due| *due < self.duration);
         for (count, due) in schedule.enumerate() {
             sleep_until(self.start + due).await;
-            let (object, revision) = &mut own[count * STRIDE % own.len()];
-            if !in_time(mix::update(&mut client, *object, revision, due)).await? {
-                return Err(format!("object {object} is not at the revision of its last update"));
-            }
+            own[count * STRIDE % own.len()].update_once(&mut client, due).await?;
             self.latencies.borrow_mut().push(self.start.elapsed().saturating_sub(due));
         }
         Ok(())

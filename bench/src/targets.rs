@@ -1,8 +1,9 @@
 //! Performance targets for the default sizes, checked against a run's medians.
 
+use crate::cluster::Layout;
 use crate::measure::{Measurement, Row};
 use crate::results::{Outcome, median, number};
-use crate::scenarios::{self, Metric, Scenario};
+use crate::scenarios::{self, Metric};
 use crate::{coordination, mix, recovery};
 use Bound::{AtLeast, AtMost};
 use raft_kv_core::config::Timing;
@@ -85,7 +86,7 @@ pub(crate) fn evaluate(rows: &[Row], metrics: &[Metric], fsync_ms: Option<f64>) 
         (recovery::LONGEST_FAILOVER, AtMost(2.0 * election_ms)),
         (scenarios::THROUGHPUT_RETAINED, AtLeast(90.0)),
     ];
-    for metric in metrics.iter().filter(|metric| metric.scenario != Scenario::Mix { tls: true }) {
+    for metric in metrics.iter().filter(|metric| metric.scenario.layout() != Layout::Tls) {
         let Some(ours) = Outcome::summary(&metric.ours) else { continue };
         let name = format!("{}: {}", metric.scenario.name(), metric.name);
         let is_own = |(name, _): &(&str, Bound)| *name == metric.name;
@@ -148,6 +149,7 @@ fn ratio((part, whole): (Option<f64>, Option<f64>)) -> Option<f64> {
 mod tests {
     use super::*;
     use crate::measure::Workload;
+    use crate::scenarios::Scenario;
 
     #[test]
     fn targets_use_the_median_and_skip_unmeasured_metrics() {

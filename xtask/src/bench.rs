@@ -8,7 +8,8 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench [--repetitions N] [--seconds N] [--keys N]
                          [--value-bytes N] [--only TEXT]... [--no-etcd]
                          [--ours FILE] [--dir DIR]
-       cargo xtask bench --steady MINUTES [--rate N] [--keys N] [--ours FILE] [--dir DIR]
+       cargo xtask bench --steady MINUTES [--rate N] [--values recorded|random]
+                         [--keys N] [--ours FILE] [--dir DIR]
 
 Measures raft-kv and etcd in alternation: three nodes each on localhost, fresh
 data directories on a real disk, and the same load generator. Writes
@@ -16,19 +17,25 @@ DIR/bench.md, DIR/bench.json and the chart DIR/bench.svg. Keep the machine
 otherwise idle. `--only` selects by name, and measures once by default:
 
   mix        The main benchmark, `mix without TLS` and `mix with TLS`: 100
-             writers update 100,000 objects of 4 KiB with conditional
-             transactions, while each node is watched and a client lists them.
+             writers update 100,000 objects with conditional transactions,
+             while each node is watched and a client lists them.
+  fixed work CPU time, heap, disk, bytes written and restart time of a single
+             node that gets 50,000 objects and 100,000 updates.
   failover   The pause of writes after kill -9 of the leader.
   growth     Pages, counts, lists, old revisions and lagging watches with
              10,000, 100,000 and 1,000,000 keys.
   put, get   Small requests. A row names raft-kv's protocol; etcd gets gRPC.
-  aims       The mix without TLS, failover, watchers, leases, gRPC puts and
-             gets, and WebSocket puts.
+  aims       The mix without TLS, the fixed work, failover, watchers, leases,
+             gRPC puts and gets, and WebSocket puts.
+
+The mix and the fixed work run twice: on `recorded objects`, which are pods of
+Kubernetes, and on `random values` of 4 KiB, which cannot be compressed.
 
 The others are `watchers`, `leases`, `catching up`, `many keys` and
 `many writes`. `--no-etcd` measures only raft-kv, and `--ours` another build.
 
-`--steady` runs the mix on raft-kv alone, at 500 updates per second or `--rate`.
+`--steady` runs the mix on raft-kv alone, at 500 updates per second or `--rate`,
+and on recorded objects unless `--values random` is given.
 It lists and compacts every 5 minutes, or 12 times in a run of less than an hour.
 It writes each node's memory, disk and descriptors and the latency to
 DIR/steady.csv and DIR/steady.svg, and compares the last third of the run with
@@ -37,8 +44,8 @@ the middle third. It fails on an error or a lost watch event.
 Needs etcd 3.5.13 or later: the one in ETCD or on PATH, or else apt's, which it
 unpacks into target/tools. Counts fsyncs with perf if it is available.
 
-  cargo xtask bench                          about 30 minutes
-  cargo xtask bench --only aims              about 4 minutes
+  cargo xtask bench                          about 50 minutes
+  cargo xtask bench --only aims              about 8 minutes
   cargo xtask bench --only 'mix without TLS' --no-etcd
   cargo xtask bench --only failover --only growth
   cargo xtask bench --steady 60
