@@ -1,6 +1,7 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
 use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
+use raft_kv_core::error::Limit;
 use raft_kv_core::error::{AuthError, ConfChangeError, Error};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{
@@ -193,7 +194,7 @@ fn peer_hello() -> (String, Frame) {
         address: "h1:8000".to_owned(),
         requires_tls: true,
         cluster_version_max: 1,
-        quota_bytes: Some(8192),
+        capacity_bytes: Some(8192),
     };
     ("hello of a peer".to_owned(), hello(Some(peer)))
 }
@@ -242,7 +243,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::ResultOmitted { revision: Revision(9), succeeded: true },
         Error::Auth { reason: AuthError::PermissionDenied },
         Error::Diverged,
-        Error::QuotaExceeded { quota: 8192 },
+        Error::QuotaExceeded { quota: 8192, limit: Limit::Quota },
         Error::Alarm { kind: AlarmKind::Corrupt },
     ];
     errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
@@ -315,6 +316,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
     bodies.push(("disk quota".to_owned(), PeerBody::Quota(QuotaMessage::Disk(8192))));
+    bodies.push(("own quota".to_owned(), PeerBody::Quota(QuotaMessage::Quota(Some(8192)))));
     bodies.push(("quota refusal".to_owned(), PeerBody::Quota(QuotaMessage::Refused(8192))));
     let check = StateCheckId { index: Index(901), time: ClusterTime(7) };
     for (name, message) in [
@@ -507,7 +509,8 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("grant with an ID", write(Write::Grant { id: Some(LEASE), ttl: 60 }, None)),
         ("keep alive", write(Write::KeepAlive { id: LEASE }, None)),
         ("revoke", write(Write::Revoke { id: LEASE }, None)),
-        ("set quota", write(Write::SetQuota { bytes: 8192 }, None)),
+        ("set capacity", write(Write::SetCapacity { bytes: 8192 }, None)),
+        ("set quota", write(Write::SetQuota { bytes: Some(8192) }, None)),
         ("tick", write(Write::Tick, None)),
         (
             "revoke by owner",
@@ -584,6 +587,7 @@ fn past_replies() -> [(&'static str, Response); 7] {
     let Point { revision, time, .. } = POINT;
     let (previous, stamp) = (Some(item(Some("Bob"))), stamp(Author::LeaseExpiry));
     let changes = ChangePage {
+        oldest: Revision(300),
         since: Revision(600),
         since_time: UnixTime(1),
         replaced_at: time,
@@ -744,7 +748,13 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
         ("range", Ok(Reply::Range(range))),
         (
             "history",
-            Ok(Reply::History(History { items, stamps, next: Some(revision), compact_revision })),
+            Ok(Reply::History(History {
+                items,
+                stamps,
+                next: Some(revision),
+                compact_revision,
+                oldest: Revision(300),
+            })),
         ),
         (
             "lease",
@@ -917,6 +927,11 @@ fn status() -> Status {
             bytes: 4096,
             used_bytes: 3072,
             quota_bytes: Some(8192),
+            capacity_bytes: Some(16_384),
+            nearest_limit: Limit::Quota,
+            oldest_revision: Revision(300),
+            oldest_time: POINT.time,
+            undo_bytes: 4096,
             leases: 2,
             watches: 3,
             cluster_version: 1,

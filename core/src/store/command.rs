@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 /// is [`OWNERS_VERSION`].
 pub const CLUSTER_VERSION_MAX: u32 = 3;
 
-/// The cluster version from which leases have owners. It also changes what the quota counts for
-/// leases, claims and tombstones.
+/// The cluster version from which leases have owners. It also adds the quota, and changes what the
+/// capacity counts for leases, claims and tombstones.
 pub const OWNERS_VERSION: u32 = 3;
 
 /// Identifies a write within a client session, for deduplication. See [`crate::store::session`].
@@ -75,8 +75,8 @@ pub enum Write {
     Configure(Settings),
     /// Changes users, roles or permissions.
     Auth(AuthChange),
-    /// Sets the store's quota. Only leaders propose it.
-    SetQuota {
+    /// Sets the store's capacity, which raft-kv 0.3 called its quota. Only leaders propose it.
+    SetCapacity {
         /// The limit on [`Store::used_bytes`](crate::store::Store::used_bytes).
         bytes: u64,
     },
@@ -94,6 +94,11 @@ pub enum Write {
     RevokeOwned(OwnedLeases),
     /// Renews those of several leases that exist.
     KeepAliveBatch(LeaseBatch),
+    /// Sets the store's quota. Only leaders propose it.
+    SetQuota {
+        /// The limit on [`Store::logical_bytes`](crate::store::Store::logical_bytes), if any.
+        bytes: Option<u64>,
+    },
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -122,12 +127,14 @@ pub enum Read {
     Range(Range),
     /// Evaluates a transaction that has no puts or deletes.
     Txn(Txn),
-    /// Reads one page of a key's retained versions, newest first.
+    /// Reads one page of a key's retained versions, newest first, including those in the
+    /// [undo history](super::undo).
     History {
         /// The key.
         #[serde(with = "text")]
         key: Bytes,
-        /// Start below this revision: the `next` cursor of the previous page.
+        /// Start below this revision: the `next` cursor of the previous page. With any other one,
+        /// the pages may lack a version that was written before [`History::oldest`].
         #[serde(default)]
         before: Option<Revision>,
     },
@@ -209,10 +216,14 @@ pub struct History {
     /// The time and the author of each of the `items`.
     #[serde(default)]
     pub stamps: Vec<Stamp>,
-    /// The cursor for the next page, if any.
+    /// The cursor for the next page, if any. A page that ends in the undo history may be short or
+    /// empty.
     pub next: Option<Revision>,
-    /// The lowest readable revision. Versions that were replaced by then are gone.
+    /// The lowest revision at which a range can be read.
     pub compact_revision: Revision,
+    /// This node has no version that was replaced by this revision. Another may reach further back.
+    #[serde(default)]
+    pub oldest: Revision,
 }
 
 /// All leases.
@@ -276,7 +287,7 @@ impl Write {
             | Self::Grant { .. }
             | Self::KeepAlive { .. }
             | Self::Revoke { .. }
-            | Self::SetQuota { .. }
+            | Self::SetCapacity { .. }
             | Self::Tick
             | Self::RenewAll
             | Self::Configure(_)
@@ -284,7 +295,7 @@ impl Write {
             | Self::Disarm(_)
             | Self::RecordBackup(_)
             | Self::Auth(_) => 1,
-            Self::RevokeOwned(_) => OWNERS_VERSION,
+            Self::RevokeOwned(_) | Self::SetQuota { .. } => OWNERS_VERSION,
             Self::KeepAliveBatch(_) => LeaseBatch::VERSION,
         }
     }
@@ -298,6 +309,7 @@ impl Write {
             Self::KeepAlive { .. } | Self::KeepAliveBatch(_) => "renew",
             Self::Revoke { .. } | Self::RevokeOwned(_) => "revoke",
             Self::SetQuota { .. } => "quota",
+            Self::SetCapacity { .. } => "capacity",
             Self::Tick => "tick",
             Self::Raise(_) => "alarm",
             Self::Disarm(_) => "disarm",
@@ -355,7 +367,11 @@ impl Write {
             Self::Compact { .. } | Self::Grant { .. } | Self::Raise(_) | Self::Disarm(_) => Ok(()),
             Self::KeepAlive { .. } | Self::Revoke { .. } | Self::RecordBackup(_) => Ok(()),
             Self::RevokeOwned(_) | Self::KeepAliveBatch(_) => Ok(()),
-            Self::Tick | Self::RenewAll | Self::Configure(_) | Self::SetQuota { .. } => {
+            Self::Tick
+            | Self::RenewAll
+            | Self::Configure(_)
+            | Self::SetCapacity { .. }
+            | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")
             }
         }

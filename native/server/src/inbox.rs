@@ -17,6 +17,7 @@ use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Holder;
 use raft_kv_core::id::{EntryId, Ticket};
+use raft_kv_core::replica::UndoInput;
 use raft_kv_core::replica::{Input, JobResult};
 use raft_kv_core::request::{Request, Response};
 use raft_kv_core::store::auth::Caller;
@@ -39,8 +40,8 @@ const CLIENT_INPUTS_MAX: usize = 4_096;
 pub enum Inbound {
     /// This process of a peer has a new link, or is about to start.
     PeerProcess(PeerId),
-    /// The disk has space for a quota of this many bytes.
-    DiskQuota(u64),
+    /// The disk has space for a capacity of this many bytes.
+    DiskCapacity(u64),
     /// A peer's message, or news of its link.
     Peer(Input),
     /// Requests from one caller.
@@ -55,6 +56,8 @@ pub enum Inbound {
     CloneState(oneshot::Sender<StateClone>),
     /// A job of the replica has finished.
     JobDone(JobResult),
+    /// A report about the undo files.
+    Undo(UndoInput),
     /// The result of loading the state after this entry.
     SnapshotLoaded(EntryId, Result<Box<Snapshot>, RecoveryError>),
 }
@@ -189,10 +192,10 @@ mod tests {
         let (inbox, mut inputs) = Inbox::new(Timing::default(), Limits::default());
         let client = || Inbound::Watch(Ticket(0), Caller::Anonymous, WatchRequest::Close, None);
         (0..2 * CLIENT_INPUTS_MAX).for_each(|_| inbox.send_for_client(client()));
-        assert!(inbox.send(Inbound::DiskQuota(0)).now_or_never().is_some());
+        assert!(inbox.send(Inbound::DiskCapacity(0)).now_or_never().is_some());
         let mut batch = Vec::new();
         inputs.take_ready(&mut batch);
-        assert!(matches!(batch[0], Inbound::DiskQuota(_)));
+        assert!(matches!(batch[0], Inbound::DiskCapacity(_)));
         assert_eq!(batch.len(), 1 + CLIENT_INPUTS_MAX);
     }
 }

@@ -8,11 +8,11 @@
 mod backstop;
 mod bootstrap;
 mod by_address;
+mod capacity;
 mod certificates;
 pub(crate) mod control;
 mod force;
 mod init;
-mod quota;
 pub(crate) mod resources;
 mod restored;
 mod systemd;
@@ -31,6 +31,7 @@ use crate::settings::{Settings, Tls};
 use crate::storage::capacity::memory_bytes;
 use crate::storage::history_file::Recorder;
 use crate::storage::recovery::Opened;
+use crate::storage::undo::{UndoQueue, UndoTasks};
 use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::storage::{bootstrap_marker, diverged, import, superseded, upload};
 use crate::view::ReplicaView;
@@ -79,6 +80,7 @@ enum Exit {
 struct Threads {
     server: Option<Server>,
     writer: Option<JoinHandle<()>>,
+    undo: Option<JoinHandle<()>>,
     recorder: Option<Recorder>,
     sampler: Option<Sampler>,
 }
@@ -113,6 +115,7 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
             recorder.stop(exit.is_ok() && control.fatal.check().is_ok());
         }
         let _ = threads.writer.map(JoinHandle::join);
+        let _ = threads.undo.map(JoinHandle::join);
         control.fatal.check()?;
         data_loss = match exit? {
             Exit::DataLoss(loss) => Some(loss),
@@ -178,7 +181,7 @@ async fn run_incarnation(
     };
     let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = bootstrapped;
     let files = opened.dir.path().to_owned();
-    let quota_bytes = options.quota_bytes.unwrap_or_else(|| quota::default_bytes(plan, &files));
+    let capacity_bytes = capacity::own_bytes(plan, options);
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
     let awaits_init =
@@ -189,18 +192,18 @@ async fn run_incarnation(
         identity,
         start,
         tls: tls.clone(),
-        quota_bytes,
+        capacity_bytes,
         startup_members: peers,
         startup_addresses: addresses.clone(),
         awaits_init,
     };
-    let metrics = Metrics::new(reported_settings(options, listener, quota_bytes));
+    let metrics = Metrics::new(reported_settings(options, listener, settings.limit_bytes()));
     let capacity = plan.capacity(options.connections_max);
     let api = Arc::new(Api::new(settings, inbox, metrics, capacity, control.hooks.page, clock));
     let Api { settings, view, inbox, metrics, transport, .. } = &*api;
     let has_quarantined_files = opened.has_quarantined_files;
-    let state = opened.take_state(inbox.limits().log_keep_bytes);
-    let (mut replica, writer, disk_state, thread) = restore(
+    let mut state = opened.take_state(inbox.limits().log_keep_bytes);
+    let (mut replica, writer, disk_state, thread, undo_tasks) = restore(
         options,
         inbox.limits().clone(),
         metrics,
@@ -209,7 +212,11 @@ async fn run_incarnation(
         clock,
         is_marked,
     )?;
-    replica.step(clock.now(), Input::Quota(options.id, settings.identity.incarnation, quota_bytes));
+    replica.step(
+        clock.now(),
+        Input::Capacity(options.id, settings.identity.incarnation, capacity_bytes),
+    );
+    replica.step(clock.now(), Input::Quota(options.quota_bytes));
     replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
 
@@ -225,13 +232,12 @@ async fn run_incarnation(
             info!("the web page is at {scheme}://{}/", options.client_address());
         }
         warn_if_unreachable(options, listener);
-        warn_if_overcommitted(options, plan, &api);
+        warn_if_overcommitted(options, &api);
     }
     warn_if_moved(options, replica.raft().configuration());
 
     threads.recorder = Recorder::start(&files, metrics.clone());
     threads.server = Some(Server::start(&api, listener)?);
-    tokio::spawn(quota::measure_disk(settings.clone(), metrics.clone(), inbox.clone()));
     let sampler = control.hooks.memory.clone().map(|gauge| Sampler::start(api.clone(), gauge));
     threads.sampler = sampler.transpose().map_err(NodeError::cannot_start)?;
     tokio::spawn(mark_if_diverged(view.clone(), options.data_dir.clone()));
@@ -245,6 +251,14 @@ async fn run_incarnation(
     let mut driver =
         Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
     let corruption = driver.corruption.clone();
+    threads.undo = driver.open_undo(undo_tasks, state.as_mut())?;
+    let undo_files = driver.undo_files.clone();
+    tokio::spawn(capacity::measure_disk(
+        settings.clone(),
+        metrics.clone(),
+        undo_files,
+        inbox.clone(),
+    ));
     if let Some(state) = state {
         driver.load(state);
     }
@@ -344,20 +358,20 @@ fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
 }
 
 /// Warns if the flags ask for more memory or file descriptors than the process may use.
-fn warn_if_overcommitted(options: &NodeOptions, plan: MemoryPlan, api: &Api) {
-    let (quota, clients) = (plan.quota_bytes(), api.limits.clients_max());
-    if options.quota_bytes.is_some_and(|bytes| bytes > quota) {
+fn warn_if_overcommitted(options: &NodeOptions, api: &Api) {
+    let (capacity, clients) = (api.settings.capacity_bytes, api.limits.clients_max());
+    if let Some(quota) = options.quota_bytes.filter(|quota| *quota > capacity) {
         warn!(
-            "the node may run out of memory before it reaches its quota; give it more memory, or \
-             set --quota to at most {}MiB",
-            quota >> 20
+            "this node's memory and disk hold only {capacity} bytes, less than its quota of \
+             {quota}; to reach the quota, it needs 2.5 times as much memory and 4 times as much \
+             disk space"
         );
     }
-    let write_bytes = write_bytes_max(Some(api.settings.quota_bytes));
+    let write_bytes = write_bytes_max(Some(capacity));
     if options.request_bytes_max > write_bytes {
         warn!(
-            "the quota allows writes of only {write_bytes} bytes; raise --quota, or lower \
-             --max-request-bytes"
+            "the node's capacity allows writes of only {write_bytes} bytes; give it more memory or \
+             disk space, or lower --max-request-bytes"
         );
     }
     if options.connections_max.is_some_and(|count| count > clients) {
@@ -411,9 +425,11 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
     }
 }
 
+/// A replica with its writer, the writer's reports and thread, and the queue for the undo thread.
+type Restored = (Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>, UndoTasks);
+
 /// Restores the replica from the recovered state, and starts its writer thread. `is_marked` is
 /// whether `raft-kv init` has permitted a bootstrap.
-#[allow(clippy::type_complexity)]
 fn restore(
     options: &NodeOptions,
     limits: Limits,
@@ -422,14 +438,14 @@ fn restore(
     opened: Opened,
     clock: Clock,
     is_marked: bool,
-) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), NodeError> {
+) -> Result<Restored, NodeError> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
-    let fsyncs = metrics.fsyncs.clone();
+    let (fsyncs, (undo, undo_tasks)) = (metrics.fsyncs.clone(), UndoQueue::new());
     let (writer, disk_state, thread) =
-        writer::start(dir, wal, current, spares, limits.writes_max, fsyncs, fatal.clone())
+        writer::start(dir, wal, current, spares, limits.writes_max, fsyncs, undo, fatal.clone())
             .map_err(NodeError::cannot_start)?;
     // An earlier start without --no-bootstrap may have stored the initial members.
     let must_wait = options.no_bootstrap
@@ -454,5 +470,5 @@ fn restore(
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
     let mut replica = Replica::restore(config, durable, timer_start);
     replica.step(timer_start, Input::SupportedVersion(node, options.cluster_version_max));
-    Ok((replica, writer, disk_state, thread))
+    Ok((replica, writer, disk_state, thread, undo_tasks))
 }

@@ -67,13 +67,20 @@ pub struct NodeOptions {
     pub timing: Timing,
     /// How much history this node keeps while it is the leader.
     pub history_retention: Retention,
-    /// The memory from which the node derives its default quota and limits, if not all that the
+    /// For how long this node keeps a change in its undo files after the history has lost it,
+    /// counted from the change. With zero it keeps none, and removes the files.
+    pub undo_retention: Duration,
+    /// The memory from which the node derives its capacity and its limits, if not all that the
     /// process may use. Set it if the node shares the process.
     pub memory_bytes: Option<u64>,
     /// Requests that take at least this long are logged, unless it is 0.
     pub slow_request_ms: u64,
-    /// This node's quota in bytes, unless it follows the memory.
+    /// The limit on the logical size of the store in bytes: its keys and values, and 32 bytes for
+    /// each key and lease. The smallest among the voters applies, in addition to the capacity.
     pub quota_bytes: Option<u64>,
+    /// For tests: a capacity in bytes below the one that the memory and the disk allow.
+    #[doc(hidden)]
+    pub capacity_bytes_max: Option<u64>,
     /// The limit on client connections, unless it follows the limits on open files and memory.
     pub connections_max: Option<usize>,
     /// The most bytes of keys and values in a request of this node's clients, up to 64 MiB. The
@@ -180,7 +187,9 @@ impl NodeOptions {
             history_retention: Retention::default(),
             memory_bytes: None,
             slow_request_ms: Self::SLOW_REQUEST_MS,
+            undo_retention: Duration::from_hours(24),
             quota_bytes: None,
+            capacity_bytes_max: None,
             connections_max: None,
             request_bytes_max: REQUEST_BYTES_DEFAULT,
             txn_ops_max: TXN_OPS_DEFAULT,

@@ -6,7 +6,7 @@
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
 //! on memory and disk space. [`export`] and [`import`] convert between backups and data
 //! directories, and [`replace`] keeps the data that a restore replaces. [`pacing`] bounds the cost
-//! of clones. [`history_file`] keeps the events and samples.
+//! of clones. [`history_file`] keeps the events and samples, and [`undo`] the compacted changes.
 
 pub(crate) mod bootstrap_marker;
 pub(crate) mod capacity;
@@ -28,5 +28,6 @@ pub(crate) mod recovery;
 pub(crate) mod replace;
 pub(crate) mod spool;
 pub(crate) mod superseded;
+pub(crate) mod undo;
 pub(crate) mod upload;
 pub(crate) mod writer;

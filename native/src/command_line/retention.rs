@@ -1,4 +1,4 @@
-//! The values of `--history-retention`.
+//! The values of `--history-retention` and `--undo-retention`.
 
 use raft_kv_core::config::Retention;
 use std::str::FromStr;
@@ -52,6 +52,15 @@ pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
     }
 }
 
+/// Parses the value of `--undo-retention`.
+pub(super) fn parse_undo(text: &str) -> Result<Duration, &'static str> {
+    match text {
+        "0" | "off" => Ok(Duration::ZERO),
+        _ => humantime::parse_duration(text)
+            .map_err(|_| "not a duration; write it like 30m, 24h, 7d or off"),
+    }
+}
+
 /// Combines the values. They replace both default bounds. Returns `None` if they conflict.
 pub(super) fn combine(bounds: &[Bound]) -> Option<Retention> {
     let (age, bytes) = match *bounds {
@@ -64,5 +73,5 @@ pub(super) fn combine(bounds: &[Bound]) -> Option<Retention> {
         }
         _ => return None,
     };
-    Some(Retention { age, bytes, age_min: None })
+    Some(Retention { age, bytes, ..Retention::ALL })
 }

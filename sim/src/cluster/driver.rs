@@ -15,9 +15,10 @@ use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::Config;
 use raft_kv_core::fair::{Holder, Share};
 use raft_kv_core::id::{Index, NodeId, Process};
-use raft_kv_core::raft::{Event as RaftEvent, LogSize, Profile};
-use raft_kv_core::replica::{Effects, Input, Replica};
+use raft_kv_core::raft::{Durable, Event as RaftEvent, LogSize, Profile};
+use raft_kv_core::replica::{Effects, Input, Replica, UndoInput};
 use raft_kv_core::store::Accounts;
+use raft_kv_core::store::undo::UndoTask;
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_core::wal::Snapshot;
 use std::time::Duration;
@@ -90,14 +91,26 @@ impl Sim {
         } else {
             now
         };
+        let Durable { snapshot, entries, .. } = &recovered.durable;
+        let base = snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
+        let undo = self.open_undo(index, Index(base + entries.len() as u64));
+        let mut undo_inputs = Vec::from_iter(undo.clone().map(|it| UndoInput::Opened(it.into())));
+        let node = &mut self.nodes[index];
         let mut skipped = LogSize::default();
         if self.options.native_fast_paths {
             skipped = recovered.durable.skip_committed(config.limits.log_keep_bytes);
         }
         if let Some(meta) = recovered.durable.snapshot.as_ref().filter(|_| skipped.entries > 0) {
             self.coverage.sometimes.hit(Point::StateRebuilt);
-            let rebuilt =
-                node.disk.rebuild(recovered.snapshot.unwrap_or_default(), meta.last.index);
+            let mut save = |write| {
+                let (points, task) =
+                    (&mut self.coverage.sometimes, UndoTask::Write(Box::new(write)));
+                points.hit(Point::UndoWrittenAtStart);
+                let (_, disk) = node.undo.as_mut().expect("the node has an undo history");
+                undo_inputs.extend(disk.execute(task, points));
+            };
+            let saved = recovered.snapshot.unwrap_or_default();
+            let rebuilt = node.disk.rebuild(saved, meta.last.index, undo, &mut save);
             recovered.snapshot = Some(rebuilt.map_err(|error| cannot_load(node.id, error))?);
         }
         if is_checked && let Some(Snapshot { meta, store }) = &recovered.snapshot {
@@ -105,6 +118,7 @@ impl Sim {
         }
         let mut replica = Replica::restore(config, recovered.durable, silent_since);
         replica.set_skipped(skipped);
+        undo_inputs.into_iter().for_each(|it| replica.step(silent_since, Input::Undo(it)));
         if self.options.has_profiles {
             let name = format!("start-{}", node.starts / 2);
             replica.step(silent_since, Input::Profile(Profile { name, client_urls: Vec::new() }));
@@ -150,29 +164,32 @@ impl Sim {
         }
     }
 
-    /// Tells a node the quota of every node, as their hellos would.
+    /// Tells a node the capacity of every node, as their hellos would, and its own quota.
     fn report_quotas(&mut self, index: usize) {
-        let Some(quota) = self.options.store().and_then(|store| store.quota_bytes) else { return };
-        let bytes = if self.is_recovering { u64::MAX } else { quota };
+        let Some(capacity) = self.options.store().and_then(|it| it.capacity_bytes) else { return };
+        let bytes = if self.is_recovering { u64::MAX } else { capacity };
+        let quota = self.options.quota_of(self.nodes[index].id).filter(|_| !self.is_recovering);
         let nodes: Vec<_> = self.nodes.iter().map(|node| (node.id, node.incarnation())).collect();
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
         if let Some(replica) = &mut node.replica {
             for (id, incarnation) in nodes {
-                // The quota rises only with a report from every member, even one that is gone.
+                // The capacity rises only with a report from every member, even one that is gone.
                 let admitted = replica.raft().configuration().incarnation_of(id);
                 replica.step(
                     now,
-                    Input::Quota(
+                    Input::Capacity(
                         id,
                         if self.is_recovering { admitted } else { incarnation },
                         bytes,
                     ),
                 );
             }
-            // Nodes with odd IDs are short of disk space, so the quota changes with the quorum.
+            // Nodes with odd IDs are short of disk space, so the capacity changes with the quorum.
             let is_short = node.id.0 % 2 == 1 && !self.is_recovering;
-            replica.step(now, Input::DiskQuota(if is_short { bytes - bytes / 8 } else { bytes }));
+            replica
+                .step(now, Input::DiskCapacity(if is_short { bytes - bytes / 8 } else { bytes }));
+            replica.step(now, Input::Quota(quota));
         }
     }
 
@@ -192,7 +209,7 @@ impl Sim {
         Ok(())
     }
 
-    fn schedule_run(&mut self, index: usize) {
+    pub(super) fn schedule_run(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         if node.run.is_none() {
             let work = self.random.duration(Duration::ZERO, self.options.input_delay_max);
@@ -250,7 +267,7 @@ impl Sim {
         let node = &mut self.nodes[index];
         let now = node.time(self.now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
-        let effects = take(replica, now, &mut node.memory);
+        let mut effects = take(replica, now, &mut node.memory);
         while replica.defragment(false) {}
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
@@ -283,8 +300,10 @@ impl Sim {
                 effects.events.iter().try_for_each(|event| self.check_event(replica, event));
             let (view, sometimes) = (View::of(replica), &mut self.coverage.sometimes);
             let check = check.and_then(|()| self.checker.on_step(&view, &effects, sometimes));
+            let check = check.and_then(|()| self.check_undo(index, &effects));
             self.tolerate(check)?;
         }
+        self.start_undo_tasks(index, &mut effects);
         self.counters.commits = self.checker.committed().0;
         self.coverage.on_step(&self.nodes, id, self.network.has_cuts(), &effects);
         self.nodes[index].disk.note_commit(self.now, commit);

@@ -4,13 +4,14 @@ use crate::checker::{Check, CheckFailure, Checker, Property, Report, View, ensur
 use crate::options::{FuzzOptions, limits};
 use crate::random::{Random, mix};
 use crate::sometimes::{Point, Sometimes};
+use crate::undo::UndoDisk;
 use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::{Config, Extensions, Timing};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::{Configuration, Durable, HardState, Member};
-use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::replica::{Input, Replica, UndoInput};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::Caller;
@@ -34,6 +35,8 @@ pub(super) struct Driver<'a> {
     pub(super) now: Instant,
     pub(super) requests: u64,
     config: Config,
+    undo: UndoDisk,
+    capacity_bytes: Option<u64>,
     quota_bytes: Option<u64>,
     cluster_version_max: u32,
     last_reply: Option<Reply>,
@@ -73,8 +76,10 @@ impl<'a> Driver<'a> {
             sometimes: Sometimes::default(),
             now: Instant(0),
             requests: 0,
+            undo: UndoDisk::new(config.seed),
             config,
-            quota_bytes: random.chance(300_000).then_some(tight),
+            capacity_bytes: random.chance(300_000).then_some(tight),
+            quota_bytes: random.chance(150_000).then_some(tight / 8),
             cluster_version_max: CLUSTER_VERSION_MAX - random.pick(&[0, 0, 1]),
             last_reply: None,
             trace,
@@ -95,10 +100,14 @@ impl<'a> Driver<'a> {
         self.checker.on_start(NODE, &durable)?;
         self.replica = Replica::restore(self.config.clone(), durable, self.now);
         self.replica.step(self.now, Input::SupportedVersion(NODE, self.cluster_version_max));
-        if let Some(bytes) = self.quota_bytes {
-            self.replica.step(self.now, Input::Quota(NODE, self.config.incarnation, bytes));
-            self.replica.step(self.now, Input::DiskQuota(bytes));
+        if let Some(history) = self.undo.open(self.replica.applied_index(), &mut self.sometimes) {
+            self.replica.step(self.now, Input::Undo(UndoInput::Opened(history.into())));
         }
+        if let Some(bytes) = self.capacity_bytes {
+            self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, bytes));
+            self.replica.step(self.now, Input::DiskCapacity(bytes));
+        }
+        self.replica.step(self.now, Input::Quota(self.quota_bytes));
         if let Some(snapshot) = snapshot {
             self.replica.step(self.now, Input::SnapshotLoaded(Box::new(snapshot)));
         }
@@ -117,7 +126,7 @@ impl<'a> Driver<'a> {
             CheckFailure { property: Property::Restore, facts }
         })?;
         self.checker.on_snapshot_read(NODE, meta.last.index, &loaded.store)?;
-        let summary = |it: &Store| (it.state_hash(0), it.used_bytes());
+        let summary = |it: &Store| (it.state_hash(0), it.used_bytes(), it.logical_bytes());
         ensure(summary(&store) == summary(&loaded.store), Property::Restore, || {
             format!(
                 "a snapshot has changed the hash or the size of the state at entry {}",
@@ -207,8 +216,14 @@ impl<'a> Driver<'a> {
             if let Some((_, response)) = effects.reply.pop() {
                 self.last_reply = response.ok();
             }
-            let mut inputs =
-                Vec::from_iter(effects.jobs.into_iter().map(|job| Input::JobDone(job.run())));
+            let mut inputs = Vec::new();
+            for task in effects.undo {
+                let reports = self.undo.execute(task, &mut self.sometimes);
+                inputs.extend(reports.into_iter().map(Input::Undo));
+            }
+            inputs.extend(
+                effects.jobs.into_iter().map(|it| Input::JobDone(it.run(&self.undo.files))),
+            );
             if let Some(write) = effects.write {
                 self.checker.on_sync(NODE, write.seq)?;
                 inputs.push(Input::Persisted(write.seq));

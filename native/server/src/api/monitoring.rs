@@ -240,12 +240,14 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
         ("raft_kv_store_used_bytes", "The size that counts against the quota.", store.used_bytes),
         ("raft_kv_revision", "The current revision.", store.revision.0),
         ("raft_kv_compact_revision", "The oldest readable revision.", store.compact_revision.0),
+        ("raft_kv_undo_oldest_revision", "How far back undo reaches.", store.oldest_revision.0),
+        ("raft_kv_undo_bytes", "The size of the undo files.", store.undo_bytes),
         ("raft_kv_leases", "The number of leases.", store.leases),
         ("raft_kv_watches", "The number of watches at this node.", store.watches),
     ] {
         out.gauge(name, help, value)?;
     }
-    let help = "Times that the quota forced out history before its retention ended.";
+    let help = "Times that the capacity forced out history before its retention ended.";
     out.counters("raft_kv_history_evictions_total", help, [(Vec::new(), store.history_evictions)])?;
     let Backups { single, continuous } = status.backups;
     let ages =
@@ -257,7 +259,9 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
     let help = "1 if the node has --archive, and no archiver has reported a backup.";
     out.gauge("raft_kv_archive_missing", help, u32::from(has_archive && continuous.is_none()))?;
     let quota = store.quota_bytes.map(|bytes| (Vec::new(), bytes as f64));
-    out.gauges("raft_kv_store_quota_bytes", "The cluster's quota.", quota)
+    out.gauges("raft_kv_store_quota_bytes", "The smaller of the quota and the capacity.", quota)?;
+    let capacity = store.capacity_bytes.map(|bytes| (Vec::new(), bytes as f64));
+    out.gauges("raft_kv_store_capacity_bytes", "What the nodes can hold.", capacity)
 }
 
 fn activity(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {

@@ -86,12 +86,12 @@ pub(super) static TABLE: &[Row] = &[
     Row {
         flags: "quota-backend-bytes=",
         treatment: Applied,
-        note: "Lowered, with a notice, to what fits into the memory",
+        note: "Counts keys and values, but no history. The nodes' capacity applies as well",
     },
     Row {
         flags: "auto-compaction-mode= auto-compaction-retention=",
         treatment: Applied,
-        note: "Mode revision is ignored with a notice. History is also compacted to fit the quota",
+        note: "Mode revision compacts continually, but keeps the last 10 seconds",
     },
     Row { flags: "watch-progress-notify-interval=", treatment: Applied, note: "The default is 5s" },
     Row {
@@ -151,6 +151,11 @@ pub(super) static TABLE: &[Row] = &[
         flags: "log-level= log-format= warning-unary-request-duration=",
         treatment: Applied,
         note: "The messages and fields are raft-kv's own",
+    },
+    Row {
+        flags: "undo-retention=",
+        treatment: Applied,
+        note: "Only in raft-kv: how long compacted changes stay on disk. The default is 24h",
     },
     Row {
         flags: "etcd-version=",
