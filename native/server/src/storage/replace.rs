@@ -8,9 +8,9 @@
 use crate::error::NodeError;
 use crate::storage::bootstrap_marker::ARCHIVE;
 use crate::storage::datadir::{DataDir, create_directory, io_error, sync_directory};
-use crate::storage::import;
 use crate::storage::layout::{self, MEMBER, OTHER_FLAT_FILES, SNAP, WAL, member};
 use crate::storage::name::{IDENTITY, Name, own_files};
+use crate::storage::{import, undo};
 use raft_kv_backup::Progress;
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::wal::Snapshot;
@@ -71,6 +71,8 @@ pub(super) fn delete_if_empty(aside: &Path) -> bool {
     for file in files.into_iter().map(|(_, file)| file).chain(others) {
         let _ = fs::remove_file(file);
     }
+    // Without a log, there are no changes to undo.
+    let _ = fs::remove_dir_all(member.join(undo::FOLDER));
     [&*member.join(WAL), &*member, aside].into_iter().try_for_each(fs::remove_dir).is_ok()
 }
 

@@ -32,6 +32,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tracing::{info, warn};
 
+/// The folder of `member` that has the files.
+pub(super) const FOLDER: &str = "undo";
+
 /// How much of a file is written per fsync, which is how much can delay an fsync of the log.
 const SYNC_BYTES: usize = 1 << 20;
 
@@ -79,7 +82,7 @@ impl UndoQueue {
 
 impl UndoFiles {
     pub(crate) fn new(dir: &DataDir) -> Self {
-        Self { path: dir.path().join("undo"), bytes: AtomicU64::new(0) }
+        Self { path: dir.path().join(FOLDER), bytes: AtomicU64::new(0) }
     }
 
     /// The total length of the files in bytes.
