@@ -92,7 +92,7 @@ impl EtcdDirectory {
                 ));
             }
         }
-        if members.len() == 1 {
+        if matches!(members[..], [EtcdMember { is_own: true, .. }]) {
             members.clear();
         }
         let (backup, _) = file::read(&path, true, &progress).map_err(|it| it.to_string())?;

@@ -114,7 +114,7 @@ async fn find_later_member(
     let responses = addresses.iter().filter(|at| *at != own).map(async |at| {
         let (welcome, status) = raft_kv_client::status(at, connect, JOIN_TIMEOUT).await.ok()?;
         let is_related = (1..=everyone).rev().any(|it| was_founded_by(welcome.cluster, it));
-        is_related.then_some((at, welcome.cluster, status))
+        (is_related && status.commit_index.0 > 0).then_some((at, welcome.cluster, status))
     });
     let responses = join_all(responses).await.into_iter().flatten();
     let (at, cluster, status) =
