@@ -48,9 +48,9 @@ pub fn is_handshake(message: &[u8]) -> bool {
     matches!(message, [_] | [_, 0..=2, ..])
 }
 
-/// Whether a binary message is a [`Frame::Request`] or a [`Frame::Watch`].
-pub fn is_request_or_watch(message: &[u8]) -> bool {
-    matches!(message, [_, 4 | 8, ..])
+/// Whether a binary message is a [`Frame::Request`], a [`Frame::Watch`] or a [`Frame::Restore`].
+pub fn may_be_large(message: &[u8]) -> bool {
+    matches!(message, [_, 4 | 8 | 26, ..])
 }
 
 /// The protocol version for a connection whose other side speaks up to `theirs`, or `None` if that

@@ -162,7 +162,8 @@ fn remote_init_needs_root_and_all_nodes_and_creates_no_second_cluster() {
 fn lost_cluster() -> (Cluster, String, String) {
     let mut source = Cluster::start_with_size(1, 0);
     crate::auth::enable(&mut source);
-    parse(&cli(&source, &["set", "key", "value"]));
+    // The upload takes several frames.
+    parse(&cli(&source, &["set", "key", &"x".repeat(100_000)]));
     let mut cluster = Cluster::prepare();
     let url = format!("file://{}/archive", cluster.dir().display());
     parse(&cli(&source, &["backup", &url]));

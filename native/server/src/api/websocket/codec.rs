@@ -20,8 +20,8 @@ const OVERHEAD_BYTES: usize = 64 << 10;
 /// A large message is written in pieces of this size. The timeout applies to each.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Decodes a large message. Frames other than requests and watches are refused unread, because
-/// their lists could take a hundred times their size.
+/// Decodes a large message. Frames other than requests, watches and uploads are refused unread,
+/// because their lists could take a hundred times their size.
 pub(super) async fn decode_large(
     account: &Account,
     message: Message,
@@ -31,7 +31,7 @@ pub(super) async fn decode_large(
             let name = text.trim_start().trim_start_matches('{').trim_start();
             name.starts_with("\"request\"") || name.starts_with("\"watch\"")
         }
-        Message::Binary(bytes) => wire::is_request_or_watch(bytes),
+        Message::Binary(bytes) => wire::may_be_large(bytes),
         _ => false,
     };
     if !is_expected {
