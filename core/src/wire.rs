@@ -157,10 +157,7 @@ pub enum Frame {
     Relayed(Result<Welcome, String>),
     /// Permits an empty initial member to bootstrap a cluster once, as `raft-kv init` does. Any
     /// other node ignores it. It needs the client certificate of `root`.
-    PermitBootstrap {
-        /// Whether the client wants an empty cluster even if the node knows an archive.
-        ignores_archive: bool,
-    },
+    PermitBootstrap,
     /// The response to [`Frame::PermitBootstrap`], with the reason if another initial member is
     /// silent or has data. The node may restart before it can send this.
     BootstrapPermitted(Result<(), String>),
@@ -170,6 +167,8 @@ pub enum Frame {
     /// The response to [`Frame::Restore`], with the reason if the node declines. After an order,
     /// the node may restart before it can send this.
     RestoreAccepted(Result<(), String>),
+    /// Does as [`Frame::PermitBootstrap`], which a node that knows an archive refuses.
+    PermitEmptyBootstrap,
 }
 
 /// A step of a restore over the network.

@@ -115,13 +115,14 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.push(("metrics".to_owned(), Frame::Metrics("raft_kv_ready 1\n".to_owned())));
     frames.push(("relay".to_owned(), Frame::Relay { to: NodeId(2) }));
     frames.push(("relayed".to_owned(), Frame::Relayed(Err("timed out".to_owned()))));
-    frames.push(("permit bootstrap".to_owned(), Frame::PermitBootstrap { ignores_archive: true }));
+    frames.push(("permit bootstrap".to_owned(), Frame::PermitBootstrap));
     frames.push(("bootstrap permitted".to_owned(), Frame::BootstrapPermitted(Ok(()))));
     let upload = RestoreStep::Upload { offset: 512, data: "piece".into() };
     frames.push(("restore upload".to_owned(), Frame::Restore(upload)));
     let order = RestoreStep::Order(RestoreOrder { checksum: "sum".into(), seed: 7, bump: 9 });
     frames.push(("restore order".to_owned(), Frame::Restore(order)));
     frames.push(("restore accepted".to_owned(), Frame::RestoreAccepted(Ok(()))));
+    frames.push(("permit empty bootstrap".to_owned(), Frame::PermitEmptyBootstrap));
     frames.extend(auth_frames());
     frames
 }

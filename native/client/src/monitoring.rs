@@ -111,7 +111,9 @@ impl Monitor {
         &mut self,
         ignores_archive: bool,
     ) -> Result<Result<(), String>, ClientError> {
-        match self.ask(&Frame::PermitBootstrap { ignores_archive }).await? {
+        let frame =
+            if ignores_archive { Frame::PermitEmptyBootstrap } else { Frame::PermitBootstrap };
+        match self.ask(&frame).await? {
             Frame::BootstrapPermitted(result) => Ok(result),
             _ => Err(self.unexpected()),
         }

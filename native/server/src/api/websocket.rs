@@ -523,7 +523,8 @@ impl<'a> Connection<'a> {
                 let accepted = restore::step(self.api, step).await;
                 return self.feed(socket, &Frame::RestoreAccepted(accepted)).await;
             }
-            Frame::PermitBootstrap { ignores_archive } => {
+            Frame::PermitBootstrap | Frame::PermitEmptyBootstrap => {
+                let ignores_archive = matches!(frame, Frame::PermitEmptyBootstrap);
                 init::authorize(self.remote, "init")
                     .and_then(|()| init::check_archive(&self.api.settings, ignores_archive))
                     .map_err(ConnectionError::Protocol)?;
