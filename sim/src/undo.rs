@@ -1,9 +1,9 @@
 //! A simulated node's undo files, in the real format, and their faults.
 
-use crate::random::{Purpose, Random};
+use crate::random::{Purpose, Random, mix};
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::{Index, Revision};
+use raft_kv_core::id::{Incarnation, Index, Revision};
 use raft_kv_core::replica::UndoInput;
 use raft_kv_core::store::undo::{
     MemoryDirectory, Removal, UndoHistory, UndoSettings, UndoTask, UndoWrite,
@@ -31,12 +31,16 @@ pub(crate) struct UndoDisk {
     written: Revision,
     /// A fault explains the loss of the changes up to this revision.
     excused: Revision,
+    /// Whether the node had applied its admission at the last check, or `None` if it never had.
+    is_admitted: Option<bool>,
+    /// What was compacted before that admission.
+    pub(crate) before_admission: Revision,
 }
 
 impl UndoDisk {
-    /// An empty directory. `seed` must differ between incarnations.
-    pub(crate) fn new(seed: u64) -> Self {
-        let mut random = Random::new(seed, Purpose::Undo);
+    /// An empty directory.
+    pub(crate) fn new(seed: u64, incarnation: Incarnation) -> Self {
+        let mut random = Random::new(seed ^ mix(incarnation.0), Purpose::Undo);
         let is_short = random.chance(200_000);
         let seconds = if is_short { random.pick(&[1, 86_400]) } else { 86_400 };
         let settings = UndoSettings {
@@ -44,7 +48,7 @@ impl UndoDisk {
             batch_bytes: random.pick(&[500, 4 << 10, 1 << 20]),
             merged_bytes: random.pick(&[0, 4 << 10, 32 << 10]),
             scanned_blocks_max: random.pick(&[1, 4, 256]),
-            ..UndoSettings::new(Duration::from_secs(seconds), Index(0), seed as u32)
+            ..UndoSettings::new(Duration::from_secs(seconds), Index(0), incarnation)
         };
         Self {
             files: MemoryDirectory::new(),
@@ -57,6 +61,8 @@ impl UndoDisk {
             damaged: BTreeSet::new(),
             written: Revision(0),
             excused: Revision(0),
+            is_admitted: None,
+            before_admission: Revision(0),
             random,
         }
     }
@@ -162,6 +168,18 @@ impl UndoDisk {
     /// Allows the node to lose all its files, and the changes up to `compacted`.
     pub(crate) fn excuse_all(&mut self, compacted: Revision) {
         self.excuse(compacted.max(self.written));
+    }
+
+    /// Records whether the node has applied its admission, and what it has `compacted`.
+    pub(crate) fn note_admission(&mut self, is_admitted: bool, compacted: Revision) {
+        if !is_admitted || self.is_admitted != Some(true) {
+            self.excuse(compacted);
+        }
+        if is_admitted || self.is_admitted.is_some() {
+            self.is_admitted = Some(is_admitted);
+        } else {
+            self.before_admission = compacted;
+        }
     }
 
     /// The revision to which the node must reach back, unless it may drop any history.

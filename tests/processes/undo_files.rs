@@ -89,6 +89,19 @@ fn node_with_a_damaged_file_says_so_and_the_cli_asks_another() {
 }
 
 #[test]
+fn refilled_node_revives_nothing_from_the_log_of_the_others() {
+    let mut cluster = Cluster::start();
+    ok(&cluster, "set key secret");
+    ok(&cluster, "delete key");
+    compact(&cluster);
+    cluster.kill(3);
+    fs::remove_dir_all(cluster.data_dir(3)).unwrap();
+    cluster.start_node(3);
+    cluster.wait_until_ready();
+    assert_eq!([1, 3].map(|id| oldest_revision(&cluster, id)), [1, 3]);
+}
+
+#[test]
 fn retention_of_zero_removes_a_secret_and_the_log_does_not_revive_it() {
     let mut cluster = Cluster::start_with_size(1, 0);
     ok(&cluster, "set key secret");

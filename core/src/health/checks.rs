@@ -221,13 +221,14 @@ fn quota(state: &ClusterState) -> Finding {
 
 /// Whether the capacity has recently forced out history.
 fn history(state: &ClusterState) -> Finding {
+    let undo = undo_reach(state);
     match state.reference.store.history_cut_to_seconds {
         Some(seconds) => Level::Warn.because(
             "The history is cut short",
-            format!("the capacity has forced out history older than {seconds} s"),
+            format!("the capacity has forced out history older than {seconds} s; {undo}"),
             "give every node more memory, or paged lists and resumed watches may fail as compacted",
         ),
-        None => Finding::ok(undo_reach(state)),
+        None => Finding::ok(undo),
     }
 }
 

@@ -87,7 +87,8 @@ impl Undo {
     /// Must follow every entry that is applied, and every state that is loaded.
     pub(super) fn on_applied(&mut self, state: &State, tasks: &mut Vec<UndoTask>) {
         if let Some(history) = &mut self.history {
-            history.follow(&state.store, state.applied.index, tasks);
+            let is_admitted = state.raft.inspect().is_admitted_by(state.applied.index);
+            history.follow(&state.store, state.applied.index, is_admitted, tasks);
         }
     }
 
@@ -101,15 +102,12 @@ impl Undo {
         }
     }
 
-    /// The most bytes that the files may take. They leave room for a snapshot and as much log, and
-    /// half of the rest.
+    /// The most bytes that the files may take. They leave as much free as they take, so they
+    /// shrink to nothing as the disk fills up.
     fn bytes_max(&self, state: &State) -> u64 {
         match self.space {
             _ if state.raft.inspect().disk_is_full() => 0,
-            Some((disk, available)) => {
-                let spare = available.saturating_sub(2 * state.store.total_bytes());
-                (disk / DISK_DIVISOR).min(spare / 2)
-            }
+            Some((disk, available)) => (disk / DISK_DIVISOR).min(available / 2),
             None => u64::MAX,
         }
     }

@@ -31,7 +31,7 @@ pub use write::UndoWrite;
 
 use crate::blocks::Sealed;
 use crate::bytes::Bytes;
-use crate::id::{Index, Revision};
+use crate::id::{Incarnation, Index, Revision};
 use crate::store::Store;
 use crate::time::UnixTime;
 use std::collections::BTreeMap;
@@ -63,8 +63,8 @@ pub struct UndoSettings {
     /// the undo history was turned on, so that replaying the log revives nothing that an operator
     /// has removed.
     pub since: Index,
-    /// Seeds the checksums of the files. It must differ between data directories.
-    pub salt: u32,
+    /// The node's incarnation. It seeds the checksums of the files.
+    pub incarnation: Incarnation,
     /// The size of a block before compression, in bytes.
     pub block_bytes: usize,
     /// A file takes the changes that count for about this many bytes of history in memory.
@@ -77,16 +77,20 @@ pub struct UndoSettings {
 
 impl UndoSettings {
     /// The settings of a real node.
-    pub fn new(retention: Duration, since: Index, salt: u32) -> Self {
+    pub fn new(retention: Duration, since: Index, incarnation: Incarnation) -> Self {
         Self {
             retention,
             since,
-            salt,
+            incarnation,
             block_bytes: 128 << 10,
             batch_bytes: 32 << 20,
             merged_bytes: 1 << 20,
             scanned_blocks_max: 256,
         }
+    }
+
+    fn salt(&self) -> u32 {
+        self.incarnation.0 as u32
     }
 }
 
@@ -95,7 +99,7 @@ impl UndoSettings {
 pub enum UndoTask {
     /// Writes a file. The driver makes it durable, and then reports the result.
     Write(Box<UndoWrite>),
-    /// Removes the file that ends with this revision. That need not survive a crash.
+    /// Removes the file that ends with this revision, if there is one. That need not survive a crash.
     Remove(Revision, Removal),
 }
 
@@ -138,7 +142,8 @@ impl UndoHistory {
         // The first revision has no changes.
         let mut history = Self { settings, files: Arc::default(), saved: Revision(1), bytes: 0 };
         for last in names {
-            let file = directory.open(last).and_then(|it| UndoFile::read(&*it, settings.salt).ok());
+            let file =
+                directory.open(last).and_then(|it| UndoFile::read(&*it, settings.salt()).ok());
             match file.filter(|file| file.last() == last) {
                 Some(file) => history.add(file, tasks),
                 None => tasks.push(UndoTask::Remove(last, Removal::Damage)),
@@ -204,14 +209,27 @@ impl UndoHistory {
     /// Gives up the changes up to `revision`, unless they are saved.
     pub(crate) fn skip_to(&mut self, revision: Revision, why: Removal, tasks: &mut Vec<UndoTask>) {
         if revision > self.saved {
+            if why == Removal::Space && self.files.is_empty() {
+                // There is no such file, but the driver reports the loss.
+                tasks.push(UndoTask::Remove(revision, why));
+            }
             self.remove_oldest(why, tasks, |_, _| true);
             self.saved = revision;
         }
     }
 
     /// Gives up what `store` does not have, and what it must not keep after entry `applied`.
-    pub(crate) fn follow(&mut self, store: &Store, applied: Index, tasks: &mut Vec<UndoTask>) {
-        let is_kept = applied > self.settings.since;
+    ///
+    /// Until it has applied its own admission, a new or refilled node replays what the others may
+    /// have removed from their files, such as a leaked secret.
+    pub(crate) fn follow(
+        &mut self,
+        store: &Store,
+        applied: Index,
+        is_admitted: bool,
+        tasks: &mut Vec<UndoTask>,
+    ) {
+        let is_kept = is_admitted && applied > self.settings.since;
         let first = if is_kept { store.mvcc.floor() } else { store.compact_revision() };
         self.skip_to(first, Removal::Gap, tasks);
     }

@@ -58,6 +58,8 @@ pub struct Rebuild {
     state: Snapshot,
     last: Index,
     undo: Option<UndoHistory>,
+    /// Whether a configuration so far has had the incarnation that keeps `undo`.
+    is_admitted: bool,
 }
 
 impl Rebuild {
@@ -65,7 +67,7 @@ impl Rebuild {
     /// `last`. The WAL was written with `salt`. The state keeps the compacted changes that the
     /// node's `undo` history lacks.
     pub fn new(salt: u32, saved: Snapshot, last: Index, undo: Option<UndoHistory>) -> Self {
-        Self { replay: Replay::new(salt), state: saved, last, undo }
+        Self { replay: Replay::new(salt), state: saved, last, undo, is_admitted: false }
     }
 
     /// Applies what the next segment commits. If the compacted changes take too much memory, passes
@@ -97,7 +99,9 @@ impl Rebuild {
         let Some(undo) = &mut self.undo else { return Revision(u64::MAX) };
         // The replica has its own copy of the history, and removes the files.
         let (Snapshot { meta, store }, removals) = (&self.state, &mut Vec::new());
-        undo.follow(store, meta.last.index, removals);
+        let mut members = meta.configuration.members.values();
+        self.is_admitted |= members.any(|it| it.incarnation == undo.settings().incarnation);
+        undo.follow(store, meta.last.index, self.is_admitted, removals);
         while undo.is_write_urgent(store, &Limits::default()) {
             let write = undo.next_write(store, undo.saved(), u64::MAX);
             undo.skip_to(write.last(), Removal::Merged, removals);

@@ -189,8 +189,8 @@ impl Past {
 fn too_old(failure: ClientError) -> CliError {
     let Some(oldest) = compacted_at(&failure) else { return failure.into() };
     let message = format!(
-        "the cluster's history starts later, at revision {oldest}; give a later moment, or an archive \
-         as --from URL"
+        "the history of the nodes that respond starts later, at revision {oldest}; give a later \
+         moment, or an archive as --from URL"
     );
     CliError::reworded(&failure, message)
 }
@@ -229,7 +229,7 @@ pub(super) async fn history(
     }
     drop(progress);
     if let Some(oldest) = oldest.filter(|oldest| since.is_none() && *oldest > Revision(1)) {
-        output.info(&format!("the cluster's history starts at revision {oldest}"));
+        output.info(&format!("at the nodes that respond, history starts at revision {oldest}"));
     }
     if count == 0 && !past.prefix && since.is_none() {
         return Err(ClientError::Api(Error::NotFound).into());

@@ -3,7 +3,6 @@
 use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
 use crate::queue::Event;
-use crate::random::mix;
 use crate::undo::UndoDisk;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::Event as RaftEvent;
@@ -21,7 +20,7 @@ impl Sim {
         let node = &mut self.nodes[index];
         let incarnation = node.incarnation();
         node.undo.take_if(|(owner, _)| *owner != incarnation);
-        let new = || (incarnation, UndoDisk::new(self.options.seed ^ mix(incarnation.0)));
+        let new = || (incarnation, UndoDisk::new(self.options.seed, incarnation));
         node.undo.get_or_insert_with(new).1.open(log_end, &mut self.coverage.sometimes)
     }
 
@@ -93,6 +92,8 @@ impl Sim {
         let removed =
             self.checker.compacted_at(history.settings().since.min(replica.applied_index()));
         undo.excuse(removed);
+        undo.note_admission(raft.is_admitted_by(replica.applied_index()), status.compact_revision);
+        let removed = removed.max(undo.before_admission.min(status.compact_revision));
         let (id, oldest) = (node.id, status.oldest_revision);
         ensure(removed <= oldest, Property::Undo, || {
             format!("node {id} has revived the changes after revision {oldest}")

@@ -75,7 +75,7 @@ impl<'a> Driver<'a> {
             sometimes: Sometimes::default(),
             now: Instant(0),
             requests: 0,
-            undo: UndoDisk::new(config.seed),
+            undo: UndoDisk::new(config.seed, incarnation),
             config,
             capacity_bytes: random.chance(300_000).then_some(tight),
             quota_bytes: random.chance(150_000).then_some(tight / 8),

@@ -7,8 +7,10 @@ use crate::store::undo::{MemoryDirectory, Removal, UndoHistory, UndoSettings, Un
 /// A leader with an undo history. It has no capacity yet.
 fn with_undo() -> Replica {
     let mut replica = elected(Vec::new());
-    let settings =
-        UndoSettings { merged_bytes: 0, ..UndoSettings::new(Duration::MAX, Index(0), 0) };
+    let settings = UndoSettings {
+        merged_bytes: 0,
+        ..UndoSettings::new(Duration::MAX, Index(0), Incarnation(1))
+    };
     let history = UndoHistory::open(settings, [], &MemoryDirectory::new(), &mut Vec::new());
     step(&mut replica, UndoInput::Opened(history.into()));
     replica

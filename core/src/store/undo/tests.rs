@@ -20,7 +20,8 @@ struct Fixture {
 
 impl Fixture {
     fn new(adjust: fn(UndoSettings) -> UndoSettings) -> Self {
-        let settings = adjust(UndoSettings::new(Duration::from_hours(16), Index(0), 7));
+        let settings =
+            adjust(UndoSettings::new(Duration::from_hours(16), Index(0), Incarnation(7)));
         let files = MemoryDirectory::new();
         let history = UndoHistory::open(settings, [], &files, &mut Vec::new());
         Self { store: Store::default(), history, files, time: UnixTime(1), written_bytes: 0 }
@@ -65,7 +66,7 @@ impl Fixture {
     fn reopen(&mut self) {
         let (names, mut tasks) = (self.files.keys().copied(), Vec::new());
         self.history = UndoHistory::open(self.history.settings, names, &self.files, &mut tasks);
-        self.history.follow(&self.store, Index(1), &mut tasks);
+        self.history.follow(&self.store, Index(1), true, &mut tasks);
         self.remove(tasks);
     }
 
@@ -151,7 +152,7 @@ fn missing_file_ends_the_run_and_the_answer_says_where() {
 #[test]
 fn files_of_another_directory_are_not_accepted() {
     let mut it = with_three_files();
-    it.history.settings.salt += 1;
+    it.history.settings.incarnation.0 += 1;
     it.reopen();
     assert_eq!((it.oldest(), it.files.len()), (4, 0));
 }

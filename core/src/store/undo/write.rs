@@ -56,7 +56,7 @@ impl UndoHistory {
         let (span, first_time) = (settings.retention / SPAN_DIVISOR, store.time_of(after.next()));
         let bytes_from = |revision| store.mvcc.history_bytes_from(revision);
         let is_complete = |last: Revision| {
-            bytes_from(after) - bytes_from(last) >= settings.batch_bytes
+            bytes_from(after) - bytes_from(last) >= settings.batch_bytes.min(bytes_max / 8)
                 || store.time_of(last.next()) - first_time > span
         };
         let last = store.first_revision(after.next(), is_complete).min(store.compact_revision());
@@ -109,7 +109,7 @@ impl UndoWrite {
         assert_eq!(last.position.revision, self.last, "the store has every change of the file");
         let table = writer.write(&binary::encode(&[], &table))?;
         let summary = Summary { after: after.unwrap_or(self.after), last, table };
-        Ok(UndoFile { summary, bytes: writer.finish(MAGIC, self.settings.salt, &summary)? })
+        Ok(UndoFile { summary, bytes: writer.finish(MAGIC, self.settings.salt(), &summary)? })
     }
 
     fn write_changes(

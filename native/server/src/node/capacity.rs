@@ -53,7 +53,7 @@ pub(super) async fn measure_disk(
         if let Some(disk) = disk {
             // The undo files give way, so their space counts as free.
             let free = disk.free.saturating_add(undo_before.max(undo.bytes()));
-            let available_bytes = free.saturating_sub(2 * SEGMENT_BYTES);
+            let available_bytes = free.saturating_sub(SEGMENT_BYTES);
             let space = UndoInput::Space { disk_bytes: disk.total, available_bytes };
             inbox.send(Inbound::Undo(space)).await;
             let [low, high] = disk.own.map(|bytes| fitting(free.saturating_add(bytes)).min(own));

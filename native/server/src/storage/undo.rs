@@ -179,6 +179,9 @@ impl UndoWriter {
             let _ = fs::remove_dir(&files.path);
             return Ok(None);
         }
+        if since.is_none() && obsolete.iter().any(|name| revision_in(name).is_some()) {
+            warn!("removed undo files that are not known to belong to this incarnation");
+        }
         let since = since.map_or(log_end, Index);
         let marker = format!("{prefix}{:016x}", since.0);
         let writer = Self { dir, files, marker, warnings: Throttle::new() };
@@ -187,7 +190,7 @@ impl UndoWriter {
 
         let names: Vec<Revision> = names.iter().filter_map(|name| revision_in(name)).collect();
         let (settings, mut tasks) =
-            (UndoSettings::new(retention, since, identity.salt), Vec::new());
+            (UndoSettings::new(retention, since, identity.incarnation), Vec::new());
         let history = UndoHistory::open(settings, names, &*writer.files, &mut tasks);
         for task in tasks {
             writer.execute(task).map_err(|(_, error)| error)?;

@@ -4,6 +4,7 @@ use super::fixture::Fixture;
 use super::rows;
 use super::values::{DEPLOYMENTS, SECRETS};
 use crate::cluster::keys::model::Action;
+use raft_kv_core::id::Incarnation;
 use raft_kv_core::id::Index;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::store::changes::Moment;
@@ -66,7 +67,7 @@ fn compacted_moment_is_explained() {
 #[test]
 fn compacted_moment_is_compared_and_reverted_from_the_undo_history() {
     let mut browser = with_changes();
-    let settings = UndoSettings::new(Duration::MAX, Index(0), 0);
+    let settings = UndoSettings::new(Duration::MAX, Index(0), Incarnation(1));
     browser.undo = Some(UndoHistory::open(settings, [], &MemoryDirectory::new(), &mut Vec::new()));
     browser.apply(Write::Compact { revision: Revision(9) });
     browser.open("/app/?at=5");
