@@ -6,7 +6,11 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// One node's settings. The members of the cluster are a [`Configuration`](crate::Configuration).
+///
+/// Start from [`Config::new`] and assign the fields that should differ, here and in the nested
+/// settings. Later releases may add fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Config {
     /// This node's ID.
     pub id: NodeId,
@@ -59,6 +63,7 @@ impl Config {
 /// Additions to the rules of Figure 2 that keep a cluster available under partial faults. Safety
 /// depends on neither of them. The default enables both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Extensions {
     /// Whether a node polls the voters before it increments its term (thesis §9.6). Otherwise a
     /// node that returns from a partition deposes the leader.
@@ -76,6 +81,11 @@ pub struct Extensions {
 impl Extensions {
     /// Elections as in Figure 2.
     pub const NONE: Self = Self { pre_vote: false, check_quorum: false };
+
+    /// Chooses the two additions of the same names.
+    pub const fn new(pre_vote: bool, check_quorum: bool) -> Self {
+        Self { pre_vote, check_quorum }
+    }
 }
 
 impl Default for Extensions {
@@ -87,6 +97,7 @@ impl Default for Extensions {
 /// Timeouts and intervals. By default, heartbeats are 50 ms apart, and elections begin after 300 to
 /// 600 ms.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Timing {
     /// How often an idle leader sends heartbeats. Several must fit into an election timeout, so
     /// that one lost heartbeat does not start an election.
@@ -148,7 +159,11 @@ impl Timing {
 }
 
 /// Bounds on sizes and counts. Nodes of one cluster may have different ones.
+///
+/// The limits on members, reads, held messages, writes, the entries of a message and what is in
+/// flight must be above 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Limits {
     /// Maximum number of members, including learners. The leader replicates to each of them.
     pub members_max: usize,

@@ -25,6 +25,7 @@ pub enum RoleName {
 /// end: their order is the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum Event {
     /// The election timeout expired and the node started a pre-vote (thesis §9.6).
     PreVoteStarted {
@@ -184,6 +185,7 @@ pub enum Event {
 /// Why a leader or candidate became a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum StepDownReason {
     /// It saw a higher term (§5.1).
     LaterTerm {

@@ -17,6 +17,7 @@ mod quorum;
 mod raft;
 mod storage;
 mod time;
+mod validation;
 
 pub use bytes::Bytes;
 pub use config::{Config, Extensions, Limits, Timing};
@@ -40,6 +41,7 @@ pub use raft::snapshot::{Chunk, ChunkRequest, Compaction};
 pub use raft::{Candidate, Follower, Inspection, Raft, Role};
 pub use storage::{Durable, HardState, SnapshotWrite, WriteBatch};
 pub use time::{ClusterTime, Instant};
+pub use validation::{RestoreError, StorageError};
 
 /// Shared with the other crates of raft-kv. It can change in any release.
 #[doc(hidden)]

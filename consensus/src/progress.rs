@@ -257,6 +257,11 @@ impl Progress {
         }
     }
 
+    /// The highest offset at which a sent chunk has ended, not counting the last chunk.
+    pub(crate) fn chunks_end(&self) -> u64 {
+        if let Mode::Snapshot { chunks, .. } = &self.mode { chunks.end } else { 0 }
+    }
+
     /// Records that the follower, in `round`, expects the chunk of `snapshot` at `next_offset`.
     pub(crate) fn on_chunk_reply(
         &mut self,

@@ -59,6 +59,7 @@ use crate::raft::replication::Leader;
 use crate::raft::snapshot::{Chunk, IncomingSnapshot};
 use crate::storage::{Durable, HardState};
 use crate::time::{Instant, micros};
+use crate::validation::RestoreError;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
@@ -172,7 +173,13 @@ enum Campaign {
 impl Raft {
     /// Starts a node from its durable state, which is [`Durable::default`] for a new one. Every
     /// node starts as a follower (§5.2).
-    pub fn restore(config: Config, durable: Durable, now: Instant) -> Self {
+    ///
+    /// # Errors
+    ///
+    /// If a setting cannot work, or if no sequence of Raft's writes leads to `durable`.
+    pub fn restore(config: Config, durable: Durable, now: Instant) -> Result<Self, RestoreError> {
+        config.validate()?;
+        durable.validate()?;
         let Durable { hard_state, snapshot, entries, commit } = durable;
         let base = snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let log = Log::restore(base, entries);
@@ -183,7 +190,7 @@ impl Raft {
             now,
             hard_state,
             configurations: Configurations(vec![(base.index, first)]),
-            commit: commit.clamp(base.index, log.last_index()),
+            commit: commit.max(base.index),
             log,
             is_loading: snapshot.is_some(),
             must_load: snapshot.is_some(),
@@ -216,7 +223,7 @@ impl Raft {
         if injected(Bug::ForgetsVote) {
             raft.hard_state.vote = None;
         }
-        raft
+        Ok(raft)
     }
 
     /// Processes one input. The results appear in the next [`Raft::output`].
@@ -225,12 +232,22 @@ impl Raft {
     ///
     /// If a message shows that one of Raft's safety properties has been violated. That happens only
     /// if a node's storage has lost durable writes and kept its incarnation, or a peer lies.
+    ///
+    /// Also if the caller breaks the contract in a way that could lose an entry or never end:
+    ///
+    /// - [`Input::Persisted`] names a write that this `Raft` has not issued.
+    /// - [`Input::Loaded`] arrives while no snapshot is waiting to be loaded.
+    /// - [`Input::Chunk`] has no data, and is not the last chunk.
     pub fn step(&mut self, now: Instant, input: Input) {
         self.step_verifying(now, input, |_| true);
     }
 
     /// Like [`Raft::step`], but asks whether a received chunk of a snapshot `is_valid` before it is
     /// written. If not, the transfer starts again, and the node keeps its log and its state.
+    ///
+    /// # Panics
+    ///
+    /// As for [`Raft::step`].
     pub fn step_verifying(
         &mut self,
         now: Instant,
@@ -246,7 +263,7 @@ impl Raft {
             Input::Wake => self.wake(),
             Input::Persisted(seq) => self.persisted(seq),
             Input::Loaded(last) => {
-                assert!(self.is_loading, "an outdated snapshot was loaded; see `Output::load`");
+                assert!(self.is_loading, "`Input::Loaded({last})` answers no `Output::load`");
                 self.is_loading = last != self.snapshot_last();
             }
             Input::Chunk { request, data, done } => {
@@ -285,8 +302,11 @@ impl Raft {
     fn on_message(&mut self, Envelope { from, incarnation, to, message }: Envelope) {
         // A message with our own id was misdelivered, or comes from another incarnation of us.
         let is_misdelivered = from == self.id() || to != self.id();
-        if is_misdelivered || self.is_implausible(&message) || self.is_diverged {
+        if is_misdelivered || self.is_diverged {
             return;
+        }
+        if self.is_implausible(&message) {
+            return self.approach_term_of_leader(from, &message);
         }
         self.check_for_predecessor(from, &message);
         if self.inspect().is_superseded() {
@@ -323,6 +343,19 @@ impl Raft {
         };
         let too_far = |theirs: u64, ours: u64| theirs.saturating_sub(ours) > JUMP_MAX;
         too_far(message.term.0, term) || too_far(body_term, term) || too_far(body_index, last)
+    }
+
+    /// Moves `JUMP_MAX` terms towards a leader that is further ahead than that. A faulty message
+    /// can have raised its cluster's term, which must not keep new and returning nodes out for good.
+    /// No message raises the term by more than a plausible one could.
+    fn approach_term_of_leader(&mut self, from: NodeId, message: &Message) {
+        let term = Term(self.term().0.saturating_add(JUMP_MAX));
+        if message.term > term
+            && message.body.is_from_leader()
+            && !self.is_foreign(message.cluster_incarnation)
+        {
+            self.become_follower(term, StepDownReason::LaterTerm { from });
+        }
     }
 
     /// Applies the admission rules of [`incarnation`] to a message, then routes it by its term.
@@ -447,14 +480,21 @@ impl Raft {
         let Config { id: from, incarnation, .. } = self.config;
         let address = |(to, message)| Envelope { from, incarnation, to, message };
         self.output.messages.extend(self.outbox.take().map(address));
+        self.output.committed = self.take_committed();
         if !self.is_loading {
             self.must_load = false;
-            let after = std::mem::replace(&mut self.delivered, self.commit);
-            self.output.committed = Committed { after, last: self.commit };
         } else if !self.is_installing() && std::mem::take(&mut self.must_load) {
             self.output.load = Some(self.snapshot_last());
         }
         Some(std::mem::take(&mut self.output)).filter(|output| !output.is_empty())
+    }
+
+    /// Takes [`Output::committed`] ahead of the rest of the output, which then does not repeat these
+    /// entries. This is optional. It lets a caller apply first, so that the proposals which follow
+    /// from that share the next write.
+    pub fn take_committed(&mut self) -> Committed {
+        let last = if self.is_loading { self.delivered } else { self.commit };
+        Committed { after: std::mem::replace(&mut self.delivered, last), last }
     }
 
     /// Becomes a follower, either in a higher term (§5.1) or by stepping down in the current one.

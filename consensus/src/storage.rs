@@ -4,6 +4,7 @@ use crate::bytes::Bytes;
 use crate::id::{Index, NodeId, Term, WriteSeq};
 use crate::log::LogSize;
 use crate::message::{Entry, SnapshotMeta};
+use crate::validation::StorageError;
 use serde::{Deserialize, Serialize};
 
 /// The persistent state of Figure 2, apart from the log.
@@ -33,7 +34,14 @@ pub struct Durable {
 impl Durable {
     /// Applies the next write. This defines what storage must do, so the simplest storage appends
     /// each write to a file, and applies them all at startup.
-    pub fn apply(&mut self, write: &WriteBatch) {
+    ///
+    /// # Errors
+    ///
+    /// If the write does not continue this state, because an earlier one is missing or this one is
+    /// out of order. The state is then unchanged. A missing write that had no entries cannot be
+    /// detected here.
+    pub fn apply(&mut self, write: &WriteBatch) -> Result<(), StorageError> {
+        self.check_continuity(write)?;
         self.hard_state = write.hard_state.unwrap_or(self.hard_state);
         self.commit = self.commit.max(write.commit);
         if let Some(SnapshotWrite::Received(meta)) = &write.snapshot {
@@ -50,6 +58,30 @@ impl Durable {
             self.entries.drain(..count_up_to(meta.last.index).min(self.entries.len()));
             self.snapshot = Some(meta.clone());
         }
+        Ok(())
+    }
+
+    fn check_continuity(&self, write: &WriteBatch) -> Result<(), StorageError> {
+        let base = self.snapshot.as_ref().map_or(Index(0), |meta| meta.last.index);
+        let (committed, mut last) = match &write.snapshot {
+            Some(SnapshotWrite::Received(meta)) => (meta.last.index, meta.last.index),
+            Some(SnapshotWrite::Taken(_)) | None => {
+                (self.commit.max(base), Index(base.0.saturating_add(self.entries.len() as u64)))
+            }
+        };
+        if !write.entries.is_empty() {
+            if write.first > last.next() {
+                return Err(StorageError::MissingEntry(last.next()));
+            } else if write.first <= committed {
+                return Err(StorageError::ReplacedEntry(write.first));
+            }
+            last = Index(write.first.prev().0.saturating_add(write.entries.len() as u64));
+        }
+        let needed = match &write.snapshot {
+            Some(SnapshotWrite::Taken(meta)) => write.commit.max(meta.last.index),
+            Some(SnapshotWrite::Received(_)) | None => write.commit,
+        };
+        if needed > last { Err(StorageError::MissingEntry(last.next())) } else { Ok(()) }
     }
 
     /// Drops the committed entries, except for those within the last `keep_bytes` of the log, and

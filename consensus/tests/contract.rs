@@ -28,14 +28,14 @@ impl Node {
         let members = (1..=3).map(|id| Member::new(NodeId(id), id.to_string())).collect();
         let mut config = Config::new(id, Incarnation(id.0), members, now.0);
         config.limits.log_keep_entries = 0;
-        let raft = Raft::restore(config, disk.0.clone(), now);
+        let raft = Raft::restore(config, disk.0.clone(), now).unwrap();
         let (terms, unsynced, latest, received) = Default::default();
         Self { raft, terms, disk, unsynced, latest, received }
     }
 
     fn sync(&mut self, now: Instant) {
         let Some((write, snapshot)) = self.unsynced.pop_front() else { return };
-        self.disk.0.apply(&write);
+        self.disk.0.apply(&write).unwrap();
         snapshot.into_iter().for_each(|snapshot| self.disk.1 = snapshot);
         self.raft.step(now, Input::Persisted(write.seq));
     }

@@ -51,32 +51,30 @@ impl Config {
     }
 
     pub(crate) fn for_raft(&self) -> raft::Config {
-        let limits = &self.limits;
-        raft::Config {
-            bootstrap_delay: self.bootstrap_delay,
-            identical_snapshots: true,
-            extensions: self.extensions,
-            timing: self.timing.for_raft(),
-            limits: raft::Limits {
-                members_max: limits.members_max,
-                promotion_lag_max: limits.promotion_lag_max,
-                append_bytes_max: limits.append_bytes_max,
-                append_entries_max: limits.append_entries_max,
-                batch_entries_max: limits.batch_entries_max,
-                held_messages_max: limits.held_messages_max,
-                inflight_messages_max: limits.inflight_messages_max,
-                inflight_bytes_max: limits.inflight_bytes_max,
-                writes_max: limits.writes_max,
-                write_bytes_max: limits.write_bytes_max,
-                log_keep_entries: limits.log_keep_entries,
-                log_keep_bytes: limits.log_keep_bytes,
-                catch_up_entries_max: limits.snapshot_log_entries.saturating_mul(4),
-                catch_up_bytes_max: limits.snapshot_log_bytes.saturating_mul(4),
-                reads_max: limits.requests_max,
-                unwritten_bytes_max: limits.write_window_bytes,
-            },
-            ..raft::Config::new(self.id, self.incarnation, self.initial_members.clone(), self.seed)
-        }
+        let members = self.initial_members.clone();
+        let mut config = raft::Config::new(self.id, self.incarnation, members, self.seed);
+        config.bootstrap_delay = self.bootstrap_delay;
+        config.identical_snapshots = true;
+        config.extensions = self.extensions;
+        config.timing = self.timing.for_raft();
+        let (own, limits) = (&self.limits, &mut config.limits);
+        limits.members_max = own.members_max;
+        limits.promotion_lag_max = own.promotion_lag_max;
+        limits.append_bytes_max = own.append_bytes_max;
+        limits.append_entries_max = own.append_entries_max;
+        limits.batch_entries_max = own.batch_entries_max;
+        limits.held_messages_max = own.held_messages_max;
+        limits.inflight_messages_max = own.inflight_messages_max;
+        limits.inflight_bytes_max = own.inflight_bytes_max;
+        limits.writes_max = own.writes_max;
+        limits.write_bytes_max = own.write_bytes_max;
+        limits.log_keep_entries = own.log_keep_entries;
+        limits.log_keep_bytes = own.log_keep_bytes;
+        limits.catch_up_entries_max = own.snapshot_log_entries.saturating_mul(4);
+        limits.catch_up_bytes_max = own.snapshot_log_bytes.saturating_mul(4);
+        limits.reads_max = own.requests_max;
+        limits.unwritten_bytes_max = own.write_window_bytes;
+        config
     }
 }
 
@@ -131,14 +129,14 @@ impl Timing {
     }
 
     pub(crate) fn for_raft(&self) -> raft::Timing {
-        raft::Timing {
-            heartbeat_interval: self.heartbeat_interval,
-            election_timeout_min: self.election_timeout_min,
-            election_timeout_max: self.election_timeout_max,
-            batch_delay: self.batch_delay,
-            read_lease_drift_percent: self.read_lease_drift_percent,
-            request_timeout: self.request_timeout,
-        }
+        let mut timing = raft::Timing::default();
+        timing.heartbeat_interval = self.heartbeat_interval;
+        timing.election_timeout_min = self.election_timeout_min;
+        timing.election_timeout_max = self.election_timeout_max;
+        timing.batch_delay = self.batch_delay;
+        timing.read_lease_drift_percent = self.read_lease_drift_percent;
+        timing.request_timeout = self.request_timeout;
+        timing
     }
 
     /// How long a follower may take to apply a committed entry, or to get an answer from its

@@ -25,7 +25,7 @@
 //! let members = vec![Member::new(NodeId(1), "localhost:8001")];
 //! let config = Config::new(NodeId(1), Incarnation(1), members, 42);
 //! let mut now = Instant(0);
-//! let mut replica = Replica::restore(config, Durable::default(), now);
+//! let mut replica = Replica::restore(config, Durable::default(), now).unwrap();
 //!
 //! let request = Request::from(Write::set("city".into(), "Oslo".into(), Condition::Any));
 //! let (ticket, flow, caller) = (Ticket(1), Default::default(), Caller::Anonymous);
@@ -50,7 +50,7 @@
 //! its I/O and its time through these calls:
 //!
 //! ```text
-//! Replica::restore(config, durable, now) -> Replica
+//! Replica::restore(config, durable, now) -> Result<Replica, _>
 //! replica.step(now, input)        // a message, a request, a completed write, or a timer
 //! replica.effects_within(now, accounts) -> Effects // what to write, send, reply and run
 //! replica.deadline() -> Instant   // the latest time to step Input::Wake

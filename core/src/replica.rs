@@ -56,8 +56,8 @@ use crate::error::Error;
 use crate::fair::{Flow, Holder};
 use crate::id::{Incarnation, NodeId, Ticket, WriteSeq};
 use crate::raft::{
-    self, Compacted, Durable, Event, Hint, Output, Profile, Raft, SnapshotMeta, SnapshotWrite,
-    WriteBatch,
+    self, Compacted, Durable, Event, Hint, Output, Profile, Raft, RestoreError, SnapshotMeta,
+    SnapshotWrite, WriteBatch,
 };
 use crate::replica::availability::AvailabilityTracker;
 use crate::replica::calls::{Attempt, Calls};
@@ -261,14 +261,29 @@ pub struct Replica {
 impl Replica {
     /// Restores a node from its durable state. It starts as a follower (§5.2). If `durable` names a
     /// snapshot, the driver must also step [`Input::SnapshotLoaded`].
-    pub fn restore(config: Config, durable: Durable, now: Instant) -> Self {
+    ///
+    /// # Errors
+    ///
+    /// As for [`Raft::restore`].
+    pub fn restore(config: Config, durable: Durable, now: Instant) -> Result<Self, RestoreError> {
         let applied = durable.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let mut rng = Pcg32::seed_from_u64(!config.seed);
-        let raft = Raft::restore(config.for_raft(), durable, now);
+        let mut raft = Raft::restore(config.for_raft(), durable, now)?;
+        // The first output only delivers entries, or requests the load that the driver has begun.
+        let delivered = raft.output().map_or(applied.index, |output| output.committed.last());
         let (store, restored_commit) = (Store::default(), raft.commit_index());
-        Self {
+        Ok(Self {
             ticks: Ticks::new(raft.log().last()),
-            state: State { config, now, raft, store, applied, applying: None, restored_commit },
+            state: State {
+                config,
+                now,
+                raft,
+                store,
+                delivered,
+                applied,
+                applying: None,
+                restored_commit,
+            },
             wall_clock: UnixTime(0),
             work: Work::default(),
             queries: Queries::default(),
@@ -288,7 +303,7 @@ impl Replica {
             pending: Pending::new(Ticket(rng.next_u64() >> 1)),
             calls: Calls::new(rng.next_u64()),
             effects: Effects::default(),
-        }
+        })
     }
 
     /// Processes one input. The results appear in the next [`Replica::effects`].
@@ -398,6 +413,7 @@ impl Replica {
 
         // 1. Apply. Every later step sees the newest store, and a leader that has just stepped down
         //    still answers the writes that it has committed.
+        self.state.delivered = self.state.raft.take_committed().last();
         self.limit_unapplied();
         if has_store {
             self.effects.jobs.extend(self.state_checks.hash_if_at_target(&self.state));
@@ -518,9 +534,9 @@ impl Replica {
     /// Converts Raft's output into effects.
     fn take_output(&mut self) {
         let Some(output) = self.state.raft.output() else { return };
-        // `apply` follows the commit index at its own pace.
-        let Output { messages, write, load, committed: _, reads, chunks, events, compacted } =
+        let Output { messages, write, load, committed, reads, chunks, events, compacted, .. } =
             output;
+        self.state.delivered = committed.last();
         if let Some(write) = write {
             let WriteBatch { seq, hard_state, received, snapshot: kind, first, entries, commit } =
                 write;
@@ -539,8 +555,7 @@ impl Replica {
             }
             self.effects.write = Some(write);
         }
-        // The driver loads the snapshot that the node was restored with unasked.
-        if load.is_some() && self.snapshots.is_installing {
+        if load.is_some() {
             self.effects.load = self.state.raft.snapshot().cloned().map(Box::new);
         }
         messages.into_iter().for_each(|it| self.send(it.to, PeerBody::Raft(it.message)));

@@ -635,7 +635,7 @@ fn extensions(random: &mut Random) -> Extensions {
         return Extensions::default();
     }
     let (pre_vote, check_quorum) = random.pick(&[(false, false), (false, true), (true, false)]);
-    Extensions { pre_vote, check_quorum }
+    Extensions::new(pre_vote, check_quorum)
 }
 
 fn timing(random: &mut Random, focus: Focus, clock_skew_ppm: u32) -> Timing {

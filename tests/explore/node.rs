@@ -11,8 +11,8 @@ use crate::violation::{Check, violation};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Incarnation, Index, NodeId, WriteSeq};
 use raft_kv_core::raft::{
-    self, Change, Chunk, Config, ConfirmedRead, Durable, Envelope, Event, Goal, Hint, Limits,
-    Member, Raft, Role, Timing,
+    self, Change, Chunk, Config, ConfirmedRead, Durable, Envelope, Event, Goal, Hint, Member, Raft,
+    Role,
 };
 use raft_kv_core::time::Instant;
 use std::time::Duration;
@@ -128,21 +128,15 @@ impl Node {
         } else {
             Vec::new()
         };
-        let config = Config {
-            timing: Timing {
-                heartbeat_interval: STEP,
-                election_timeout_min: STEP,
-                election_timeout_max: STEP,
-                batch_delay: Duration::ZERO,
-                read_lease_drift_percent: leases.then_some(LEASE_DRIFT_PERCENT),
-                ..Timing::default()
-            },
-            limits: Limits { log_keep_entries: 0, writes_max: 2, ..Limits::default() },
-            ..Config::new(id, Incarnation(1), members, seed(id, 0))
-        };
+        let mut config = Config::new(id, Incarnation(1), members, seed(id, 0));
+        let Config { timing, limits, .. } = &mut config;
+        (timing.election_timeout_min, timing.election_timeout_max) = (STEP, STEP);
+        (timing.heartbeat_interval, timing.batch_delay) = (STEP, Duration::ZERO);
+        timing.read_lease_drift_percent = leases.then_some(LEASE_DRIFT_PERCENT);
+        (limits.log_keep_entries, limits.writes_max) = (0, 2);
         let disk = Disk::default();
         let now = Instant(0);
-        let raft = Raft::restore(config.clone(), Durable::default(), now);
+        let raft = Raft::restore(config.clone(), Durable::default(), now).expect("valid settings");
         let history = History { base: Index(0), chains: vec![0] };
         let (starts, submitted) = (0, WriteSeq(0));
         Self {
@@ -244,7 +238,8 @@ impl Node {
                 let _ = self.raft.read(now, u64::from(token));
             }
             Input::Snapshot => {
-                if let Some(meta) = self.raft.compact(now, self.raft.commit_index()) {
+                let applied = self.raft.take_committed().last();
+                if let Some(meta) = self.raft.compact(now, applied) {
                     let chain =
                         self.chain_at(meta.last.index).expect("committed entries are in the log");
                     self.snapshot_data = Some((meta, chain));
@@ -325,7 +320,8 @@ impl Node {
         let meta = self.snapshot_data.as_ref().map(|(meta, _)| meta.clone());
         let Disk { hard_state, commit, .. } = self.disk;
         let durable = Durable { hard_state, snapshot: meta, entries: self.disk.read()?, commit };
-        self.raft = Raft::restore(self.config.clone(), durable, self.now);
+        self.raft = Raft::restore(self.config.clone(), durable, self.now)
+            .map_err(|error| violation("Disk", error.to_string()))?;
         if self.raft.inspect().is_loading() {
             self.raft.step(self.now, raft::Input::Loaded(self.raft.snapshot_last()));
         }

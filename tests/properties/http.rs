@@ -261,5 +261,5 @@ fn replica() -> Replica {
     let (id, incarnation) = (NodeId(1), Incarnation(1));
     let members = vec![Member { id, address: ADDRESS.to_owned(), incarnation }];
     let config = Config::new(id, incarnation, members, 1);
-    Replica::restore(config, Durable::default(), Instant(0))
+    Replica::restore(config, Durable::default(), Instant(0)).unwrap()
 }

@@ -149,10 +149,7 @@ fn setup(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
     timing.read_lease_drift_percent = args.named("read_lease_drift")?;
     let knows_incarnations = !args.flag("bootstrap");
     let no_duplicates = args.flag("no_duplicates");
-    let extensions = Extensions {
-        pre_vote: !args.flag("no_pre_vote"),
-        check_quorum: !args.flag("no_check_quorum"),
-    };
+    let extensions = Extensions::new(!args.flag("no_pre_vote"), !args.flag("no_check_quorum"));
     let limits = args.limits()?;
     *cluster = Cluster::new(size, knows_incarnations, no_duplicates, extensions, timing, limits);
     if let Some(leader) = leader {

@@ -160,7 +160,12 @@ fn node_with_the_only_copy_of_a_write_says_so_when_it_stops() {
     let entry = |term| Entry { term: Term(term), time: ClusterTime(0), payload: Payload::Noop };
     let members = (1..=3).map(NodeId).map(member).collect();
     let config = raft::Config::new(NodeId(1), Incarnation(1), members, 1);
-    let durable = Durable { entries: vec![entry(1)], commit: Index(1), ..Durable::default() };
+    let durable = Durable {
+        hard_state: raft::HardState { term: Term(1), vote: None },
+        entries: vec![entry(1)],
+        commit: Index(1),
+        ..Durable::default()
+    };
     let body = Body::AppendEntries {
         stream: StreamId(1),
         round: Round(1),
@@ -172,5 +177,7 @@ fn node_with_the_only_copy_of_a_write_says_so_when_it_stops() {
     let message = Message { term: Term(2), cluster_incarnation: unknown, recipient: unknown, body };
     let envelope =
         raft::Envelope { from: NodeId(2), incarnation: Incarnation(2), to: NodeId(1), message };
-    Raft::restore(config, durable, Instant(0)).step(Instant(0), raft::Input::Message(envelope));
+    Raft::restore(config, durable, Instant(0))
+        .unwrap()
+        .step(Instant(0), raft::Input::Message(envelope));
 }

@@ -57,7 +57,8 @@ pub(crate) fn run(dir: &Path, id: NodeId) -> Result<()> {
     // A message must fit into a datagram, and a short outage should already need a snapshot.
     (config.limits.append_entries_max, config.limits.log_keep_entries) = (2, 5);
     let mut node = Node {
-        raft: Raft::restore(config, storage.stored.durable.clone(), now()),
+        raft: Raft::restore(config, storage.stored.durable.clone(), now())
+            .map_err(std::io::Error::other)?,
         storage,
         network: Network::bind(dir, id)?,
         counter: Counter::default(),

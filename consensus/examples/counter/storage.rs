@@ -3,7 +3,7 @@
 use raft_kv_consensus::{Durable, Incarnation, WriteBatch};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
-use std::io::{ErrorKind, Result, Write as _};
+use std::io::{Error, ErrorKind, Result, Write as _};
 use std::path::{Path, PathBuf};
 
 /// Everything that survives a crash.
@@ -29,7 +29,7 @@ impl Storage {
                 let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
                 let mut stored: Checkpoint = serde_json::from_str(lines.next().unwrap_or(""))?;
                 for line in lines {
-                    stored.durable.apply(&serde_json::from_str(line)?);
+                    stored.durable.apply(&serde_json::from_str(line)?).map_err(Error::other)?;
                 }
                 stored
             }
@@ -43,7 +43,7 @@ impl Storage {
 
     /// Makes a write durable, together with the data of its snapshot if it has one.
     pub(crate) fn write(&mut self, write: &WriteBatch, snapshot: Option<Vec<u8>>) -> Result<()> {
-        self.stored.durable.apply(write);
+        self.stored.durable.apply(write).map_err(Error::other)?;
         let Some(snapshot) = snapshot else { return append(&mut self.file, write) };
         self.stored.snapshot = snapshot;
         self.file = replace_file(&self.dir, &self.stored)?;

@@ -28,6 +28,8 @@ pub struct ChunkWindow {
     latest: u64,
     /// The offset of the next chunk. `None` until the latest one is sent, and after the last chunk.
     next: Option<u64>,
+    /// The highest offset at which a sent chunk has ended, not counting the last chunk.
+    pub(super) end: u64,
     /// When to retransmit if no reply arrives; `None` while the timer is not running.
     deadline: Option<Instant>,
     /// The exponent of the timeout's backoff. Starting the timer adds 1, and progress subtracts 2.
@@ -43,6 +45,7 @@ impl ChunkWindow {
             rewound_at: 0,
             latest: 0,
             next: Some(0),
+            end: 0,
             deadline: None,
             backoff: 0,
         }
@@ -71,6 +74,7 @@ impl ChunkWindow {
 
     /// Records that the chunk `offset..end` was sent and is not the last one.
     pub(super) fn on_sent(&mut self, offset: u64, end: u64) {
+        self.end = self.end.max(end);
         if offset == self.latest {
             self.next.get_or_insert(end);
         }

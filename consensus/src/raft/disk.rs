@@ -72,7 +72,11 @@ impl Raft {
     /// Reports that all writes up to `seq` are durable. This releases held messages, and may win an
     /// election or advance the commit index.
     pub(super) fn persisted(&mut self, seq: WriteSeq) {
-        let seq = seq.min(self.disk.submitted);
+        assert!(
+            seq <= self.disk.submitted,
+            "`Input::Persisted({seq})` names a write that was never issued; the latest is {}",
+            self.disk.submitted
+        );
         self.disk.latency = self.disk_wait().min(self.config.timing.request_timeout);
         while self.disk.in_flight.pop_up_to(seq).is_some() {
             // Time spent in the queue of a working disk is no sign of a stall.

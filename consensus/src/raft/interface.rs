@@ -21,7 +21,8 @@ pub enum Input {
     /// The [deadline](crate::Raft::deadline) has passed. Early wakeups are harmless. Step the
     /// messages that have already arrived first, or a process that was paused starts an election.
     Wake,
-    /// This [write](Output::write) and all earlier ones are durable.
+    /// This [write](Output::write) and all earlier ones are durable. The numbers start again at
+    /// each [`Raft::restore`](crate::Raft::restore), so never report a write of an earlier start.
     Persisted(WriteSeq),
     /// The state machine now holds the snapshot that [`Output::load`] has named.
     Loaded(EntryId),
@@ -86,6 +87,7 @@ pub enum Hint {
 /// and reading chunks may finish later, on other threads.
 #[derive(Clone, Debug, Default)]
 #[must_use]
+#[non_exhaustive]
 pub struct Output {
     /// Messages to send at once, without waiting for `write`. They may be lost, duplicated or
     /// reordered, but not altered.
@@ -133,6 +135,12 @@ pub struct Committed {
 }
 
 impl Committed {
+    /// The last entry that has been delivered, in this run or before it. A caller that applies at
+    /// its own pace can keep this index, and read the entries from the log later.
+    pub fn last(self) -> Index {
+        self.last
+    }
+
     /// The entries in order, from the node's [log](crate::Raft::log). Those without a command
     /// count as applied too.
     ///

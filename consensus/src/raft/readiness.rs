@@ -13,6 +13,7 @@ use std::fmt;
 /// A reason why a node is not ready. Variant order is part of the wire format: only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum NotReady {
     /// An older cluster exists at the node's address.
     Superseded,

@@ -129,7 +129,10 @@ impl Raft {
                 if waits_for_noop() { self.commit.max(leader.term_start) } else { self.commit };
             // The followers' requests must not displace reads that a local caller still waits for.
             let limits = &self.config.limits;
-            leader.reads.add(PendingRead { reader, index }, limits.reads_max + limits.members_max);
+            leader.reads.add(
+                PendingRead { reader, index },
+                limits.reads_max.saturating_add(limits.members_max),
+            );
         }
     }
 
@@ -303,7 +306,7 @@ impl FollowerReads {
     /// Queues a read. The queue is bounded in case the leader is heard but cannot be reached. The
     /// caller keeps at most `reads_max` reads waiting, so it has given up on the dropped ones.
     fn add(&mut self, token: ReadToken, reads_max: usize) {
-        if self.new.len() >= 2 * reads_max {
+        if self.new.len() >= reads_max.saturating_mul(2) {
             self.new.drain(..reads_max);
         }
         self.new.push(token);
@@ -343,7 +346,7 @@ impl LeaderReads {
     /// Queues a read. The queue is bounded in case the leader cannot commit. The oldest reads are
     /// dropped: their callers have given up, or will retry.
     fn add(&mut self, read: PendingRead, reads_max: usize) {
-        if self.waiting.len() >= 2 * reads_max {
+        if self.waiting.len() >= reads_max.saturating_mul(2) {
             drop(self.waiting.drain(..reads_max));
         }
         self.new.push(read);

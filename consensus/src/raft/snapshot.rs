@@ -27,7 +27,9 @@ pub struct ChunkRequest {
     pub to: NodeId,
     /// The snapshot's last entry, which identifies it.
     pub last: EntryId,
-    /// The chunk's byte offset in the snapshot.
+    /// The chunk's byte offset in the snapshot. It is never beyond the end of the chunks so far,
+    /// except with [`Config::identical_snapshots`](crate::Config::identical_snapshots), where a
+    /// follower can choose any offset. Answer one beyond the snapshot with an empty last chunk.
     pub offset: u64,
 }
 
@@ -73,8 +75,9 @@ impl Raft {
     /// If this returns the snapshot's metadata, the caller must capture its state before it applies
     /// another entry. A later write asks for it with
     /// [`SnapshotWrite::Taken`](crate::SnapshotWrite), and followers may need its chunks. `None`
-    /// means that no snapshot was taken, for example because the latest one covers `applied`
-    /// already.
+    /// means that no snapshot was taken: the latest one covers `applied` already, the node does not
+    /// know the members yet, or `applied` has not been [delivered](crate::Output::committed). The
+    /// commit index can be ahead of that, and compacting up to it would skip entries.
     ///
     /// A new snapshot restarts a transfer of the previous one. With a large state, wait while
     /// [`Inspection::is_sending_snapshot`].
@@ -91,7 +94,7 @@ impl Raft {
         options: Compaction,
     ) -> Option<SnapshotMeta> {
         let before = self.begin_step(now);
-        if applied <= self.snapshot_last().index || applied > self.commit {
+        if applied <= self.snapshot_last().index || applied > self.delivered {
             return None;
         }
         let Entry { term, time, .. } = self.log.entry(applied)?;
@@ -165,6 +168,7 @@ impl Raft {
         data: Bytes,
         done: bool,
     ) -> Option<ChunkRequest> {
+        assert!(done || !data.is_empty(), "`Input::Chunk` is empty, but is not the last chunk");
         let ChunkRequest { to, last, offset } = request;
         let Role::Leader(leader) = &mut self.role else { return None };
         let progress = leader.followers.get_mut(&to)?;
@@ -288,8 +292,11 @@ impl Raft {
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let current_round = leader.reads.round();
+        let may_skip = self.config.identical_snapshots;
         if let Some(progress) = self.follower(from) {
-            progress.on_chunk_reply(snapshot, next_offset, round, current_round);
+            // The caller has vouched only for the offsets that it has reached itself.
+            let reached = if may_skip { u64::MAX } else { progress.chunks_end() };
+            progress.on_chunk_reply(snapshot, next_offset.min(reached), round, current_round);
         }
     }
 }

@@ -16,6 +16,7 @@ impl Replica {
     pub(super) fn apply(&mut self) {
         for count in 0..self.state.config.limits.apply_entries_max {
             if !self.can_apply()
+                || self.state.applied.index >= self.state.delivered
                 || self.work.is_exhausted(&self.state.config.limits)
                 || self.must_collect()
             {

@@ -51,7 +51,7 @@ pub(super) struct Snapshots {
     /// Verifies the snapshot that is being received.
     incoming: Option<Decoder>,
     /// Whether a leader's snapshot has replaced the log, and is not loaded yet.
-    pub(super) is_installing: bool,
+    is_installing: bool,
     /// Whether Raft has been told to hold its acknowledgements.
     is_holding: bool,
 }

@@ -13,6 +13,8 @@ pub(super) struct State {
     pub(super) now: Instant,
     pub(super) raft: Raft,
     pub(super) store: Store,
+    /// The last entry that Raft has [delivered](crate::raft::Output::committed) to be applied.
+    pub(super) delivered: Index,
     pub(super) applied: EntryId,
     /// The entry that a job is applying.
     pub(super) applying: Option<EntryId>,

@@ -33,7 +33,7 @@ pub(super) fn restored(commands: Vec<Vec<u8>>, commit: u64) -> Replica {
         entries: commands.into_iter().map(entry).collect(),
         ..Durable::default()
     };
-    let mut replica = Replica::restore(config, durable, Instant(0));
+    let mut replica = Replica::restore(config, durable, Instant(0)).unwrap();
     let _ = replica.effects();
     replica
 }

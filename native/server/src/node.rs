@@ -424,12 +424,6 @@ fn restore(
 {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
-    let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
-    let current = replayed.tail.segments.last().map(|(number, _)| *number);
-    let (fsyncs, (undo, undo_tasks)) = (metrics.fsyncs.clone(), UndoQueue::new());
-    let (writer, disk_state, thread) =
-        writer::start(dir, wal, current, spares, limits.writes_max, fsyncs, undo, fatal.clone())
-            .map_err(NodeError::cannot_start)?;
     // An earlier start without --no-bootstrap may have stored the initial members.
     let must_wait = options.no_bootstrap
         && !is_marked
@@ -450,7 +444,16 @@ fn restore(
         limits,
     };
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
-    let mut replica = Replica::restore(config, durable, timer_start);
+    let mut replica = Replica::restore(config, durable, timer_start).map_err(|error| {
+        NodeError::other(format!("cannot start on {}: {error}", options.data_dir.display()))
+    })?;
     replica.step(timer_start, Input::SupportedVersion(node, options.cluster_version_max));
+    let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
+    let current = replayed.tail.segments.last().map(|(number, _)| *number);
+    let (fsyncs, (undo, undo_tasks)) = (metrics.fsyncs.clone(), UndoQueue::new());
+    let writes_max = replica.limits().writes_max;
+    let (writer, disk_state, thread) =
+        writer::start(dir, wal, current, spares, writes_max, fsyncs, undo, fatal.clone())
+            .map_err(NodeError::cannot_start)?;
     Ok((replica, writer, disk_state, thread, undo_tasks))
 }

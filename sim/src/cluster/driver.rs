@@ -115,7 +115,8 @@ impl Sim {
         if is_checked && let Some(Snapshot { meta, store }) = &recovered.snapshot {
             self.checker.on_snapshot_read(node.id, meta.last.index, store)?;
         }
-        let mut replica = Replica::restore(config, recovered.durable, silent_since);
+        let mut replica = Replica::restore(config, recovered.durable, silent_since)
+            .map_err(|error| cannot_load(node.id, error))?;
         replica.set_skipped(skipped);
         undo_inputs.into_iter().for_each(|it| replica.step(silent_since, Input::Undo(it)));
         if self.options.has_profiles {

@@ -69,7 +69,8 @@ impl<'a> Driver<'a> {
         checker.set_clock_skew(Some(0));
         let tight = random.pick(&[300, 1_000]) * u64::from(options.bulk_keys.max(15));
         Self {
-            replica: Replica::restore(config.clone(), Durable::default(), Instant(0)),
+            replica: Replica::restore(config.clone(), Durable::default(), Instant(0))
+                .expect("the drawn limits are possible"),
             checker,
             client,
             sometimes: Sometimes::default(),
@@ -97,7 +98,10 @@ impl<'a> Driver<'a> {
         self.checker.on_blackout();
         self.checker.on_restore(NODE, &durable);
         self.checker.on_start(NODE, &durable)?;
-        self.replica = Replica::restore(self.config.clone(), durable, self.now);
+        self.replica =
+            Replica::restore(self.config.clone(), durable, self.now).map_err(|error| {
+                CheckFailure { property: Property::Recovery, facts: error.to_string() }
+            })?;
         self.replica.step(self.now, Input::SupportedVersion(NODE, self.cluster_version_max));
         if let Some(history) = self.undo.open(self.replica.applied_index(), &mut self.sometimes) {
             self.replica.step(self.now, Input::Undo(UndoInput::Opened(history.into())));

@@ -123,7 +123,8 @@ impl<S: Storage> Node<S> {
     pub fn start(&mut self, now: Instant) {
         self.unsynced.clear();
         self.storage.open(&self.config);
-        self.replica = Some(Replica::restore(self.config.clone(), self.storage.read().0, now));
+        let replica = Replica::restore(self.config.clone(), self.storage.read().0, now);
+        self.replica = Some(replica.expect("the settings and the disk are valid"));
     }
 
     /// The replica. Panics if the node is down.

@@ -28,7 +28,7 @@ impl Node for Ours {
         let members = (1..=settings.nodes).map(|id| Member::new(NodeId(id), format!("host{id}")));
         let mut config = Config::new(NodeId(id), Incarnation(id), members.collect(), seed);
         let Settings { pre_vote, check_quorum, .. } = settings;
-        config.extensions = Extensions { pre_vote, check_quorum };
+        config.extensions = Extensions::new(pre_vote, check_quorum);
         let tick = Duration::from_micros(TICK_US);
         config.timing = Timing::new(10 * tick, 3 * tick);
         config.limits.log_keep_entries = 2;
@@ -36,7 +36,8 @@ impl Node for Ours {
         if settings.has_small_batches {
             config.limits.append_entries_max = 2;
         }
-        let raft = Raft::restore(config, disk.clone(), Instant(now * TICK_US));
+        let raft = Raft::restore(config, disk.clone(), Instant(now * TICK_US))
+            .expect("the settings and the disk are valid");
         Self { raft, settings, disk, writes: VecDeque::new(), applied: Index(0) }
     }
 
@@ -54,7 +55,7 @@ impl Node for Ours {
             Input::TransferLeadership(to) => _ = self.raft.transfer(now, Some(NodeId(to))),
             Input::Sync => {
                 let Some(write) = self.writes.pop_front() else { return false };
-                self.disk.apply(&write);
+                self.disk.apply(&write).expect("writes complete in order");
                 self.raft.step(now, consensus::Input::Persisted(write.seq));
             }
         }

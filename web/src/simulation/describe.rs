@@ -182,11 +182,7 @@ fn event_kind(event: &Event, was_leader: bool) -> EventKind {
         | Event::StateDiffers { .. }
         | Event::Diverged { .. }
         | Event::ForeignLeader { .. } => EventKind::Members,
-        Event::BecameFollower { .. }
-        | Event::VoteGranted { .. }
-        | Event::VoteRejected { .. }
-        | Event::LeaderKnown { .. }
-        | Event::TimeoutNowReceived { .. } => EventKind::Detail,
+        _ => EventKind::Detail,
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn playground(seed: u64, nodes: u64) -> Run {
 /// A playground whose extensions depend on the seed. Most have both, or neither.
 pub(crate) fn varied_playground(seed: u64, nodes: u64) -> Run {
     let choice = seed % 7;
-    let extensions = Extensions { pre_vote: choice < 4, check_quorum: choice < 3 || choice == 4 };
+    let extensions = Extensions::new(choice < 4, choice < 3 || choice == 4);
     Run::new(Session { extensions, ..Session::new(seed, Cluster::Playground(nodes)) })
 }
 

@@ -35,7 +35,7 @@ impl Cluster {
                 timing: Timing { state_check_interval: Some(INTERVAL), ..Timing::default() },
                 ..Config::new(NodeId(id), Incarnation(id), (1..=size).map(member).collect(), id)
             };
-            let mut node = Replica::restore(config, Durable::default(), Instant(0));
+            let mut node = Replica::restore(config, Durable::default(), Instant(0)).unwrap();
             (1..=size).for_each(|id| {
                 node.step(Instant(0), Input::SupportedVersion(NodeId(id), CLUSTER_VERSION_MAX));
             });

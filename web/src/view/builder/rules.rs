@@ -58,7 +58,7 @@ pub fn rules(run: &Run, selection: Option<Selection>) -> Rules {
 }
 
 fn is_used(rule: Rule, options: &Options) -> bool {
-    let Extensions { pre_vote, check_quorum } = options.extensions;
+    let Extensions { pre_vote, check_quorum, .. } = options.extensions;
     match rule {
         Rule::RestoreCommit => options.restores_commit,
         Rule::PreVote => pre_vote,
