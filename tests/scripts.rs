@@ -55,6 +55,9 @@
 //!   disk 1 full, disk 1 free     reports that the disk is full, or has free space again
 //!   sync 1 n=1                   completes all pending writes, or the oldest `n`
 //!   sync 1 unreported            completes them without notifying the node
+//!   keep 1                       the node serves entries from its disk once they leave memory
+//!   read 1                       completes its oldest such read, which waits on a manual disk
+//!   damage 1                     flips a bit in its oldest retired segment
 //!   crash 1                      stops the node, which loses its memory and unsynced writes
 //!   configure 1                  sets `election_timeout=` and `read_lease_drift=` (default: off)
 //!                                for the node's next start

@@ -30,6 +30,11 @@ pub struct Config {
     /// Whether all nodes encode the same bytes for a snapshot of the same entry. A new leader then
     /// resumes its predecessor's transfer, which otherwise starts again. Off by default.
     pub identical_snapshots: bool,
+    /// Whether the caller keeps a snapshot for as long as it [is being
+    /// sent](crate::Inspection::sent_snapshots), even if it has taken newer ones. Otherwise each
+    /// new snapshot restarts the transfers. This is useful if the caller also keeps the [log on
+    /// disk](crate::Input::LogStart). Off by default.
+    pub keeps_sent_snapshots: bool,
     /// The additions to the paper's elections that are in use.
     pub extensions: Extensions,
     /// Timeouts and intervals.
@@ -53,6 +58,7 @@ impl Config {
             seed,
             bootstrap_delay: None,
             identical_snapshots: false,
+            keeps_sent_snapshots: false,
             extensions: Extensions::default(),
             timing: Timing::default(),
             limits: Limits::default(),
@@ -191,16 +197,11 @@ pub struct Limits {
     /// Maximum bytes of entries in one disk write. A larger entry is written on its own. All writes
     /// in flight must fit into the space that the caller reserves for a full disk.
     pub write_bytes_max: usize,
-    /// How many entries covered by the snapshot survive log compaction, so that a slightly lagging
-    /// follower does not need the snapshot. The default is 20,000.
+    /// How many entries covered by the snapshot stay in memory, so that a slightly lagging
+    /// follower needs neither the disk nor the snapshot. The default is 20,000.
     pub log_keep_entries: u64,
-    /// Maximum bytes of those retained entries. The default is about what a fast cluster writes in
-    /// one election timeout.
+    /// Maximum bytes of those retained entries. The default is 8 MiB.
     pub log_keep_bytes: usize,
-    /// Up to this many entries are retained for a follower that is catching up after a snapshot.
-    pub catch_up_entries_max: u64,
-    /// The same in bytes.
-    pub catch_up_bytes_max: usize,
     /// How many reads may wait for their confirmation. Beyond that, the oldest may be dropped.
     pub reads_max: usize,
     /// A leader counts as congested while more bytes of entries wait for their turn on its disk.
@@ -221,9 +222,7 @@ impl Default for Limits {
             writes_max: 4,
             write_bytes_max: 2 << 20,
             log_keep_entries: 20_000,
-            log_keep_bytes: 64 << 20,
-            catch_up_entries_max: 1_600_000,
-            catch_up_bytes_max: 512 << 20,
+            log_keep_bytes: 8 << 20,
             reads_max: 16_384,
             unwritten_bytes_max: 8 << 20,
         }

@@ -31,13 +31,14 @@ pub use message::{
 };
 pub use progress::{ChunkWindow, Mode, Progress};
 pub use quorum::majority;
+pub use raft::catch_up::EntriesRequest;
 pub use raft::change::ChangePreview;
 pub use raft::disk::DiskHealth;
 pub use raft::interface::{Committed, Compacted, Hint, Input, Output};
 pub use raft::readiness::NotReady;
 pub use raft::reads::{ConfirmedRead, ReadToken};
 pub use raft::replication::Leader;
-pub use raft::snapshot::{Chunk, ChunkRequest, Compaction};
+pub use raft::snapshot::{Chunk, ChunkRequest};
 pub use raft::{Candidate, Follower, Inspection, Raft, Role};
 pub use storage::{Durable, HardState, SnapshotWrite, WriteBatch};
 pub use time::{ClusterTime, Instant};

@@ -7,6 +7,12 @@
 //! from index `i` lowers the durable index, the submitted index and the end of every in-flight
 //! write to at most `i - 1`. A write that completes later therefore cannot mark replacement entries
 //! as durable.
+//!
+//! A caller can keep compacted entries on its disk. The log then remembers their [`Terms`].
+
+mod terms;
+
+pub(crate) use terms::Terms;
 
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::collections::queue::Queue;
@@ -62,6 +68,10 @@ impl Sub for LogSize {
 pub struct Log {
     /// The last compacted entry, which directly precedes `entries`.
     base: EntryId,
+    /// The terms up to `base`, as far back as the caller can read the entries.
+    earlier: Terms,
+    /// The caller cannot read the entries up to this index. It is the maximum until a first report.
+    disk_start: Index,
     entries: ChunkedVec<Entry>,
     /// The total size of `entries`, in bytes.
     bytes: usize,
@@ -81,7 +91,50 @@ impl Log {
         let last = Index(base.index.0 + entries.len() as u64);
         let bytes = LogSize::of(&entries).bytes;
         let (entries, in_flight) = (entries.into_iter().collect(), Queue::default());
-        Self { base, entries, bytes, submitted: last, unstable_bytes: 0, in_flight, durable: last }
+        Self {
+            base,
+            earlier: Terms::default(),
+            disk_start: Index(u64::MAX),
+            entries,
+            bytes,
+            submitted: last,
+            unstable_bytes: 0,
+            in_flight,
+            durable: last,
+        }
+    }
+
+    /// Adopts the [terms](crate::Durable::earlier_terms) of the entries on disk up to the base.
+    pub(crate) fn with_earlier_terms(self, terms: Vec<EntryId>) -> Self {
+        let disk_start = terms.first().map_or(self.disk_start, |start| start.index);
+        Self { earlier: Terms(terms), disk_start, ..self }
+    }
+
+    /// The entry after which the log is complete, in memory or on disk. A follower that lacks this
+    /// entry needs a snapshot. It is the [base](Log::base), unless the caller has reported
+    /// [an earlier start](crate::Input::LogStart).
+    pub fn start(&self) -> EntryId {
+        self.earlier.start().unwrap_or(self.base)
+    }
+
+    /// Like [`Log::term_at`], but from the [start](Log::start) on.
+    pub(crate) fn known_term_at(&self, index: Index) -> Option<Term> {
+        if index < self.base.index { self.earlier.term_at(index) } else { self.term_at(index) }
+    }
+
+    /// Records that the caller can read the entries after `index`, and no earlier ones.
+    pub(crate) fn set_disk_start(&mut self, index: Index) {
+        self.disk_start = index;
+        self.forget(index);
+    }
+
+    /// Gives up the entries on disk up to `index`.
+    pub(crate) fn forget(&mut self, index: Index) {
+        if index < self.base.index {
+            self.earlier.advance(index);
+        } else {
+            self.earlier.0.clear();
+        }
     }
 
     /// The last compacted entry, or the zero id if nothing is compacted.
@@ -238,13 +291,32 @@ impl Log {
         EntryId { term: self.term_at(index).unwrap_or_default(), index }
     }
 
+    /// The index of the [conflict hint](Log::conflict_hint), but as far back as the start.
+    pub(crate) fn probe_index(&self, hint: EntryId) -> Index {
+        let index = self.conflict_hint(hint).index;
+        if index > self.base.index {
+            return index;
+        }
+        let within_term = self.earlier.first_after(hint.term).map_or(index, Index::prev);
+        within_term.min(hint.index).max(self.start().index)
+    }
+
     /// Removes and returns the entries up to `index`, which a snapshot covers. Unstable entries are
     /// kept, so that the log on disk has no gap while the snapshot is still being written.
     pub(crate) fn compact(&mut self, index: Index) -> ChunkedVec<Entry> {
         let index = index.min(self.submitted);
         let Some(term) = self.term_at(index) else { return ChunkedVec::default() };
         let count = (index.0 - self.base.index.0) as usize;
+        let mut next = self.base;
+        while next.index <= index {
+            self.earlier.push(next);
+            let position = self.entries.partition_point(|entry| entry.term <= next.term);
+            let Some(entry) = self.entries.get(position) else { break };
+            next =
+                EntryId { term: entry.term, index: Index(self.base.index.0 + 1 + position as u64) };
+        }
         self.base = EntryId { term, index };
+        self.forget(self.disk_start);
         self.bytes = LogSize::of(self.entries.iter_from(count)).bytes;
         self.entries.take_front(count)
     }
@@ -254,6 +326,7 @@ impl Log {
     /// durable until the snapshot is written.
     pub(crate) fn reset(&mut self, base: EntryId, commit: Index) -> ChunkedVec<Entry> {
         (self.base, self.bytes, self.unstable_bytes) = (base, 0, 0);
+        self.earlier.0.clear();
         self.lower_watermarks(commit);
         std::mem::take(&mut self.entries)
     }
@@ -369,6 +442,20 @@ mod tests {
         let log = log(&[1, 1, 3, 3, 3]);
         assert_eq!(log.conflict_hint(EntryId::new(2, 5)), EntryId::new(1, 2));
         assert_eq!(log.conflict_hint(EntryId::new(4, 9)), EntryId::new(3, 5));
+    }
+
+    #[test]
+    fn terms_of_compacted_entries_are_known_from_the_start_of_the_log_on_disk() {
+        let mut log = log(&[1, 1, 3, 3, 4, 4]);
+        log.set_disk_start(Index(1));
+        log.compact(Index(3));
+        log.compact(Index(5));
+        let terms = |log: &Log| [0, 1, 2, 3, 4, 5, 6].map(|at| log.known_term_at(Index(at)));
+        assert_eq!(terms(&log).map(|it| it.map_or(0, |term| term.0)), [0, 1, 1, 3, 3, 4, 4]);
+        let hints = [(2, 6), (3, 3), (3, 6), (0, 0)].map(|(term, at)| EntryId::new(term, at));
+        assert_eq!(hints.map(|hint| log.probe_index(hint).0), [2, 3, 4, 1]);
+        log.set_disk_start(Index(4));
+        assert_eq!((log.start(), log.known_term_at(Index(3))), (EntryId::new(3, 4), None));
     }
 
     /// Interleaves truncations, writes and completions at random, and checks against a model of the

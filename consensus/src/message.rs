@@ -135,6 +135,9 @@ pub enum Body {
         prev: EntryId,
         /// The leader's commit index.
         commit: Index,
+        /// Members may still need the entries after this one; see
+        /// [`Raft::needed_after`](crate::Raft::needed_after).
+        needed_after: Index,
         /// The entries after `prev`.
         entries: Vec<Entry>,
     },

@@ -8,6 +8,8 @@ pub use chunks::ChunkWindow;
 use crate::collections::queue::Queue;
 use crate::config::{Config, Limits};
 use crate::id::{EntryId, Incarnation, Index, Round, StreamId};
+use crate::log::Log;
+use crate::message::SnapshotMeta;
 use crate::time::Instant;
 use std::time::Duration;
 
@@ -47,9 +49,10 @@ pub struct Progress {
     /// committed. Commits do not wait for such a follower, so its entries can be delayed and
     /// batched.
     pub is_straggler: bool,
-    /// How many bytes of a snapshot the follower has received. Set from the start of the transfer
-    /// until all later entries have been sent too; compaction retains those entries meanwhile.
-    pub snapshot_bytes: Option<u64>,
+    /// In [`Mode::Snapshot`], the metadata of the snapshot that is being sent.
+    pub(crate) snapshot: Option<Box<SnapshotMeta>>,
+    /// Whether the caller is reading entries for this follower from its disk.
+    pub(crate) is_reading: bool,
     /// When the follower was last sent the end of the log. The batch delay counts from here, so
     /// entries that flow control held back are not delayed a second time.
     pub sent_all_at: Instant,
@@ -100,7 +103,8 @@ impl Progress {
             lease_promise_ms: 0,
             heard_at: None,
             is_straggler: false,
-            snapshot_bytes: None,
+            snapshot: None,
+            is_reading: false,
             sent_all_at: Instant::default(),
             announce_until: Instant::default(),
             announced: Index(0),
@@ -127,17 +131,27 @@ impl Progress {
             && self.inflight_bytes < limits.inflight_bytes_max
     }
 
+    /// How many messages and bytes a read from the disk may fill. There is one read at a time, and
+    /// it waits until half of the window is free, so that a slow link does not cause many small
+    /// reads.
+    pub(crate) fn room_for_read(&self, limits: &Limits) -> Option<(usize, usize)> {
+        let (messages_max, bytes_max) = (limits.inflight_messages_max, limits.inflight_bytes_max);
+        let (messages, bytes) = (self.inflights.len(), self.inflight_bytes);
+        (!self.is_reading && messages <= messages_max / 2 && bytes <= bytes_max / 2)
+            .then(|| (messages_max - messages, bytes_max - bytes))
+    }
+
     /// Whether a heartbeat could be delayed for long behind the entries in flight.
     pub(crate) fn is_backlogged(&self, limits: &Limits) -> bool {
         self.inflight_bytes > limits.append_bytes_max / BACKLOG_DIVISOR
     }
 
     /// When the batch for a straggler must be sent, or `None` if no entries are being delayed.
-    /// `last` is the end of the leader's log. The deadline bounds the added latency in case a
-    /// commit comes to depend on this follower.
-    pub(crate) fn batch_deadline(&self, last: Index, config: &Config) -> Option<Instant> {
-        let unsent = last.next().0.saturating_sub(self.next_index.0);
+    /// The deadline bounds the added latency in case a commit comes to depend on this follower.
+    pub(crate) fn batch_deadline(&self, log: &Log, config: &Config) -> Option<Instant> {
+        let unsent = log.last_index().next().0.saturating_sub(self.next_index.0);
         let is_batching = self.is_straggler
+            && self.next_index > log.base().index
             && self.announce_until <= self.sent_all_at
             && (1..config.limits.batch_entries_max).contains(&unsent);
         let deadline = || self.sent_all_at + config.timing.batch_delay;
@@ -153,7 +167,7 @@ impl Progress {
 
     /// Records that the follower has been sent the whole log.
     pub(crate) fn on_sent_all(&mut self, now: Instant) {
-        (self.sent_all_at, self.snapshot_bytes) = (now, None);
+        self.sent_all_at = now;
     }
 
     /// Records an acknowledgement up to `match_index`, received while the leader is in `round`.
@@ -176,7 +190,7 @@ impl Progress {
                 self.mode = Mode::Replicate;
             }
             Mode::Snapshot { last, .. } if match_index >= last.index => {
-                self.mode = Mode::Replicate;
+                (self.mode, self.snapshot) = (Mode::Replicate, None);
                 self.next_index = match_index.next();
             }
             Mode::Probe { .. } | Mode::Snapshot { .. } | Mode::Replicate => {}
@@ -228,13 +242,13 @@ impl Progress {
         }
     }
 
-    /// Starts sending the snapshot that ends at `snapshot`, unless that transfer is already in
+    /// Starts sending `snapshot`, unless that transfer is already in
     /// progress. `round` is the leader's current round.
-    pub(crate) fn become_snapshot(&mut self, snapshot: EntryId, round: Round) {
-        if !matches!(self.mode, Mode::Snapshot { last, .. } if last == snapshot) {
-            self.mode = Mode::Snapshot { last: snapshot, chunks: ChunkWindow::new(round) };
+    pub(crate) fn become_snapshot(&mut self, snapshot: &SnapshotMeta, round: Round) {
+        if !matches!(self.mode, Mode::Snapshot { last, .. } if last == snapshot.last) {
+            self.mode = Mode::Snapshot { last: snapshot.last, chunks: ChunkWindow::new(round) };
             self.inflights.clear();
-            (self.inflight_bytes, self.snapshot_bytes) = (0, Some(0));
+            (self.inflight_bytes, self.snapshot) = (0, Some(Box::new(snapshot.clone())));
         }
     }
 
@@ -248,6 +262,12 @@ impl Progress {
             }
             Mode::Snapshot { .. } | Mode::Probe { .. } | Mode::Replicate => None,
         }
+    }
+
+    /// Whether the chunk at `offset` is the one that flow control has last asked for.
+    pub(crate) fn awaits_chunk(&self, snapshot: EntryId, offset: u64) -> bool {
+        let Mode::Snapshot { last, chunks } = self.mode else { return false };
+        last == snapshot && chunks.latest == offset
     }
 
     /// Records that the chunk `offset..end` was sent and is not the last one.
@@ -274,7 +294,6 @@ impl Progress {
             && *last == snapshot
         {
             chunks.on_reply(next_offset, round, current_round);
-            self.snapshot_bytes = Some(chunks.acked);
         }
     }
 
@@ -292,7 +311,7 @@ mod tests {
     fn chunk_is_resent_immediately_when_a_silent_follower_responds() {
         let timeout = Duration::from_micros(100);
         let mut progress = Progress::new(StreamId::default(), Incarnation(1), Index(0));
-        progress.become_snapshot(EntryId::default(), Round::default());
+        progress.become_snapshot(&SnapshotMeta::default(), Round::default());
         for (at, expected) in [(0, Some(0)), (100, None), (201, Some(0))] {
             progress.on_reply(Instant(at), timeout);
             let Mode::Snapshot { chunks, .. } = &mut progress.mode else { panic!("no snapshot") };

@@ -13,6 +13,7 @@
 //! |---|---|
 //! | Elections, pre-vote, leadership transfer | [`election`], [`failover`], [`transfer`] |
 //! | Log replication and commit, leader side | [`replication`], `progress`, `quorum` |
+//! | Entries that a follower needs from the disk | [`catch_up`] |
 //! | Log replication, follower side | [`following`] |
 //! | Linearizable reads | [`reads`] |
 //! | Log compaction and InstallSnapshot | [`snapshot`] |
@@ -26,6 +27,7 @@
 //! skipped when reading; see [`crate::injected`].
 
 mod bootstrap;
+pub(crate) mod catch_up;
 pub(crate) mod change;
 mod contact;
 pub(crate) mod disk;
@@ -99,6 +101,8 @@ pub struct Raft {
     is_diverged: bool,
     /// While acknowledgements are held, the highest index that they may have.
     held_at: Option<Index>,
+    /// The latest [`Raft::needed_after`] that a leader has sent.
+    needed_after: Index,
     /// The request number for the next ReadIndex.
     next_read_index: u64,
     /// The progress of the snapshot being received, if any.
@@ -180,9 +184,9 @@ impl Raft {
     pub fn restore(config: Config, durable: Durable, now: Instant) -> Result<Self, RestoreError> {
         config.validate()?;
         durable.validate()?;
-        let Durable { hard_state, snapshot, entries, commit } = durable;
+        let Durable { hard_state, snapshot, entries, commit, earlier_terms } = durable;
         let base = snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
-        let log = Log::restore(base, entries);
+        let log = Log::restore(base, entries).with_earlier_terms(earlier_terms);
         let initial = || Configuration::initial(&config.initial_members);
         let first = snapshot.as_ref().map_or_else(initial, |meta| meta.configuration.clone());
         let mut raft = Self {
@@ -204,6 +208,7 @@ impl Raft {
             has_followed: false,
             is_diverged: false,
             held_at: None,
+            needed_after: Index(0),
             next_read_index: 0,
             incoming_snapshot: None,
             received_chunk: None,
@@ -270,6 +275,9 @@ impl Raft {
                 let next = self.send_chunk(request, data, done);
                 self.output.chunks.extend(next);
             }
+            Input::SnapshotGone(last) => self.restart_transfers(last),
+            Input::Entries { request, entries } => self.send_read_entries(request, entries),
+            Input::LogStart(index) => self.log.set_disk_start(index),
             Input::Hint(hint) => self.on_hint(hint),
         }
         before.check(self);
@@ -346,8 +354,8 @@ impl Raft {
     }
 
     /// Moves `JUMP_MAX` terms towards a leader that is further ahead than that. A faulty message
-    /// can have raised its cluster's term, which must not keep new and returning nodes out for good.
-    /// No message raises the term by more than a plausible one could.
+    /// can have raised its cluster's term, which must not keep new and returning nodes out for
+    /// good. No message raises the term by more than a plausible one could.
     fn approach_term_of_leader(&mut self, from: NodeId, message: &Message) {
         let term = Term(self.term().0.saturating_add(JUMP_MAX));
         if message.term > term
@@ -395,7 +403,8 @@ impl Raft {
             Body::RequestVoteReply { election_term, pre_vote, rejection, .. } => {
                 self.on_vote_reply(from, election_term, pre_vote, rejection);
             }
-            Body::AppendEntries { stream, round, prev, commit, entries } => {
+            Body::AppendEntries { stream, round, prev, commit, needed_after, entries } => {
+                self.needed_after = needed_after;
                 self.on_append_entries(from, stream, round, prev, commit, entries);
             }
             Body::AppendEntriesReply { stream, round, result, lease_promise_ms } => {
@@ -458,9 +467,9 @@ impl Raft {
             Role::Follower(follower) => follower.election_deadline,
             Role::Candidate(candidate) => candidate.election_deadline,
             Role::Leader(leader) => {
-                let (last, followers) = (self.log.last_index(), leader.followers.values());
-                let batches =
-                    followers.filter_map(|progress| progress.batch_deadline(last, &self.config));
+                let followers = leader.followers.values();
+                let batches = followers
+                    .filter_map(|progress| progress.batch_deadline(&self.log, &self.config));
                 batches.fold(leader.heartbeat_deadline, Instant::min)
             }
         }
@@ -489,9 +498,9 @@ impl Raft {
         Some(std::mem::take(&mut self.output)).filter(|output| !output.is_empty())
     }
 
-    /// Takes [`Output::committed`] ahead of the rest of the output, which then does not repeat these
-    /// entries. This is optional. It lets a caller apply first, so that the proposals which follow
-    /// from that share the next write.
+    /// Takes [`Output::committed`] ahead of the rest of the output, which then does not repeat
+    /// these entries. This is optional. It lets a caller apply first, so that the proposals which
+    /// follow from that share the next write.
     pub fn take_committed(&mut self) -> Committed {
         let last = if self.is_loading { self.delivered } else { self.commit };
         Committed { after: std::mem::replace(&mut self.delivered, last), last }

@@ -1,8 +1,8 @@
 //! What a node writes to its disk, and what it reads back at startup.
 
 use crate::bytes::Bytes;
-use crate::id::{Index, NodeId, Term, WriteSeq};
-use crate::log::LogSize;
+use crate::id::{EntryId, Index, NodeId, Term, WriteSeq};
+use crate::log::{LogSize, Terms};
 use crate::message::{Entry, SnapshotMeta};
 use crate::validation::StorageError;
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,16 @@ pub struct Durable {
     /// The last persisted commit index. Raft does not require it, but with it a restarted node can
     /// apply its log without waiting for a leader.
     pub commit: Index,
+    /// Describes the entries that the snapshot covers, but that the caller can still
+    /// [read](crate::Output::entries) from its disk. The first ID is the entry after which it can
+    /// read. The others are the first entry of each later term, up to the snapshot's last entry.
+    ///
+    /// For example, if the snapshot ends at entry 9, and entries 4 to 9 have the terms 1, 1, 3, 3,
+    /// 3 and 3, this is entry 4 of term 1 and entry 6 of term 3. Entries 5 to 9 can then be sent.
+    ///
+    /// Empty for a caller that keeps no such entries. [`Durable::apply`] keeps none.
+    #[serde(default)]
+    pub earlier_terms: Vec<EntryId>,
 }
 
 impl Durable {
@@ -44,6 +54,9 @@ impl Durable {
         self.check_continuity(write)?;
         self.hard_state = write.hard_state.unwrap_or(self.hard_state);
         self.commit = self.commit.max(write.commit);
+        if write.snapshot.is_some() {
+            self.earlier_terms.clear();
+        }
         if let Some(SnapshotWrite::Received(meta)) = &write.snapshot {
             self.entries.clear();
             self.snapshot = Some(meta.clone());
@@ -86,19 +99,25 @@ impl Durable {
 
     /// Drops the committed entries, except for those within the last `keep_bytes` of the log, and
     /// advances the snapshot's metadata past them. Returns their size. The caller must then compute
-    /// that snapshot's state from the disk.
+    /// that snapshot's state from the disk. If there are [earlier terms](Durable::earlier_terms),
+    /// the dropped entries are added to them.
     pub fn skip_committed(&mut self, keep_bytes: usize) -> LogSize {
         let (mut meta, mut skipped) =
             (self.snapshot.clone().unwrap_or_default(), LogSize::default());
         let excess = LogSize::of(&self.entries).memory().saturating_sub(keep_bytes);
+        let mut terms = Terms(self.earlier_terms.clone());
         while skipped.memory() < excess && meta.last.index < self.commit {
-            let entry = &self.entries[skipped.entries as usize];
+            let Some(entry) = self.entries.get(skipped.entries as usize) else { break };
             meta.advance(entry);
+            terms.push(meta.last);
             skipped = skipped + LogSize::of([entry]);
         }
         // A snapshot must name the members.
         if meta.configuration.members.is_empty() {
             return LogSize::default();
+        }
+        if !self.earlier_terms.is_empty() {
+            self.earlier_terms = terms.0;
         }
         self.entries.drain(..skipped.entries as usize);
         self.snapshot = Some(meta);

@@ -44,6 +44,8 @@ pub enum StorageError {
     TermDecreases(EntryId),
     /// The stored term is lower than that of this entry, so a term and a vote were lost.
     TermLost(EntryId),
+    /// The [earlier terms](Durable::earlier_terms) do not ascend to the snapshot's last entry.
+    EarlierTerms,
     /// A term or an index is higher than any cluster can reach.
     OutOfRange,
 }
@@ -64,6 +66,7 @@ impl fmt::Display for StorageError {
             Self::ReplacedEntry(index) => write!(f, "the committed entry {index} is replaced"),
             Self::TermDecreases(id) => write!(f, "entry {id} follows an entry of a higher term"),
             Self::TermLost(id) => write!(f, "the node's term is lower than that of entry {id}"),
+            Self::EarlierTerms => write!(f, "the earlier terms do not lead to the snapshot"),
             Self::OutOfRange => write!(f, "a term or an index is impossibly high"),
         }
     }
@@ -149,6 +152,12 @@ impl Durable {
         let mut last = self.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         if self.hard_state.term > Term(POSITION_MAX) || last.index > Index(POSITION_MAX) {
             return Err(StorageError::OutOfRange);
+        }
+        let terms = &self.earlier_terms;
+        if !terms.is_sorted_by(|a, b| a.term < b.term && a.index < b.index)
+            || terms.last().is_some_and(|id| id.term != last.term || id.index > last.index)
+        {
+            return Err(StorageError::EarlierTerms);
         }
         for entry in &self.entries {
             let id = EntryId { term: entry.term, index: last.index.next() };

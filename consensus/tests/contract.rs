@@ -1,8 +1,8 @@
 //! A caller that only steps Raft and handles its output is correct, under crashes and loss.
 //!
 //! raft-kv's simulator checks the algorithm. This checks the parts of the interface that raft-kv
-//! does not rely on: the delivery of entries, `Durable::apply`, and snapshots whose bytes differ
-//! between nodes.
+//! does not rely on: `Durable::apply`, snapshots whose bytes differ between nodes, and a caller
+//! that keeps only its latest snapshot.
 
 use raft_kv_consensus::{
     Bytes, Change, Config, Durable, EntryId, Envelope, Incarnation, Index, Input, Instant, Member,

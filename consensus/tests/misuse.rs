@@ -123,6 +123,10 @@ fn damaged_state_is_refused() {
         (stored(5, &[5, 5, 1], 0), StorageError::TermDecreases(EntryId::new(1, 3))),
         (stored(5, &[1, 5], 3), StorageError::MissingEntry(Index(3))),
         (stored(u64::MAX, &[], 0), StorageError::OutOfRange),
+        (
+            Durable { earlier_terms: vec![EntryId::new(1, 1)], ..stored(5, &[], 0) },
+            StorageError::EarlierTerms,
+        ),
     ] {
         assert_eq!(error(durable), Some(expected.into()));
     }
@@ -197,6 +201,7 @@ fn new_node_reaches_a_leader_whose_term_was_forged() {
         round: Round(1),
         prev: EntryId::default(),
         commit: Index(0),
+        needed_after: Index(0),
         entries: Vec::new(),
     };
     let term = (1 << 40) + 5;

@@ -55,6 +55,7 @@ impl Config {
         let mut config = raft::Config::new(self.id, self.incarnation, members, self.seed);
         config.bootstrap_delay = self.bootstrap_delay;
         config.identical_snapshots = true;
+        config.keeps_sent_snapshots = true;
         config.extensions = self.extensions;
         config.timing = self.timing.for_raft();
         let (own, limits) = (&self.limits, &mut config.limits);
@@ -70,8 +71,6 @@ impl Config {
         limits.write_bytes_max = own.write_bytes_max;
         limits.log_keep_entries = own.log_keep_entries;
         limits.log_keep_bytes = own.log_keep_bytes;
-        limits.catch_up_entries_max = own.snapshot_log_entries.saturating_mul(4);
-        limits.catch_up_bytes_max = own.snapshot_log_bytes.saturating_mul(4);
         limits.reads_max = own.requests_max;
         limits.unwritten_bytes_max = own.write_window_bytes;
         config
@@ -240,8 +239,7 @@ pub struct Limits {
     pub log_keep_entries: u64,
     /// See [`raft::Limits::log_keep_bytes`].
     pub log_keep_bytes: usize,
-    /// Maximum memory of the entries that a leader retains for a follower in a full store, and of
-    /// the committed entries that a follower accepts ahead of applying them.
+    /// Maximum memory of the committed entries that a follower accepts ahead of applying them.
     pub log_bytes_max: usize,
     /// Maximum bytes in one InstallSnapshot chunk.
     pub snapshot_chunk_bytes: usize,

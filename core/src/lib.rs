@@ -79,6 +79,9 @@
 //! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
 //! 10. For an [undo history](store::undo), step `UndoInput::Opened` first, and execute the `undo`
 //!     tasks in order. Finish them before a local snapshot is logged.
+//! 11. Run the [`fetches`](replica::Fetch) off the main loop. They read old entries and snapshots
+//!     for followers and archivers. Keep old segments of the log as
+//!     [`log_retention`](replica::Replica::log_retention) asks, and report where the log starts.
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
 //! `send` into frames, and frames into inputs.

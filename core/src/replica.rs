@@ -23,6 +23,7 @@ mod admission;
 mod availability;
 mod calls;
 mod excerpt;
+mod fetches;
 mod garbage;
 mod inquiries;
 mod jobs;
@@ -45,6 +46,7 @@ mod writes;
 mod tests;
 
 pub use availability::Availability;
+pub use fetches::{Fetch, Fetched, LogRead};
 pub use jobs::{Job, JobResult};
 pub use message::{Envelope, PeerBody};
 pub use quota::QuotaMessage;
@@ -61,6 +63,7 @@ use crate::raft::{
 };
 use crate::replica::availability::AvailabilityTracker;
 use crate::replica::calls::{Attempt, Calls};
+use crate::replica::fetches::Spools;
 use crate::replica::garbage::Garbage;
 use crate::replica::inquiries::Inquiries;
 use crate::replica::jobs::Work;
@@ -152,8 +155,7 @@ pub enum Input {
     /// The driver must reserve space for the writes already in flight, and for small writes without
     /// commands (term, vote, configuration).
     DiskFull(bool),
-    /// Takes a snapshot now (§7), however short the log is. Ignored if a snapshot is being sent or
-    /// the disk is full.
+    /// Takes a snapshot now (§7), however short the log is. Ignored if the disk is full.
     Snapshot,
     /// A message on a watch stream. The responses appear in [`Effects::watch`]. The driver must
     /// acknowledge them, and close the stream when its client is gone.
@@ -173,6 +175,8 @@ pub enum Input {
     /// [`Effects::load`] has named. Until then the node can vote, store entries and lead, but
     /// applies nothing. The snapshot is discarded if a leader has installed a newer one meanwhile.
     SnapshotLoaded(Box<Snapshot>),
+    /// The result of one of [`Effects::fetches`], or news of the log on disk.
+    Fetched(Fetched),
     /// The time that this node, as leader, records in the commands that it proposes from now on. It
     /// may jump in either direction, and affects nothing else.
     WallClock(UnixTime),
@@ -215,6 +219,8 @@ pub struct Effects {
     /// Work on the undo files, which the driver reports with [`Input::Undo`]. It must finish these
     /// tasks before it logs a local snapshot of this `write` or of a later one.
     pub undo: Vec<UndoTask>,
+    /// Work on the disk for followers and archivers that lag behind.
+    pub fetches: Vec<Fetch>,
     /// Events for logs, traces and visualization.
     pub events: Vec<Event>,
     /// Large values to free. That can be slow, so a driver with threads does it in the background.
@@ -253,6 +259,7 @@ pub struct Replica {
     undo: Undo,
     ticks: Ticks,
     snapshots: Snapshots,
+    spools: Spools,
     page_ends: PageEnds,
     pending: Pending,
     effects: Effects,
@@ -299,6 +306,7 @@ impl Replica {
             garbage: Garbage::default(),
             undo: Undo::default(),
             snapshots: Snapshots::default(),
+            spools: Spools::default(),
             page_ends: PageEnds::default(),
             pending: Pending::new(Ticket(rng.next_u64() >> 1)),
             calls: Calls::new(rng.next_u64()),
@@ -367,6 +375,7 @@ impl Replica {
                     self.undo.on_applied(&self.state, &mut self.effects.undo);
                 }
             }
+            Input::Fetched(fetched) => self.on_fetched(fetched),
             Input::WallClock(time) => self.wall_clock = time,
             Input::Capacity(node, incarnation, bytes) => {
                 self.quotas.record(&self.state, node, incarnation, bytes);
@@ -434,6 +443,7 @@ impl Replica {
         }
         self.expire_requests();
         self.poll_calls();
+        self.effects.fetches.extend(self.spools.release(&self.state));
         if !has_store {
             return self.urgent_effects();
         }
@@ -447,7 +457,6 @@ impl Replica {
         self.maintain();
         self.serve_writes();
         self.check_state(StateChecks::poll);
-        self.send_chunk();
 
         // 5. Take Raft's output once, so that all proposals share one write and one message.
         self.take_output();
@@ -459,6 +468,7 @@ impl Replica {
             self.complete_write(count.origin, count.applied, command::Write::Txn(count.txn));
         }
         self.serve_queries(accounts);
+        self.page_ends.release(|ticket| self.queries.contains(ticket));
         self.release_snapshot();
         std::mem::take(&mut self.effects)
     }
@@ -469,7 +479,7 @@ impl Replica {
             || self.watchers.has_work(&self.state.store)
             || self.has_garbage()
             || self.pending.has_confirmed_forward(self.state.applied.index)
-            || !self.snapshots.wanted_chunks.is_empty()
+            || self.spools.has_work()
             || self.queries.has_work();
         if has_work && !self.state.raft.inspect().is_loading() && !self.is_diverged() {
             return self.state.now;
@@ -534,9 +544,21 @@ impl Replica {
     /// Converts Raft's output into effects.
     fn take_output(&mut self) {
         let Some(output) = self.state.raft.output() else { return };
-        let Output { messages, write, load, committed, reads, chunks, events, compacted, .. } =
-            output;
+        let Output {
+            messages,
+            write,
+            load,
+            committed,
+            reads,
+            chunks,
+            entries,
+            events,
+            compacted,
+            ..
+        } = output;
         self.state.delivered = committed.last();
+        self.effects.fetches.extend(entries.into_iter().map(Fetch::from));
+        self.effects.fetches.extend(chunks.into_iter().filter_map(|it| self.spools.request(it)));
         if let Some(write) = write {
             let WriteBatch { seq, hard_state, received, snapshot: kind, first, entries, commit } =
                 write;
@@ -544,8 +566,7 @@ impl Replica {
                 Write { seq, hard_state, received, first, entries, commit, ..Write::default() };
             match kind {
                 Some(SnapshotWrite::Taken(_)) => {
-                    let latest = self.snapshots.latest.as_ref();
-                    write.snapshot = latest.map(|encoder| Box::new(encoder.snapshot().clone()));
+                    write.snapshot = self.snapshots.latest.clone().map(Box::new);
                 }
                 Some(SnapshotWrite::Received(meta)) => write.installed = Some(Box::new(meta)),
                 None => {}
@@ -562,7 +583,6 @@ impl Replica {
         self.pending.confirm_reads(reads);
         self.effects.events.extend(events);
         self.effects.dropped.extend((!compacted.is_empty()).then_some(Dropped::Entries(compacted)));
-        self.snapshots.wanted_chunks.extend(chunks.into_iter().map(|wanted| (wanted.to, wanted)));
     }
 
     fn hint(&mut self, hint: Hint) {

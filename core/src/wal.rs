@@ -25,6 +25,7 @@
 //!
 //! Data with a valid checksum that cannot be decoded is neither: it is [`Unsupported`].
 
+mod index;
 mod rebuild;
 mod record;
 mod replay;
@@ -32,6 +33,7 @@ mod segment;
 pub mod snapshot;
 mod writer;
 
+pub use index::{LogIndex, LogRange, LogRetention, Run};
 pub use rebuild::Rebuild;
 pub(crate) use rebuild::command_of;
 pub use replay::{Replay, ReplayError, Replayed, Tail, replay};
@@ -144,7 +146,8 @@ pub enum Op {
         /// The encoded record.
         bytes: Vec<u8>,
     },
-    /// Deletes or recycles the segments below `segment`, and all snapshots except `snapshot`.
+    /// Takes the segments below `segment` out of the log, and deletes all snapshots except
+    /// `snapshot`. The driver recycles those segments, or [keeps](LogIndex::retain) them apart.
     Retire {
         /// The first segment still needed.
         segment: u64,

@@ -136,8 +136,6 @@ struct Committed {
 /// A node's state after its previous step.
 #[derive(Clone, Debug, Default)]
 struct TrackedNode {
-    /// See [`bounds::transferred_bytes`].
-    transferred_bytes: u64,
     incarnation: Incarnation,
     term: Term,
     vote: Option<NodeId>,
@@ -277,7 +275,6 @@ impl Checker {
         let restart = tracked.disk.restarted(node, found)?;
         let base = found.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         **tracked = TrackedNode {
-            transferred_bytes: 0,
             incarnation: tracked.incarnation,
             term: found.hard_state.term,
             vote: found.hard_state.vote,
@@ -574,16 +571,7 @@ impl Checker {
         let disk_is_full = tracked.disk_is_full || view.disk_is_full;
         self.store_bytes_max = self.store_bytes_max.max(view.store.bytes());
         if !self.is_mid_step {
-            // Neither has a leader whose snapshot transfer ended with this step's last message.
-            let now = bounds::transferred_bytes(view);
-            let transferred = now.max(std::mem::replace(&mut tracked.transferred_bytes, now));
-            bounds::check_node(
-                view,
-                disk_is_full,
-                transferred,
-                self.store_bytes_max,
-                &self.limits,
-            )?;
+            bounds::check_node(view, disk_is_full, self.store_bytes_max, &self.limits)?;
         }
         let still_leader = tracked.leads && view.followers.is_some() && tracked.term == view.term;
         let last = tracked.log.last();

@@ -6,6 +6,7 @@ mod counters;
 mod data_loss;
 mod driver;
 mod fault_atlas;
+mod fetches;
 mod fuzz_client;
 mod link_phase;
 mod links;
@@ -79,6 +80,7 @@ pub struct Sim {
     random: Random,
     nodes: Vec<Node>,
     disk_random: Random,
+    fetch_random: Random,
     network: Network,
     /// Unused unless the network has connections.
     connections: Connections,
@@ -163,7 +165,7 @@ impl Sim {
         nodes.iter().for_each(|node| checker.on_wipe(node.id, node.incarnation()));
         let fuzz = options.store().and_then(|store| store.fuzz);
         let mut sim = Self {
-            coverage: Coverage::new(nodes.len(), options.limits.clone(), &options.timing),
+            coverage: Coverage::new(nodes.len(), &options.timing),
             checker,
             nodes,
             clocks,
@@ -179,6 +181,7 @@ impl Sim {
             workload,
             random: Random::new(seed, Purpose::Schedule),
             disk_random: Random::new(seed, Purpose::Disk),
+            fetch_random: Random::new(seed, Purpose::Fetches),
             members,
             options,
             now: Instant(0),
@@ -437,6 +440,7 @@ impl Sim {
                 self.on_undo_done(id, start);
                 Ok(())
             }
+            Event::Fetched(id, start, fetch) => self.finish_fetch(id, start, *fetch),
             Event::Client(client) => self.poll_client(client),
             // A late repair from the fault plan must not cure the sick node.
             Event::Command(_) if self.sick_phase.is_some() || self.link_phase.is_some() => Ok(()),

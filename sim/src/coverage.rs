@@ -10,7 +10,7 @@ use crate::coverage::clients::PendingRequests;
 use crate::coverage::membership::MembershipHistory;
 use crate::node::Node;
 use crate::sometimes::{Point, Sometimes};
-use raft_kv_core::config::{Limits, Timing};
+use raft_kv_core::config::Timing;
 use raft_kv_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
 use raft_kv_core::raft::{
     Candidate, Configuration, Durable, Event, HardState, Mode, Raft, Role, RoleName,
@@ -26,7 +26,6 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct Coverage {
     pub(crate) sometimes: Sometimes,
-    limits: Limits,
     has_leases: bool,
     members: MembershipHistory,
     /// The tracked state of each node, indexed by [`node_index`].
@@ -88,9 +87,8 @@ struct TrackedNode {
 }
 
 impl Coverage {
-    pub(crate) fn new(nodes: usize, limits: Limits, timing: &Timing) -> Self {
+    pub(crate) fn new(nodes: usize, timing: &Timing) -> Self {
         Self {
-            limits,
             has_leases: timing.read_lease_drift_percent.is_some(),
             members: MembershipHistory::default(),
             sometimes: Sometimes::default(),
@@ -411,12 +409,8 @@ impl Coverage {
                 s.hit_if(!pre_vote && has_quorum(), Point::VotesBeforeOwnDisk);
             }
             Role::Leader(leader) => {
-                let grown = replica.applied_index().0 - raft.snapshot_last().index.0;
-                let postponed = grown >= self.limits.snapshot_log_entries;
-                s.hit_if(
-                    postponed && raft.inspect().is_sending_snapshot(),
-                    Point::SnapshotPostponed,
-                );
+                let is_outdated = |last| last != raft.snapshot_last();
+                s.hit_if(raft.inspect().sent_snapshots().any(is_outdated), Point::TransferOutlived);
                 for (follower, progress) in &leader.followers {
                     let waits = progress.mode == Mode::Replicate
                         && progress.next_index <= raft.log().last_index();

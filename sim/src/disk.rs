@@ -7,6 +7,7 @@
 
 mod corruption;
 mod files;
+mod old_entries;
 mod pages;
 
 use crate::disk::files::{Files, Identity, written};
@@ -17,7 +18,8 @@ use raft_kv_core::raft::{Durable, SnapshotMeta};
 use raft_kv_core::store::undo::{UndoHistory, UndoWrite};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{
-    Op, Owner, Rebuild, ReplayError, Replayed, Snapshot, Tail, Wal, Write, snapshot,
+    LogIndex, LogRetention, Op, Owner, Rebuild, Replay, ReplayError, Replayed, Snapshot, Tail, Wal,
+    Write, snapshot,
 };
 use std::time::Duration;
 
@@ -46,6 +48,10 @@ pub(crate) struct Disk {
     retiring: Option<(u64, Option<EntryId>)>,
     /// The WAL writer; `None` while the node is down.
     wal: Option<Wal>,
+    /// Where the entries are, including those that are not synced yet.
+    index: LogIndex,
+    /// Which retired segments to keep.
+    retention: LogRetention,
     /// The time of the last sync, start or resumption from a pause.
     idle_since: Instant,
     /// The commit index that the next sync marker will record.
@@ -62,6 +68,7 @@ pub(crate) struct Found {
     /// The latest snapshot, including its store.
     pub(crate) snapshot: Option<Snapshot>,
     replayed: Replayed,
+    index: LogIndex,
 }
 
 /// The state that a node starts with.
@@ -89,6 +96,8 @@ impl Disk {
             interrupted: Vec::new(),
             retiring: None,
             wal: None,
+            index: LogIndex::default(),
+            retention: LogRetention::ALL,
             idle_since: Instant(0),
             commit: Index(0),
             backup: None,
@@ -144,13 +153,21 @@ impl Disk {
         if self.synced.identity.is_corrupt {
             return Err("its identity file is corrupt".to_owned());
         }
-        let mut replayed = self.synced.replay(self.salt()).map_err(|error| error.to_string())?;
+        let mut replay = self.synced.replay(self.salt()).map_err(|error| error.to_string())?;
+        let (index, earlier_terms) = replay.take_index();
+        let mut replayed = replay.finish().map_err(|error| error.to_string())?;
         let snapshot =
             replayed.snapshot.as_ref().map(|meta| self.read_snapshot(meta)).transpose()?;
         let entries = std::mem::take(&mut replayed.entries);
         let (hard_state, commit) = (replayed.hard_state, replayed.commit);
-        let durable = Durable { hard_state, snapshot: replayed.snapshot.clone(), entries, commit };
-        Ok(Found { durable, snapshot, replayed })
+        let durable = Durable {
+            hard_state,
+            snapshot: replayed.snapshot.clone(),
+            entries,
+            commit,
+            earlier_terms,
+        };
+        Ok(Found { durable, snapshot, replayed, index })
     }
 
     /// Reads the snapshot that the log describes as `meta`.
@@ -188,7 +205,8 @@ impl Disk {
         found: Found,
         sometimes: &mut Sometimes,
     ) -> Recovered {
-        let Found { durable, snapshot, replayed } = found;
+        let Found { durable, snapshot, replayed, index } = found;
+        (self.index, self.retention) = (index, LogRetention::ALL);
         self.wal = Some(Wal::resume(self.owner, self.salt(), self.segment_bytes, &replayed));
         self.synced.identity.starts += 1;
         (self.idle_since, self.is_corrupt) = (now, false);
@@ -220,7 +238,10 @@ impl Disk {
         let mut again = self.synced.clone();
         again.execute(next.clone());
         let length = written(next).len() as u64;
-        again.replay(self.salt()).is_ok_and(|replayed| replayed.tail.offset > tail.offset + length)
+        again
+            .replay(self.salt())
+            .and_then(Replay::finish)
+            .is_ok_and(|replayed| replayed.tail.offset > tail.offset + length)
     }
 
     /// Queues a write for the next sync.
@@ -233,10 +254,12 @@ impl Disk {
         let (None, Some(last)) = (self.syncing, self.waiting.last()) else { return false };
         self.syncing = Some(last.seq);
         sometimes.hit_if(self.waiting.len() > 1, Point::GroupCommit);
-        self.retire();
+        self.retire(sometimes);
         let wal = self.wal.as_mut().expect("only a running node writes");
         for write in self.waiting.drain(..) {
-            self.unsynced.extend(wal.append(&write));
+            let ops = wal.append(&write);
+            self.index.add_write(&write, &ops);
+            self.unsynced.extend(ops);
         }
         true
     }
@@ -259,9 +282,10 @@ impl Disk {
         self.wal.as_mut().expect("only a running node syncs").on_synced();
     }
 
-    fn retire(&mut self) {
+    fn retire(&mut self, sometimes: &mut Sometimes) {
         if let Some((segment, snapshot)) = self.retiring.take() {
             self.synced.execute(Op::Retire { segment, snapshot });
+            self.recycle(sometimes);
         }
     }
 
@@ -285,7 +309,7 @@ impl Disk {
         self.unsynced = wal.append_sync_marker(self.commit).unwrap_or_default();
         if !self.unsynced.is_empty() {
             sometimes.hit(Point::SyncMarkerWritten);
-            self.retire();
+            self.retire(sometimes);
             self.persist(sometimes);
         }
     }

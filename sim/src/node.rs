@@ -6,7 +6,8 @@ use crate::disk::Disk;
 use crate::memory::Memory;
 use crate::queue::Key;
 use crate::undo::UndoDisk;
-use raft_kv_core::id::{EntryId, Incarnation, NodeId, Process, StartId, Term};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Process, StartId, Term};
 use raft_kv_core::link::Links;
 use raft_kv_core::raft::Durable;
 use raft_kv_core::replica::{Input, Replica};
@@ -60,6 +61,10 @@ pub struct Node {
     inbox: Vec<Input>,
     /// The snapshot that the replica has yet to load.
     pub(crate) loading: Option<Snapshot>,
+    /// The encoded snapshots that followers are receiving.
+    pub(crate) spools: BTreeMap<EntryId, Bytes>,
+    /// The last entry of the latest of those, until all followers have caught up.
+    pub(crate) spooled_at: Option<Index>,
     /// The keys of the node's scheduled events, for cancelling them.
     pub(crate) run: Option<Key>,
     pub(crate) wake: Option<(Instant, Key)>,
@@ -92,6 +97,8 @@ impl Node {
             memory: Memory::new(None, |_| false),
             inbox: Vec::new(),
             loading: None,
+            spools: BTreeMap::new(),
+            spooled_at: None,
             run: None,
             wake: None,
             links_wake: None,
@@ -199,6 +206,7 @@ impl Node {
                     | Input::DiskFull(_)
                     | Input::JobDone(_)
                     | Input::Undo(_)
+                    | Input::Fetched(_)
                     | Input::Release(_)
                     | Input::Room { .. }
                     | Input::Watch { .. }
@@ -246,6 +254,8 @@ impl Node {
     pub(crate) fn clear_memory(&mut self) {
         self.replica = None;
         self.loading = None;
+        self.spools.clear();
+        self.spooled_at = None;
         self.paused = None;
         self.inbox.clear();
         self.peer_processes.clear();

@@ -116,6 +116,20 @@ pub struct DiskOptions {
     pub sync_max: Duration,
     /// Size of a log segment. Small segments make even a short run create and delete many.
     pub segment_bytes: u64,
+    /// How nodes serve the entries that have left their memory. With `None`, they serve only those
+    /// that follow a snapshot which they have sent, so that even a short outage needs a snapshot.
+    pub old_entries: Option<OldEntries>,
+}
+
+/// How the log on disk, and the files of snapshots, are kept and read for lagging nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldEntries {
+    /// How many retired segments the disk has space for, until the faults end.
+    pub segments_max: u16,
+    /// Maximum latency of a read.
+    pub read_max: Duration,
+    /// Probability that a read or a start finds a file damaged, until the faults end.
+    pub damage_ppm: u32,
 }
 
 /// Controls random fault injection and the recovery that follows it.
@@ -384,7 +398,12 @@ impl Options {
                 frames: false,
                 has_connections: false,
             },
-            disk: DiskOptions { sync_min: ms(40), sync_max: ms(80), segment_bytes: 16 << 10 },
+            disk: DiskOptions {
+                sync_min: ms(40),
+                sync_max: ms(80),
+                segment_bytes: 16 << 10,
+                old_entries: None,
+            },
             faults: None,
             workload: None,
         }
@@ -611,6 +630,12 @@ impl Options {
             (workload.clients, workload.keys, workload.read_ppm) = (16, 8, 100_000);
             self.limits.requests_max = self.limits.requests_max.max(64);
             self.limits.log_keep_entries = 0;
+        } else if random.chance(450_000) {
+            self.disk.old_entries = Some(OldEntries {
+                segments_max: random.pick(&[0, 2, 20, u16::MAX]),
+                read_max: self.timing.heartbeat_interval / random.pick(&[50, 5, 1]),
+                damage_ppm: random.pick(&[0, 10_000, 100_000]),
+            });
         }
         self
     }
@@ -680,6 +705,7 @@ fn disk(random: &mut Random, timing: &Timing) -> DiskOptions {
         sync_min,
         sync_max: sync_min + timing.heartbeat_interval / random.pick(&[50, 5, 1]),
         segment_bytes: random.pick(&[512, 4 << 10, 16 << 10, 64 << 10]),
+        old_entries: None,
     }
 }
 

@@ -6,7 +6,7 @@ use crate::network::Flight;
 use crate::sometimes::Point;
 use raft_kv_core::fair::Share;
 use raft_kv_core::id::{NodeId, Ticket};
-use raft_kv_core::replica::Job;
+use raft_kv_core::replica::{Fetch, Job};
 use raft_kv_core::time::Instant;
 
 /// A scheduled event.
@@ -30,6 +30,8 @@ pub(crate) enum Event {
     JobDone(NodeId, u64, Job),
     /// The next undo task finishes that a node began in its start with this number.
     UndoDone(NodeId, u64),
+    /// A read from the disk finishes that a node began in its start with this number.
+    Fetched(NodeId, u64, Box<Fetch>),
     /// The clients of a node have read what takes this memory, in the given start of the node.
     Read(NodeId, u64, Vec<Share>),
     /// The first node is told that the process of the second has ended.

@@ -24,6 +24,7 @@ pub(crate) enum Purpose {
     Operator = 13,
     Triggers = 14,
     Standalone = 15,
+    Fetches = 16,
     StoreOptions = 22,
     FuzzOptions = 30,
     FuzzClient = 31,

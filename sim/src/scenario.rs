@@ -271,6 +271,7 @@ impl FromStr for Scenario {
             network.delay_max,
             scenario.options.input_delay_max,
             scenario.options.load_max,
+            disk.old_entries.map(|it| it.read_max).unwrap_or_default(),
             scenario
                 .options
                 .faults

@@ -184,7 +184,7 @@ const OPTION_SIMPLIFICATIONS: &[fn(&mut Options)] = &[
     |options| options.network.frames = false,
     |options| options.network.delay_max = options.network.delay_min,
     |options| {
-        let DiskOptions { sync_min, sync_max, segment_bytes } = &mut options.disk;
+        let DiskOptions { sync_min, sync_max, segment_bytes, .. } = &mut options.disk;
         (*sync_max, *segment_bytes) = (*sync_min, 64 << 10);
     },
 ];

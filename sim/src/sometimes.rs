@@ -98,9 +98,19 @@ points! {
     WindowFull 3: "a follower's in-flight window was full",
     WritesFull 3: "a disk write waited because too many were in flight",
 
+    // The log on disk.
+    FollowerServedFromDisk 10: "a leader read entries from its disk for a follower",
+    ArchiverServedFromDisk 100: "a node read entries from its disk for an archiver",
+    RetiredSegmentRead 20: "entries were read from a retired segment",
+    RetiredSegmentDamaged 100: "a read found a retired segment damaged",
+    NeededSegmentGaveWay 20: "a segment was recycled for lack of space, although it was needed",
+    LogReadFailed 50: "a leader could not read the entries that a follower needed",
+    DeposedDuringLogRead 100: "a leader was deposed while it read entries for a follower",
+
     // Snapshots.
     SnapshotTaken 3: "a snapshot was taken",
-    SnapshotPostponed 20: "a snapshot was postponed while another was being sent",
+    TransferOutlived 10: "a transfer went on although a newer snapshot had been taken",
+    SpoolLost 100: "the file of a snapshot was lost while it was being sent",
     SnapshotInstalled 5: "a leader's snapshot was installed",
     SnapshotOverConflict 100: "a snapshot replaced a log that extended beyond it",
     CrashWhileReplacingLog 500: "a node crashed before a snapshot over its longer log was durable",

@@ -49,7 +49,7 @@ impl Storage for Recorder {
     fn read(&self) -> (Durable, Option<Snapshot>) {
         let DurableState { hard_state, snapshot, entries, commit } = self.state.clone();
         let meta = snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
-        (Durable { hard_state, snapshot: meta, entries, commit }, snapshot)
+        (Durable { hard_state, snapshot: meta, entries, commit, ..Durable::default() }, snapshot)
     }
 }
 
@@ -173,8 +173,9 @@ impl Cluster {
         let Testbed { now, nodes, in_flight, .. } = &mut self.testbed;
         for node in nodes.values_mut() {
             for take in [Replica::urgent_effects, Replica::effects] {
-                let Effects { write, load, send, .. } = take(node.running());
+                let Effects { write, load, send, fetches, .. } = take(node.running());
                 node.unsynced.extend(write);
+                fetches.into_iter().for_each(|fetch| node.fetch(*now, fetch));
                 if load.is_some() {
                     node.load(*now);
                 }
@@ -224,7 +225,7 @@ pub(crate) struct DurableState {
 
 impl DurableState {
     pub(crate) fn new(durable: Durable, snapshot: Option<Snapshot>) -> Self {
-        let Durable { hard_state, snapshot: meta, entries, commit } = durable;
+        let Durable { hard_state, snapshot: meta, entries, commit, .. } = durable;
         assert_eq!(meta.as_ref(), snapshot.as_ref().map(|snapshot| &snapshot.meta));
         Self { hard_state, snapshot, entries, commit }
     }

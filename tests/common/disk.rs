@@ -53,7 +53,10 @@ impl Disk {
                 self.snapshots.get(&last).ok_or_else(|| format!("snapshot {last} is missing"))?;
             snapshot = Some(snapshot::decode(bytes).map_err(|error| error.to_string())?);
         }
-        Ok((Durable { hard_state, snapshot: meta, entries, commit }, snapshot))
+        Ok((
+            Durable { hard_state, snapshot: meta, entries, commit, ..Durable::default() },
+            snapshot,
+        ))
     }
 
     /// Executes the operations of a write, recycling retired segments.

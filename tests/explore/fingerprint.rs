@@ -14,6 +14,7 @@
 //! - **Measured latencies** of disks and commits are ignored. They only lengthen timeouts that
 //!   safety does not depend on.
 //! - **Events** are ignored, because they are only diagnostics.
+//! - **Which entries the members need** is ignored, because it only advises the disk.
 //! - **Random timeouts** have no effect, because the minimum and maximum timeouts are equal.
 //! - **The time of the last leader contact** is ignored unless read leases are enabled.
 //! - **Addresses** are ignored, because they follow from node ids.
@@ -80,8 +81,15 @@ pub(crate) fn mix(mut x: u64) -> u64 {
 }
 
 /// Ignored fields. These constants must follow the field names in the core.
-const IGNORED: [&[u8]; 6] =
-    [b"highest_id", b"config", b"address", b"events", b"latency", b"commit_latency"];
+const IGNORED: [&[u8]; 7] = [
+    b"highest_id",
+    b"config",
+    b"address",
+    b"events",
+    b"latency",
+    b"commit_latency",
+    b"needed_after",
+];
 
 /// A field that is ignored unless read leases are enabled.
 const IGNORED_WITHOUT_LEASES: &[u8] = b"leader_heard_at";

@@ -319,7 +319,13 @@ impl Node {
         self.config.seed = seed(self.id(), self.starts);
         let meta = self.snapshot_data.as_ref().map(|(meta, _)| meta.clone());
         let Disk { hard_state, commit, .. } = self.disk;
-        let durable = Durable { hard_state, snapshot: meta, entries: self.disk.read()?, commit };
+        let durable = Durable {
+            hard_state,
+            snapshot: meta,
+            entries: self.disk.read()?,
+            commit,
+            ..Durable::default()
+        };
         self.raft = Raft::restore(self.config.clone(), durable, self.now)
             .map_err(|error| violation("Disk", error.to_string()))?;
         if self.raft.inspect().is_loading() {

@@ -84,13 +84,6 @@ fn oversized_part_is_rejected_without_waiting_for_its_data() {
     assert_eq!(announce(u32::MAX), Err(SnapshotError::Corrupt));
 }
 
-/// The driver needs the store back in order to free it in the background.
-#[test]
-fn encoder_returns_its_store() {
-    let encoder = Encoder::new(Snapshot { meta: meta(), store: store() }, 64);
-    assert_eq!(encoder.into_store(), store());
-}
-
 #[test]
 fn chunks_of_any_size_concatenate_to_the_same_bytes() {
     for (store, sizes) in [

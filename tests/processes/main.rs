@@ -5,6 +5,8 @@ mod as_etcd;
 mod auth;
 mod backup;
 mod bench;
+#[cfg(target_os = "linux")]
+mod catch_up;
 mod cli;
 mod connections;
 mod coordination;

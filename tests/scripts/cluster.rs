@@ -1,20 +1,22 @@
 //! An in-memory cluster that advances only when a script command drives it. Operations record
 //! their results in a trace, which becomes the script's output.
 
-use crate::disk::Disk;
+use crate::disk::{Disk, SALT};
 use crate::show;
 use raft_kv_core::config::{Config, Extensions, Limits, Timing};
 use raft_kv_core::fair::{Demand, Flow, Holder};
-use raft_kv_core::id::{Incarnation, NodeId, Ticket};
-use raft_kv_core::raft::{Durable, Mode};
-use raft_kv_core::replica::{Dropped, Effects, Envelope, Input, Job, Replica};
+use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket};
+use raft_kv_core::raft::{Durable, Entry};
+use raft_kv_core::replica::{
+    Dropped, Effects, Envelope, Fetch, Fetched, Input, Job, LogRead, Replica,
+};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::Accounts;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::undo::MemoryDirectory;
 use raft_kv_core::store::watch::WatchRequest;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wal::{Snapshot, Wal, Write};
+use raft_kv_core::wal::{LogIndex, LogRange, Op, Replay, Run, Snapshot, Wal, Write};
 use raft_kv_testbed::{Node, Storage, Testbed, config};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -61,6 +63,13 @@ pub(crate) struct Host {
     /// The disk and incarnation saved by `backup`.
     backup: Option<(Disk, Incarnation)>,
     wal: Option<Wal>,
+    /// Whether the node serves entries from its disk, since a `keep` command.
+    keeps_log: bool,
+    index: LogIndex,
+    /// The segments that were retired since then.
+    retired: BTreeMap<u64, Vec<u8>>,
+    /// The reads of the log that wait for a `read` command, oldest first.
+    reads: VecDeque<LogRead>,
     /// Whether writes wait until the script syncs them.
     pub(crate) manual: bool,
     /// The number of entries that the replica has given its driver to free.
@@ -71,19 +80,53 @@ pub(crate) struct Host {
     unacknowledged: BTreeMap<Ticket, usize>,
 }
 
+impl Host {
+    /// The index and the terms that a start finds.
+    fn scan(&self) -> (LogIndex, Vec<EntryId>) {
+        let mut replay = Replay::new(SALT);
+        self.retired.iter().for_each(|(number, bytes)| replay.push_retired(*number, bytes));
+        for (number, bytes) in &self.disk.segments {
+            replay.push(*number, bytes).expect("script disks are never corrupt");
+        }
+        replay.take_index()
+    }
+}
+
 impl Storage for Host {
     fn open(&mut self, config: &Config) {
+        self.index = self.scan().0;
         self.wal = self.disk.wal(config.id, config.incarnation, SEGMENT_BYTES).ok();
     }
 
     fn write(&mut self, write: Write) {
         let wal = self.wal.as_mut().expect("script disks are never corrupt");
-        self.disk.execute(wal.append(&write));
+        let ops = wal.append(&write);
+        self.index.add_write(&write, &ops);
+        for op in ops {
+            if let Op::Retire { segment, .. } = op
+                && self.keeps_log
+            {
+                let retired = self.disk.segments.range(..segment);
+                self.retired.extend(retired.map(|(number, bytes)| (*number, bytes.clone())));
+            }
+            self.disk.execute(vec![op]);
+        }
         wal.on_synced();
     }
 
     fn read(&self) -> (Durable, Option<Snapshot>) {
-        self.disk.recover().expect("script disks are never corrupt")
+        let (durable, snapshot) = self.disk.recover().expect("script disks are never corrupt");
+        let earlier_terms = if self.keeps_log { self.scan().1 } else { Vec::new() };
+        (Durable { earlier_terms, ..durable }, snapshot)
+    }
+
+    fn read_log(&mut self, range: LogRange) -> Vec<Entry> {
+        let read = |run: &Run| {
+            let segment =
+                self.disk.segments.get(&run.segment).or(self.retired.get(&run.segment))?;
+            Some(segment[run.offset as usize..][..run.bytes as usize].to_vec())
+        };
+        range.read(SALT, |index| self.index.locate(index), read).0
     }
 }
 
@@ -225,8 +268,18 @@ impl Cluster {
         let mut was_polled = false;
         while let Some(id) = self.stepped.pop_first() {
             let (now, mut memory) = (self.testbed.now, std::mem::take(&mut self.memory));
-            let Effects { write, load, send, reply, watch, jobs, undo: _, events, dropped } =
-                self.replica(id)?.effects_within(now, &mut memory);
+            let Effects {
+                write,
+                load,
+                send,
+                reply,
+                watch,
+                jobs,
+                undo: _,
+                fetches,
+                events,
+                dropped,
+            } = self.replica(id)?.effects_within(now, &mut memory);
             self.memory = memory;
             for dropped in dropped {
                 if let Dropped::Entries(entries) = dropped {
@@ -236,17 +289,18 @@ impl Cluster {
             for event in events {
                 self.record(format!("n{id} {event}"));
             }
-            // A replica sends one snapshot chunk per call to `effects`, from the second call on.
+            // A replica finds out that a snapshot needs a file only when it takes Raft's output.
             let replica = self.replica(id)?;
-            let may_have_chunk = replica
-                .raft()
-                .inspect()
-                .followers()
-                .any(|(_, it)| matches!(it.mode, Mode::Snapshot { .. }))
-                && replica.deadline() <= now;
-            was_polled = may_have_chunk && (!was_polled || write.is_some() || !send.is_empty());
+            let is_sending =
+                replica.raft().inspect().followers().any(|(_, it)| it.is_in_snapshot());
+            was_polled = is_sending
+                && replica.deadline() <= now
+                && (!was_polled || write.is_some() || !send.is_empty());
             if was_polled {
                 self.stepped.insert(id);
+            }
+            for fetch in fetches {
+                self.fetch(id, fetch)?;
             }
             self.send(id, send);
             for (ticket, response) in reply {
@@ -279,6 +333,46 @@ impl Cluster {
                 self.step(id, Input::Persisted(seq))?;
             }
         }
+        Ok(())
+    }
+
+    /// Runs a fetch at once, except that a read of the log waits while the disk is in manual mode.
+    fn fetch(&mut self, id: NodeId, fetch: Fetch) -> Result<(), String> {
+        if let Fetch::Entries(read) = fetch {
+            let LogRange { first, last, .. } = read.range;
+            self.record(format!("n{id} reads entries {first} to {last} from its disk"));
+            let host = &mut self.node(id)?.storage;
+            if host.manual {
+                host.reads.push_back(read);
+                return Ok(());
+            }
+        }
+        let now = self.testbed.now;
+        self.node(id)?.fetch(now, fetch);
+        self.stepped.insert(id);
+        Ok(())
+    }
+
+    /// Completes a node's oldest read of the log.
+    pub(crate) fn finish_read(&mut self, id: NodeId) -> Result<(), String> {
+        let host = &mut self.node(id)?.storage;
+        let read = host.reads.pop_front().ok_or_else(|| format!("node {id} has no read"))?;
+        let entries = host.read_log(read.range);
+        self.step(id, Input::Fetched(Fetched::Entries(read, entries)))
+    }
+
+    /// Makes a node serve the entries that leave its memory from now on from its disk.
+    pub(crate) fn keep_log(&mut self, id: NodeId) -> Result<(), String> {
+        self.node(id)?.storage.keeps_log = true;
+        let (now, replica) = (self.testbed.now, self.replica(id)?);
+        replica.step(now, Input::Fetched(Fetched::LogStart(replica.raft().log().base().index)));
+        Ok(())
+    }
+
+    /// Flips a bit in the first record of a node's oldest retired segment.
+    pub(crate) fn damage(&mut self, id: NodeId) -> Result<(), String> {
+        let oldest = self.node(id)?.storage.retired.values_mut().next();
+        oldest.ok_or("there is no retired segment")?[100] ^= 1;
         Ok(())
     }
 
@@ -347,6 +441,7 @@ impl Cluster {
         let node = self.node(id)?;
         let lost: Vec<String> = node.unsynced.drain(..).map(|w| format!("#{}", w.seq)).collect();
         node.storage.jobs.clear();
+        node.storage.reads.clear();
         node.storage.unacknowledged.clear();
         if node.replica.take().is_none() {
             return Err(format!("node {id} is already down"));
@@ -365,6 +460,7 @@ impl Cluster {
             return Err(format!("node {id} is up"));
         }
         node.storage.disk = Disk::default();
+        node.storage.retired.clear();
         node.config.incarnation.0 += 100;
         if detected {
             node.config.initial_members.clear();

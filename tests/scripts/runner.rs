@@ -53,7 +53,8 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "deliver" | "drop" | "hold" | "release" | "duplicate" | "messages" | "stabilize"
             | "partition" | "heal" => network(cluster, name, &mut args)?,
             "disk" | "configure" | "sync" | "crash" | "restart" | "load" | "join" | "wipe"
-            | "corrupt" | "backup" | "restore" | "freed" | "finish" => {
+            | "corrupt" | "backup" | "restore" | "freed" | "finish" | "keep" | "read"
+            | "damage" => {
                 machine(cluster, name, &mut args)?;
             }
             "time" | "timeout" | "heartbeat" | "wake" => clock(cluster, name, &mut args)?,
@@ -251,6 +252,9 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
             cluster.sync(id, args.named("n")?.unwrap_or(usize::MAX), !unreported)
         }
         "finish" => cluster.finish_job(id),
+        "keep" => cluster.keep_log(id),
+        "read" => cluster.finish_read(id),
+        "damage" => cluster.damage(id),
         "crash" => cluster.crash(id),
         "join" => {
             cluster.join(id);

@@ -171,6 +171,7 @@ fn node_with_the_only_copy_of_a_write_says_so_when_it_stops() {
         round: Round(1),
         prev: EntryId::default(),
         commit: Index(0),
+        needed_after: Index(0),
         entries: vec![entry(2)],
     };
     let unknown = Incarnation::UNKNOWN;

@@ -159,9 +159,8 @@ fn losing_a_synced_entry_in_a_restart_is_detected() {
     cluster.sync(1, 3, &[3, 3]);
     let found = |entries: &[u64]| Durable {
         hard_state: HardState { term: Term(3), vote: Some(NodeId(1)) },
-        snapshot: None,
         entries: entries.iter().map(|term| entry(*term)).collect(),
-        commit: Index(0),
+        ..Durable::default()
     };
     let started = cluster.checker.on_start(NodeId(1), &found(&[3]));
     assert_eq!(violated(started.map(drop)), Property::Recovery);

@@ -11,6 +11,7 @@
 
 mod network;
 mod node;
+mod old_entries;
 mod storage;
 
 use network::{CLIENT, Network, Packet, Reply, Request};
@@ -46,13 +47,19 @@ fn main() -> Result<()> {
     let reply = client.call(&[leader], Request::Read);
     assert!(reply.total == 820 && reply.snapshots_received > 0);
 
-    println!("It reads {}. Killing all nodes, and restarting them from disk.", reply.total);
+    println!("It reads {}. Killing it again, and adding 7 ten times.", reply.total);
+    processes.remove(&leader);
+    (0..10).for_each(|_| _ = client.call(&NODES, Request::Add(7)));
+
+    println!("Restarting all nodes. It gets the compacted entries from another node's disk.");
     processes.clear();
     processes.extend(NODES.map(start));
-    let Reply { from: leader, total, .. } = client.call(&NODES, Request::Add(80));
+    let reply = client.call(&[leader], Request::Read);
+    assert!(reply.total == 890 && reply.snapshots_received == 0);
+    let Reply { from: leader, total, .. } = client.call(&NODES, Request::Add(10));
     assert_eq!(total, 900);
 
-    println!("Adding 80 gives {total}. Removing node {leader}, the leader.");
+    println!("Adding 10 gives {total}. Removing node {leader}, the leader.");
     client.call(&NODES, Request::Remove(leader));
     let Reply { from, total, .. } = client.call(&NODES, Request::Add(100));
     assert!(total == 1_000 && from != leader);

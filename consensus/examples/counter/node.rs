@@ -1,10 +1,11 @@
 //! One node: Raft, joined to the storage, the network and the state machine.
 
 use crate::network::{CLIENT, Network, Packet, Reply, Request, address};
+use crate::old_entries::OldEntries;
 use crate::storage::Storage;
 use raft_kv_consensus::{
     Bytes, Change, Config, ConfirmedRead, EntryId, Error, Event, Index, Input, Instant, Member,
-    NodeId, Output, Payload, Raft, SnapshotWrite,
+    NodeId, Output, Payload, Raft, SnapshotWrite, WriteBatch,
 };
 use serde::{Deserialize, Serialize};
 use std::io::Result;
@@ -33,6 +34,7 @@ impl Counter {
 struct Node {
     raft: Raft,
     storage: Storage,
+    old_entries: OldEntries,
     network: Network,
     counter: Counter,
     applied: Index,
@@ -54,12 +56,15 @@ pub(crate) fn run(dir: &Path, id: NodeId) -> Result<()> {
     let storage = Storage::open(&dir.join(id.to_string()))?;
     let members = crate::NODES.map(|id| Member::new(id, address(id))).into();
     let mut config = Config::new(id, storage.stored.incarnation, members, crate::random());
-    // A message must fit into a datagram, and a short outage should already need a snapshot.
-    (config.limits.append_entries_max, config.limits.log_keep_entries) = (2, 5);
+    // A message must fit into a datagram, and a short outage should already need the disk.
+    (config.limits.append_entries_max, config.limits.log_keep_entries) = (2, 0);
+    let old_entries = OldEntries(dir.join(id.to_string()).join("old"));
+    let mut durable = storage.stored.durable.clone();
+    durable.earlier_terms = old_entries.terms(&durable);
     let mut node = Node {
-        raft: Raft::restore(config, storage.stored.durable.clone(), now())
-            .map_err(std::io::Error::other)?,
+        raft: Raft::restore(config, durable, now()).map_err(std::io::Error::other)?,
         storage,
+        old_entries,
         network: Network::bind(dir, id)?,
         counter: Counter::default(),
         applied: Index(0),
@@ -69,6 +74,7 @@ pub(crate) fn run(dir: &Path, id: NodeId) -> Result<()> {
         proposals: Vec::new(),
         reads: Vec::new(),
     };
+    node.raft.step(now(), Input::LogStart(node.raft.log().start().index));
     loop {
         while let Some(output) = node.raft.output() {
             node.handle(now, output)?;
@@ -117,6 +123,14 @@ impl Node {
                 SnapshotWrite::Taken(_) => self.latest.1.clone(),
                 SnapshotWrite::Received(_) => std::mem::take(&mut self.received),
             });
+            if let Some(SnapshotWrite::Taken(meta)) = &write.snapshot {
+                // The last entries that the snapshot covers may be in this very write.
+                let mut log = self.storage.stored.durable.clone();
+                log.apply(&WriteBatch { snapshot: None, ..write.clone() })
+                    .map_err(std::io::Error::other)?;
+                let start = self.old_entries.keep(&log, meta.last.index)?;
+                self.raft.step(now(), Input::LogStart(start));
+            }
             self.storage.write(&write, snapshot)?;
             self.raft.step(now(), Input::Persisted(write.seq));
         }
@@ -140,6 +154,10 @@ impl Node {
             let rest = self.latest.1.get(request.offset as usize..).unwrap_or_default();
             let data = Bytes::copy_from_slice(&rest[..rest.len().min(CHUNK_BYTES)]);
             self.raft.step(now(), Input::Chunk { request, done: data.len() == rest.len(), data });
+        }
+        for request in output.entries {
+            let entries = self.old_entries.read(request);
+            self.raft.step(now(), Input::Entries { request, entries });
         }
         for event in output.events {
             let is_snapshot = matches!(event, Event::SnapshotInstalled { .. });

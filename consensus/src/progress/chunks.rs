@@ -25,7 +25,7 @@ pub struct ChunkWindow {
     /// The value of `acked` at the last rewind. The window grows with the bytes acknowledged since.
     rewound_at: u64,
     /// The offset of the chunk most recently returned by `next_to_send`.
-    latest: u64,
+    pub(super) latest: u64,
     /// The offset of the next chunk. `None` until the latest one is sent, and after the last chunk.
     next: Option<u64>,
     /// The highest offset at which a sent chunk has ended, not counting the last chunk.

@@ -142,7 +142,9 @@ impl Raft {
         let is_replicating =
             progress.mode == Mode::Replicate && knows_membership && !progress.log_reverted;
         let limits = &self.config.limits;
-        let is_behind = !is_replicating || entries > limits.promotion_lag_max || {
+        // The size of the entries that have left memory is unknown.
+        let needs_disk = progress.match_index < self.log.base().index;
+        let is_behind = !is_replicating || needs_disk || entries > limits.promotion_lag_max || {
             // Count only committed entries, since the voters may lack the others too.
             let missing = progress.match_index.next().0..=self.commit.0;
             let missing = missing.filter_map(|index| self.log.entry(Index(index)));

@@ -7,6 +7,7 @@ use crate::id::{EntryId, Incarnation, Index, NodeId, WriteSeq};
 use crate::log::Log;
 use crate::membership::Profile;
 use crate::message::{Entry, Envelope};
+use crate::raft::catch_up::EntriesRequest;
 use crate::raft::reads::ConfirmedRead;
 use crate::raft::snapshot::ChunkRequest;
 use crate::storage::WriteBatch;
@@ -36,6 +37,23 @@ pub enum Input {
         /// Whether these are the last bytes.
         done: bool,
     },
+    /// The snapshot that ends at this entry can no longer be read. Its transfers start again with
+    /// the latest one. Only a caller that [keeps sent
+    /// snapshots](crate::Config::keeps_sent_snapshots) needs this.
+    SnapshotGone(EntryId),
+    /// The answer to one of [`Output::entries`].
+    Entries {
+        /// The request.
+        request: EntriesRequest,
+        /// The entries from the requested index on. The caller may return fewer than requested.
+        /// None at all means that the first is gone or damaged, and the follower gets a snapshot.
+        entries: Vec<Entry>,
+    },
+    /// The caller can read the entries after this index from its disk, also once they are
+    /// compacted. Report it after each start, and whenever old entries are deleted. Without a
+    /// report, Raft takes all compacted entries to be gone, and never [requests](Output::entries)
+    /// any.
+    LogStart(Index),
     /// Optional knowledge about the network, the disk or the state machine.
     Hint(Hint),
 }
@@ -76,7 +94,7 @@ pub enum Hint {
     /// A leader records the profile of this incarnation of a member. It does nothing while no
     /// membership change can start, so repeat this until the configuration has the profile.
     Profile(NodeId, Incarnation, Profile),
-    /// Writes the latest snapshot, which was not [saved](crate::Compaction::is_saved) at first.
+    /// Writes the latest snapshot, which was taken [in memory](crate::Raft::compact_in_memory).
     SaveSnapshot,
     /// The state machine differed from a quorum's after this entry. The node steps down and ignores
     /// all messages for good, so that it can never send its snapshot.
@@ -84,7 +102,7 @@ pub enum Hint {
 }
 
 /// Work for the caller. Handle the fields in the order in which they are listed. Writing, loading
-/// and reading chunks may finish later, on other threads.
+/// and reading may finish later, on other threads.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 #[non_exhaustive]
@@ -107,9 +125,12 @@ pub struct Output {
     pub committed: Committed,
     /// Confirmed reads. Serve each once its index is applied, which may take further outputs.
     pub reads: Vec<ConfirmedRead>,
-    /// Parts of the latest snapshot that followers need; answer with [`Input::Chunk`]. A request
-    /// for a snapshot that is not at hand can be ignored, and is repeated after a timeout.
+    /// Parts of snapshots that followers need; answer with [`Input::Chunk`]. A request for a
+    /// snapshot that is not at hand can be ignored, and is repeated after a timeout.
     pub chunks: Vec<ChunkRequest>,
+    /// Entries that followers need from the [log on disk](Input::LogStart). Answer every request
+    /// with [`Input::Entries`], however late: the follower gets no other entries meanwhile.
+    pub entries: Vec<EntriesRequest>,
     /// What the node did and why, for logs and traces. Alert an operator to
     /// [`Event::QuorumLost`]. After [`Event::Superseded`] or [`Event::Diverged`], replace the
     /// node's storage with an empty one.
@@ -120,10 +141,11 @@ pub struct Output {
 
 impl Output {
     pub(super) fn is_empty(&self) -> bool {
-        let Self { messages, write, load, committed, reads, chunks, events, compacted } = self;
+        let Self { messages, write, load, committed, reads, chunks, entries, events, compacted } =
+            self;
         (messages.is_empty() && write.is_none() && load.is_none())
             && (committed.after == committed.last && reads.is_empty() && chunks.is_empty())
-            && (events.is_empty() && compacted.is_empty())
+            && (entries.is_empty() && events.is_empty() && compacted.is_empty())
     }
 }
 

@@ -12,6 +12,7 @@ use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
 use crate::injected::{Bug, injected};
 use crate::message::{AppendResult, Body, Entry, Message, Payload};
 use crate::progress::{Mode, Progress};
+use crate::raft::catch_up::EntriesRequest;
 use crate::raft::reads::LeaderReads;
 use crate::raft::snapshot::ChunkRequest;
 use crate::raft::transfer::Transfer;
@@ -161,31 +162,27 @@ impl Raft {
     /// Sends each follower what its [`Mode`] calls for: a probe, new entries or a snapshot chunk.
     /// If a round has begun, also sends heartbeats.
     pub(super) fn send_entries(&mut self) {
-        let (id, term) = (self.id(), self.term());
+        self.start_transfers();
+        let (id, term, needed_after) = (self.id(), self.term(), self.needed_after());
         let cluster_incarnation = self.configuration().cluster_incarnation;
         let (limits, log, commit) = (&self.config.limits, &self.log, self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
         let is_new_round = leader.reads.take_unsent_round(self.now);
         let round = leader.reads.round();
         for (node, progress) in leader.followers.iter_mut() {
-            let is_compacted = progress.next_index <= log.base().index;
-            if is_compacted || progress.is_in_snapshot() {
-                if injected(Bug::NoSnapshotWhenCompacted) {
-                    continue;
-                }
-                // §7: the entries this follower needs are gone, so it gets the latest snapshot.
-                let snapshot = self.snapshot.as_ref().expect("a compacted log has a snapshot");
-                progress.become_snapshot(snapshot.last, round);
+            if injected(Bug::NoSnapshotWhenCompacted) && progress.next_index <= log.start().index {
+                continue;
             }
             let stream = progress.stream;
             let recipient = self.configurations.at(commit).incarnation_of(*node);
             let mut send = |prev: EntryId, entries: Vec<Entry>| {
-                let body = Body::AppendEntries { stream, round, prev, commit, entries };
+                let body =
+                    Body::AppendEntries { stream, round, prev, commit, needed_after, entries };
                 self.outbox.send(*node, Message { term, cluster_incarnation, recipient, body });
             };
             let prev_of = |next: Index| {
                 let index = next.prev();
-                EntryId { term: log.term_at(index).expect("the entry is not compacted"), index }
+                EntryId { term: log.known_term_at(index).expect("the entry is not gone"), index }
             };
             if is_new_round && (progress.is_in_snapshot() || progress.is_backlogged(limits)) {
                 // This extra heartbeat may overtake the chunks or entries in flight. Its `prev` is
@@ -219,9 +216,18 @@ impl Raft {
                 Mode::Replicate => {
                     let (first, last) = (progress.next_index, log.last_index());
                     let is_batching = progress
-                        .batch_deadline(last, &self.config)
+                        .batch_deadline(log, &self.config)
                         .is_some_and(|deadline| self.now < deadline);
-                    while !is_batching && progress.can_send(limits) && progress.next_index <= last {
+                    let is_in_memory = first > log.base().index;
+                    if !is_in_memory {
+                        let request = EntriesRequest::begin((*node, progress), term, log, limits);
+                        self.output.entries.extend(request);
+                    }
+                    while is_in_memory
+                        && !is_batching
+                        && progress.can_send(limits)
+                        && progress.next_index <= last
+                    {
                         let next = progress.next_index;
                         let entries =
                             log.slice(next, limits.append_entries_max, limits.append_bytes_max);
@@ -302,7 +308,7 @@ impl Raft {
     /// Handles a failed consistency check at index `rejected` by moving `next_index` back (§5.3).
     /// The follower's `hint` lets the leader skip a whole term at a time.
     fn on_mismatch(&mut self, from: NodeId, round: Round, rejected: Index, hint: EntryId) {
-        let mut probe_at = self.log.conflict_hint(hint).index.min(rejected.prev());
+        let mut probe_at = self.log.probe_index(hint).min(rejected.prev());
         if injected(Bug::HintDoesNotMove) {
             probe_at = rejected;
         }

@@ -9,17 +9,17 @@ use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
 use crate::injected::{Bug, injected};
 use crate::membership::Configurations;
 use crate::message::{Body, Entry, SnapshotMeta};
-use crate::progress::Progress;
+use crate::progress::{Mode, Progress};
 use crate::raft::disk::DiskHealth;
 use crate::raft::{Inspection, Raft, Role};
 use crate::time::Instant;
 
 /// After this many election timeouts of silence (2 minutes by default), the leader stops retaining
-/// a snapshot and a growing log for a follower, which may be down for days. A shorter silence may
-/// just be a bad link or a busy disk.
+/// a snapshot and the log after it for a follower, which may be down for days. A shorter silence
+/// may just be a bad link or a busy disk.
 const ABANDON_AFTER_TIMEOUTS: u32 = 200;
 
-/// A request to the caller for a chunk of the latest snapshot; see
+/// A request to the caller for a chunk of a snapshot; see
 /// [`Input::Chunk`](crate::Input::Chunk).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkRequest {
@@ -46,18 +46,6 @@ pub struct Chunk {
     pub done: bool,
 }
 
-/// The options of [`Raft::compact_with`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Compaction {
-    /// Whether the snapshot is written. If not, only the log in memory is cut, and it retains what
-    /// any follower lacks, even one that is down.
-    pub is_saved: bool,
-    /// At most this many bytes of the entries that the snapshot covers are retained.
-    pub keep_bytes_max: usize,
-    /// Retains the entries after this one, for a reader of the log that is not a follower.
-    pub keep_after: Option<Index>,
-}
-
 /// The progress of a snapshot being received.
 #[derive(Clone, Debug)]
 pub(super) struct IncomingSnapshot {
@@ -70,7 +58,7 @@ pub(super) struct IncomingSnapshot {
 
 impl Raft {
     /// Takes a snapshot (§7). `applied` is the last entry that the caller has applied. The log is
-    /// cut up to there, except for entries that followers may still need.
+    /// cut up to there, except for a [short tail](crate::Limits::log_keep_entries).
     ///
     /// If this returns the snapshot's metadata, the caller must capture its state before it applies
     /// another entry. A later write asks for it with
@@ -79,20 +67,16 @@ impl Raft {
     /// know the members yet, or `applied` has not been [delivered](crate::Output::committed). The
     /// commit index can be ahead of that, and compacting up to it would skip entries.
     ///
-    /// A new snapshot restarts a transfer of the previous one. With a large state, wait while
-    /// [`Inspection::is_sending_snapshot`].
+    /// A new snapshot restarts a transfer of the previous one, unless the caller
+    /// [keeps that](crate::Config::keeps_sent_snapshots). A caller that does not, and has a large
+    /// state, should wait while [`Inspection::sent_snapshots`] has any.
     pub fn compact(&mut self, now: Instant, applied: Index) -> Option<SnapshotMeta> {
-        let options = Compaction { is_saved: true, keep_bytes_max: usize::MAX, keep_after: None };
-        self.compact_with(now, applied, options)
+        self.compact_in_memory(now, applied).inspect(|_| self.save_snapshot())
     }
 
-    /// Like [`Raft::compact`], with control over what is written and retained.
-    pub fn compact_with(
-        &mut self,
-        now: Instant,
-        applied: Index,
-        options: Compaction,
-    ) -> Option<SnapshotMeta> {
+    /// Like [`Raft::compact`], but the snapshot is not written, so the log on disk must stay.
+    /// [`Hint::SaveSnapshot`](crate::Hint::SaveSnapshot) can write it later.
+    pub fn compact_in_memory(&mut self, now: Instant, applied: Index) -> Option<SnapshotMeta> {
         let before = self.begin_step(now);
         if applied <= self.snapshot_last().index || applied > self.delivered {
             return None;
@@ -107,13 +91,10 @@ impl Raft {
         let last = EntryId { term: *term, index: applied };
         let meta = SnapshotMeta { last, time: *time, configuration: configuration.clone() };
         self.snapshot = Some(meta.clone());
-        let index = self.compaction_index(applied, options);
+        let index = self.compaction_index(applied);
         let compacted = self.log.compact(index);
         self.output.compacted.add(compacted);
         self.configurations.0 = self.configurations.since(self.log.base().index).to_vec();
-        if options.is_saved {
-            self.save_snapshot();
-        }
         before.check(self);
         Some(meta)
     }
@@ -125,39 +106,66 @@ impl Raft {
         }
     }
 
-    /// The index up to which the log can be compacted after a snapshot at `applied`.
-    ///
-    /// A tail of recent entries is retained for followers that are slightly behind. More is
-    /// retained for a follower that is catching up after a snapshot: under constant writes it would
-    /// otherwise need one snapshot after another and never finish.
-    fn compaction_index(&self, applied: Index, options: Compaction) -> Index {
+    /// The index up to which the log can be compacted after a snapshot at `applied`. A tail of
+    /// recent entries is retained for followers that are slightly behind.
+    fn compaction_index(&self, applied: Index) -> Index {
         let limits = &self.config.limits;
-        let is_catching_up = |&(node, p): &(&NodeId, &Progress)| {
-            p.snapshot_bytes.is_some()
-                && !p.is_in_snapshot()
-                && !p.is_full
-                && self.inspect().is_up(*node)
-        };
-        let catching_up = self.inspect().followers().filter(|it| {
-            is_catching_up(it) || (!options.is_saved && it.1.match_index >= self.log.base().index)
-        });
-        let slowest = catching_up.map(|(_, progress)| progress.match_index).min();
-        let read = options.keep_after.filter(|read| *read >= self.log.base().index);
         let (mut index, mut entries, mut bytes) = (applied, 0, 0);
         while let Some(entry) = self.log.entry(index) {
             (entries, bytes) = (entries + 1, bytes + entry.size());
-            let is_recent = entries <= limits.log_keep_entries && bytes <= limits.log_keep_bytes;
-            let is_needed = slowest.is_some_and(|matched| index > matched);
-            let is_unread = read.is_some_and(|read| index > read);
-            let is_kept = is_recent
-                || is_unread
-                || (is_needed && !self.inspect().exceeds_retention_limit(entries, bytes));
-            if !is_kept || bytes > options.keep_bytes_max {
+            if entries > limits.log_keep_entries || bytes > limits.log_keep_bytes {
                 break;
             }
             index = index.prev();
         }
         index
+    }
+
+    /// §7: starts to send a snapshot to each follower that needs entries that are gone. It is one
+    /// that is being sent already if the log continues it, so that the caller keeps few of them.
+    pub(super) fn start_transfers(&mut self) {
+        let (inspection, start) = (self.inspect(), self.log.start().index);
+        let can_continue = |last: EntryId| {
+            last == self.snapshot_last()
+                || (self.config.keeps_sent_snapshots && last.index >= start)
+        };
+        let needs_snapshot = |(node, progress): &(&NodeId, &Progress)| match progress.mode {
+            Mode::Probe { .. } | Mode::Replicate => progress.next_index <= start,
+            // A transfer that is moving goes on in any case. Otherwise a follower might never get
+            // any state.
+            Mode::Snapshot { last, .. } => {
+                let is_moving = inspection.is_up(**node) && !progress.is_full;
+                !(can_continue(last) || (self.config.keeps_sent_snapshots && is_moving))
+            }
+        };
+        let nodes = Vec::from_iter(inspection.followers().filter(needs_snapshot).map(|it| *it.0));
+        if nodes.is_empty() || injected(Bug::NoSnapshotWhenCompacted) {
+            return;
+        }
+        let receivers = inspection.followers().filter(|(_, progress)| self.is_receiving(progress));
+        let mut sent = receivers.filter_map(|(_, progress)| progress.snapshot.as_deref());
+        let snapshot = sent.find(|meta| can_continue(meta.last)).or(self.snapshot.as_ref());
+        let snapshot = snapshot.expect("a compacted log has a snapshot").clone();
+        let Role::Leader(leader) = &mut self.role else { return };
+        for (_, progress) in leader.followers.iter_mut().filter(|(node, _)| nodes.contains(node)) {
+            progress.become_snapshot(&snapshot, leader.reads.round());
+        }
+    }
+
+    /// Gives the latest snapshot to the followers that were receiving the one that ends at `gone`.
+    pub(super) fn restart_transfers(&mut self, gone: EntryId) {
+        let (Role::Leader(leader), Some(latest)) = (&mut self.role, &self.snapshot) else { return };
+        for progress in leader.followers.values_mut() {
+            if matches!(progress.mode, Mode::Snapshot { last, .. } if last == gone) {
+                progress.become_snapshot(latest, leader.reads.round());
+            }
+        }
+    }
+
+    /// Whether a follower can take a snapshot: it has space, and has not been silent for long.
+    pub(super) fn is_receiving(&self, follower: &Progress) -> bool {
+        let silence_max = self.config.timing.election_timeout_max * ABANDON_AFTER_TIMEOUTS;
+        follower.heard_at.is_some_and(|at| self.now - at <= silence_max) && !follower.is_full
     }
 
     /// Sends `data` as the chunk for `request`; `done` marks the last chunk. Returns the next
@@ -172,13 +180,12 @@ impl Raft {
         let ChunkRequest { to, last, offset } = request;
         let Role::Leader(leader) = &mut self.role else { return None };
         let progress = leader.followers.get_mut(&to)?;
-        let meta = self.snapshot.clone().filter(|meta| meta.last == last)?;
+        let meta = progress.snapshot.clone().filter(|_| progress.awaits_chunk(last, offset))?;
         if !done {
             progress.on_chunk_sent(offset, offset + data.len() as u64);
         }
         let next = progress.next_chunk(self.now, &self.config);
         let (stream, round) = (progress.stream, leader.reads.round());
-        let meta = Box::new(meta);
         self.send(to, Body::InstallSnapshot { stream, round, meta, offset, data, done });
         next.map(|offset| ChunkRequest { offset, ..request })
     }
@@ -302,41 +309,13 @@ impl Raft {
 }
 
 impl Inspection<'_> {
-    /// Whether a log of this size is too long to retain for a slow follower. The limit is
-    /// [`Limits::catch_up_bytes_max`](crate::Limits::catch_up_bytes_max), but at least as many
-    /// bytes as a follower has received of a snapshot, since resending that would cost more. Always
-    /// `true` unless this node is the leader.
-    pub fn exceeds_retention_limit(self, entries: u64, bytes: usize) -> bool {
-        let Role::Leader(leader) = &self.raft.role else { return true };
-        let limits = &self.raft.config.limits;
-        let is_over_limit =
-            entries >= limits.catch_up_entries_max || bytes >= limits.catch_up_bytes_max;
-        let received = leader.followers.values().filter_map(|progress| progress.snapshot_bytes);
-        is_over_limit && bytes as u64 >= received.max().unwrap_or_default()
-    }
-
-    /// Whether a follower needs the latest snapshot or is receiving it. Followers with a full disk,
+    /// The last entry of the snapshot that each follower is receiving. Followers with a full disk,
     /// and those that have been silent for long, do not count.
-    pub fn is_sending_snapshot(self) -> bool {
-        let Role::Leader(leader) = &self.raft.role else { return false };
-        let silence_max = || self.raft.config.timing.election_timeout_max * ABANDON_AFTER_TIMEOUTS;
-        let needs_snapshot = |follower: &Progress| {
-            (follower.is_in_snapshot() || follower.next_index <= self.raft.log.base().index)
-                && follower.heard_at.is_some_and(|at| self.raft.now - at <= silence_max())
-                && !follower.is_full
-        };
-        leader.followers.values().any(needs_snapshot)
-    }
-
-    /// The least progress, in bytes, among the responsive followers that have received a part of
-    /// the snapshot.
-    pub fn least_received_bytes(self) -> Option<u64> {
-        let receivers =
-            self.followers().filter(|(node, it)| it.is_in_snapshot() && self.is_up(**node));
-        receivers
-            .filter_map(|(_, progress)| progress.snapshot_bytes)
-            .filter(|bytes| *bytes > 0)
-            .min()
+    pub fn sent_snapshots(self) -> impl Iterator<Item = EntryId> {
+        self.followers().filter_map(move |(_, progress)| match progress.mode {
+            Mode::Snapshot { last, .. } => self.raft.is_receiving(progress).then_some(last),
+            Mode::Probe { .. } | Mode::Replicate => None,
+        })
     }
 
     /// Whether a leader's snapshot has been partly received.

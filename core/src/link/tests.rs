@@ -176,7 +176,14 @@ fn message_is_rejected_if_it_would_be_much_larger_in_memory() {
     let entries = |count| {
         let entry = Entry { term: Term(1), time: ClusterTime(0), payload: Payload::Noop };
         let (stream, round, prev, commit) = Default::default();
-        message(Body::AppendEntries { stream, round, prev, commit, entries: vec![entry; count] })
+        message(Body::AppendEntries {
+            stream,
+            round,
+            prev,
+            commit,
+            needed_after: Index(0),
+            entries: vec![entry; count],
+        })
     };
     let inquiry = |count| PeerBody::Inquire { tickets: vec![Ticket(1); count] };
     assert!([entries(10_000), inquiry(10_000), append(2 << 20)].iter().all(decodes));
@@ -225,6 +232,7 @@ fn append(bytes: usize) -> PeerBody {
         round: Round(1),
         prev: EntryId::new(1, 1),
         commit: Index(1),
+        needed_after: Index(0),
         entries: vec![Entry { term: Term(1), time: ClusterTime(0), payload }],
     })
 }

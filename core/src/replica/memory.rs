@@ -13,10 +13,10 @@ impl Replica {
         self.undo.pinned_revision().map_or(pinned, |saved| saved.min(pinned))
     }
 
-    /// Whether a leader should hold back puts, because a watch or a snapshot transfer keeps it from
-    /// freeing memory. Neither can keep this true for long.
+    /// Whether a leader should hold back puts, because a watch keeps it from freeing memory. That
+    /// never lasts long.
     pub(super) fn has_compaction_backlog(&self) -> bool {
-        self.garbage.is_delaying || self.is_outrunning_transfer()
+        self.garbage.is_delaying
     }
 
     pub(super) fn has_garbage(&self) -> bool {

@@ -3,17 +3,19 @@
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::Ticket;
-use crate::raft::Hint;
+use crate::raft::{Entry, Hint};
 use crate::replica::admission::OVERLOADED;
 use crate::replica::jobs::Query;
+use crate::replica::log_reads::{self, PageReader};
 use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward};
 use crate::replica::queries::Source;
 use crate::replica::writes::Waiting;
 use crate::replica::{PeerBody, Replica};
 use crate::request::{Applied, Reply, Response};
-use crate::store::command::{Command, Outcome, Write};
+use crate::store::command::{Command, Outcome, Read, Write};
 use crate::store::lease::LeaseInfo;
 use crate::store::{Accounts, Store};
+use crate::wal::LogRange;
 
 impl Replica {
     /// Serves the confirmed reads whose read index has been applied.
@@ -35,6 +37,15 @@ impl Replica {
         // Peers forward only writes.
         let Origin::Client(ticket, flow) = origin else { return };
         match read {
+            ClientRead::Read(caller, Read::Log { after: Some(after) })
+                if log_reads::is_on_disk(&self.state, &caller, after) =>
+            {
+                let reader = PageReader { ticket, flow, caller, after };
+                match self.page_ends.begin_fetch(&self.state, reader) {
+                    Some(fetch) => self.effects.fetches.push(fetch),
+                    None => self.reply(ticket, Err(OVERLOADED)),
+                }
+            }
             ClientRead::Read(caller, read) => {
                 self.run_query(ticket, flow, Query::Read(caller, read));
             }
@@ -45,6 +56,15 @@ impl Replica {
             ClientRead::Permission { command, count_replicas } => {
                 self.recheck_write(origin, *command, count_replicas);
             }
+        }
+    }
+
+    /// Continues a read of the log, now that the driver has read its entries from the disk.
+    pub(super) fn serve_page(&mut self, range: LogRange, entries: Vec<Entry>) {
+        if let Some(PageReader { ticket, flow, caller, after }) =
+            self.page_ends.on_fetched(range, entries)
+        {
+            self.run_query(ticket, flow, Query::Read(caller, Read::Log { after: Some(after) }));
         }
     }
 

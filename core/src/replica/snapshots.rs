@@ -4,27 +4,17 @@
 //! snapshots merely cut the log in memory. One is *saved* when the log on disk has grown as large
 //! as the state, and a restart [rebuilds](crate::wal::Rebuild) the others from that log.
 //!
-//! A leader encodes its snapshot one chunk at a time. The follower writes the chunks to a file,
-//! drops its old state, and loads the file as it would after a restart.
+//! A leader has its driver encode a snapshot into a [file](super::fetches), and sends that. The
+//! follower writes the chunks to a file, drops its old state, and loads the file as it would after
+//! a restart.
 
-use crate::id::{Index, NodeId};
+use crate::id::Index;
 use crate::injected::{Bug, injected};
-use crate::raft::{self, ChunkRequest, Compaction, Hint, LogSize};
-use crate::replica::{Dropped, Replica};
+use crate::raft::{self, ChunkRequest, Hint, LogSize};
+use crate::replica::{Dropped, Fetched, LogRead, Replica};
 use crate::store::Store;
-use crate::time::Instant;
 use crate::wal::Snapshot;
-use crate::wal::snapshot::{Decoder, Encoder};
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// A leader slows down puts so that a transfer has at least this long to finish, and another second
-/// for each [`TRANSFER_BYTES_PER_SECOND`].
-const TRANSFER_TIME: Duration = Duration::from_secs(5);
-const TRANSFER_BYTES_PER_SECOND: u64 = 64 << 20;
-
-/// That time doubles whenever the transfer has had to start again, but at most this often.
-const DOUBLINGS_MAX: u32 = 5;
+use crate::wal::snapshot::Decoder;
 
 /// A node's snapshots, and the size of the log since.
 #[derive(Clone, Debug, Default)]
@@ -40,14 +30,8 @@ pub(super) struct Snapshots {
     counted: Index,
     /// Whether an [`Input::Snapshot`](super::Input::Snapshot) is waiting to be handled.
     pub(super) is_requested: bool,
-    /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
-    pub(super) latest: Option<Encoder>,
-    /// Since when followers have been receiving it.
-    sending_since: Option<Instant>,
-    /// See [`Replica::transfer_restarts`].
-    restarts: u32,
-    /// The next chunk to send to each follower that is waiting for one.
-    pub(super) wanted_chunks: BTreeMap<NodeId, ChunkRequest>,
+    /// The latest snapshot. Kept until it has been handed to the driver.
+    pub(super) latest: Option<Snapshot>,
     /// Verifies the snapshot that is being received.
     incoming: Option<Decoder>,
     /// Whether a leader's snapshot has replaced the log, and is not loaded yet.
@@ -80,6 +64,7 @@ impl Replica {
             self.state.store = store;
             self.watchers.on_store_replaced(&self.state.store, &self.state.config.limits);
         }
+        self.page_ends.end_page(&self.state);
     }
 
     pub(super) fn drop_store(&mut self, store: Store) {
@@ -105,52 +90,52 @@ impl Replica {
     /// Takes a snapshot if the log has grown enough, the driver requested one, or a follower needs
     /// one.
     pub(super) fn maybe_snapshot(&mut self) {
-        let is_sending = self.is_sending_snapshot();
-        let Snapshots { since_latest: since, unsaved, sending_since, .. } = self.snapshots;
-        self.snapshots.sending_since =
-            sending_since.or(Some(self.state.now)).filter(|_| is_sending);
-        let is_missing = is_sending && self.snapshots.latest.is_none();
-        // A store that is larger than its log is not worth saving just because it is sent.
-        let should_save = self.should_save() || (is_missing && unsaved.entries == 0);
-        let should_save = should_save && (since + unsaved).entries > 0;
-        let is_too_long = self.retained_bytes() >= self.retained_bytes_max();
-        let should_take = if is_missing {
-            // A follower cannot catch up without a snapshot, so take one even if the disk is full.
-            true
-        } else if is_sending
-            && !is_too_long
-            && !self.state.raft.inspect().exceeds_retention_limit(since.entries, since.bytes)
+        let Snapshots { since_latest, unsaved, .. } = self.snapshots;
+        let should_save = self.should_save() && (since_latest + unsaved).entries > 0;
+        if (should_save || self.has_grown(since_latest, 1))
+            && !self.state.raft.inspect().disk_is_full()
         {
-            // A new snapshot would restart the running transfer. Postpone it, unless the log has
-            // grown far beyond its limit.
-            false
-        } else {
-            (should_save || is_too_long || self.has_grown(since, 1))
-                && !self.state.raft.inspect().disk_is_full()
-        };
-        if !self
-            .state
-            .raft
-            .inspect()
-            .followers()
-            .any(|(_, progress)| progress.snapshot_bytes.is_some())
-        {
-            self.snapshots.restarts = 0;
-        }
-        if should_take {
-            self.snapshots.restarts +=
-                u32::from(self.state.raft.inspect().least_received_bytes().is_some());
             self.take_snapshot(should_save);
         }
+        // Raft repeats the requests that have to wait for the defragmentation.
+        let unserved = self.spools.take_unserved(&self.state);
+        if !unserved.is_empty() && !self.garbage.bars_clones {
+            self.spool_snapshot(unserved);
+        }
     }
 
-    fn is_sending_snapshot(&self) -> bool {
-        self.state.raft.inspect().is_sending_snapshot() && !self.garbage.bars_clones
+    /// Has the driver write the current state to a file, for followers whose snapshot has none.
+    fn spool_snapshot(&mut self, unserved: Vec<ChunkRequest>) {
+        if self.snapshots.latest.is_none() {
+            self.take_snapshot(false);
+        }
+        let Some(latest) = &self.snapshots.latest else { return };
+        self.effects.fetches.extend(self.spools.add(latest));
+        for request in unserved {
+            if request.last == latest.meta.last {
+                self.effects.fetches.extend(self.spools.request(request));
+            } else {
+                self.state.raft.step(self.state.now, raft::Input::SnapshotGone(request.last));
+            }
+        }
     }
 
-    /// How often writes have overtaken the running transfer of a snapshot, and made it start again.
-    pub fn transfer_restarts(&self) -> u32 {
-        self.snapshots.restarts
+    pub(super) fn on_fetched(&mut self, fetched: Fetched) {
+        let input = match fetched {
+            Fetched::Entries(LogRead { follower: Some(request), .. }, entries) => {
+                raft::Input::Entries { request, entries }
+            }
+            Fetched::Entries(LogRead { follower: None, range }, entries) => {
+                return self.serve_page(range, entries);
+            }
+            Fetched::Chunk { request, data, done } => raft::Input::Chunk { request, data, done },
+            Fetched::SpoolLost(last) => {
+                self.effects.fetches.extend(self.spools.remove(last));
+                raft::Input::SnapshotGone(last)
+            }
+            Fetched::LogStart(index) => raft::Input::LogStart(index),
+        };
+        self.state.raft.step(self.state.now, input);
     }
 
     fn has_grown(&self, log: LogSize, scale: usize) -> bool {
@@ -182,73 +167,19 @@ impl Replica {
                 self.hint(Hint::SaveSnapshot);
             }
             self.state.raft.snapshot().cloned()
+        } else if should_save {
+            self.state.raft.compact(self.state.now, self.state.applied.index)
         } else {
-            let keep_bytes_max = self.retained_bytes_max();
-            self.snapshots.sending_since = None;
-            let archived = self.state.store.backups().continuous.map(|record| record.index);
-            let options =
-                Compaction { is_saved: should_save, keep_bytes_max, keep_after: archived };
-            self.state.raft.compact_with(self.state.now, self.state.applied.index, options)
+            self.state.raft.compact_in_memory(self.state.now, self.state.applied.index)
         };
         let Some(meta) = meta else { return };
         self.drop_snapshot();
-        let (snapshot, snapshots) =
-            (Snapshot { meta, store: self.state.store.clone() }, &mut self.snapshots);
-        snapshots.latest =
-            Some(Encoder::new(snapshot, self.state.config.limits.snapshot_chunk_bytes));
+        let snapshots = &mut self.snapshots;
+        snapshots.latest = Some(Snapshot { meta, store: self.state.store.clone() });
         snapshots.unsaved = snapshots.unsaved + std::mem::take(&mut snapshots.since_latest);
         if should_save {
             (snapshots.unsaved, snapshots.saved_bytes) =
                 (LogSize::default(), self.state.store.bytes());
-        }
-    }
-
-    /// The memory that a new snapshot would free: the log since the latest one, or the versions
-    /// that only its clone of the store may still have.
-    fn retained_bytes(&self) -> usize {
-        let Snapshots { latest, since_latest, .. } = &self.snapshots;
-        let pinned = latest
-            .as_ref()
-            .map_or(0, |it| self.state.store.bytes_freed_since(&it.snapshot().store));
-        since_latest.memory().max(pinned.try_into().unwrap_or(usize::MAX))
-    }
-
-    fn retained_bytes_max(&self) -> usize {
-        let limits = &self.state.config.limits;
-        let unused = usize::try_from(self.state.store.unused_bytes() / 2).unwrap_or(usize::MAX);
-        limits.log_bytes_max.saturating_add(unused).min(self.state.store.log_bytes_max(limits))
-    }
-
-    /// Whether the log grows so fast that it would force a new snapshot, and so restart a transfer.
-    /// A quarter of its limit is free to use. The transfer's progress adds another quarter, and so
-    /// does each [`TRANSFER_TIME`].
-    pub(super) fn is_outrunning_transfer(&self) -> bool {
-        let Some(since) = self.snapshots.sending_since else { return false };
-        let Some(received) = self.state.raft.inspect().least_received_bytes() else { return false };
-        let (quarter, total) =
-            (self.retained_bytes_max() as u128 / 4, self.state.store.bytes() as u64 + 1);
-        let time = TRANSFER_TIME + Duration::from_secs(total / TRANSFER_BYTES_PER_SECOND);
-        let time = time * (1 << self.snapshots.restarts.min(DOUBLINGS_MAX));
-        let for_progress = quarter * u128::from(received.min(total)) / u128::from(total);
-        let for_time = quarter * (self.state.now - since).as_millis() / time.as_millis();
-        self.retained_bytes() as u128 > quarter + for_progress + for_time
-    }
-
-    /// Sends one snapshot chunk to one waiting follower. Encoding only one chunk per call keeps
-    /// heartbeats on time, however many followers are waiting.
-    pub(super) fn send_chunk(&mut self) {
-        let Some((to, wanted)) = self.snapshots.wanted_chunks.pop_first() else { return };
-        let Some(encoder) = &mut self.snapshots.latest else { return };
-        if encoder.snapshot().meta.last != wanted.last {
-            return;
-        }
-        match encoder.chunk(wanted.offset) {
-            Some((data, done)) => {
-                let chunk = raft::Input::Chunk { request: wanted, data: data.into(), done };
-                self.state.raft.step(self.state.now, chunk);
-            }
-            // The encoder has not reached this offset yet; the next call continues.
-            None => _ = self.snapshots.wanted_chunks.insert(to, wanted),
         }
     }
 
@@ -285,17 +216,17 @@ impl Replica {
         }
     }
 
-    /// Drops the snapshot once neither the disk nor a follower needs it. While it is held, every
-    /// modified key takes memory twice.
+    /// Drops the snapshot once the driver has it. While it is held, every modified key
+    /// takes memory twice.
     pub(super) fn release_snapshot(&mut self) {
-        if !self.state.raft.inspect().has_snapshot_to_write() && !self.is_sending_snapshot() {
+        if !self.state.raft.inspect().has_snapshot_to_write() {
             self.drop_snapshot();
         }
     }
 
     fn drop_snapshot(&mut self) {
-        if let Some(encoder) = self.snapshots.latest.take() {
-            self.drop_store(encoder.into_store());
+        if let Some(snapshot) = self.snapshots.latest.take() {
+            self.drop_store(snapshot.store);
         }
     }
 }

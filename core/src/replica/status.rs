@@ -5,11 +5,11 @@ use crate::config::Limits;
 use crate::error::Limit;
 use crate::id::{Index, NodeId};
 use crate::raft::{Progress, Raft, SnapshotMeta};
-use crate::replica::{Availability, Replica};
+use crate::replica::{Availability, Replica, fetches};
 use crate::request::{FollowerStatus, Resources, Status, StoreStatus, TxnLimits};
 use crate::store::undo::UndoHistory;
 use crate::store::{Store, write_bytes_max};
-use crate::wal::Snapshot;
+use crate::wal::{LogRetention, Snapshot};
 use std::time::Duration;
 
 /// Read-only accessors.
@@ -117,6 +117,11 @@ impl Replica {
     /// The compacted history that this node keeps in files, unless that is turned off.
     pub fn undo_history(&self) -> Option<&UndoHistory> {
         self.undo.history.as_ref()
+    }
+
+    /// Which retired segments of the log the driver should keep for members and archivers.
+    pub fn log_retention(&self) -> LogRetention {
+        fetches::retention(&self.state)
     }
 
     /// The Raft state.

@@ -18,7 +18,7 @@ pub struct BackupRecord {
     /// The backup has every write from before this time, by the client's clock.
     pub time: UnixTime,
     /// Whether the client follows the log. Nodes then keep the entries after `index` for it, as far
-    /// as their memory allows.
+    /// as their disks allow.
     pub is_continuous: bool,
 }
 

@@ -63,12 +63,6 @@ impl Store {
         self.capacity.unwrap_or(0).saturating_sub(self.total_bytes())
     }
 
-    /// The bytes that were replaced and freed since `clone` was made, and that it may keep alive.
-    pub(crate) fn bytes_freed_since(&self, clone: &Self) -> u64 {
-        let added = self.history_notes.added_bytes.saturating_sub(clone.history_notes.added_bytes);
-        added.min((clone.total_bytes() + added).saturating_sub(self.total_bytes()))
-    }
-
     /// A running total of the bytes that were freed. Only the difference between two readings has a
     /// meaning.
     pub(crate) fn freed_bytes(&self) -> i64 {

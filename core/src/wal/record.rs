@@ -126,6 +126,11 @@ pub(crate) fn decode(
     }))
 }
 
+/// The position that an encoded record was written for.
+pub(crate) fn position(record: &[u8]) -> u64 {
+    u64::from_le_bytes(*record[POSITION_OFFSET..].first_chunk().expect("a record has a header"))
+}
+
 /// Whether `bytes` start with a header written for `position`, even if the record is incomplete.
 /// Leftovers in a recycled segment have other positions.
 pub(crate) fn has_header_for(bytes: &[u8], position: u64) -> bool {

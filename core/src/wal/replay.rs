@@ -4,6 +4,7 @@ use crate::id::{EntryId, Index};
 use crate::injected::{Bug, injected};
 use crate::raft::{Entry, HardState, SnapshotMeta};
 use crate::wal::Unsupported;
+use crate::wal::index::{LogIndex, Scan};
 use crate::wal::record::{self, ALIGN, Body, Record};
 use crate::wal::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use std::fmt;
@@ -128,12 +129,26 @@ pub struct Replay {
     early_end: Option<ReplayError>,
     /// Whether a torn write follows the last valid record in its segment.
     has_torn_write: bool,
+    scan: Scan,
 }
 
 impl Replay {
     /// Starts replaying a WAL written with `salt`.
     pub fn new(salt: u32) -> Self {
         Self { salt, ..Self::default() }
+    }
+
+    /// Adds a retired segment to the [index](Replay::take_index). Such segments come before all
+    /// others, in ascending order. They may be damaged in any way, and recovery ignores them.
+    pub fn push_retired(&mut self, number: u64, bytes: &[u8]) {
+        self.scan.add_retired(self.salt, number, bytes);
+    }
+
+    /// Takes the index of the entries on disk, and their
+    /// [terms](crate::raft::Durable::earlier_terms), after the last segment.
+    pub fn take_index(&mut self) -> (LogIndex, Vec<EntryId>) {
+        let base = self.replayed.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
+        std::mem::take(&mut self.scan).finish(base)
     }
 
     /// Replays the next segment.
@@ -190,7 +205,8 @@ impl Replay {
         tail.segments.push((number, Index(0)));
         tail.offset = SEGMENT_HEADER_BYTES;
         tail.length = bytes.len() as u64;
-        replay_segment(&mut self.replayed, salt, bytes)?;
+        self.scan.begin_segment(&header);
+        replay_segment(&mut self.replayed, &mut self.scan, salt, number, bytes)?;
         let tail = &self.replayed.tail;
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
         let has_records = max_synced(rest, salt, tail.position)?.is_some();
@@ -239,7 +255,13 @@ impl Replay {
 }
 
 /// Replays a segment's records, stopping at the first that is invalid or breaks the checksum chain.
-fn replay_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<(), ReplayError> {
+fn replay_segment(
+    replayed: &mut Replayed,
+    scan: &mut Scan,
+    salt: u32,
+    number: u64,
+    bytes: &[u8],
+) -> Result<(), ReplayError> {
     loop {
         let tail = &mut replayed.tail;
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
@@ -247,6 +269,7 @@ fn replay_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<()
         if record.prev_crc != tail.prev_crc {
             return Ok(());
         }
+        scan.add(number, tail.offset, &record);
         let Record { crc, synced, bytes: length, body, .. } = record;
         tail.offset += length as u64;
         tail.position += length as u64;

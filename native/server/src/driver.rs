@@ -7,6 +7,7 @@ mod audit;
 mod batching;
 mod clients;
 mod console;
+mod fetcher;
 mod instruments;
 mod loader;
 pub(crate) mod observers;
@@ -34,6 +35,7 @@ use crate::view::ReplicaView;
 use audit::Audit;
 use batching::Batcher;
 use clients::{Clients, is_new_work};
+use fetcher::Fetcher;
 use instruments::{Instruments, RequestKind};
 use loader::Loader;
 use observers::{Observers, PendingReport};
@@ -59,7 +61,6 @@ use std::task::Poll;
 use std::thread::JoinHandle;
 use tokio::sync::{SetOnce, watch};
 use tokio::task::yield_now;
-use tracing::warn;
 use transcript::Transcript;
 
 /// What the driver shares with the connections.
@@ -115,7 +116,7 @@ pub(crate) struct Driver {
     /// Whether there are quarantined files to delete once this incarnation is a voter.
     has_quarantined_files: bool,
     last_ticket: Ticket,
-    transfer_restarts: u32,
+    fetcher: Fetcher,
     next_report: PendingReport,
     batcher: Batcher,
     audit: Audit,
@@ -157,7 +158,7 @@ impl Driver {
             loader: Loader::default(),
             has_quarantined_files,
             last_ticket: Ticket(0),
-            transfer_restarts: 0,
+            fetcher: Fetcher::default(),
             next_report: PendingReport::default(),
             batcher: Batcher::default(),
             audit: Audit::default(),
@@ -230,7 +231,8 @@ impl Driver {
                 self.quota_log.update(&self.replica, settings, budget);
             }
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
-            self.warn_of_restarted_transfer();
+            let store_bytes = self.replica.store().retained_bytes();
+            self.writer.old_entries.set_retention(self.replica.log_retention(), store_bytes);
             let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
             self.publish_memory();
             let deadline = if is_busy { self.clock.now() } else { self.replica.deadline() };
@@ -287,6 +289,7 @@ impl Driver {
             self.replica.step(now, Input::DiskFull(is_full));
         }
         self.reported = DiskState { durable, is_full };
+        batch.extend(self.fetcher.take_news(&self.writer).map(Inbound::Fetched));
         self.shared.transport.take_inputs(batch);
         inbound.take_ready(batch);
         for input in batch.drain(..) {
@@ -321,6 +324,7 @@ impl Driver {
                 }
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::Undo(input) => self.replica.step(now, Input::Undo(input)),
+                Inbound::Fetched(fetched) => self.replica.step(now, Input::Fetched(fetched)),
                 Inbound::SnapshotLoaded(_, Ok(snapshot)) => {
                     self.replica.step(now, Input::SnapshotLoaded(snapshot));
                 }
@@ -403,13 +407,17 @@ impl Driver {
             report
         };
         self.shared.observers.publish(&mut self.next_report, &effects, now, build_report);
-        let Effects { write, load, send, reply, watch, jobs, undo, events, dropped } = effects;
+        let Effects { write, load, send, reply, watch, jobs, undo, fetches, events, dropped } =
+            effects;
         self.shared.view.publish(&self.replica, &events);
         if now >= self.instruments.deadline() {
             self.instruments.poll(now, &self.replica.status());
         }
         self.instruments.on_effects(now, &events, self.replica.raft());
         jobs.into_iter().for_each(|job| self.start_job(job));
+        for fetch in fetches {
+            self.fetcher.start(fetch, &self.writer, &self.shared.inbox, &self.fatal);
+        }
         if !dropped.is_empty() {
             self.loader.free(dropped);
         }
@@ -448,17 +456,6 @@ impl Driver {
             }
         }
         self.transcript.record(&events, |line| self.console.print(line));
-    }
-
-    fn warn_of_restarted_transfer(&mut self) {
-        let restarts = self.replica.transfer_restarts();
-        if replace(&mut self.transfer_restarts, restarts) < restarts {
-            warn!(
-                restarts,
-                "writes have overtaken a snapshot transfer, which starts again and slows down puts \
-                 further; give the lagging node a faster link or disk, or stop it"
-            );
-        }
     }
 
     /// Stops the node if the cluster may use commands that this build does not know.

@@ -18,7 +18,7 @@ use raft_kv_core::error::Error;
 use raft_kv_core::fair::Holder;
 use raft_kv_core::id::{EntryId, Ticket};
 use raft_kv_core::replica::UndoInput;
-use raft_kv_core::replica::{Input, JobResult};
+use raft_kv_core::replica::{Fetched, Input, JobResult};
 use raft_kv_core::request::{Request, Response};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::watch::WatchRequest;
@@ -58,6 +58,8 @@ pub enum Inbound {
     JobDone(JobResult),
     /// A report about the undo files.
     Undo(UndoInput),
+    /// The result of a read for a follower or an archiver.
+    Fetched(Fetched),
     /// The result of loading the state after this entry.
     SnapshotLoaded(EntryId, Result<Box<Snapshot>, RecoveryError>),
 }

@@ -422,7 +422,7 @@ fn restore(
     is_marked: bool,
 ) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>, UndoTasks), NodeError>
 {
-    let Opened { dir, identity, durable, replayed, spares, .. } = opened;
+    let Opened { dir, identity, durable, replayed, log, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
     // An earlier start without --no-bootstrap may have stored the initial members.
     let must_wait = options.no_bootstrap
@@ -453,7 +453,7 @@ fn restore(
     let (fsyncs, (undo, undo_tasks)) = (metrics.fsyncs.clone(), UndoQueue::new());
     let writes_max = replica.limits().writes_max;
     let (writer, disk_state, thread) =
-        writer::start(dir, wal, current, spares, writes_max, fsyncs, undo, fatal.clone())
+        writer::start(dir, (wal, log), current, spares, writes_max, fsyncs, undo, fatal.clone())
             .map_err(NodeError::cannot_start)?;
     Ok((replica, writer, disk_state, thread, undo_tasks))
 }

@@ -7,6 +7,7 @@
 //! on memory and disk space. [`export`] and [`import`] convert between backups and data
 //! directories. [`pacing`] bounds the cost of clones. [`history_file`] keeps the events and
 //! samples, and [`undo`] the compacted changes.
+//! [`old_entries`] and [`outgoing`] serve the nodes that lag behind.
 
 pub(crate) mod bootstrap_marker;
 pub(crate) mod capacity;
@@ -20,6 +21,8 @@ pub(crate) mod labels;
 pub(crate) mod layout;
 mod live_files;
 mod name;
+pub(crate) mod old_entries;
+pub(crate) mod outgoing;
 pub(crate) mod pacing;
 mod preallocate;
 pub(crate) mod process;

@@ -7,14 +7,12 @@ use raft_kv_core::config::Limits;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::{Body, Entry, Message, Mode, Payload, Progress};
 use raft_kv_core::wal::Write;
-use std::collections::BTreeMap;
 
 /// Checks the log's growth since the last snapshot. The threshold grows with `store_bytes`, the
 /// largest that a store has been.
 pub(super) fn check_node(
     view: &View<'_>,
     disk_is_full: bool,
-    transferred_bytes: u64,
     store_bytes: usize,
     limits: &Limits,
 ) -> Check {
@@ -23,22 +21,10 @@ pub(super) fn check_node(
     let scale = (store_bytes / limits.snapshot_log_bytes.max(1)).max(1) as u64;
     let limit = limits.snapshot_log_entries.saturating_mul(4 * scale);
     let is_first = view.snapshot.index == Index(0);
-    if Exemption::CannotSnapshot.applies_if(is_first || disk_is_full) || entries < limit {
-        return Ok(());
-    }
-    let since =
-        (view.snapshot.index.next().0..=view.applied.0).filter_map(|i| view.log.entry(Index(i)));
-    let bytes = since.map(Entry::size).sum::<usize>() as u64;
-    let is_postponed = Exemption::SnapshotTransferInProgress.applies_if(bytes < transferred_bytes);
-    ensure(is_postponed, Property::Bounds, || {
+    let is_exempt = Exemption::CannotSnapshot.applies_if(is_first || disk_is_full);
+    ensure(is_exempt || entries < limit, Property::Bounds, || {
         format!("the log of node {node} has grown by {entries} entries since its snapshot")
     })
-}
-
-/// The most bytes of a snapshot that a follower of this node has received and is catching up from.
-pub(super) fn transferred_bytes(view: &View<'_>) -> u64 {
-    let followers = view.followers.into_iter().flat_map(BTreeMap::values);
-    followers.filter_map(|progress| progress.snapshot_bytes).max().unwrap_or_default()
 }
 
 /// Checks the number of disk writes in flight.

@@ -69,9 +69,6 @@ pub(crate) enum Exemption {
     /// A log may outgrow its limit while the node cannot take a snapshot: its disk is full, or it
     /// has no snapshot yet and so may not have applied a configuration.
     CannotSnapshot,
-    /// A leader's log may outgrow its limit while it is smaller than the part of a snapshot that a
-    /// follower has received, because a newer snapshot would restart that transfer.
-    SnapshotTransferInProgress,
     /// The in-flight window is not enforced for probes, which are sent while the match index is
     /// unknown, or for a follower that lost its data, whose progress is about to be reset.
     UnknownMatchIndex,

@@ -22,7 +22,7 @@ pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
     let entries = vec![Entry { term, time, payload: Payload::Noop }];
     let (prev, commit) = (EntryId::default(), Index(1));
     let bodies = [
-        Body::AppendEntries { stream, round, prev, commit, entries },
+        Body::AppendEntries { stream, round, prev, commit, needed_after: Index(0), entries },
         Body::InstallSnapshot { stream, round, meta: Box::new(meta), offset: 0, data, done: true },
         Body::TimeoutNow,
     ];

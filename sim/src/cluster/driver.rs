@@ -34,6 +34,9 @@ impl Sim {
         if !self.nodes.iter().any(|node| node.is_up()) {
             self.checker.on_blackout();
         }
+        if self.is_file_damaged() {
+            self.nodes[index].disk.damage_retired(&mut self.fetch_random);
+        }
         let node = &self.nodes[index];
         let found = match node.disk.read() {
             Err(error) if node.disk.is_corrupt() => {
@@ -49,7 +52,7 @@ impl Sim {
             }
             Ok(found) => found,
         };
-        let node = &mut self.nodes[index];
+        let (serves_old_entries, node) = (self.serves_old_entries(), &mut self.nodes[index]);
         self.coverage.sometimes.hit_if(node.disk.is_corrupt(), Point::CorruptionHarmless);
         let mut recovered = node.disk.open(self.now, found, &mut self.coverage.sometimes);
         if recovered.has_stale_record {
@@ -64,6 +67,9 @@ impl Sim {
         node.clock = node.clock.restarted(self.now, self.clocks.origin(self.now));
         if let Some(restart) = restart {
             self.coverage.on_start(self.now, node, &recovered.durable, restart);
+        }
+        if !serves_old_entries {
+            recovered.durable.earlier_terms.clear();
         }
         let restores_commit = self.options.restores_commit;
         if !restores_commit {
@@ -220,6 +226,7 @@ impl Sim {
     /// Processes some or all of the node's queued inputs, then its timer if `wake` is set.
     pub(super) fn run(&mut self, index: usize, wake: bool) -> Check {
         self.report_quotas(index);
+        self.retain_log(index);
         let node = &mut self.nodes[index];
         if node.is_paused() {
             return Ok(());
@@ -319,6 +326,7 @@ impl Sim {
             let done_at = self.now + self.random.duration(Duration::ZERO, longest);
             self.queue.at(done_at, Event::JobDone(id, self.nodes[index].starts, job));
         }
+        effects.fetches.into_iter().for_each(|fetch| self.begin_fetch(index, fetch));
         for (stream, response) in effects.watch {
             self.fuzz_client.on_watch_response(stream, &response);
             if let Some(client) = self.clients.connections.on_watched(stream, response) {

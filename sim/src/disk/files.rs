@@ -5,9 +5,7 @@ use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::EntryId;
-use raft_kv_core::wal::{
-    self, Op, ReplayError, Replayed, SEGMENT_HEADER_BYTES, Snapshot, snapshot,
-};
+use raft_kv_core::wal::{self, Op, ReplayError, SEGMENT_HEADER_BYTES, Snapshot, snapshot};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,6 +18,8 @@ const SPARES_MAX: usize = 2;
 pub(super) struct Files {
     pub(super) identity: Identity,
     pub(super) segments: BTreeMap<u64, Pages>,
+    /// The segments that recovery does not need, but that are kept for lagging nodes.
+    pub(super) retired: BTreeMap<u64, Pages>,
     pub(super) snapshots: BTreeMap<EntryId, SnapshotFile>,
     /// The chunks of a leader's snapshot.
     pub(super) received: Vec<Bytes>,
@@ -84,12 +84,13 @@ impl Files {
     }
 
     /// Replays the log as a starting node would.
-    pub(super) fn replay(&self, salt: u32) -> Result<Replayed, ReplayError> {
+    pub(super) fn replay(&self, salt: u32) -> Result<wal::Replay, ReplayError> {
         let mut replay = wal::Replay::new(salt);
+        self.retired.iter().for_each(|(number, file)| replay.push_retired(*number, &file.read()));
         for (number, segment) in &self.segments {
             replay.push(*number, &segment.read())?;
         }
-        replay.finish()
+        Ok(replay)
     }
 
     pub(super) fn execute(&mut self, op: Op) {
@@ -129,14 +130,20 @@ impl Files {
         self.retire(segment, random.between(0, old as u64) as usize);
     }
 
-    /// Turns the oldest segments below `segment` into spares, at most `max` of them.
+    /// Retires the oldest segments below `segment`, at most `max` of them.
     fn retire(&mut self, segment: u64, max: usize) {
         for _ in 0..max {
             if self.segments.first_key_value().is_none_or(|(number, _)| *number >= segment) {
                 break;
             }
-            self.spares.extend(self.segments.pop_first().map(|(_, bytes)| bytes));
+            self.retired.extend(self.segments.pop_first());
         }
+    }
+
+    /// Turns the retired segments below `first_kept` into spares.
+    pub(super) fn recycle(&mut self, first_kept: u64) {
+        self.spares
+            .extend(self.retired.extract_if(..first_kept, |_, _| true).map(|(_, file)| file));
         let excess = self.spares.len().saturating_sub(SPARES_MAX);
         self.spares.drain(..excess);
     }

@@ -34,6 +34,17 @@ impl Pages {
         bytes
     }
 
+    /// Up to `length` bytes from `offset` on.
+    pub(super) fn read_at(&self, mut offset: usize, length: usize) -> Vec<u8> {
+        let (end, mut bytes) = (self.len.min(offset + length), Vec::new());
+        while offset < end {
+            let rest = &self.pages[offset / PAGE_BYTES][offset % PAGE_BYTES..];
+            bytes.extend_from_slice(&rest[..rest.len().min(end - offset)]);
+            offset += rest.len();
+        }
+        bytes
+    }
+
     pub(super) fn write(&mut self, mut offset: usize, mut bytes: &[u8]) {
         assert!(offset + bytes.len() <= self.len, "write past the end of a segment");
         while !bytes.is_empty() {

@@ -93,7 +93,7 @@ impl<'a> Driver<'a> {
             hard_state: HardState { term: raft.term(), vote: raft.vote() },
             commit: meta.last.index,
             snapshot: Some(meta),
-            entries: Vec::new(),
+            ..Durable::default()
         });
         self.checker.on_blackout();
         self.checker.on_restore(NODE, &durable);

@@ -15,7 +15,8 @@ fn too_many_entries_in_a_message_are_detected() {
     let entries = vec![entry(3); Limits::default().append_entries_max + 1];
     let (stream, round) = (StreamId(1), Round(1));
     let (prev, commit) = (EntryId::default(), Index(0));
-    let append = Body::AppendEntries { stream, round, prev, commit, entries };
+    let append =
+        Body::AppendEntries { stream, round, prev, commit, needed_after: Index(0), entries };
     assert_eq!(violated(cluster.send(1, 3, append)), Property::Bounds);
 }
 
@@ -27,7 +28,14 @@ fn too_many_bytes_in_a_message_are_detected() {
     let append = |entries| {
         let (stream, round) = (StreamId(1), Round(1));
         let (prev, commit) = (EntryId::default(), Index(0));
-        Body::AppendEntries { stream, round, prev, commit, entries: vec![entry(3); entries] }
+        Body::AppendEntries {
+            stream,
+            round,
+            prev,
+            commit,
+            needed_after: Index(0),
+            entries: vec![entry(3); entries],
+        }
     };
     cluster.send(1, 3, append(2)).unwrap();
     assert_eq!(violated(cluster.send(1, 3, append(3))), Property::Bounds);
@@ -45,7 +53,14 @@ fn too_many_bytes_in_flight_to_a_follower_are_detected() {
     let mut send = |before: u64| {
         let prev = EntryId { term: Term(2), index: Index(before) };
         let (stream, round, commit) = (StreamId(1), Round(1), Index(0));
-        let append = Body::AppendEntries { stream, round, prev, commit, entries: vec![entry(2)] };
+        let append = Body::AppendEntries {
+            stream,
+            round,
+            prev,
+            commit,
+            needed_after: Index(0),
+            entries: vec![entry(2)],
+        };
         let leader = Node { leads: true, ..Node::new(1, 2, &[2, 2, 2, 2]) };
         cluster.send_from(leader, append)
     };

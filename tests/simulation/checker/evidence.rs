@@ -34,7 +34,14 @@ fn leader() -> Node {
 /// All messages have the same round, which the checker must not rely on.
 fn heartbeat() -> Body {
     let (stream, round, prev) = (StreamId(1), Round(1), EntryId::default());
-    Body::AppendEntries { stream, round, prev, commit: Index(0), entries: Vec::new() }
+    Body::AppendEntries {
+        stream,
+        round,
+        prev,
+        commit: Index(0),
+        needed_after: Index(0),
+        entries: Vec::new(),
+    }
 }
 
 fn reply(match_index: u64) -> Body {

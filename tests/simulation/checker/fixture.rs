@@ -236,7 +236,7 @@ impl Fixture {
         let node = Node { vote: self.nodes[&node.id].vote, ..node };
         let hard_state = HardState { term: Term(node.term), vote: Some(NodeId(node.vote)) };
         let entries = disk.iter().map(|term| entry(*term)).collect();
-        let found = Durable { hard_state, snapshot: None, entries, commit: Index(0) };
+        let found = Durable { hard_state, snapshot: None, entries, ..Durable::default() };
         let log = log(&node);
         let view = view(&node, &log, &self.configuration, &self.followers);
         self.checker.check_final(&view, &found, &Store::default())

@@ -5,14 +5,15 @@
 
 pub mod sweep;
 
+use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Config;
-use raft_kv_core::id::{Incarnation, NodeId, Ticket, WriteSeq};
-use raft_kv_core::raft::{Durable, Member};
-use raft_kv_core::replica::{Envelope, Input, Replica};
+use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket, WriteSeq};
+use raft_kv_core::raft::{Durable, Entry, Member};
+use raft_kv_core::replica::{Envelope, Fetch, Fetched, Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wal::{Snapshot, Write};
+use raft_kv_core::wal::{LogRange, Snapshot, Write, snapshot};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A node's disk. The default is an empty one, and `()` is one that keeps nothing.
@@ -26,6 +27,11 @@ pub trait Storage: Default {
     /// What a node would recover.
     fn read(&self) -> (Durable, Option<Snapshot>) {
         Default::default()
+    }
+
+    /// Reads old entries, up to the first that the disk does not have.
+    fn read_log(&mut self, _range: LogRange) -> Vec<Entry> {
+        Vec::new()
     }
 }
 
@@ -56,6 +62,8 @@ pub struct Node<S> {
     pub storage: S,
     /// Writes that are not yet durable, oldest first.
     pub unsynced: VecDeque<Write>,
+    /// The encoded snapshots that followers are receiving.
+    pub spools: BTreeMap<EntryId, Vec<u8>>,
 }
 
 /// The member `id`, with its default address and first incarnation.
@@ -75,8 +83,8 @@ pub fn config(id: NodeId, size: u64, knows_incarnations: bool) -> Config {
 impl<S: Storage> Testbed<S> {
     /// Starts a node with an empty disk. It replaces any node with the same ID.
     pub fn add(&mut self, config: Config) {
-        let mut node =
-            Node { config, replica: None, storage: S::default(), unsynced: VecDeque::new() };
+        let (storage, unsynced, spools) = Default::default();
+        let mut node = Node { config, replica: None, storage, unsynced, spools };
         node.start(self.now);
         self.nodes.insert(node.config.id, node);
     }
@@ -122,6 +130,7 @@ impl<S: Storage> Node<S> {
     /// writes of the previous one are lost.
     pub fn start(&mut self, now: Instant) {
         self.unsynced.clear();
+        self.spools.clear();
         self.storage.open(&self.config);
         let replica = Replica::restore(self.config.clone(), self.storage.read().0, now);
         self.replica = Some(replica.expect("the settings and the disk are valid"));
@@ -136,6 +145,27 @@ impl<S: Storage> Node<S> {
     pub fn load(&mut self, now: Instant) -> bool {
         let input = self.storage.read().1.map(Box::new).map(Input::SnapshotLoaded);
         input.map(|input| self.running().step(now, input)).is_some()
+    }
+
+    /// Runs a fetch, and tells the replica its result at once.
+    pub fn fetch(&mut self, now: Instant, fetch: Fetch) {
+        let fetched = match fetch {
+            Fetch::Entries(read) => Fetched::Entries(read, self.storage.read_log(read.range)),
+            Fetch::Spool(it) => {
+                return drop(
+                    self.spools.insert(it.meta.last, snapshot::encode(&it.meta, &it.store)),
+                );
+            }
+            Fetch::Discard(last) => return drop(self.spools.remove(&last)),
+            Fetch::Chunk(request) => {
+                let offset = usize::try_from(request.offset).unwrap_or(usize::MAX);
+                let rest = self.spools[&request.last].get(offset..).unwrap_or_default();
+                let data = &rest[..rest.len().min(self.config.limits.snapshot_chunk_bytes)];
+                let (data, done) = (Bytes::copy_from_slice(data), data.len() == rest.len());
+                Fetched::Chunk { request, data, done }
+            }
+        };
+        self.running().step(now, Input::Fetched(fetched));
     }
 
     /// Makes up to `count` of the oldest writes durable, without telling the replica. Returns the

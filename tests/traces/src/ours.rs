@@ -32,7 +32,6 @@ impl Node for Ours {
         let tick = Duration::from_micros(TICK_US);
         config.timing = Timing::new(10 * tick, 3 * tick);
         config.limits.log_keep_entries = 2;
-        config.limits.catch_up_entries_max = 4;
         if settings.has_small_batches {
             config.limits.append_entries_max = 2;
         }

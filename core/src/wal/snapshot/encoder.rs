@@ -2,7 +2,6 @@
 
 use crate::binary;
 use crate::checksum::crc32;
-use crate::store::Store;
 use crate::store::state::{Cursor, Stored};
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, MAGIC, NO_MORE_PARTS, VERSION};
@@ -42,16 +41,6 @@ impl Encoder {
     /// Creates an encoder for chunks of at most `limit` bytes. Encodes nothing yet.
     pub fn new(snapshot: Snapshot, limit: usize) -> Self {
         Self { snapshot, limit: limit.max(1), checkpoints: vec![Checkpoint::default()] }
-    }
-
-    /// The snapshot being encoded.
-    pub fn snapshot(&self) -> &Snapshot {
-        &self.snapshot
-    }
-
-    /// Consumes the encoder and returns the snapshot's store.
-    pub fn into_store(self) -> Store {
-        self.snapshot.store
     }
 
     /// Returns the chunk at `offset` and whether it is the last. Past the end, the chunk is empty.

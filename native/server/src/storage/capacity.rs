@@ -46,13 +46,17 @@ impl DiskSpace {
     /// Returns `None` if the file system reports no size. Blocks for as long as that does.
     pub(crate) fn measure(data_dir: &Path) -> Option<Self> {
         let before = own_bytes(data_dir);
-        let disk = statvfs(data_dir).ok().filter(|disk| disk.f_blocks > 0)?;
+        let (free, total) = free_and_total_bytes(data_dir)?;
         let own =
             before.zip(own_bytes(data_dir)).map_or([0, u64::MAX], |(a, b)| [a.min(b), a.max(b)]);
-        let [total, free] =
-            [disk.f_blocks, disk.f_bavail].map(|it| it.saturating_mul(disk.f_frsize));
         Some(Self { total, free, own })
     }
+}
+
+/// [`DiskSpace::free`] and [`DiskSpace::total`], without the cost of listing the directory.
+pub(super) fn free_and_total_bytes(data_dir: &Path) -> Option<(u64, u64)> {
+    let disk = statvfs(data_dir).ok().filter(|disk| disk.f_blocks > 0)?;
+    Some((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
 }
 
 /// The size of the files whose space the node can reuse, or `None` if one has just been renamed.

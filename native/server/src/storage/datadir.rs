@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `identity` | the directory's owner, see [`Identity`] |
 //! | `segment-<number>.wal` | a log segment |
+//! | `retired-<number>.wal` | a segment that is kept only for followers and archivers that lag |
 //! | `snapshot-<term>-<index>.snap` | a snapshot |
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `damaged-<name>` | a file of an earlier incarnation, kept until this one is a voter |
@@ -54,6 +55,11 @@ impl DataDir {
         self.path.join(format!("segment-{number:016x}.wal"))
     }
 
+    /// The path of a segment that is retired, but kept.
+    pub fn retired(&self, number: u64) -> PathBuf {
+        self.segment(number).with_file_name(format!("retired-{number:016x}.wal"))
+    }
+
     /// The path of a snapshot.
     pub fn snapshot(&self, last: EntryId) -> PathBuf {
         self.path.join(format!("snapshot-{:016x}-{:016x}.snap", last.term.0, last.index.0))
@@ -64,7 +70,7 @@ impl DataDir {
         self.snapshot(EntryId::default()).with_added_extension("tmp")
     }
 
-    /// An unused path for a temporary copy of a backup. No snapshot is of term 0.
+    /// An unused path for a backup or a snapshot that is being sent. No snapshot is of term 0.
     pub fn new_spool(&self) -> PathBuf {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         self.snapshot(EntryId::new(0, NEXT.fetch_add(1, Ordering::Relaxed)))

@@ -17,6 +17,7 @@ pub(super) const QUARANTINE_PREFIX: &str = "damaged-";
 pub(super) enum Name {
     Identity,
     Segment(u64),
+    Retired(u64),
     Snapshot(EntryId),
     Spare,
     Temporary,
@@ -28,11 +29,12 @@ impl Name {
     pub(super) fn of(path: &Path) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         if let Some(name) = name.strip_suffix(".tmp") {
-            let is_own = !matches!(Self::plain(name)?, Self::Segment(_));
+            let is_own = !matches!(Self::plain(name)?, Self::Segment(_) | Self::Retired(_));
             is_own.then_some(Self::Temporary)
         } else if let Some(name) = name.strip_prefix(QUARANTINE_PREFIX) {
             let name = name.strip_prefix(QUARANTINE_PREFIX).unwrap_or(name);
-            (Self::plain(name)? != Self::Spare).then_some(Self::Quarantined)
+            (!matches!(Self::plain(name)?, Self::Spare | Self::Retired(_)))
+                .then_some(Self::Quarantined)
         } else {
             Self::plain(name)
         }
@@ -42,6 +44,8 @@ impl Name {
         let between = |prefix, suffix| name.strip_prefix(prefix)?.strip_suffix(suffix);
         if let Some(number) = between("segment-", ".wal") {
             hex(number).map(Self::Segment)
+        } else if let Some(number) = between("retired-", ".wal") {
+            hex(number).map(Self::Retired)
         } else if let Some(number) = between("spare-", ".wal") {
             hex(number).map(|_| Self::Spare)
         } else if let Some(id) = between("snapshot-", ".snap") {

@@ -11,6 +11,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, retry_on_intr};
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -89,6 +90,8 @@ struct TaskOutput {
 /// Retires the segments before `first_needed` and the snapshots before `snapshot`.
 #[derive(Clone)]
 struct Retirement {
+    /// The retired segments from this one on are kept for lagging nodes.
+    first_kept: u64,
     first_needed: u64,
     snapshot: Option<EntryId>,
     /// How many of the segments to recycle as spares.
@@ -201,11 +204,13 @@ impl Preallocator {
         self.clear_full_if_refilled();
     }
 
-    /// Recycles or deletes the segments before `first_needed`, and deletes the snapshots before
-    /// `snapshot`. The log record that makes them obsolete must be durable.
-    pub(super) fn retire(&mut self, first_needed: u64, snapshot: Option<EntryId>) {
+    /// Gives the `kept` segments their names as retired ones, recycles or deletes those before
+    /// them, and deletes the snapshots before `snapshot`. The log record that makes them all
+    /// obsolete must be durable.
+    pub(super) fn retire(&mut self, kept: Range<u64>, snapshot: Option<EntryId>) {
+        let (first_kept, first_needed) = (kept.start, kept.end);
         // This covers everything that a still pending retirement would have removed.
-        self.retirement = Some(Retirement { first_needed, snapshot, keep: 0 });
+        self.retirement = Some(Retirement { first_kept, first_needed, snapshot, keep: 0 });
         self.schedule();
     }
 
@@ -217,7 +222,9 @@ impl Preallocator {
 
     /// Whether files are being deleted.
     pub(super) fn is_deleting(&self) -> bool {
-        !self.obsolete.is_empty() || matches!(self.running, Some(Task::DeleteChunk(_)))
+        !self.obsolete.is_empty()
+            || self.retirement.is_some()
+            || matches!(self.running, Some(Task::DeleteChunk(_) | Task::Retire(_)))
     }
 
     /// Finishes the running task and any pending retirement, and stops the thread.
@@ -337,8 +344,8 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
     let needed = retirement.snapshot.map(|last| dir.snapshot(last));
     let (mut old, mut done) = (Vec::new(), TaskOutput::default());
     for (name, path) in own_files(dir.path())? {
-        if let Name::Segment(number) = name {
-            old.push(number);
+        if let Name::Segment(number) | Name::Retired(number) = name {
+            old.push((number, path));
         } else if matches!(name, Name::Snapshot(_))
             && needed.as_ref().is_some_and(|needed| path < *needed)
         {
@@ -348,15 +355,21 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
             done.obsolete.push(obsolete);
         }
     }
-    old.retain(|number| *number < retirement.first_needed);
+    old.retain(|(number, _)| *number < retirement.first_needed);
     // Retire in ascending order, so that a crash in between leaves no gap.
     old.sort_unstable();
-    for number in old {
-        let spare = dir.spare(number);
-        fs::rename(dir.segment(number), &spare)?;
+    for (number, path) in old {
+        let is_retained = number >= retirement.first_kept;
+        let spare = if is_retained { dir.retired(number) } else { dir.spare(number) };
+        if path != spare {
+            fs::rename(path, &spare)?;
+        }
+        if is_retained {
+            continue;
+        }
         // Recycling a file with a hard link would overwrite someone's backup. One that a large
-        // entry has extended would waste space.
-        let is_reusable = |it: fs::Metadata| it.nlink() == 1 && it.len() <= SEGMENT_BYTES;
+        // entry has extended would waste space, and a short one is damaged.
+        let is_reusable = |it: fs::Metadata| it.nlink() == 1 && it.len() == SEGMENT_BYTES;
         let is_kept = done.spares.len() < retirement.keep && is_reusable(spare.metadata()?);
         if is_kept { &mut done.spares } else { &mut done.obsolete }.push(spare);
     }
@@ -366,7 +379,7 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
 
 /// Truncates a file by one chunk, or deletes it if only one is left. Returns whether it still
 /// exists.
-fn delete_chunk(path: &Path) -> io::Result<bool> {
+pub(super) fn delete_chunk(path: &Path) -> io::Result<bool> {
     let metadata = path.symlink_metadata()?;
     let length = metadata.len().saturating_sub(DELETE_CHUNK_BYTES);
     // Truncating a file with a hard link would destroy someone's backup.

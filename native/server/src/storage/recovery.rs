@@ -22,6 +22,7 @@ use crate::error::NodeError;
 use crate::identity::{Identity, IdentityError, VERSION};
 use crate::storage::datadir::{DataDir, io_error, retry_if_full};
 use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
+use crate::storage::old_entries::FoundLog;
 use crate::storage::{etcd_directory, import, layout};
 use listing::Listing;
 use raft_kv_core::error::ConfChangeError;
@@ -79,6 +80,8 @@ pub struct Opened {
     pub snapshot: Option<StoredSnapshot>,
     /// The position at which the log continues. Its entries have been moved to `durable`.
     pub replayed: Replayed,
+    /// Where the entries are on disk.
+    pub log: FoundLog,
     /// The preallocated segments.
     pub spares: Vec<PathBuf>,
     /// Whether the directory holds quarantined files.
@@ -265,6 +268,7 @@ impl Inspected {
         dir.restrict_access().map_err(failed)?;
         let mut opened = Opened {
             dir,
+            log: FoundLog { salt: identity.salt, ..FoundLog::default() },
             identity,
             durable: Durable::default(),
             snapshot: None,
@@ -276,7 +280,7 @@ impl Inspected {
         if let Some(recovered) = recovered {
             opened.repair = recovered.repair(&opened.dir, &listing).map_err(failed)?;
             (opened.durable, opened.replayed) = (recovered.durable, recovered.replayed);
-            opened.snapshot = recovered.snapshot;
+            (opened.snapshot, opened.log) = (recovered.snapshot, recovered.log);
         }
         Ok(opened)
     }
@@ -290,7 +294,8 @@ impl Inspected {
         let (path, dir, listing, _) = self.prepare()?;
         let failed = |error: io::Error| io_error("write to", &path, &error);
         let (prefix, obsolete) = listing.quarantine_plan();
-        for files in [&obsolete, &listing.spares, &listing.temporary] {
+        let retired = Vec::from_iter(listing.retired.iter().map(|(_, file)| file.clone()));
+        for files in [&obsolete, &retired, &listing.spares, &listing.temporary] {
             remove(files).map_err(failed)?;
         }
         for file in listing.current_files() {
@@ -302,6 +307,7 @@ impl Inspected {
         dir.restrict_access().map_err(failed)?;
         Ok(Opened {
             dir,
+            log: FoundLog { salt: identity.salt, ..FoundLog::default() },
             identity,
             durable: Durable::default(),
             snapshot: None,

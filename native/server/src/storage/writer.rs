@@ -14,6 +14,7 @@ use crate::metrics::Fsyncs;
 use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::live_files::{Fingerprint, LiveFiles};
 use crate::storage::name::{IDENTITY, Name};
+use crate::storage::old_entries::{FoundLog, OldEntries};
 use crate::storage::pacing::{Allowance, Pacer};
 use crate::storage::preallocate::Preallocator;
 use crate::storage::undo::UndoQueue;
@@ -24,6 +25,7 @@ use saves::Saves;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -69,6 +71,7 @@ pub(crate) struct WriterHandle {
     pub(crate) pacer: Arc<Pacer>,
     /// A local snapshot is logged only after the tasks in this queue.
     pub(crate) undo: UndoQueue,
+    pub(crate) old_entries: Arc<OldEntries>,
 }
 
 #[derive(Debug)]
@@ -120,7 +123,7 @@ impl WriterHandle {
 #[allow(clippy::too_many_arguments)]
 pub(crate) fn start(
     dir: DataDir,
-    wal: Wal,
+    (wal, log): (Wal, FoundLog),
     current: Option<u64>,
     spares: Vec<PathBuf>,
     writes_max: usize,
@@ -132,12 +135,15 @@ pub(crate) fn start(
     let (report, state) = watch::channel(DiskState::default());
     let (dir, commit) = (Arc::new(dir), Arc::new(AtomicU64::new(0)));
     let open = |number| File::options().write(true).open(dir.segment(number));
+    let retired = log.first_kept..log.first_live;
+    let old_entries = Arc::new(OldEntries::new(Arc::downgrade(&dir), log));
     let handle = WriterHandle {
         queue,
         commit: commit.clone(),
         dir: dir.clone(),
         pacer: Arc::default(),
         undo,
+        old_entries: old_entries.clone(),
     };
     let writer = Writer {
         segments: current.zip(current.map(open).transpose()?).into_iter().collect(),
@@ -160,6 +166,10 @@ pub(crate) fn start(
         has_unsynced: false,
         is_dir_dirty: false,
         retire: None,
+        old_entries,
+        retired,
+        retired_snapshot: None,
+        retained_at: Instant::now(),
     };
     let thread =
         thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&fatal))?;
@@ -197,6 +207,12 @@ struct Writer {
     /// The first segment and the snapshot still needed. Older files are retired after the next
     /// fsync.
     retire: Option<(u64, Option<EntryId>)>,
+    old_entries: Arc<OldEntries>,
+    /// The segments that are retired but kept, and the snapshot with which the last was retired.
+    retired: Range<u64>,
+    retired_snapshot: Option<EntryId>,
+    /// When it was last checked that they are needed and have space.
+    retained_at: Instant,
 }
 
 impl Writer {
@@ -248,6 +264,9 @@ impl Writer {
             self.check_files().map_err(Failure::Lost)?;
         }
         self.poll_preallocator()?;
+        if self.retained_at.elapsed() >= POLL_INTERVAL {
+            self.release_retired(self.preallocator.is_full());
+        }
         self.poll_snapshot_save(is_shutdown)?;
         let mut jobs: Vec<Job> = first.into_iter().chain(self.deferred.drain(..)).collect();
         jobs.extend(self.jobs.try_iter());
@@ -288,6 +307,17 @@ impl Writer {
         self.preallocator.poll().map_err(|error| Failure::new(self.dir.path(), error))
     }
 
+    /// Recycles the retired segments that nobody needs, or for which the disk has no space.
+    fn release_retired(&mut self, is_full: bool) {
+        self.retained_at = Instant::now();
+        if !self.retired.is_empty() {
+            let first = self.old_entries.retain(&self.dir, self.retired.clone(), is_full);
+            if std::mem::replace(&mut self.retired.start, first) != first {
+                self.preallocator.retire(self.retired.clone(), self.retired_snapshot);
+            }
+        }
+    }
+
     /// Waits for the next job. Returns `(job, is_shutdown, is_idle)`.
     fn next_job(&mut self) -> (Option<Job>, bool, bool) {
         if let Some(job) = self.deferred.pop_front() {
@@ -314,6 +344,7 @@ impl Writer {
         let received: usize = write.received.iter().map(|(_, bytes)| bytes.len()).sum();
         self.pacer.spend(LogSize::of(&write.entries).memory() + received);
         let ops = self.wal.append(&write);
+        self.old_entries.add_write(&write, &ops);
         self.execute(ops)
     }
 
@@ -359,6 +390,7 @@ impl Writer {
                 Err(failure) if failure.is_full() => {
                     self.publish(None, true);
                     // Deleting obsolete files may free enough space.
+                    self.release_retired(true);
                     self.poll_preallocator()?;
                     let delay = if self.preallocator.is_deleting() {
                         POLL_INTERVAL
@@ -435,7 +467,10 @@ impl Writer {
                     .track(Name::Snapshot(last), self.dir.snapshot(last))
                     .map_err(dir_error)?;
             }
-            self.preallocator.retire(segment, snapshot);
+            let retired = self.retired.start.max(1).min(segment)..segment;
+            let first = self.old_entries.retain(&self.dir, retired, self.preallocator.is_full());
+            (self.retired, self.retired_snapshot) = (first..segment, snapshot);
+            self.preallocator.retire(first..segment, snapshot);
         }
         Ok(())
     }

@@ -12,6 +12,8 @@ pub(super) struct Listing {
     pub(super) identity: Option<PathBuf>,
     /// Sorted by segment number.
     pub(super) segments: Vec<(u64, PathBuf)>,
+    /// The retired segments that precede those, also sorted. Any other counts as temporary.
+    pub(super) retired: Vec<(u64, PathBuf)>,
     pub(super) snapshots: Vec<PathBuf>,
     /// Full-length preallocated segments. Shorter ones count as temporary.
     pub(super) spares: Vec<PathBuf>,
@@ -30,6 +32,7 @@ impl Listing {
                 _ if !kind.is_file() => listing.irregular.push(file),
                 Name::Identity => listing.identity = Some(file),
                 Name::Segment(number) => listing.segments.push((number, file)),
+                Name::Retired(number) => listing.retired.push((number, file)),
                 Name::Snapshot(_) => listing.snapshots.push(file),
                 Name::Spare if file.metadata()?.len() >= SEGMENT_BYTES => listing.spares.push(file),
                 Name::Spare | Name::Temporary => listing.temporary.push(file),
@@ -37,6 +40,10 @@ impl Listing {
             }
         }
         listing.segments.sort();
+        listing.retired.sort();
+        let first_live = listing.segments.first().map_or(0, |(number, _)| *number);
+        let strays = listing.retired.extract_if(.., |(number, _)| *number >= first_live);
+        listing.temporary.extend(strays.map(|(_, file)| file));
         Ok(listing)
     }
 

@@ -5,6 +5,7 @@ use super::listing::Listing;
 use crate::descriptors;
 use crate::identity::Identity;
 use crate::storage::datadir::{DataDir, fill_with_zeros};
+use crate::storage::old_entries::FoundLog;
 use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_kv_core::wal::{
@@ -19,6 +20,9 @@ use std::path::{Path, PathBuf};
 /// The chunk size for reading a snapshot.
 pub(in crate::storage) const READ_CHUNK_BYTES: usize = 64 << 10;
 
+/// A start reads at most this many retired segments, which bounds its time. Older ones are deleted.
+const RETIRED_SEGMENTS_MAX: usize = 16;
+
 /// The durable state of an intact data directory.
 #[derive(Debug)]
 pub struct RecoveredState {
@@ -30,6 +34,8 @@ pub struct RecoveredState {
     pub snapshot: Option<StoredSnapshot>,
     /// The position at which the log continues. Its entries have been moved to `durable`.
     pub replayed: Replayed,
+    /// Where the entries are on disk.
+    pub log: FoundLog,
 }
 
 /// An open snapshot file that has not been read yet.
@@ -65,6 +71,13 @@ impl RecoveredState {
         }
         // Read one segment at a time, reusing the buffer.
         let (mut replay, mut bytes) = (Replay::new(identity.salt), Vec::new());
+        let skipped = listing.retired.len().saturating_sub(RETIRED_SEGMENTS_MAX);
+        for (number, file) in &listing.retired[skipped..] {
+            bytes.clear();
+            // The replay notices what is missing, and forgets the entries before it.
+            let _ = File::open(file).and_then(|mut file| file.read_to_end(&mut bytes));
+            replay.push_retired(*number, &bytes);
+        }
         for (number, file) in &listing.segments {
             bytes.clear();
             let read = File::open(file).and_then(|mut file| file.read_to_end(&mut bytes));
@@ -76,6 +89,10 @@ impl RecoveredState {
             }
             replay.push(*number, &bytes).map_err(|error| replay_error(file, error))?;
         }
+        let (index, earlier_terms) = replay.take_index();
+        let first_live = listing.segments.first().map_or(0, |(number, _)| *number);
+        let first_kept = listing.retired.first().map_or(first_live, |(number, _)| *number);
+        let log = FoundLog { index, salt: identity.salt, first_kept, first_live };
         let mut replayed = replay.finish().map_err(|error| replay_error(dir.path(), error))?;
         let meta = replayed.snapshot.clone();
         let snapshot = meta
@@ -84,8 +101,8 @@ impl RecoveredState {
             .transpose()?;
         let entries = std::mem::take(&mut replayed.entries);
         let Replayed { hard_state, commit, .. } = replayed;
-        let durable = Durable { hard_state, snapshot: meta, entries, commit };
-        Ok(Self { identity, durable, snapshot, replayed })
+        let durable = Durable { hard_state, snapshot: meta, entries, commit, earlier_terms };
+        Ok(Self { identity, durable, snapshot, replayed, log })
     }
 
     /// The number of the last log segment, or 0 if there is none.

@@ -105,7 +105,7 @@ fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
     let fatal = Fatal::default();
     let (disk, mut state, thread) = writer::start(
         opened.dir,
-        wal,
+        (wal, opened.log),
         None,
         opened.spares,
         4,

@@ -33,13 +33,13 @@ struct Running {
 
 impl Running {
     fn start(path: &Path) -> Self {
-        let recovery::Opened { dir, identity, replayed, spares, .. } = open(path);
+        let recovery::Opened { dir, identity, replayed, log, spares, .. } = open(path);
         let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
         let current = replayed.tail.segments.last().map(|(number, _)| *number);
         let fatal = Fatal::default();
         let (disk, state, thread) = start(
             dir,
-            wal,
+            (wal, log),
             current,
             spares,
             4,
@@ -108,6 +108,8 @@ fn writes_across_segments_are_recovered_in_order() {
 fn compacted_segments_are_recycled_and_their_records_do_not_reappear() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
+    let nothing = raft_kv_core::wal::LogRetention { after: Index(0), bytes_max: 0 };
+    running.disk.old_entries.set_retention(nothing, 0);
     for index in 1..=100 {
         let before = names(directory.path(), "segment-");
         let is_snapshot = index % 40 == 0;
@@ -167,7 +169,7 @@ fn retirement_keeps_a_newer_snapshot_that_is_not_logged_yet() {
     let ids = [(1, 4), (2, 3), (2, 5), (2, 6)].map(|(term, index)| EntryId::new(term, index));
     ids.iter()
         .for_each(|id| dir.store(&dir.snapshot(*id), |file| file.write_all(b"bytes")).unwrap());
-    spares.retire(1, Some(ids[2]));
+    spares.retire(1..1, Some(ids[2]));
     spares.stop();
     assert_eq!(ids.map(|id| dir.snapshot(id).exists()), [false, false, true, true]);
 }

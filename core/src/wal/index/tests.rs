@@ -1,0 +1,147 @@
+use super::*;
+use crate::id::{ClusterId, Incarnation, NodeId, Term};
+use crate::raft::{Payload, SnapshotMeta};
+use crate::time::ClusterTime;
+use crate::wal::{Owner, Replay, Replayed, Wal};
+use rand_core::{Rng as _, SeedableRng as _};
+use rand_pcg::Pcg32;
+use std::collections::BTreeMap;
+
+const SALT: u32 = 7;
+const SEGMENT_BYTES: u64 = 512;
+
+/// A log of random writes, many of which replace entries, and what it should contain.
+struct Written {
+    segments: BTreeMap<u64, Vec<u8>>,
+    first_live: u64,
+    index: LogIndex,
+    entries: Vec<Entry>,
+}
+
+impl Written {
+    /// Ends with a snapshot of all entries.
+    fn new(rng: &mut Pcg32) -> Self {
+        let owner = Owner { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
+        let mut wal = Wal::resume(owner, SALT, SEGMENT_BYTES, &Replayed::default());
+        let (segments, index, entries) = Default::default();
+        let (mut log, mut term) = (Self { segments, first_live: 1, index, entries }, 1);
+        for time in 0..40 {
+            let replaced = (rng.next_u32() as usize % 12).saturating_sub(7).min(log.entries.len());
+            term += u64::from(replaced > 0);
+            log.entries.truncate(log.entries.len() - replaced);
+            let entry = Entry { term: Term(term), time: ClusterTime(time), payload: Payload::Noop };
+            let entries = vec![entry; 1 + rng.next_u32() as usize % 4];
+            let first = Index(log.entries.len() as u64 + 1);
+            let write = Write { first, entries, ..Write::default() };
+            let ops = wal.append(&write);
+            log.index.add_write(&write, &ops);
+            log.entries.extend(write.entries);
+            log.execute(ops);
+            wal.on_synced();
+            if time % 3 == 0 {
+                log.execute(wal.append_sync_marker(Index(0)).unwrap());
+            }
+        }
+        let last = EntryId::new(term, log.entries.len() as u64);
+        log.execute(wal.append_stored_snapshot(SnapshotMeta { last, ..SnapshotMeta::default() }));
+        log
+    }
+
+    fn execute(&mut self, ops: Vec<Op>) {
+        for op in ops {
+            match op {
+                Op::OpenSegment { number, bytes, mut header } => {
+                    header.resize(bytes as usize, 0);
+                    self.segments.insert(number, header);
+                }
+                Op::Write { number, offset, bytes } => {
+                    let segment = self.segments.get_mut(&number).unwrap();
+                    segment[offset as usize..][..bytes.len()].copy_from_slice(&bytes);
+                }
+                Op::Retire { segment, .. } => self.first_live = segment,
+                _ => unreachable!(),
+            }
+        }
+    }
+
+    fn read(&self, index: &LogIndex, after: Index) -> (Vec<Entry>, Option<Run>) {
+        let last = Index(self.entries.len() as u64);
+        let bytes = |run: &Run| {
+            let segment = self.segments.get(&run.segment)?;
+            segment.get(run.offset as usize..(run.offset + run.bytes) as usize).map(<[u8]>::to_vec)
+        };
+        let range = LogRange { first: after.next(), last, bytes_max: usize::MAX };
+        range.read(SALT, |at| index.locate(at), bytes)
+    }
+
+    fn restart(&self) -> (LogIndex, Vec<EntryId>) {
+        let mut replay = Replay::new(SALT);
+        for (number, bytes) in &self.segments {
+            if *number < self.first_live {
+                replay.push_retired(*number, bytes);
+            } else {
+                replay.push(*number, bytes).unwrap();
+            }
+        }
+        replay.take_index()
+    }
+}
+
+#[test]
+fn reads_skip_replaced_entries_before_and_after_a_restart() {
+    for seed in 0..200 {
+        let log = Written::new(&mut Pcg32::seed_from_u64(seed));
+        let (scanned, terms) = log.restart();
+        let mut ids =
+            Vec::from_iter((1..).zip(&log.entries).map(|(at, it)| EntryId::new(it.term.0, at)));
+        ids.dedup_by_key(|id| id.term);
+        assert_eq!((&scanned, terms[0], &terms[1..]), (&log.index, EntryId::default(), &ids[..]));
+        for after in 0..log.entries.len() {
+            assert_eq!(
+                log.read(&scanned, Index(after as u64)),
+                (log.entries[after..].to_vec(), None)
+            );
+        }
+    }
+}
+
+#[test]
+fn damage_to_a_retired_segment_never_yields_a_wrong_entry() {
+    let mut shortened = 0;
+    for seed in 0..500 {
+        let rng = &mut Pcg32::seed_from_u64(seed);
+        let mut log = Written::new(rng);
+        let number = 1 + rng.next_u64() % (log.first_live - 1);
+        let (segment, at) = (log.segments.get_mut(&number).unwrap(), rng.next_u32() as usize % 512);
+        match seed % 3 {
+            0 => segment[at] ^= 1,
+            1 => segment.truncate(at),
+            _ => drop(log.segments.remove(&number)),
+        }
+        let mut running = log.index.clone();
+        while let (entries, Some(damaged)) = log.read(&running, running.start()) {
+            assert!(log.entries[running.start().0 as usize..].starts_with(&entries));
+            running.discard(&damaged);
+        }
+        for index in [running, log.restart().0] {
+            let rest = log.entries[index.start().0 as usize..].to_vec();
+            assert_eq!(log.read(&index, index.start()), (rest, None), "seed {seed}");
+            shortened += u32::from(index.start() > Index(0));
+        }
+    }
+    assert!(shortened > 500);
+}
+
+#[test]
+fn retired_segments_are_kept_as_far_as_they_are_needed_and_fit() {
+    let log = Written::new(&mut Pcg32::seed_from_u64(1));
+    let retain = |after, bytes_max| {
+        let (mut index, retention) = (log.index.clone(), LogRetention { after, bytes_max });
+        (index.retain(log.first_live, retention, SEGMENT_BYTES), index.start())
+    };
+    assert_eq!(retain(Index(0), u64::MAX), (1, Index(0)));
+    assert_eq!(retain(Index(0), 2 * SEGMENT_BYTES + 1).0, log.first_live - 2);
+    assert_eq!(retain(Index(u64::MAX), u64::MAX).0, log.first_live);
+    let (first, start) = retain(Index(30), u64::MAX);
+    assert!(first == log.index.locate(Index(30)).unwrap().segment && start < Index(30));
+}

@@ -1,0 +1,82 @@
+//! Keeps retired segments, and reads old entries from them and from the live ones.
+
+use crate::disk::Disk;
+use crate::disk::pages::Pages;
+use crate::random::Random;
+use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::id::Index;
+use raft_kv_core::raft::Entry;
+use raft_kv_core::wal::{LogRange, LogRetention, Run};
+
+impl Disk {
+    /// Recycles the retired segments that `retention` does not keep. Returns the index after which
+    /// entries can be read.
+    pub(crate) fn retain(&mut self, retention: LogRetention, sometimes: &mut Sometimes) -> Index {
+        self.retention = retention;
+        self.recycle(sometimes);
+        self.index.start()
+    }
+
+    pub(super) fn recycle(&mut self, sometimes: &mut Sometimes) {
+        let Some(first_live) = self.synced.segments.keys().next() else { return };
+        if !self.synced.retired.is_empty() {
+            let was_served = self.index.start() <= self.retention.after;
+            let first_kept = self.index.retain(*first_live, self.retention, self.segment_bytes);
+            let is_lost = was_served && self.index.start() > self.retention.after;
+            sometimes.hit_if(is_lost, Point::NeededSegmentGaveWay);
+            self.synced.recycle(first_kept);
+        }
+    }
+
+    /// Reads entries. With `damage`, the first of them is in a file that cannot be read or, if that
+    /// is retired, in a damaged one.
+    pub(crate) fn read_log(
+        &mut self,
+        range: LogRange,
+        mut damage: Option<&mut Random>,
+        sometimes: &mut Sometimes,
+    ) -> Vec<Entry> {
+        let (salt, files) = (self.salt(), &mut self.synced);
+        let read = |run: &Run| {
+            let file = match (files.retired.get_mut(&run.segment), damage.take()) {
+                (Some(file), Some(random)) => {
+                    flip_bit(file, run.offset + random.below(run.bytes), random);
+                    &*file
+                }
+                (Some(file), None) => {
+                    sometimes.hit(Point::RetiredSegmentRead);
+                    &*file
+                }
+                (None, Some(_)) => return None,
+                (None, None) => files.segments.get(&run.segment)?,
+            };
+            Some(file.read_at(run.offset as usize, run.bytes as usize))
+        };
+        let (entries, damaged) = range.read(salt, |index| self.index.locate(index), read);
+        if let Some(run) = damaged {
+            sometimes
+                .hit_if(files.retired.contains_key(&run.segment), Point::RetiredSegmentDamaged);
+            self.index.discard(&run);
+        }
+        entries
+    }
+
+    /// Deletes a retired segment of a stopped node, or flips one of its bits.
+    pub(crate) fn damage_retired(&mut self, random: &mut Random) {
+        let retired = &mut self.synced.retired;
+        let position = random.below(retired.len() as u64) as usize;
+        let Some((&number, file)) = retired.iter_mut().nth(position) else { return };
+        if random.chance(500_000) {
+            let offset = random.below(file.len() as u64);
+            flip_bit(file, offset, random);
+        } else {
+            retired.remove(&number);
+        }
+    }
+}
+
+fn flip_bit(file: &mut Pages, offset: u64, random: &mut Random) {
+    if let [byte] = file.read_at(offset as usize, 1)[..] {
+        file.write(offset as usize, &[byte ^ (1 << random.below(8))]);
+    }
+}
