@@ -369,10 +369,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Flips a bit in the first record of a node's oldest retired segment.
+    /// Overwrites a node's oldest retired segment with zeros.
     pub(crate) fn damage(&mut self, id: NodeId) -> Result<(), String> {
         let oldest = self.node(id)?.storage.retired.values_mut().next();
-        oldest.ok_or("there is no retired segment")?[100] ^= 1;
+        oldest.ok_or("there is no retired segment")?.fill(0);
         Ok(())
     }
 
