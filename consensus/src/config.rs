@@ -6,7 +6,11 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// One node's settings. The members of the cluster are a [`Configuration`](crate::Configuration).
+///
+/// Start from [`Config::new`] and assign the fields that should differ, here and in the nested
+/// settings. Later releases may add fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Config {
     /// This node's ID.
     pub id: NodeId,
@@ -26,6 +30,11 @@ pub struct Config {
     /// Whether all nodes encode the same bytes for a snapshot of the same entry. A new leader then
     /// resumes its predecessor's transfer, which otherwise starts again. Off by default.
     pub identical_snapshots: bool,
+    /// Whether the caller keeps a snapshot for as long as it [is being
+    /// sent](crate::Inspection::sent_snapshots), even if it has taken newer ones. Otherwise each
+    /// new snapshot restarts the transfers. This is useful if the caller also keeps the [log on
+    /// disk](crate::Input::LogStart). Off by default.
+    pub keeps_sent_snapshots: bool,
     /// The additions to the paper's elections that are in use.
     pub extensions: Extensions,
     /// Timeouts and intervals.
@@ -49,6 +58,7 @@ impl Config {
             seed,
             bootstrap_delay: None,
             identical_snapshots: false,
+            keeps_sent_snapshots: false,
             extensions: Extensions::default(),
             timing: Timing::default(),
             limits: Limits::default(),
@@ -59,6 +69,7 @@ impl Config {
 /// Additions to the rules of Figure 2 that keep a cluster available under partial faults. Safety
 /// depends on neither of them. The default enables both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Extensions {
     /// Whether a node polls the voters before it increments its term (thesis §9.6). Otherwise a
     /// node that returns from a partition deposes the leader.
@@ -76,6 +87,11 @@ pub struct Extensions {
 impl Extensions {
     /// Elections as in Figure 2.
     pub const NONE: Self = Self { pre_vote: false, check_quorum: false };
+
+    /// Chooses the two additions of the same names.
+    pub const fn new(pre_vote: bool, check_quorum: bool) -> Self {
+        Self { pre_vote, check_quorum }
+    }
 }
 
 impl Default for Extensions {
@@ -87,6 +103,7 @@ impl Default for Extensions {
 /// Timeouts and intervals. By default, heartbeats are 50 ms apart, and elections begin after 300 to
 /// 600 ms.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Timing {
     /// How often an idle leader sends heartbeats. Several must fit into an election timeout, so
     /// that one lost heartbeat does not start an election.
@@ -148,7 +165,11 @@ impl Timing {
 }
 
 /// Bounds on sizes and counts. Nodes of one cluster may have different ones.
+///
+/// The limits on members, reads, held messages, writes, the entries of a message and what is in
+/// flight must be above 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Limits {
     /// Maximum number of members, including learners. The leader replicates to each of them.
     pub members_max: usize,
@@ -176,16 +197,11 @@ pub struct Limits {
     /// Maximum bytes of entries in one disk write. A larger entry is written on its own. All writes
     /// in flight must fit into the space that the caller reserves for a full disk.
     pub write_bytes_max: usize,
-    /// How many entries covered by the snapshot survive log compaction, so that a slightly lagging
-    /// follower does not need the snapshot. The default is 20,000.
+    /// How many entries covered by the snapshot stay in memory, so that a slightly lagging
+    /// follower needs neither the disk nor the snapshot. The default is 20,000.
     pub log_keep_entries: u64,
-    /// Maximum bytes of those retained entries. The default is about what a fast cluster writes in
-    /// one election timeout.
+    /// Maximum bytes of those retained entries. The default is 8 MiB.
     pub log_keep_bytes: usize,
-    /// Up to this many entries are retained for a follower that is catching up after a snapshot.
-    pub catch_up_entries_max: u64,
-    /// The same in bytes.
-    pub catch_up_bytes_max: usize,
     /// How many reads may wait for their confirmation. Beyond that, the oldest may be dropped.
     pub reads_max: usize,
     /// A leader counts as congested while more bytes of entries wait for their turn on its disk.
@@ -206,9 +222,7 @@ impl Default for Limits {
             writes_max: 4,
             write_bytes_max: 2 << 20,
             log_keep_entries: 20_000,
-            log_keep_bytes: 64 << 20,
-            catch_up_entries_max: 1_600_000,
-            catch_up_bytes_max: 512 << 20,
+            log_keep_bytes: 8 << 20,
             reads_max: 16_384,
             unwritten_bytes_max: 8 << 20,
         }

@@ -25,7 +25,7 @@
 //! let members = vec![Member::new(NodeId(1), "localhost:8001")];
 //! let config = Config::new(NodeId(1), Incarnation(1), members, 42);
 //! let mut now = Instant(0);
-//! let mut replica = Replica::restore(config, Durable::default(), now);
+//! let mut replica = Replica::restore(config, Durable::default(), now).unwrap();
 //!
 //! let request = Request::from(Write::set("city".into(), "Oslo".into(), Condition::Any));
 //! let (ticket, flow, caller) = (Ticket(1), Default::default(), Caller::Anonymous);
@@ -50,7 +50,7 @@
 //! its I/O and its time through these calls:
 //!
 //! ```text
-//! Replica::restore(config, durable, now) -> Replica
+//! Replica::restore(config, durable, now) -> Result<Replica, _>
 //! replica.step(now, input)        // a message, a request, a completed write, or a timer
 //! replica.effects_within(now, accounts) -> Effects // what to write, send, reply and run
 //! replica.deadline() -> Instant   // the latest time to step Input::Wake
@@ -79,6 +79,9 @@
 //! 9. Report the wall clock with `Input::WallClock`. Without it, revisions have no times.
 //! 10. For an [undo history](store::undo), step `UndoInput::Opened` first, and execute the `undo`
 //!     tasks in order. Finish them before a local snapshot is logged.
+//! 11. Run the [`fetches`](replica::Fetch) off the main loop. They read old entries and snapshots
+//!     for followers and archivers. Keep old segments of the log as
+//!     [`log_retention`](replica::Replica::log_retention) asks, and report where the log starts.
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
 //! `send` into frames, and frames into inputs.
