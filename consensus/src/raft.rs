@@ -317,7 +317,7 @@ impl Raft {
             return self.approach_term_of_leader(from, &message);
         }
         self.check_for_predecessor(from, &message);
-        if self.inspect().is_superseded() {
+        if self.inspect().is_superseded() || self.is_from_straggler(&message) {
             return;
         }
         let is_foreign = self.is_foreign(message.cluster_incarnation);

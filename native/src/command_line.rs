@@ -12,6 +12,7 @@ mod sources;
 mod tls;
 
 pub use demo::DemoArgs;
+pub use etcd::AutoCertificate;
 
 use crate::error::ExitError;
 use clap::error::ErrorKind;
@@ -105,6 +106,12 @@ struct Args {
     /// existing one. Use it in production, and create the cluster once with `raft-kv init`
     #[arg(long)]
     no_bootstrap: bool,
+
+    /// The URL to which `raft-cli backup --follow` archives this cluster. The node never contacts
+    /// it, but reports a missing backup, and advises a restore if it is empty. Implies
+    /// --no-bootstrap
+    #[arg(long, value_name = "URL")]
+    archive: Option<String>,
 
     /// The directory for the log and snapshots [default: ./raft-data/node-N]
     #[arg(long, value_name = "DIR")]
@@ -235,6 +242,9 @@ enum TaskCommand {
         /// The node's data directory
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
+        /// Permit an empty cluster although the node has --archive
+        #[arg(long)]
+        empty: bool,
     },
     #[command(flatten)]
     Offline(Box<offline::Command>),
@@ -279,6 +289,8 @@ pub enum Parsed {
         options: Box<NodeOptions>,
         /// What the process logs.
         logging: Logging,
+        /// The certificates to create first.
+        certificates: Vec<AutoCertificate>,
         /// If the node belongs to a demo, the file on which the demo holds a lock.
         demo_lock: Option<PathBuf>,
     },
@@ -301,7 +313,7 @@ impl Task {
     /// A file or directory is unusable.
     pub fn run(self) -> Result<(), ExitError> {
         match self.0 {
-            TaskCommand::Init { data_dir } => init(&data_dir),
+            TaskCommand::Init { data_dir, empty } => init(&data_dir, empty),
             TaskCommand::Etcd => {
                 Err(ExitError::usage("etcd is not the first argument; put it first".to_owned()))
             }
@@ -321,9 +333,9 @@ impl Task {
 }
 
 /// Permits a bootstrap in `data_dir`.
-fn init(data_dir: &Path) -> Result<(), ExitError> {
+fn init(data_dir: &Path, ignores_archive: bool) -> Result<(), ExitError> {
     let path = data_dir.display();
-    let line = if data_dir::permit_bootstrap(data_dir)? {
+    let line = if data_dir::permit_bootstrap(data_dir, ignores_archive)? {
         format!("OK ({path} may take part in a new cluster; run init on every initial member)")
     } else {
         format!("OK ({path} already belongs to a cluster; nothing was changed)")
@@ -402,7 +414,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         let advice = "give at most one duration and one size, or only off";
         ExitError::usage(format!("conflicting values for --history-retention; {advice}"))
     })?;
-    let Args { id, cluster, join, listen, no_bootstrap, data_dir, .. } = args;
+    let Args { id, cluster, join, listen, no_bootstrap, archive, data_dir, .. } = args;
     let id = id.unwrap_or(1);
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
     let own = listen.as_ref().map_or(DEFAULT_ADDRESS, |address| &address.0);
@@ -416,7 +428,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     };
     let mut options = NodeOptions {
         ports: args.ports.ports(&default.address),
-        no_bootstrap,
+        no_bootstrap: no_bootstrap || archive.is_some(),
+        archive,
         timing,
         history_retention,
         undo_retention: args.undo_retention.unwrap_or(default.undo_retention),
@@ -441,7 +454,12 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     options.profile = args.ports.profile(&options);
     options.validate()?;
     let logging = Logging { format: args.log_format, level: Level::INFO, notices: Vec::new() };
-    Ok(Parsed::Run { options: Box::new(options), logging, demo_lock: args.demo_lock })
+    Ok(Parsed::Run {
+        options: Box::new(options),
+        logging,
+        certificates: Vec::new(),
+        demo_lock: args.demo_lock,
+    })
 }
 
 #[cfg(test)]

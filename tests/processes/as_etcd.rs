@@ -1,5 +1,7 @@
 //! Nodes that run with etcd's flags.
 
+mod recovery;
+
 use crate::connections::peer_id;
 use crate::files::contents;
 use crate::harness::{self, Cluster, CommandOutput, Node, Port, WAIT_TIMEOUT, binary, wait_until};
@@ -15,6 +17,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 use tokio_tungstenite::client_async;
 use tokio_tungstenite::tungstenite::Message;
@@ -119,6 +122,22 @@ fn member_is_added_promoted_moved_removed_and_replaced() {
 }
 
 #[test]
+fn member_that_was_added_later_is_refilled_under_the_flags_of_a_new_cluster() {
+    let mut members = Members::prepare(2);
+    members.start(1, &[1], "new");
+    members.wait_until_ready();
+    assert_eq!(members.cluster.cli(["set", "key", "value"]).code, 0);
+    let learner = json!({ "peerURLs": [members.peer_url(2)], "isLearner": true });
+    members.call(1, "add", &learner).unwrap();
+    let mut rebuilt = members.command(2, &[1, 2], "new");
+    let rebuilt = CommandOutput::run(rebuilt.arg("--initial-cluster-token=other"));
+    assert!(rebuilt.code == 9 && rebuilt.stderr.contains("wrong cluster"), "{rebuilt:?}");
+    members.start(2, &[1, 2], "new");
+    let get = ["--cluster", members.cluster.address(2), "get", "key"];
+    wait_until("the member serves", || members.cluster.cli(get).stdout == "value\n");
+}
+
+#[test]
 fn restored_members_refill_one_that_was_not_restored() {
     let source = Cluster::start_with_size(1, 0);
     let file = source.dir().join("backup").display().to_string();
@@ -168,7 +187,7 @@ fn new_cluster_ignores_a_dial_that_is_meant_for_another_address() {
 }
 
 #[test]
-fn data_directory_of_etcd_is_refused_untouched() {
+fn incomplete_data_directory_of_etcd_is_refused_untouched() {
     let members = Members::prepare(1);
     let dir = members.cluster.data_dir(1);
     fs::create_dir_all(dir.join("member/snap")).unwrap();
@@ -177,6 +196,49 @@ fn data_directory_of_etcd_is_refused_untouched() {
         assert!(output.code == 9 && output.stderr.contains("etcdctl snapshot save"), "{output:?}");
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
     }
+}
+
+#[test]
+fn launcher_gets_its_line_port_zero_and_a_unix_socket() {
+    let mut members = Members::prepare(1);
+    let socket = members.cluster.dir().join("etcd.sock");
+    let urls = format!("unix://{},http://{}", socket.display(), members.cluster.address(1));
+    // The second start finds the socket of a killed process.
+    for _ in 0..2 {
+        let mut command = members.command(1, &[1], "new");
+        command.args(["--listen-peer-urls=http://localhost:0", "--listen-client-urls", &urls]);
+        command.args(["--unsafe-no-fsync", "--enable-v2", "--wal-dir=unused"]);
+        members.cluster.start_as(1, command);
+        let is_ready = |line: &str| line.contains("ready to serve client requests");
+        members.cluster.diagnostics(1).wait_for("etcd's line", is_ready);
+        let (mut stream, mut response) = (UnixStream::connect(&socket).unwrap(), String::new());
+        write!(stream, "GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+            .unwrap();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        members.cluster.kill(1);
+    }
+}
+
+#[test]
+fn peers_with_automatic_tls_find_themselves_in_a_list_of_names() {
+    let mut members = Members { tls_up_to: 2, ..Members::prepare(2) };
+    let url = |number, host| {
+        format!("https://{host}:{}", members.peer_url(number).rsplit_once(':').unwrap().1)
+    };
+    let list = format!("--initial-cluster=m1={},m2={}", url(1, "localhost"), url(2, "localhost"));
+    let own = [1, 2].map(|number| url(number, "127.0.0.1"));
+    for (number, own) in (1..).zip(own) {
+        let mut command = members.command(number, &[1, 2], "new");
+        command.args(["--peer-auto-tls", &list, "--initial-advertise-peer-urls", &own]);
+        command.args(["--listen-peer-urls", &own]);
+        members.cluster.start_as(number, command);
+    }
+    members.wait_until_ready();
+    members
+        .cluster
+        .diagnostics(1)
+        .wait_for("the warning", |it| it.contains("authenticates nobody"));
 }
 
 /// Scripts add their users right after they have started etcd.

@@ -36,6 +36,7 @@ mod lock;
 mod member;
 mod output;
 mod output_file;
+mod restore;
 mod revert;
 pub mod shared;
 mod status;
@@ -179,7 +180,15 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         Command::Usage(args) => usage::run(args, &client, output).await,
         Command::Compact { revision } => keys::compact(&client, revision, output).await,
         Command::Backup(args) => {
-            backup::run(args, &cli.cluster.addresses, &client, cli.timeout, output).await
+            backup::run(
+                args,
+                &cli.cluster.addresses,
+                &client,
+                &cli.connect.paths(),
+                cli.timeout,
+                output,
+            )
+            .await
         }
         Command::ImportEtcd(args) => {
             import::run(args, cli.connect.login()?, cli.timeout, output).await
@@ -200,7 +209,12 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
             survey().await?.require_response()?;
             ui::run(&args, page, &cli.cluster.addresses, &options, output).await
         }
-        Command::Init => init::run(&cli.cluster.addresses, &options, cli.timeout, output).await,
+        Command::Init { empty } => {
+            init::run(&cli.cluster.addresses, &options, cli.timeout, empty, output).await
+        }
+        Command::Restore(args) => {
+            restore::run(args, &cli.cluster.addresses, &options, cli.timeout, output).await
+        }
         Command::Upgrade(command) => upgrade::run(command, survey().await?, &client, output).await,
         Command::Member(command) => {
             member::run(command, &cli.cluster.addresses, &client, cli.timeout, output).await

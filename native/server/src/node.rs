@@ -11,6 +11,7 @@ mod by_address;
 mod capacity;
 mod certificates;
 pub(crate) mod control;
+mod force;
 mod init;
 pub(crate) mod resources;
 mod restored;
@@ -32,7 +33,7 @@ use crate::storage::history_file::Recorder;
 use crate::storage::recovery::Opened;
 use crate::storage::undo::{UndoQueue, UndoTasks};
 use crate::storage::writer::{self, DiskState, WriterHandle};
-use crate::storage::{bootstrap_marker, diverged, superseded};
+use crate::storage::{bootstrap_marker, diverged, import, superseded, upload};
 use crate::view::ReplicaView;
 use backstop::Sampler;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
@@ -49,6 +50,7 @@ use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::write_bytes_max;
 use raft_kv_core::telemetry::bundle::NodeSettings;
 use raft_kv_core::wal::{SEGMENT_BYTES, Wal};
+use raft_kv_core::wire::RestoreOrder;
 use raft_kv_net::address::{host_and_port, is_loopback};
 use raft_kv_net::clock::Clock;
 use resources::MemoryPlan;
@@ -69,6 +71,8 @@ enum Exit {
     DataLoss(DataLoss),
     /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
     Init,
+    /// `raft-cli restore` has uploaded a backup, so the node restores it and restarts.
+    Restore(RestoreOrder),
 }
 
 /// The threads of an incarnation. They are joined outside its runtime, because that blocks.
@@ -116,6 +120,12 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         data_loss = match exit? {
             Exit::DataLoss(loss) => Some(loss),
             Exit::Init => None,
+            Exit::Restore(order) => {
+                if let Err(error) = upload::restore(options, &order) {
+                    warn!("cannot restore the uploaded backup: {error}");
+                }
+                None
+            }
             Exit::Stopped => return Ok(()),
         };
     }
@@ -161,7 +171,7 @@ async fn run_incarnation(
     let memory = options.memory_bytes.unwrap_or_else(|| memory_bytes(options.request_bytes_max));
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
-    let is_marked = bootstrap_marker::exists(&options.data_dir);
+    let is_marked = bootstrap_marker::exists(&options.data_dir, options.archive.is_some());
     let connect = tls.connect_options();
     let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
     let bootstrapped = tokio::select! {
@@ -176,6 +186,7 @@ async fn run_incarnation(
     let identity = opened.identity.clone();
     let awaits_init =
         options.no_bootstrap && options.is_initial_member() && identity.segment == 0 && !is_marked;
+    bootstrap_marker::record_archive(&opened.dir, options.archive.as_ref().filter(|_| awaits_init));
     let settings = Settings {
         options: options.clone(),
         identity,
@@ -261,6 +272,9 @@ async fn run_incarnation(
         }
     });
     let _ = control.listening.set(());
+    if is_by_address {
+        tokio::spawn(by_address::announce_readiness(view.clone()));
+    }
     let notifies_systemd = control.hooks.notifies_systemd && systemd::is_enabled();
     tokio::select! {
         () = control.stop.wait() => {}
@@ -281,6 +295,7 @@ async fn run_incarnation(
             return Err(error);
         }
         () = init::requested(settings, view, is_marked) => return Ok(Exit::Init),
+        order = api.restore_order.wait() => return Ok(Exit::Restore(order.clone())),
         never = systemd::report(inbox), if notifies_systemd => match never {},
         _ = control.fatal.wait() => return Ok(Exit::Stopped),
     }
@@ -313,6 +328,7 @@ fn reported_settings(options: &NodeOptions, listener: &Listener, quota_bytes: u6
         quota_bytes,
         data_dir: options.data_dir.display().to_string(),
         no_bootstrap: options.no_bootstrap,
+        archive: options.archive.clone(),
         election_timeout_ms: timing.election_timeout_min.as_millis() as u64,
         heartbeat_interval_ms: timing.heartbeat_interval.as_millis() as u64,
         read_lease_drift_percent: timing.read_lease_drift_percent,
@@ -330,7 +346,7 @@ async fn mark_if_diverged(view: Arc<ReplicaView>, dir: PathBuf) {
 
 /// Warns if a host name that looks public resolves only to loopback addresses.
 fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
-    for port in options.ports.iter().filter(|port| listener.is_loopback_only(port)) {
+    for port in options.ports.iter().filter(|it| !it.is_unix && listener.is_loopback_only(it)) {
         let (host, port) = host_and_port(&port.address);
         if !is_loopback(host) {
             warn!(
@@ -438,6 +454,7 @@ fn restore(
         incarnation,
         initial_members: initial_members.collect(),
         bootstrap_delay: Some(link::Settings::new(&options.timing).redial_delay_max()),
+        is_restored: import::is_restored(&options.data_dir),
         no_duplicates: true,
         seed: random()?,
         extensions: Extensions::default(),

@@ -14,7 +14,7 @@ use raft_kv_core::config::{
 };
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
-use raft_kv_net::address::{Address, Addresses, parse_bind_address};
+use raft_kv_net::address::{Address, Addresses, parse_listen_address};
 use raft_kv_net::certificates::TlsOptions;
 use raft_kv_net::password::BCRYPT_COSTS;
 use std::path::PathBuf;
@@ -58,6 +58,9 @@ pub struct NodeOptions {
     pub mode: BootstrapMode,
     /// Whether the node must not create a new cluster.
     pub no_bootstrap: bool,
+    /// The URL at which an archiver is meant to back the cluster up. The node never contacts it,
+    /// but names it in its advice, and reports a missing backup.
+    pub archive: Option<String>,
     /// The data directory.
     pub data_dir: PathBuf,
     /// The timeouts, and whether read leases are enabled.
@@ -121,6 +124,10 @@ pub struct InitialCluster {
     pub is_new: bool,
     /// If not, [`NodeOptions::address`] is only a default, which the data directory overrides.
     pub is_address_given: bool,
+    /// etcd's `--force-new-cluster`: the node drops the other members of its data directory.
+    pub is_forced: bool,
+    /// etcd's `--wal-dir`. It is only read, to convert a data directory of etcd.
+    pub wal_dir: Option<PathBuf>,
 }
 
 impl NodeOptions {
@@ -174,6 +181,7 @@ impl NodeOptions {
             cluster_token: None,
             mode,
             no_bootstrap: false,
+            archive: None,
             data_dir,
             timing: Timing { state_check_interval, ..Timing::default() },
             history_retention: Retention::default(),
@@ -229,6 +237,15 @@ impl NodeOptions {
             let message = format!("--bcrypt-cost {cost} is out of range; give {min} to {max}");
             return Err(NodeError::options(message));
         }
+        // Every user may see the URL.
+        let is_url = |url: &String| {
+            let has_scheme = url.starts_with("s3://") || url.starts_with("file:///");
+            has_scheme && !url.contains(['@', '?']) && !url.contains(char::is_control)
+        };
+        if !self.archive.iter().all(is_url) {
+            let advice = "give s3://BUCKET/PREFIX or file:///DIRECTORY, without credentials";
+            return Err(NodeError::options(format!("--archive is malformed; {advice}")));
+        }
         validate_timing(&self.timing).and(self.validate_addresses()).map_err(NodeError::options)
     }
 
@@ -254,9 +271,14 @@ impl NodeOptions {
     }
 
     fn validate_ports(&self) -> Result<(), String> {
-        for (number, Port { address, .. }) in self.ports.iter().enumerate() {
-            parse_bind_address(address)?;
-            if self.ports[..number].iter().any(|earlier| earlier.address == *address) {
+        for (number, Port { address, traffic, is_unix, .. }) in self.ports.iter().enumerate() {
+            if !is_unix {
+                parse_listen_address(address)?;
+            } else if traffic.has_peers() {
+                return Err("peers cannot use a Unix socket; give a host and a port".to_owned());
+            }
+            let is_any = !is_unix && address.ends_with(":0");
+            if !is_any && self.ports[..number].iter().any(|earlier| earlier.address == *address) {
                 return Err(format!("{address} has two listeners; give each its own port"));
             }
         }

@@ -3,7 +3,7 @@
 //! | data directory | cluster | id |
 //! |---|---|---|
 //! | intact, with a log | any | the directory's; the initial cluster is ignored |
-//! | without a log | new | the position of the node's address |
+//! | without a log | new | the position of the node's address, unless it was added again |
 //! | without a log | existing | that of the member at the node's address |
 //! | corrupt | any | the same |
 
@@ -14,19 +14,26 @@ use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::settings::Settings;
 use crate::storage::recovery::{Content, Inspected};
 use crate::transport::Transport;
+use crate::transport::probe::same_endpoint;
 use crate::view::ReplicaView;
 use futures_util::future::join_all;
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{ClusterId, NodeId};
+use raft_kv_core::raft::Member;
 use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::store::auth::Caller;
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
+use tracing::info;
 
 /// How often a node without a leader asks whether it is still a member.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a starting node checks whether it is ready.
+const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The equivalent options with an id, and with one of the other modes.
 ///
@@ -37,19 +44,24 @@ pub(super) async fn resolve(
     connect: &ConnectOptions,
     inspected: &Inspected,
 ) -> Result<NodeOptions, NodeError> {
-    let BootstrapMode::ByAddress(InitialCluster { addresses, is_new, is_address_given }) =
+    let BootstrapMode::ByAddress(InitialCluster { addresses, is_new, is_address_given, .. }) =
         &options.mode
     else {
         return Ok(options.clone());
     };
-    let own = &options.address;
+    let given = &options.address;
+    // As in etcd, the list may have a name where the node advertises its address, or the reverse.
+    let alias =
+        if addresses.contains(given) { None } else { same_endpoint(given, addresses).await };
+    let own = alias.unwrap_or(given);
     let others: Vec<&String> = addresses.iter().filter(|address| *address != own).collect();
-    let mut address = own;
+    let mut address = own.clone();
     let (id, mode) = match &inspected.content {
         Content::Intact(recovered) if !inspected.has_no_log() => {
             let id = recovered.identity.node;
             let stored = recovered.configuration().and_then(|it| it.members.get(&id));
-            address = stored.filter(|_| !is_address_given).map_or(own, |member| &member.address);
+            let stored = stored.map(|member| &member.address);
+            address = stored.filter(|it| !is_address_given || *it == own).unwrap_or(given).clone();
             (id, BootstrapMode::Join(Vec::new()))
         }
         Content::Corrupt { reason, .. } if others.is_empty() => {
@@ -63,9 +75,14 @@ pub(super) async fn resolve(
                      --initial-advertise-peer-urls"
                 ))
             })?;
-            (NodeId(id), BootstrapMode::Cluster(addresses.clone()))
+            let initial = (NodeId(id), BootstrapMode::Cluster(addresses.clone()));
+            find_later_member(options, NodeId(id), own, addresses, connect).await.unwrap_or(initial)
         }
-        _ => find_member(own, &others, connect).await?,
+        _ => {
+            let (member, mode) = find_member([given, own], &others, connect).await?;
+            address = member.address;
+            (member.id, mode)
+        }
     };
     if inspected.has_no_log() && inspected.check_owner(id, None).is_err() {
         return Err(NodeError::identity(format!(
@@ -73,15 +90,46 @@ pub(super) async fn resolve(
             options.data_dir.display()
         )));
     }
-    Ok(NodeOptions { id, mode, address: address.clone(), ..options.clone() })
+    Ok(NodeOptions { id, mode, address, ..options.clone() })
 }
 
-/// Asks the `others` for the id of the member at `own`. The most recent configuration decides.
-async fn find_member(
+/// Finds the member at `own` if it is not the initial member `id` of a cluster at `addresses`,
+/// because it was added later. Templates often leave `--initial-cluster-state=new` in place.
+///
+/// The cluster must have been created with this node's token, by some of `addresses`. An operator
+/// who rebuilds a cluster with another token does not want the old one.
+async fn find_later_member(
+    options: &NodeOptions,
+    id: NodeId,
     own: &str,
+    addresses: &[String],
+    connect: &ConnectOptions,
+) -> Option<(NodeId, BootstrapMode)> {
+    let was_founded_by = |cluster: ClusterId, subset: u32| {
+        let chosen = (0..).zip(addresses).filter(|(bit, _)| subset >> bit & 1 == 1);
+        let founders: Vec<String> = chosen.map(|(_, address)| address.clone()).collect();
+        options.cluster_id(&founders).has_same_addresses(cluster)
+    };
+    let everyone = (1 << addresses.len()) - 1;
+    let responses = addresses.iter().filter(|at| *at != own).map(async |at| {
+        let (welcome, status) = raft_kv_client::status(at, connect, JOIN_TIMEOUT).await.ok()?;
+        let is_related = (1..=everyone).rev().any(|it| was_founded_by(welcome.cluster, it));
+        (is_related && status.commit_index.0 > 0).then_some((at, welcome.cluster, status))
+    });
+    let responses = join_all(responses).await.into_iter().flatten();
+    let (at, cluster, status) =
+        responses.max_by_key(|(.., it)| (it.commit_index, it.last_index))?;
+    let member = status.configuration.member_at(own)?;
+    let is_initial = member.id == id && was_founded_by(cluster, everyone);
+    (!is_initial).then(|| (member.id, BootstrapMode::Join(vec![at.clone()])))
+}
+
+/// Asks the `others` for the member at either address. The most recent configuration decides.
+async fn find_member(
+    [own, alias]: [&str; 2],
     others: &[&String],
     connect: &ConnectOptions,
-) -> Result<(NodeId, BootstrapMode), NodeError> {
+) -> Result<(Member, BootstrapMode), NodeError> {
     let responses =
         join_all(others.iter().map(|at| raft_kv_client::status(at, connect, JOIN_TIMEOUT))).await;
     let statuses = others.iter().zip(&responses);
@@ -93,13 +141,22 @@ async fn find_member(
             failure.map_or("it lists none".to_owned(), ToString::to_string)
         )));
     };
-    let member = status.configuration.member_at(own).ok_or_else(|| {
+    let member = [own, alias].into_iter().find_map(|it| status.configuration.member_at(it));
+    let member = member.ok_or_else(|| {
         NodeError::identity(format!(
             "the cluster has no member at {own}; run etcdctl member add first, or correct \
              --initial-advertise-peer-urls"
         ))
     })?;
-    Ok((member.id, BootstrapMode::Join(vec![at.clone()])))
+    Ok((member.clone(), BootstrapMode::Join(vec![at.clone()])))
+}
+
+/// Logs etcd's line for which launchers wait, once the node has a leader and has caught up.
+pub(super) async fn announce_readiness(view: Arc<ReplicaView>) {
+    while view.leader().is_none() || view.is_starting() || view.is_unavailable() {
+        sleep(READINESS_POLL_INTERVAL).await;
+    }
+    info!("ready to serve client requests");
 }
 
 /// Resolves if another cluster dials a node that is about to bootstrap one alone.

@@ -5,32 +5,36 @@
 
 use crate::error::NodeError;
 use crate::identity::{Identity, Origin, random};
-use crate::storage::datadir::{
-    DataDir, create_directory, create_marker, create_private, fill_with_zeros, io_error,
-    sync_directory,
-};
-use crate::storage::layout::{self, MEMBER, SNAP, WAL};
+use crate::storage::datadir::{DataDir, create_marker, create_private, fill_with_zeros, io_error};
+use crate::storage::layout::{self, SNAP, WAL};
 use crate::storage::name::own_files;
 use raft_kv_backup::Progress;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_core::raft::HardState;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{Op, Replayed, SEGMENT_BYTES, Snapshot, Wal, Write};
-use raft_kv_net::clock::wall_time;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The name of the marker, an empty file in `member`.
 const MARKER: &str = "restoring";
+
+/// An empty file in `member` if the node began with a restored state.
+pub(super) const RESTORED: &str = "restored";
 
 /// The directory that exists at the root of an otherwise empty file system.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// How much of the snapshot is encoded at a time.
 const CHUNK_BYTES: usize = 256 << 10;
+
+/// Whether the node of the data directory `path` began with a restored state.
+pub(crate) fn is_restored(path: &Path) -> bool {
+    layout::member(path).join(RESTORED).exists()
+}
 
 /// Checks that no restore into `path` was interrupted.
 ///
@@ -80,43 +84,6 @@ pub fn check_target(path: &Path) -> Result<(), NodeError> {
     )))
 }
 
-/// Durably moves the data in `path` to the new data directory `PATH/before-restore-SECONDS`, unless
-/// [`check_target`] accepts it. Returns that directory, if any. `path` itself stays, because it may
-/// be a mount point or a link.
-///
-/// # Errors
-/// The directory is in use, or its `member` cannot be renamed.
-pub fn move_aside(path: &Path) -> Result<Option<PathBuf>, NodeError> {
-    if check_target(path).is_ok() {
-        return Ok(None);
-    }
-    layout::finish_move(path)?;
-    let _lock = DataDir::lock(path)?;
-    if layout::check(path)? {
-        layout::move_into_member(path)?;
-    }
-    let member = layout::member(path);
-    let names = (wall_time().0 / 1_000_000..).map(|it| path.join(format!("before-restore-{it}")));
-    let aside = { names }.find(|it| !it.exists()).expect("the range has no end");
-    let rename = || {
-        // The new data would not be on the disk that the link leads to.
-        if member.is_symlink() {
-            return Err(io::Error::other("it is a link"));
-        }
-        create_directory(&aside)?;
-        fs::rename(&member, aside.join(MEMBER))?;
-        sync_directory(&aside).and_then(|()| sync_directory(path))
-    };
-    rename().map_err(|error| {
-        let _ = fs::remove_dir(&aside);
-        NodeError::other(format!(
-            "cannot rename {} ({error}); move all its files elsewhere, and restore again",
-            member.display()
-        ))
-    })?;
-    Ok(Some(aside))
-}
-
 /// Durably creates the data directory of `node` at `path`, from the results of
 /// [`Backup::restore`](raft_kv_backup::Backup::restore).
 ///
@@ -129,33 +96,12 @@ pub fn create(
     snapshot: Snapshot,
     progress: &Progress,
 ) -> Result<(), NodeError> {
-    let members = snapshot.meta.configuration.members.values();
-    let identity = &Identity {
-        cluster,
-        node,
-        incarnation: Incarnation(random()?.max(1)),
-        salt: random()? as u32,
-        starts: 0,
-        segment: 1,
-        origin: Origin::Bootstrapped(members.map(|member| member.address.clone()).collect()),
-    };
     let dir = if path.exists() { DataDir::lock(path)? } else { DataDir::create(path)? };
     check_target(path)?;
     let dir = dir.prepare_member()?;
-    // This is what a node logs when it installs a leader's snapshot.
-    let last = snapshot.meta.last;
-    let install = Write {
-        hard_state: Some(HardState { term: last.term, vote: None }),
-        installed: Some(Box::new(snapshot.meta.clone())),
-        commit: last.index,
-        ..Write::default()
-    };
     let write = || {
         create_marker(dir.path(), MARKER)?;
-        own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
-        dir.store(&dir.snapshot(last), |file| write_snapshot(file, snapshot, progress))?;
-        write_log(&dir, identity, &install)?;
-        dir.write_identity(identity, &mut Vec::new())?;
+        write_files(&dir, cluster, node, snapshot, progress)?;
         fs::remove_file(dir.path().join(MARKER))?;
         dir.sync()
     };
@@ -166,6 +112,41 @@ pub fn create(
             path.display()
         ))
     })
+}
+
+/// Replaces a node's files in `dir` with those of a new incarnation that starts from `snapshot`.
+/// The caller keeps nodes from starting on the result of a crash.
+pub(super) fn write_files(
+    dir: &DataDir,
+    cluster: ClusterId,
+    node: NodeId,
+    snapshot: Snapshot,
+    progress: &Progress,
+) -> io::Result<()> {
+    let random = || random().map_err(io::Error::other);
+    let members = snapshot.meta.configuration.members.values();
+    let identity = &Identity {
+        cluster,
+        node,
+        incarnation: Incarnation(random()?.max(1)),
+        salt: random()? as u32,
+        starts: 0,
+        segment: 1,
+        origin: Origin::Bootstrapped(members.map(|member| member.address.clone()).collect()),
+    };
+    // This is what a node logs when it installs a leader's snapshot.
+    let last = snapshot.meta.last;
+    let install = Write {
+        hard_state: Some(HardState { term: last.term, vote: None }),
+        installed: Some(Box::new(snapshot.meta.clone())),
+        commit: last.index,
+        ..Write::default()
+    };
+    create_marker(dir.path(), RESTORED)?;
+    own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
+    dir.store(&dir.snapshot(last), |file| write_snapshot(file, snapshot, progress))?;
+    write_log(dir, identity, &install)?;
+    dir.write_identity(identity, &mut Vec::new())
 }
 
 /// Creates a log that holds only `write`. Its snapshot, if any, must be in place.

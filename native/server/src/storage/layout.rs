@@ -31,7 +31,7 @@ const MEMBER_NEW: &str = "member.tmp";
 const MOVING: &str = "moving";
 
 /// The files of a flat directory that have no [`Name`].
-const OTHER_FLAT_FILES: [&str; 5] =
+pub(super) const OTHER_FLAT_FILES: [&str; 5] =
     ["labels", "raft-kv.history", "superseded", "diverged", "restoring"];
 
 /// The folder `member` of the data directory `root`.
@@ -111,7 +111,7 @@ pub(super) fn move_into_member(root: &Path) -> Result<(), NodeError> {
 ///
 /// # Errors
 /// The directory is in use or cannot be written.
-pub(crate) fn finish_move(root: &Path) -> Result<(), NodeError> {
+pub(super) fn finish_move(root: &Path) -> Result<(), NodeError> {
     if member(root).join(MOVING).exists() {
         let _lock = DataDir::lock(root)?;
         move_into_member(root)?;
