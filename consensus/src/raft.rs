@@ -13,6 +13,7 @@
 //! |---|---|
 //! | Elections, pre-vote, leadership transfer | [`election`], [`failover`], [`transfer`] |
 //! | Log replication and commit, leader side | [`replication`], `progress`, `quorum` |
+//! | Entries that a follower needs from the disk | [`catch_up`] |
 //! | Log replication, follower side | [`following`] |
 //! | Linearizable reads | [`reads`] |
 //! | Log compaction and InstallSnapshot | [`snapshot`] |
@@ -26,6 +27,7 @@
 //! skipped when reading; see [`crate::injected`].
 
 mod bootstrap;
+pub(crate) mod catch_up;
 pub(crate) mod change;
 mod contact;
 pub(crate) mod disk;
@@ -59,6 +61,7 @@ use crate::raft::replication::Leader;
 use crate::raft::snapshot::{Chunk, IncomingSnapshot};
 use crate::storage::{Durable, HardState};
 use crate::time::{Instant, micros};
+use crate::validation::RestoreError;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
@@ -98,6 +101,8 @@ pub struct Raft {
     is_diverged: bool,
     /// While acknowledgements are held, the highest index that they may have.
     held_at: Option<Index>,
+    /// The latest [`Raft::needed_after`] that a leader has sent.
+    needed_after: Index,
     /// The request number for the next ReadIndex.
     next_read_index: u64,
     /// The progress of the snapshot being received, if any.
@@ -172,10 +177,16 @@ enum Campaign {
 impl Raft {
     /// Starts a node from its durable state, which is [`Durable::default`] for a new one. Every
     /// node starts as a follower (§5.2).
-    pub fn restore(config: Config, durable: Durable, now: Instant) -> Self {
-        let Durable { hard_state, snapshot, entries, commit } = durable;
+    ///
+    /// # Errors
+    ///
+    /// If a setting cannot work, or if no sequence of Raft's writes leads to `durable`.
+    pub fn restore(config: Config, durable: Durable, now: Instant) -> Result<Self, RestoreError> {
+        config.validate()?;
+        durable.validate()?;
+        let Durable { hard_state, snapshot, entries, commit, earlier_terms } = durable;
         let base = snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
-        let log = Log::restore(base, entries);
+        let log = Log::restore(base, entries).with_earlier_terms(earlier_terms);
         let initial = || Configuration::initial(&config.initial_members);
         let first = snapshot.as_ref().map_or_else(initial, |meta| meta.configuration.clone());
         let mut raft = Self {
@@ -183,7 +194,7 @@ impl Raft {
             now,
             hard_state,
             configurations: Configurations(vec![(base.index, first)]),
-            commit: commit.clamp(base.index, log.last_index()),
+            commit: commit.max(base.index),
             log,
             is_loading: snapshot.is_some(),
             must_load: snapshot.is_some(),
@@ -197,6 +208,7 @@ impl Raft {
             has_followed: false,
             is_diverged: false,
             held_at: None,
+            needed_after: Index(0),
             next_read_index: 0,
             incoming_snapshot: None,
             received_chunk: None,
@@ -216,7 +228,7 @@ impl Raft {
         if injected(Bug::ForgetsVote) {
             raft.hard_state.vote = None;
         }
-        raft
+        Ok(raft)
     }
 
     /// Processes one input. The results appear in the next [`Raft::output`].
@@ -225,12 +237,22 @@ impl Raft {
     ///
     /// If a message shows that one of Raft's safety properties has been violated. That happens only
     /// if a node's storage has lost durable writes and kept its incarnation, or a peer lies.
+    ///
+    /// Also if the caller breaks the contract in a way that could lose an entry or never end:
+    ///
+    /// - [`Input::Persisted`] names a write that this `Raft` has not issued.
+    /// - [`Input::Loaded`] arrives while no snapshot is waiting to be loaded.
+    /// - [`Input::Chunk`] has no data, and is not the last chunk.
     pub fn step(&mut self, now: Instant, input: Input) {
         self.step_verifying(now, input, |_| true);
     }
 
     /// Like [`Raft::step`], but asks whether a received chunk of a snapshot `is_valid` before it is
     /// written. If not, the transfer starts again, and the node keeps its log and its state.
+    ///
+    /// # Panics
+    ///
+    /// As for [`Raft::step`].
     pub fn step_verifying(
         &mut self,
         now: Instant,
@@ -246,13 +268,16 @@ impl Raft {
             Input::Wake => self.wake(),
             Input::Persisted(seq) => self.persisted(seq),
             Input::Loaded(last) => {
-                assert!(self.is_loading, "an outdated snapshot was loaded; see `Output::load`");
+                assert!(self.is_loading, "`Input::Loaded({last})` answers no `Output::load`");
                 self.is_loading = last != self.snapshot_last();
             }
             Input::Chunk { request, data, done } => {
                 let next = self.send_chunk(request, data, done);
                 self.output.chunks.extend(next);
             }
+            Input::SnapshotGone(last) => self.restart_transfers(last),
+            Input::Entries { request, entries } => self.send_read_entries(request, entries),
+            Input::LogStart(index) => self.log.set_disk_start(index),
             Input::Hint(hint) => self.on_hint(hint),
         }
         before.check(self);
@@ -285,8 +310,11 @@ impl Raft {
     fn on_message(&mut self, Envelope { from, incarnation, to, message }: Envelope) {
         // A message with our own id was misdelivered, or comes from another incarnation of us.
         let is_misdelivered = from == self.id() || to != self.id();
-        if is_misdelivered || self.is_implausible(&message) || self.is_diverged {
+        if is_misdelivered || self.is_diverged {
             return;
+        }
+        if self.is_implausible(&message) {
+            return self.approach_term_of_leader(from, &message);
         }
         self.check_for_predecessor(from, &message);
         if self.inspect().is_superseded() || self.is_from_straggler(&message) {
@@ -323,6 +351,19 @@ impl Raft {
         };
         let too_far = |theirs: u64, ours: u64| theirs.saturating_sub(ours) > JUMP_MAX;
         too_far(message.term.0, term) || too_far(body_term, term) || too_far(body_index, last)
+    }
+
+    /// Moves `JUMP_MAX` terms towards a leader that is further ahead than that. A faulty message
+    /// can have raised its cluster's term, which must not keep new and returning nodes out for
+    /// good. No message raises the term by more than a plausible one could.
+    fn approach_term_of_leader(&mut self, from: NodeId, message: &Message) {
+        let term = Term(self.term().0.saturating_add(JUMP_MAX));
+        if message.term > term
+            && message.body.is_from_leader()
+            && !self.is_foreign(message.cluster_incarnation)
+        {
+            self.become_follower(term, StepDownReason::LaterTerm { from });
+        }
     }
 
     /// Applies the admission rules of [`incarnation`] to a message, then routes it by its term.
@@ -362,7 +403,8 @@ impl Raft {
             Body::RequestVoteReply { election_term, pre_vote, rejection, .. } => {
                 self.on_vote_reply(from, election_term, pre_vote, rejection);
             }
-            Body::AppendEntries { stream, round, prev, commit, entries } => {
+            Body::AppendEntries { stream, round, prev, commit, needed_after, entries } => {
+                self.needed_after = needed_after;
                 self.on_append_entries(from, stream, round, prev, commit, entries);
             }
             Body::AppendEntriesReply { stream, round, result, lease_promise_ms } => {
@@ -425,9 +467,9 @@ impl Raft {
             Role::Follower(follower) => follower.election_deadline,
             Role::Candidate(candidate) => candidate.election_deadline,
             Role::Leader(leader) => {
-                let (last, followers) = (self.log.last_index(), leader.followers.values());
-                let batches =
-                    followers.filter_map(|progress| progress.batch_deadline(last, &self.config));
+                let followers = leader.followers.values();
+                let batches = followers
+                    .filter_map(|progress| progress.batch_deadline(&self.log, &self.config));
                 batches.fold(leader.heartbeat_deadline, Instant::min)
             }
         }
@@ -447,14 +489,21 @@ impl Raft {
         let Config { id: from, incarnation, .. } = self.config;
         let address = |(to, message)| Envelope { from, incarnation, to, message };
         self.output.messages.extend(self.outbox.take().map(address));
+        self.output.committed = self.take_committed();
         if !self.is_loading {
             self.must_load = false;
-            let after = std::mem::replace(&mut self.delivered, self.commit);
-            self.output.committed = Committed { after, last: self.commit };
         } else if !self.is_installing() && std::mem::take(&mut self.must_load) {
             self.output.load = Some(self.snapshot_last());
         }
         Some(std::mem::take(&mut self.output)).filter(|output| !output.is_empty())
+    }
+
+    /// Takes [`Output::committed`] ahead of the rest of the output, which then does not repeat
+    /// these entries. This is optional. It lets a caller apply first, so that the proposals which
+    /// follow from that share the next write.
+    pub fn take_committed(&mut self) -> Committed {
+        let last = if self.is_loading { self.delivered } else { self.commit };
+        Committed { after: std::mem::replace(&mut self.delivered, last), last }
     }
 
     /// Becomes a follower, either in a higher term (§5.1) or by stepping down in the current one.
