@@ -34,6 +34,7 @@ use crate::bytes::Bytes;
 use crate::id::{Incarnation, Index, Revision};
 use crate::store::Store;
 use crate::time::UnixTime;
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,17 +140,26 @@ impl UndoHistory {
         directory: &dyn UndoDirectory,
         tasks: &mut Vec<UndoTask>,
     ) -> Self {
-        // The first revision has no changes.
-        let mut history = Self { settings, files: Arc::default(), saved: Revision(1), bytes: 0 };
-        for last in names {
-            let file =
-                directory.open(last).and_then(|it| UndoFile::read(&*it, settings.salt()).ok());
-            match file.filter(|file| file.last() == last) {
-                Some(file) => history.add(file, tasks),
-                None => tasks.push(UndoTask::Remove(last, Removal::Damage)),
+        let mut files: Vec<UndoFile> = Vec::new();
+        // A crash can bring back any of the files that a newer one has replaced, so the newest
+        // file decides which one precedes it (seed 3051).
+        for last in Vec::from_iter(names).into_iter().rev() {
+            let read = || UndoFile::read(&*directory.open(last)?, settings.salt()).ok();
+            let found = match files.last().map(|later| last.cmp(&later.after())) {
+                Some(Ordering::Greater) => Err(Removal::Merged),
+                Some(Ordering::Less) => Err(Removal::Gap),
+                _ => read().filter(|file| file.last() == last).ok_or(Removal::Damage),
+            };
+            match found {
+                Ok(file) => files.push(file),
+                Err(reason) => tasks.push(UndoTask::Remove(last, reason)),
             }
         }
-        history
+        files.reverse();
+        // The first revision has no changes.
+        let saved = files.last().map_or(Revision(1), UndoFile::last);
+        let bytes = files.iter().map(UndoFile::bytes).sum();
+        Self { settings, files: Arc::new(files), saved, bytes }
     }
 
     /// How the history is kept.
@@ -238,9 +248,9 @@ impl UndoHistory {
     pub(crate) fn expire(&mut self, store: &Store, now: UnixTime, tasks: &mut Vec<UndoTask>) {
         let limit = now - self.settings.retention;
         self.remove_oldest(Removal::Expired, tasks, |file, _| file.last_time() < limit);
-        let is_last_expired = |revision: Revision| store.time_of(revision.next()) >= limit;
-        if self.saved < store.compact_revision() && !is_last_expired(self.saved) {
-            let expired = store.first_revision(self.saved, is_last_expired);
+        let precedes_kept = |revision: Revision| store.time_of(revision.next()) >= limit;
+        if self.saved < store.compact_revision() && !precedes_kept(self.saved) {
+            let expired = store.first_revision(self.saved, precedes_kept);
             self.skip_to(expired.min(store.compact_revision()), Removal::Expired, tasks);
         }
     }

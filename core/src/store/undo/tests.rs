@@ -150,6 +150,19 @@ fn missing_file_ends_the_run_and_the_answer_says_where() {
 }
 
 #[test]
+fn merged_file_that_a_crash_has_brought_back_is_no_gap() {
+    let mut it = with_three_files();
+    it.history.settings.merged_bytes = 2 * it.history.files()[2].bytes();
+    let leftover = it.files[&Revision(4)].clone();
+    it.set("key", "d");
+    it.compact();
+    assert_eq!(Vec::from_iter(it.files.keys().map(|last| last.0)), [2, 5]);
+    it.files.insert(Revision(4), leftover);
+    it.reopen();
+    assert_eq!((it.oldest(), it.files.len()), (1, 2));
+}
+
+#[test]
 fn files_of_another_directory_are_not_accepted() {
     let mut it = with_three_files();
     it.history.settings.incarnation.0 += 1;

@@ -309,7 +309,7 @@ impl UndoWriter {
             Removal::Merged | Removal::Expired => return,
             Removal::Space => "it may take only a tenth of the disk, and less if that is short",
             Removal::Damage => "an undo file is damaged or missing; check the disk",
-            Removal::Gap => "this node lacks later changes, as it does after a leader's snapshot",
+            Removal::Gap => "a leader's snapshot or a missing file has left a gap after it",
         };
         if self.warnings.allows() {
             warn!(
