@@ -164,7 +164,7 @@ fn many_tiny_elements_are_decoded_in_bounded_memory() {
     let peer = |body: &[u8]| [&[VERSION_MIN, 3, 0, 0, 0, 1, 0][..], body].concat();
     // An AppendEntries with term 1, cluster incarnation 1 and all other numbers 0, up to its
     // entries.
-    let append = peer(&[0, 1, 1, 0, 2, 0, 0, 0, 0, 0]);
+    let append = peer(&[0, 1, 1, 0, 2, 0, 0, 0, 0, 0, 0]);
     let page: &[u8] = &[VERSION_MIN, 5, 7, 0, 4, 1];
     for (name, head, small) in [
         ("parts", vec![VERSION_MIN, 3, 0, 0, 0], &[0, 3][..]),

@@ -67,8 +67,9 @@ impl Written {
     fn read(&self, index: &LogIndex, after: Index) -> (Vec<Entry>, Option<Run>) {
         let last = Index(self.entries.len() as u64);
         let bytes = |run: &Run| {
-            let segment = self.segments.get(&run.segment)?;
-            segment.get(run.offset as usize..(run.offset + run.bytes) as usize).map(<[u8]>::to_vec)
+            // A truncated segment may lack only the padding of its last record.
+            let rest = self.segments.get(&run.segment)?.get(run.offset as usize..)?;
+            Some(rest[..rest.len().min(run.bytes as usize)].to_vec())
         };
         let range = LogRange { first: after.next(), last, bytes_max: usize::MAX };
         range.read(SALT, |at| index.locate(at), bytes)

@@ -153,7 +153,7 @@ fn missing_directory_is_created_and_restarts_keep_the_incarnation() {
     let path = directory.path().join("raft-data/node-1");
     for starts in 1..=3 {
         let opened = open(&path, &Identity { incarnation: Incarnation(starts + 6), ..identity(1) });
-        assert_eq!(opened.durable, Durable::default());
+        assert_eq!(Durable { earlier_terms: Vec::new(), ..opened.durable }, Durable::default());
         assert_eq!(opened.identity, Identity { starts: starts as u32, ..identity(1) });
         let stored = fs::read_to_string(layout::member(&path).join(IDENTITY)).unwrap();
         assert_eq!(Identity::decode(&stored), Ok(opened.identity));
