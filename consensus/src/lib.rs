@@ -40,9 +40,9 @@ pub use raft::reads::{ConfirmedRead, ReadToken};
 pub use raft::replication::Leader;
 pub use raft::snapshot::{Chunk, ChunkRequest};
 pub use raft::{Candidate, Follower, Inspection, Raft, Role};
-pub use storage::{Durable, HardState, SnapshotWrite, WriteBatch};
+pub use storage::{Durable, HardState, SnapshotWrite, StorageError, WriteBatch};
 pub use time::{ClusterTime, Instant};
-pub use validation::{RestoreError, StorageError};
+pub use validation::RestoreError;
 
 /// Shared with the other crates of raft-kv. It can change in any release.
 #[doc(hidden)]

@@ -4,8 +4,8 @@ use crate::bytes::Bytes;
 use crate::id::{EntryId, Index, NodeId, Term, WriteSeq};
 use crate::log::{LogSize, Terms};
 use crate::message::{Entry, SnapshotMeta};
-use crate::validation::StorageError;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// The persistent state of Figure 2, apart from the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,3 +159,37 @@ pub enum SnapshotWrite {
     /// entries of earlier writes are obsolete.
     Received(SnapshotMeta),
 }
+
+/// How stored state is damaged. The node must not run on it; start it with empty storage and a new
+/// [incarnation](crate::Config::incarnation) instead, and it catches up from the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StorageError {
+    /// An entry is missing, although a later one is stored or the commit index covers it.
+    MissingEntry(Index),
+    /// A write replaces an entry that is committed.
+    ReplacedEntry(Index),
+    /// This entry has a lower term than the one before it.
+    TermDecreases(EntryId),
+    /// The stored term is lower than that of this entry, so a term and a vote were lost.
+    TermLost(EntryId),
+    /// The [earlier terms](Durable::earlier_terms) do not ascend to the snapshot's last entry.
+    EarlierTerms,
+    /// A term or an index is higher than any cluster can reach.
+    OutOfRange,
+}
+
+impl fmt::Display for StorageError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::MissingEntry(index) => write!(f, "entry {index} is missing"),
+            Self::ReplacedEntry(index) => write!(f, "the committed entry {index} is replaced"),
+            Self::TermDecreases(id) => write!(f, "entry {id} follows an entry of a higher term"),
+            Self::TermLost(id) => write!(f, "the node's term is lower than that of entry {id}"),
+            Self::EarlierTerms => write!(f, "the earlier terms do not lead to the snapshot"),
+            Self::OutOfRange => write!(f, "a term or an index is impossibly high"),
+        }
+    }
+}
+
+impl std::error::Error for StorageError {}

@@ -5,7 +5,7 @@
 
 use crate::config::{Config, Limits, Timing};
 use crate::id::{EntryId, Incarnation, Index, NodeId, Term};
-use crate::storage::Durable;
+use crate::storage::{Durable, StorageError};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
@@ -31,25 +31,6 @@ pub enum RestoreError {
     Storage(StorageError),
 }
 
-/// How stored state is damaged. The node must not run on it; start it with empty storage and a new
-/// [incarnation](Config::incarnation) instead, and it catches up from the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum StorageError {
-    /// An entry is missing, although a later one is stored or the commit index covers it.
-    MissingEntry(Index),
-    /// A write replaces an entry that is committed.
-    ReplacedEntry(Index),
-    /// This entry has a lower term than the one before it.
-    TermDecreases(EntryId),
-    /// The stored term is lower than that of this entry, so a term and a vote were lost.
-    TermLost(EntryId),
-    /// The [earlier terms](Durable::earlier_terms) do not ascend to the snapshot's last entry.
-    EarlierTerms,
-    /// A term or an index is higher than any cluster can reach.
-    OutOfRange,
-}
-
 impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -59,22 +40,7 @@ impl fmt::Display for RestoreError {
     }
 }
 
-impl fmt::Display for StorageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::MissingEntry(index) => write!(f, "entry {index} is missing"),
-            Self::ReplacedEntry(index) => write!(f, "the committed entry {index} is replaced"),
-            Self::TermDecreases(id) => write!(f, "entry {id} follows an entry of a higher term"),
-            Self::TermLost(id) => write!(f, "the node's term is lower than that of entry {id}"),
-            Self::EarlierTerms => write!(f, "the earlier terms do not lead to the snapshot"),
-            Self::OutOfRange => write!(f, "a term or an index is impossibly high"),
-        }
-    }
-}
-
 impl std::error::Error for RestoreError {}
-
-impl std::error::Error for StorageError {}
 
 impl From<StorageError> for RestoreError {
     fn from(error: StorageError) -> Self {
