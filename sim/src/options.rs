@@ -581,11 +581,11 @@ impl Options {
         self.workload.as_ref()?.store.as_ref()
     }
 
-    /// Returns the quota of one node. A third of the seeds with a capacity have quotas, and all
-    /// their nodes have different ones.
+    /// Returns the quota of one node. Some seeds with a capacity have quotas, and all their nodes
+    /// have different ones. It is a limit of its own only once an upgrade is finalized.
     pub(crate) fn quota_of(&self, node: NodeId) -> Option<u64> {
         let capacity = self.store()?.capacity_bytes?;
-        mix(self.seed).is_multiple_of(3).then_some(capacity / 8 + node.0)
+        (self.has_upgrade || mix(self.seed).is_multiple_of(8)).then_some(capacity / 8 + node.0)
     }
 
     /// Returns the limits of one node.

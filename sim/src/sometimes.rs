@@ -201,9 +201,9 @@ points! {
     UndoDamaged 100: "a damaged undo file was found and removed",
     UndoGap 50: "an undo file was removed, because changes after it were missing",
     UndoWriteInterrupted 200: "a node crashed while it was writing an undo file",
-    UndoWrittenAtStart 200: "a starting node wrote an undo file from its log",
-    CapacityExceeded 10: "a write was rejected because the store had reached its capacity",
-    QuotaExceeded 5: "a write was rejected because the store had reached its quota",
+    UndoWrittenAtStart 1000: "a starting node wrote an undo file from its log",
+    CapacityExceeded 20: "a write was rejected because the store had reached its capacity",
+    QuotaExceeded 200: "a write was rejected because the store had reached its quota",
     SnapshotUnreferenced 10: "recovery found a snapshot that the log does not refer to",
     SegmentOpened 3: "a second log segment was opened",
     SegmentRecycled 5: "a log segment was recycled",
@@ -405,6 +405,7 @@ points! {
 
     // The store without a cluster.
     StandaloneReloaded 3: "a standalone store with leases was reloaded",
+    StandaloneQuotaExceeded 50: "a standalone store rejected a write at its quota",
     StandaloneUndoRead 10: "a standalone client got compacted changes from the undo history",
     StandaloneCompacted 3: "a standalone store was asked for a compacted revision",
     StandaloneExpired 3: "a lease of a standalone store expired",

@@ -27,12 +27,13 @@ use std::time::Duration;
 const STEPS: [u64; 2] = [150, 600];
 
 /// A standalone run has points of its own, so that it cannot make up for what the clusters miss.
-const POINTS: [(Point, Point); 9] = [
+const POINTS: [(Point, Point); 10] = [
     // Except for this one: in a cluster, so many leases seldom end within one tick.
     (Point::TickFull, Point::TickFull),
     (Point::SnapshotWithLeases, Point::StandaloneReloaded),
     (Point::RevisionCompacted, Point::StandaloneCompacted),
     (Point::UndoRead, Point::StandaloneUndoRead),
+    (Point::QuotaExceeded, Point::StandaloneQuotaExceeded),
     (Point::LeaseExpired, Point::StandaloneExpired),
     (Point::UserWrote, Point::StandaloneUserWrote),
     (Point::WatchSplitRevision, Point::StandaloneWatched),

@@ -45,7 +45,7 @@ impl UndoDisk {
         let seconds = if is_short { random.pick(&[1, 86_400]) } else { 86_400 };
         let settings = UndoSettings {
             block_bytes: random.pick(&[1, 200, 2 << 10, 128 << 10]),
-            batch_bytes: random.pick(&[500, 4 << 10, 1 << 20]),
+            batch_bytes: random.pick(&[1, 500, 4 << 10, 1 << 20]),
             merged_bytes: random.pick(&[0, 4 << 10, 32 << 10]),
             scanned_blocks_max: random.pick(&[1, 4, 256]),
             ..UndoSettings::new(Duration::from_secs(seconds), Index(0), incarnation)
