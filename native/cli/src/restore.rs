@@ -196,8 +196,9 @@ impl<'a> Restore<'a> {
                     if is_begun { ("outcome_unknown", 6) } else { ("unreachable", 5) };
                 return Err(CliError::Other { code, message, exit_code });
             }
-            // Restoring nodes are silent for a while, which is no news.
-            let is_news = self.uploaded.is_empty() || problem.ends_with("has data");
+            // It is no news that a node is silent while it restores, and then has data.
+            let is_about_peer = problem.starts_with("the node at") && problem.ends_with("has data");
+            let is_news = self.uploaded.is_empty() || is_about_peer;
             if is_news && problem != last_problem {
                 output.info(&format!("Waiting, because {problem}"));
                 last_problem = problem;
