@@ -5,6 +5,7 @@ use crate::harness::{Cluster, cli_command, wait_until};
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 /// The undo files of a node, oldest first.
 fn undo_files(cluster: &Cluster, id: u64) -> Vec<PathBuf> {
@@ -99,6 +100,28 @@ fn refilled_node_revives_nothing_from_the_log_of_the_others() {
     cluster.start_node(3);
     cluster.wait_until_ready();
     assert_eq!([1, 3].map(|id| oldest_revision(&cluster, id)), [1, 3]);
+}
+
+#[test]
+fn older_copy_over_the_directory_invalidates_the_files_of_the_lost_future() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let (files, copy) = (cluster.data_dir(1).join("."), cluster.dir().join("copy/."));
+    let copy_while_stopped = |cluster: &mut Cluster, from: &PathBuf, to: &PathBuf| {
+        cluster.terminate(1);
+        fs::create_dir_all(to.components().as_path()).unwrap();
+        assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+        cluster.start_node(1);
+        cluster.wait_until_ready();
+    };
+    ok(&cluster, "set key first");
+    copy_while_stopped(&mut cluster, &files, &copy);
+    ok(&cluster, "set key lost");
+    compact(&cluster);
+    copy_while_stopped(&mut cluster, &copy, &files);
+    ok(&cluster, "set key second");
+    ok(&cluster, "compact");
+    let history = ok(&cluster, "history key --revision 1");
+    assert!(history.contains("second") && !history.contains("lost"), "{history}");
 }
 
 #[test]

@@ -100,7 +100,7 @@ impl UndoSettings {
 pub enum UndoTask {
     /// Writes a file. The driver makes it durable, and then reports the result.
     Write(Box<UndoWrite>),
-    /// Removes the file that ends with this revision, if there is one. That need not survive a crash.
+    /// Removes the file that ends with this revision, if any. That need not survive a crash.
     Remove(Revision, Removal),
 }
 

@@ -231,8 +231,7 @@ impl Driver {
                 self.quota_log.update(self.replica.store_status(), settings, budget);
             }
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
-            let store_bytes = self.replica.store().retained_bytes();
-            self.writer.old_entries.set_retention(self.replica.log_retention(), store_bytes);
+            self.writer.old_entries.set_retention(self.replica.log_retention());
             let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
             self.publish_memory();
             let deadline = if is_busy { self.clock.now() } else { self.replica.deadline() };

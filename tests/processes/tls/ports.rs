@@ -61,6 +61,7 @@ fn each_port_serves_only_its_own_traffic() {
     let get = |address, tls, path| http(address, tls, &format!("GET {path}"), "", "");
     assert_response(&get(client, Some(&as_member), PEER_PATH), 403, "only clients");
     assert_response(&get(&peer, Some(&as_member), "/v1/kv/a"), 403, "only peers");
+    assert_response(&get(&peer, Some(&as_member), "/raft/stream/message/1"), 404, "not found");
     assert_response(&get(&metrics, None, "/v1/kv/a"), 403, "only metrics");
     let stranger = presenting(&cluster, Some(&named(&authority(&cluster), "worker", 2)));
     let welcomed = [&as_member, &stranger, &as_root(&cluster)].map(|tls| is_welcome(&peer, tls));

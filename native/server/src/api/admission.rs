@@ -83,6 +83,8 @@ impl Channel {
         let is_starting = api.view.is_starting();
         let is_for_peers = path == PEER_PATH || self.traffic == Traffic::Peers;
         let reason = match &self.certificate {
+            // An etcd member takes the status 403 on these paths to mean that it has been removed.
+            _ if path == "/raft" || path.starts_with("/raft/") => return Err(Error::NotFound),
             _ if !serves(self.traffic, path, is_grpc) => return Err(wrong_port(self.traffic)),
             _ if !self.requires_tls || self.has_peer_certificate => return Ok(()),
             _ if !self.is_encrypted => {

@@ -171,7 +171,7 @@ fn bind(address: SocketAddr, is_v6_only: bool) -> io::Result<TcpSocket> {
 /// A socket that is registered with the current runtime.
 enum Accepting {
     Tcp(tokio::net::TcpListener),
-    Unix(tokio::net::UnixListener),
+    Unix(unix::Acceptor),
 }
 
 impl Accepting {

@@ -6,10 +6,11 @@
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::net::TcpStream;
 
 /// The address under which the clients of Unix sockets are counted and logged.
@@ -36,8 +37,8 @@ impl UnixSocket {
     }
 
     /// A handle for the current runtime.
-    pub(super) fn listen(&self) -> io::Result<tokio::net::UnixListener> {
-        tokio::net::UnixListener::from_std(self.listener.try_clone()?)
+    pub(super) fn listen(&self) -> io::Result<Acceptor> {
+        AsyncFd::new(self.listener.try_clone()?)
     }
 }
 
@@ -54,10 +55,15 @@ fn remove_socket(path: &Path) {
     }
 }
 
-/// Accepts a connection.
-pub(super) async fn accept(listener: &tokio::net::UnixListener) -> io::Result<TcpStream> {
-    let descriptor = OwnedFd::from(listener.accept().await?.0.into_std()?);
-    TcpStream::from_std(descriptor.into())
+/// A listening socket in a runtime.
+pub(super) type Acceptor = AsyncFd<UnixListener>;
+
+/// Accepts a connection. tokio's own listener panics if the client's path has the greatest length.
+pub(super) async fn accept(listener: &Acceptor) -> io::Result<TcpStream> {
+    let accept = |listener: &UnixListener| socket2::SockRef::from(listener).accept();
+    let (socket, _) = listener.async_io(Interest::READABLE, accept).await?;
+    socket.set_nonblocking(true)?;
+    TcpStream::from_std(socket.into())
 }
 
 /// Whether `stream` came from a Unix socket.

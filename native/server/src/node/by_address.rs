@@ -20,6 +20,7 @@ use futures_util::future::join_all;
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::raft::Member;
+use raft_kv_core::request::Status;
 use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::store::auth::Caller;
 use std::collections::BTreeSet;
@@ -117,11 +118,16 @@ async fn find_later_member(
         (is_related && status.commit_index.0 > 0).then_some((at, welcome.cluster, status))
     });
     let responses = join_all(responses).await.into_iter().flatten();
-    let (at, cluster, status) =
-        responses.max_by_key(|(.., it)| (it.commit_index, it.last_index))?;
+    let (at, cluster, status) = responses.max_by_key(|(.., it)| authority(it))?;
     let member = status.configuration.member_at(own)?;
     let is_initial = member.id == id && was_founded_by(cluster, everyone);
     (!is_initial).then(|| (member.id, BootstrapMode::Join(vec![at.clone()])))
+}
+
+/// Orders the answers of several nodes. One without a leader may be left over from the cluster that
+/// a restore has replaced, and its indexes then say nothing.
+fn authority(status: &Status) -> impl Ord + use<> {
+    (status.leader.is_some(), status.commit_index, status.last_index)
 }
 
 /// Asks the `others` for the member at either address. The most recent configuration decides.
@@ -134,7 +140,7 @@ async fn find_member(
         join_all(others.iter().map(|at| raft_kv_client::status(at, connect, JOIN_TIMEOUT))).await;
     let statuses = others.iter().zip(&responses);
     let statuses = statuses.filter_map(|(at, response)| Some((*at, &response.as_ref().ok()?.1)));
-    let Some((at, status)) = statuses.max_by_key(|(_, it)| (it.commit_index, it.last_index)) else {
+    let Some((at, status)) = statuses.max_by_key(|(_, it)| authority(it)) else {
         let failure = responses.iter().find_map(|response| response.as_ref().err());
         return Err(NodeError::other(format!(
             "no other member of --initial-cluster answers ({}); start one, or check the list",

@@ -39,6 +39,9 @@ pub(super) async fn new_cluster(
     // With another name or token, the directory is a copy, which leaves its cluster as it is.
     let labels = Labels::new(&options.profile.name, options.cluster_token.as_deref());
     let is_copy = labels.check(dir, &inspected).is_err();
+    // A mistyped name must not split a running cluster, so a copy also needs an address of its own.
+    let stored = configuration.members.get(&identity.node);
+    let has_moved = is_address_given && stored.is_none_or(|it| it.address != options.address);
     if !is_copy && configuration.members.keys().eq([&identity.node]) {
         return Ok(());
     } else if marker.exists() || identity.starts == 0 {
@@ -48,7 +51,8 @@ pub(super) async fn new_cluster(
              without it and then with it"
         );
         return Ok(());
-    } else if !is_copy && others_have_quorum(identity, configuration, connect).await {
+    } else if !(is_copy && has_moved) && others_have_quorum(identity, configuration, connect).await
+    {
         // A refusal would leave the flag armed for the next time that all members restart.
         warn!(
             "ignoring --force-new-cluster, because the other members still have a quorum, and it \
@@ -56,7 +60,7 @@ pub(super) async fn new_cluster(
         );
         return Ok(());
     }
-    let stored = configuration.members.get(&identity.node).filter(|_| !is_address_given);
+    let stored = stored.filter(|_| !is_address_given);
     let addresses = [stored.map_or(&options.address, |member| &member.address).clone()];
     drop(inspected);
 

@@ -20,9 +20,8 @@ use tracing::warn;
 /// Retired segments take at most this fraction of the disk.
 const DISK_DIVISOR: u64 = 8;
 
-/// They leave free space for this many stores, one to save and one to send, and for these bytes.
-const RESERVE_STORES: u64 = 2;
-const RESERVE_BYTES: u64 = 4 * SEGMENT_BYTES;
+/// They leave this many bytes free. A snapshot that needs more has them deleted.
+const RESERVE_BYTES: u64 = 2 * SEGMENT_BYTES;
 
 /// The log on disk as recovery has found it.
 #[derive(Debug, Default)]
@@ -44,8 +43,8 @@ pub(crate) struct OldEntries {
     index: Mutex<LogIndex>,
     /// A copy of the index's start, for which the driver need not wait.
     start: AtomicU64,
-    /// What the driver wants kept, and the size of its store in bytes.
-    wanted: Mutex<(LogRetention, u64)>,
+    /// What the driver wants kept.
+    wanted: Mutex<LogRetention>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -54,7 +53,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl OldEntries {
     pub(super) fn new(dir: Weak<DataDir>, FoundLog { index, salt, .. }: FoundLog) -> Self {
-        let (start, wanted) = (index.start().0.into(), Mutex::new((LogRetention::ALL, 0)));
+        let (start, wanted) = (index.start().0.into(), Mutex::new(LogRetention::ALL));
         Self { dir, salt, index: Mutex::new(index), start, wanted }
     }
 
@@ -63,9 +62,9 @@ impl OldEntries {
         Index(self.start.load(Ordering::Relaxed))
     }
 
-    /// Says which retired segments to keep, and how large a snapshot may be.
-    pub(crate) fn set_retention(&self, retention: LogRetention, store_bytes: u64) {
-        *lock(&self.wanted) = (retention, store_bytes);
+    /// Says which retired segments to keep.
+    pub(crate) fn set_retention(&self, retention: LogRetention) {
+        *lock(&self.wanted) = retention;
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut LogIndex) -> T) -> T {
@@ -81,9 +80,9 @@ impl OldEntries {
 
     /// Returns the first of the `retired` segments to keep. If the disk `is_full`, none is kept.
     pub(super) fn retain(&self, dir: &DataDir, retired: Range<u64>, is_full: bool) -> u64 {
-        let (wanted, store_bytes) = *lock(&self.wanted);
+        let wanted = *lock(&self.wanted);
         let space = free_and_total_bytes(dir.path()).map_or(u64::MAX, |disk| {
-            space_for(disk, (retired.end - retired.start) * SEGMENT_BYTES, store_bytes)
+            space_for(disk, (retired.end - retired.start) * SEGMENT_BYTES)
         });
         let bytes_max = if is_full { 0 } else { wanted.bytes_max.min(space) };
         let retention = LogRetention { bytes_max, ..wanted };
@@ -121,9 +120,8 @@ impl OldEntries {
 }
 
 /// How many bytes of retired segments fit on a disk on which they now take `kept` bytes.
-fn space_for((free, total): (u64, u64), kept: u64, store_bytes: u64) -> u64 {
-    let reserve = store_bytes.saturating_mul(RESERVE_STORES).saturating_add(RESERVE_BYTES);
-    free.saturating_add(kept).saturating_sub(reserve).min(total / DISK_DIVISOR)
+fn space_for((free, total): (u64, u64), kept: u64) -> u64 {
+    free.saturating_add(kept).saturating_sub(RESERVE_BYTES).min(total / DISK_DIVISOR)
 }
 
 #[cfg(test)]
@@ -131,9 +129,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retired_segments_take_a_share_of_the_disk_and_leave_room_for_snapshots() {
-        let space_mib =
-            |free: u64| space_for((free << 20, 8_000 << 20), 500 << 20, 300 << 20) >> 20;
-        assert_eq!([5_000, 664, 564, 0].map(space_mib), [1_000, 500, 400, 0]);
+    fn retired_segments_take_a_share_of_the_disk_and_shrink_before_it_is_full() {
+        let space_mib = |free: u64| space_for((free << 20, 8_000 << 20), 500 << 20) >> 20;
+        assert_eq!([5_000, 132, 32, 0].map(space_mib), [1_000, 600, 500, 468]);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A thread encodes a clone of the store into the file as fast as the disk allows, drops the clone,
 //! and then reads the chunks that Raft asks for. If the disk has no space for the file, it encodes
-//! each chunk from the clone instead, and gives up when the log would have to wait for that.
+//! each chunk from the clone instead, and gives up once so much is written that the clone is costly.
 
 use crate::background;
 use crate::storage::capacity::free_and_total_bytes;
@@ -20,6 +20,8 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use tracing::warn;
@@ -51,9 +53,11 @@ impl Outgoing {
     ) -> io::Result<Self> {
         let (sender, receiver) = sync_channel(REQUESTS_MAX);
         let (allowance, path) = (writer.pacer.register(&snapshot.store), writer.dir.new_spool());
+        let shortages = (writer.shortages.clone(), writer.shortages.load(Ordering::Relaxed));
         background::spawn("send", move || {
             let last = snapshot.meta.last;
-            let mut transfer = Transfer { path, receiver, waiting: BTreeMap::new(), report };
+            let mut transfer =
+                Transfer { path, receiver, waiting: BTreeMap::new(), report, shortages };
             let ended = transfer.run(snapshot, chunk_bytes, allowance);
             if let Err(Stop::Failed(error)) = ended {
                 warn!("a snapshot transfer starts again ({error}); check the disk and its space");
@@ -88,6 +92,8 @@ struct Transfer<F> {
     /// Each follower's latest request. Raft no longer waits for the earlier ones.
     waiting: BTreeMap<NodeId, ChunkRequest>,
     report: F,
+    /// The writer's count of writes that have found the disk full, and its value at the start.
+    shortages: (Arc<AtomicU64>, u64),
 }
 
 /// The file, with the end and the checksum of each chunk. A follower would reject a damaged file
@@ -111,7 +117,7 @@ impl<F: Fn(Fetched)> Transfer<F> {
             Err(Stop::Discarded) => return Ok(()),
             Err(Stop::Failed(error)) => {
                 let _ = fs::remove_file(&self.path);
-                while !allowance.advance(0) {
+                while !allowance.is_costly() {
                     self.receive(CLONE_POLL_INTERVAL)?;
                     self.answer(|offset| Ok(encoder.chunk(offset)))?;
                 }
@@ -152,8 +158,11 @@ impl<F: Fn(Fetched)> Transfer<F> {
         }
     }
 
-    /// Fails unless the disk can spare `bytes` more.
+    /// Fails unless the disk can spare `bytes` more. The node's own snapshot and log go first.
     fn check_space(&self, bytes: u64) -> io::Result<()> {
+        if self.shortages.0.load(Ordering::Relaxed) > self.shortages.1 {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         match self.path.parent().and_then(free_and_total_bytes) {
             Some((free, _)) if free < bytes.saturating_add(FREE_BYTES_MIN) => {
                 Err(io::ErrorKind::StorageFull.into())

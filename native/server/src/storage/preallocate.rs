@@ -361,6 +361,12 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
     for (number, path) in old {
         let is_retained = number >= retirement.first_kept;
         let spare = if is_retained { dir.retired(number) } else { dir.spare(number) };
+        // The node has not depended on a retired segment, so it may be unreadable or gone.
+        if !is_retained && path == dir.retired(number) {
+            let obsolete = spare.with_added_extension("tmp");
+            done.obsolete.extend(fs::rename(path, &obsolete).ok().map(|()| obsolete));
+            continue;
+        }
         if path != spare {
             fs::rename(path, &spare)?;
         }

@@ -3,10 +3,11 @@
 //! | name | content |
 //! |---|---|
 //! | `undo/<revision>.undo` | the compacted changes that end with this revision |
-//! | `undo/since-<incarnation>-<index>` | nothing; its name has [`UndoSettings::since`] |
+//! | `undo/since-<incarnation>-<start>-<index>` | nothing; the index is [`UndoSettings::since`] |
 //!
-//! The files count only while the second one exists and names the directory's incarnation. A node
-//! without an undo history has no such directory.
+//! The files count only if that *marker* names the directory's incarnation and an earlier start of
+//! it. Otherwise an older copy was put over the directory, and they may have changes that its log
+//! will never have. A node without an undo history has no such directory.
 
 use crate::fatal::Fatal;
 use crate::identity::Identity;
@@ -167,8 +168,12 @@ impl UndoWriter {
     ) -> io::Result<Option<(Self, UndoHistory)>> {
         let prefix = format!("since-{:016x}-", identity.incarnation.0);
         let mut names = files.names()?;
-        let since = names.iter().find_map(|name| hex(name.strip_prefix(&prefix)?));
-        let since = since.filter(|_| !retention.is_zero());
+        let starts = u64::from(identity.starts);
+        let latest = names.iter().rfind(|name| name.starts_with(&prefix)).cloned();
+        let since = latest.as_ref().filter(|_| !retention.is_zero()).and_then(|name| {
+            let (start, index) = name[prefix.len()..].split_once('-')?;
+            hex(index).filter(|_| hex(start).is_some_and(|start| start < starts))
+        });
         // A marker sorts last and so goes first, in case the node crashes before it has finished.
         let is_obsolete = |name: &mut String| since.is_none() || name.ends_with(".tmp");
         let obsolete: Vec<String> = names.extract_if(.., is_obsolete).collect();
@@ -183,10 +188,14 @@ impl UndoWriter {
             return Ok(None);
         }
         if since.is_none() && obsolete.iter().any(|name| revision_in(name).is_some()) {
-            warn!("removed undo files that are not known to belong to this incarnation");
+            warn!("removed undo files that are not known to belong to this log");
         }
-        let since = since.map_or(log_end, Index);
-        let marker = format!("{prefix}{:016x}", since.0);
+        let (latest, since) = (since.and(latest), since.map_or(log_end, Index));
+        let marker = format!("{prefix}{starts:016x}-{:016x}", since.0);
+        if let Some(latest) = latest {
+            fs::rename(files.path.join(latest), files.path.join(&marker))?;
+            files.sync()?;
+        }
         let writer = Self { dir, files, marker, warnings: Throttle::new() };
         // On a full disk, the first write tries again.
         writer.create_directory().or_else(|it| if is_full(&it) { Ok(()) } else { Err(it) })?;

@@ -72,6 +72,8 @@ pub(crate) struct WriterHandle {
     /// A local snapshot is logged only after the tasks in this queue.
     pub(crate) undo: UndoQueue,
     pub(crate) old_entries: Arc<OldEntries>,
+    /// Counts the writes that have failed for lack of space.
+    pub(super) shortages: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
@@ -144,6 +146,7 @@ pub(crate) fn start(
         pacer: Arc::default(),
         undo,
         old_entries: old_entries.clone(),
+        shortages: Arc::default(),
     };
     let writer = Writer {
         segments: current.zip(current.map(open).transpose()?).into_iter().collect(),
@@ -167,6 +170,7 @@ pub(crate) fn start(
         is_dir_dirty: false,
         retire: None,
         old_entries,
+        shortages: handle.shortages.clone(),
         retired,
         retired_snapshot: None,
         retained_at: Instant::now(),
@@ -208,6 +212,7 @@ struct Writer {
     /// fsync.
     retire: Option<(u64, Option<EntryId>)>,
     old_entries: Arc<OldEntries>,
+    shortages: Arc<AtomicU64>,
     /// The segments that are retired but kept, and the snapshot with which the last was retired.
     retired: Range<u64>,
     retired_snapshot: Option<EntryId>,
@@ -318,6 +323,12 @@ impl Writer {
         }
     }
 
+    /// Gives up what is only kept for lagging nodes, after a write has failed on a full disk.
+    fn make_space(&mut self) {
+        self.shortages.fetch_add(1, Ordering::Relaxed);
+        self.release_retired(true);
+    }
+
     /// Waits for the next job. Returns `(job, is_shutdown, is_idle)`.
     fn next_job(&mut self) -> (Option<Job>, bool, bool) {
         if let Some(job) = self.deferred.pop_front() {
@@ -390,7 +401,7 @@ impl Writer {
                 Err(failure) if failure.is_full() => {
                     self.publish(None, true);
                     // Deleting obsolete files may free enough space.
-                    self.release_retired(true);
+                    self.make_space();
                     self.poll_preallocator()?;
                     let delay = if self.preallocator.is_deleting() {
                         POLL_INTERVAL

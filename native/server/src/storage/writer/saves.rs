@@ -139,7 +139,7 @@ impl Writer {
             }
             Some(Err((failed, failure))) => {
                 failure.ignore_if_full()?;
-                self.release_retired(true);
+                self.make_space();
                 let snapshot = self.saves.waiting.take().map_or(failed, |(newer, _)| newer);
                 let free = DiskSpace::measure(self.dir.path()).map_or(0, |disk| disk.free);
                 let missing = snapshot.store.retained_bytes().saturating_sub(free);

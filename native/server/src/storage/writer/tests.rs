@@ -109,7 +109,7 @@ fn compacted_segments_are_recycled_and_their_records_do_not_reappear() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
     let nothing = raft_kv_core::wal::LogRetention { after: Index(0), bytes_max: 0 };
-    running.disk.old_entries.set_retention(nothing, 0);
+    running.disk.old_entries.set_retention(nothing);
     for index in 1..=100 {
         let before = names(directory.path(), "segment-");
         let is_snapshot = index % 40 == 0;
