@@ -208,7 +208,7 @@ struct Args {
     #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
     test_cluster_version: u32,
 
-    /// For tests of a full store: act as a node whose memory holds only this much
+    /// For tests of a full store: act as a node whose memory and disk hold this much
     #[arg(long, hide = true, value_name = "SIZE", value_parser = retention::parse_size)]
     test_capacity: Option<u64>,
 
@@ -436,7 +436,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         bcrypt_cost: args.bcrypt_cost,
         slow_request_ms: args.slow_request,
         quota_bytes: args.quota,
-        capacity_bytes_max: args.test_capacity,
+        capacity_bytes: args.test_capacity,
         connections_max: args.max_connections.map(|count| count as usize),
         request_bytes_max: args
             .max_request_bytes

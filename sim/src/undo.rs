@@ -33,7 +33,9 @@ pub(crate) struct UndoDisk {
     excused: Revision,
     /// Whether the node had applied its admission at the last check, or `None` if it never had.
     is_admitted: Option<bool>,
-    /// What was compacted before that admission.
+    /// Whether the node has been removed from the cluster, and has not applied its return.
+    pub(crate) is_removed: bool,
+    /// What was compacted before its admission.
     pub(crate) before_admission: Revision,
 }
 
@@ -62,6 +64,7 @@ impl UndoDisk {
             written: Revision(0),
             excused: Revision(0),
             is_admitted: None,
+            is_removed: false,
             before_admission: Revision(0),
             random,
         }

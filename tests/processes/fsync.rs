@@ -1,8 +1,9 @@
 //! Disk faults injected with strace, and the order of writes and fsyncs. After a failed fsync the
 //! state of the file is unknown, so the node exits.
 
-use crate::harness::{Cluster, skipped, wait_until};
-use crate::load::write_enough_for_snapshot;
+use crate::harness::{Cluster, WAIT_TIMEOUT, skipped, wait_until};
+use crate::load::{block_on, set, write_enough_for_snapshot};
+use raft_kv_client::Client;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -112,6 +113,15 @@ fn segment_data_and_names_are_durable_before_acknowledgement_or_reuse() {
     let traced = ["-y", "-s", "0", "-e", calls_traced, "-e", slow];
     let Some(tracer) = Tracer::start(&cluster, 1, &traced, &calls) else { return };
     write_enough_for_snapshot(cluster.addresses());
+    // The snapshot is saved in the background, and may take longer than those writes.
+    let first = cluster.data_dir(1).join("member/segment-0000000000000001.wal");
+    wait_until("the first segment is recycled", || !first.exists());
+    block_on(async {
+        let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
+        for _ in 0..64 {
+            set(&client, "key", &"x".repeat(1 << 20)).await.unwrap();
+        }
+    });
     drop(tracer);
     let data_dir = cluster.data_dir(1).join("member").display().to_string();
     let (mut opened, mut reused) = (0, 0);

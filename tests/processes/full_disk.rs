@@ -100,7 +100,8 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
 fn leader_with_full_disk_transfers_leadership_and_catches_up_later() {
     let mut cluster = Cluster::prepare();
     let Some(disk) = SmallDisk::mount(&cluster.data_dir(1)) else { return };
-    cluster.add_flags(["--quota", "1GiB"]);
+    // The size of the small disk would otherwise bound the store.
+    cluster.add_flags(["--test-capacity", "1GiB"]);
     (1..=3).for_each(|id| cluster.start_node(id));
     if cluster.leader() != 1 {
         assert_eq!(cluster.cli(["transfer", "1"]).all(), (0, "OK (node 1 is the leader)\n", ""));

@@ -78,9 +78,9 @@ pub struct NodeOptions {
     /// The limit on the logical size of the store in bytes: its keys and values, and 32 bytes for
     /// each key and lease. The smallest among the voters applies, in addition to the capacity.
     pub quota_bytes: Option<u64>,
-    /// For tests: a capacity in bytes below the one that the memory and the disk allow.
+    /// For tests: a capacity in bytes in place of the one that the memory and the disk allow.
     #[doc(hidden)]
-    pub capacity_bytes_max: Option<u64>,
+    pub capacity_bytes: Option<u64>,
     /// The limit on client connections, unless it follows the limits on open files and memory.
     pub connections_max: Option<usize>,
     /// The most bytes of keys and values in a request of this node's clients, up to 64 MiB. The
@@ -189,7 +189,7 @@ impl NodeOptions {
             slow_request_ms: Self::SLOW_REQUEST_MS,
             undo_retention: Duration::from_hours(24),
             quota_bytes: None,
-            capacity_bytes_max: None,
+            capacity_bytes: None,
             connections_max: None,
             request_bytes_max: REQUEST_BYTES_DEFAULT,
             txn_ops_max: TXN_OPS_DEFAULT,

@@ -79,6 +79,8 @@ impl Sim {
         for event in &effects.events {
             if let RaftEvent::SnapshotInstalled { last, .. } = event {
                 undo.excuse(self.checker.compacted_at(last.index));
+            } else if let RaftEvent::ConfigurationAdopted { configuration, .. } = event {
+                undo.is_removed |= !configuration.members.contains_key(&node.id);
             }
         }
         let raft = replica.raft().inspect();
@@ -86,6 +88,12 @@ impl Sim {
             return Ok(());
         }
         let status = replica.store_status();
+        // A restart between a node's removal and its return treats it as new (seed 8100825).
+        if undo.is_removed {
+            undo.excuse(status.compact_revision);
+            undo.is_removed = !replica.raft().configuration().members.contains_key(&node.id)
+                || replica.applied_index() < raft.configuration_index();
+        }
         if raft.disk_is_full() {
             undo.excuse_all(status.compact_revision);
         }

@@ -63,7 +63,11 @@ pub(crate) fn play(run: &mut Run, script: &str) {
 #[track_caller]
 pub(crate) fn apply(run: &mut Run, input: Input) {
     let Input::Run(commands) = input else { panic!("expected commands, got {input:?}") };
-    commands.into_iter().for_each(|command| run.issue(command));
+    for command in commands {
+        run.finish_instant();
+        assert_eq!(run.sim().violation(), None, "{} before {command:?}", run.session().to_link());
+        run.issue(command);
+    }
 }
 
 pub(crate) fn scene(run: &Run) -> Scene {

@@ -44,7 +44,6 @@ pub(super) fn explain(error: &clap::Error) -> Option<String> {
     let unknown = unknown(error)?;
     let advice = match &unknown[..] {
         "snapshot" => "use raft-cli backup FILE, raft-kv inspect FILE or raft-kv restore FILE",
-        "restore" => "use raft-kv restore FILE, on each node",
         "inspect" => "use raft-kv inspect FILE",
         "export" => "use raft-cli backup FILE, or raft-kv export on a stopped node",
         "endpoint" => "use raft-cli status --verbose, or raft-cli doctor for the health",
@@ -90,7 +89,6 @@ mod tests {
     #[test]
     fn usage_error_names_the_equivalent() {
         for (line, advice) in [
-            ("restore x", "raft-kv restore"),
             ("snapshot save x", "raft-cli backup"),
             ("endpoint status", "status --verbose"),
             ("get a -w json", "--json"),

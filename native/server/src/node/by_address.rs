@@ -20,7 +20,6 @@ use futures_util::future::join_all;
 use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::raft::Member;
-use raft_kv_core::request::Status;
 use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::store::auth::Caller;
 use std::collections::BTreeSet;

@@ -33,7 +33,7 @@ fn fitting(bytes: u64) -> u64 {
 pub(super) fn own_bytes(plan: MemoryPlan, options: &NodeOptions) -> u64 {
     let disk = DiskSpace::measure(&layout::member(&options.data_dir))
         .map_or(u64::MAX, |disk| fitting(disk.total));
-    plan.capacity_bytes().min(disk).min(options.capacity_bytes_max.unwrap_or(u64::MAX))
+    options.capacity_bytes.unwrap_or(plan.capacity_bytes().min(disk))
 }
 
 /// Measures the space of the data directory forever, and tells the driver of significant changes.
