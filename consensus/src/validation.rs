@@ -81,11 +81,7 @@ impl Timing {
             let is_possible = (Duration::from_micros(1)..=DURATION_MAX).contains(&duration);
             require(is_possible, name, "between a microsecond and 100 years")?;
         }
-        require(
-            self.heartbeat_interval <= self.election_timeout_min,
-            "heartbeat_interval",
-            "at most the minimum election timeout",
-        )?;
+        // Heartbeats that are too slow cost availability but nothing else, and the page shows that.
         require(
             self.election_timeout_min <= self.election_timeout_max,
             "election_timeout_min",

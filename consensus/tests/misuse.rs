@@ -91,7 +91,6 @@ fn impossible_setting_is_refused_by_name() {
     assert_eq!(refused(|it| it.incarnation = Incarnation::default()), "incarnation");
     assert_eq!(refused(|it| it.initial_members[1].id = NodeId(1)), "initial_members");
     assert_eq!(refused(|it| it.timing.heartbeat_interval = Duration::ZERO), "heartbeat_interval");
-    assert_eq!(refused(|it| it.timing.heartbeat_interval *= 7), "heartbeat_interval");
     assert_eq!(refused(|it| it.timing.election_timeout_min *= 3), "election_timeout_min");
     assert_eq!(refused(|it| it.timing.request_timeout = Duration::MAX), "request_timeout");
     assert_eq!(

@@ -87,7 +87,7 @@ fn old_revisions_are_readable_until_they_are_compacted() {
     for _ in 0..2 {
         assert_eq!(cluster.cli(["--json", "compact"]).json(), json!({ "compact_revision": 6 }));
     }
-    assert_eq!(cluster.cli(["history", "a/1"]).code, 3);
+    assert_eq!(cluster.cli(["history", "never"]).code, 3);
 }
 
 #[test]

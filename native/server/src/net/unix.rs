@@ -6,11 +6,11 @@
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::net::TcpStream;
 
 /// The address under which the clients of Unix sockets are counted and logged.
@@ -38,7 +38,7 @@ impl UnixSocket {
 
     /// A handle for the current runtime.
     pub(super) fn listen(&self) -> io::Result<Acceptor> {
-        AsyncFd::new(self.listener.try_clone()?)
+        Acceptor::from_std(OwnedFd::from(self.listener.try_clone()?).into())
     }
 }
 
@@ -55,12 +55,12 @@ fn remove_socket(path: &Path) {
     }
 }
 
-/// A listening socket in a runtime.
-pub(super) type Acceptor = AsyncFd<UnixListener>;
+/// A listening socket in a runtime, which uses it only to wait for connections.
+pub(super) type Acceptor = tokio::net::UnixStream;
 
 /// Accepts a connection. tokio's own listener panics if the client's path has the greatest length.
 pub(super) async fn accept(listener: &Acceptor) -> io::Result<TcpStream> {
-    let accept = |listener: &UnixListener| socket2::SockRef::from(listener).accept();
+    let accept = || socket2::SockRef::from(listener).accept();
     let (socket, _) = listener.async_io(Interest::READABLE, accept).await?;
     socket.set_nonblocking(true)?;
     TcpStream::from_std(socket.into())
