@@ -117,7 +117,9 @@ impl Coverage {
         s.hit_if(kept > 0, Point::CrashKeptWrites);
         s.hit_if(kept > 0 && lost > 0, Point::CrashKeptSome);
         s.hit_if(is_restart && vote.is_some(), Point::RestartedWithVote);
-        s.hit_if(is_restart && *found == Durable::default(), Point::RestartedEmpty);
+        let is_empty =
+            found.hard_state == HardState::default() && snapshot.is_none() && entries.is_empty();
+        s.hit_if(is_restart && is_empty, Point::RestartedEmpty);
         s.hit_if(snapshot.is_some() && entries.is_empty(), Point::StartedFromSnapshot);
         s.hit_if(snapshot.is_some() && !entries.is_empty(), Point::StartedFromSnapshotAndLog);
         let before = &self.nodes[index];

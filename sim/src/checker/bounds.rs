@@ -87,9 +87,12 @@ pub(super) fn check_message(
                 )
             })
         }
-        Body::InstallSnapshot { data, offset, .. } => {
+        Body::InstallSnapshot { meta, data, offset, .. } => {
             let mode = view.followers.and_then(|followers| followers.get(&to)).map(|p| p.mode);
-            if let Some(Mode::Snapshot { chunks, .. }) = mode {
+            // The leader may have begun to send another snapshot since (seed 8103705).
+            if let Some(Mode::Snapshot { last, chunks }) = mode
+                && last == meta.last
+            {
                 let in_flight = offset.saturating_sub(chunks.acked);
                 ensure(in_flight <= limits.inflight_bytes_max as u64, Property::Bounds, || {
                     format!(
