@@ -110,7 +110,7 @@ fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
 #[test]
 fn runs_cover_every_kind_of_write_and_file_operation() {
     let mut count = [0; 9];
-    for run in first_runs(3) {
+    for run in first_runs(4) {
         let mut log = DurableState::default();
         for write in &run.writes {
             let last = last(&log);

@@ -2,7 +2,7 @@
 //!
 //! A thread encodes a clone of the store into the file as fast as the disk allows, drops the clone,
 //! and then reads the chunks that Raft asks for. If the disk has no space for the file, it encodes
-//! each chunk from the clone instead, and gives up once so much is written that the clone is costly.
+//! each chunk from the clone instead, and gives up once writes have made the clone costly.
 
 use crate::background;
 use crate::storage::capacity::free_and_total_bytes;
