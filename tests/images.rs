@@ -29,10 +29,12 @@ use corruption::Fault;
 use directory::{Directory, Name, Step};
 #[cfg(feature = "nodes")]
 use native::Outcome;
-use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::id::{Index, NodeId, Term};
 use raft_kv_core::raft::{Entry, HardState, Payload};
+use raft_kv_core::store::command::{self, Command, Condition};
+use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::Write;
+use raft_kv_core::wal::{Snapshot, Write};
 use raft_kv_testbed::sweep;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -63,9 +65,11 @@ fn runs() -> impl Iterator<Item = Run> {
 fn first_runs(count: u64) -> impl Iterator<Item = Run> {
     let segment_bytes = |seed: u64| SEGMENT_BYTES[seed as usize % SEGMENT_BYTES.len()];
     let seeds = FIRST_RUN..FIRST_RUN + count;
-    seeds
-        .flat_map(move |seed| run(seed, RUN_BYTES, segment_bytes(seed)))
-        .chain([conflicts(), installation()])
+    seeds.flat_map(move |seed| run(seed, RUN_BYTES, segment_bytes(seed))).chain([
+        conflicts(),
+        installation(),
+        saves(),
+    ])
 }
 
 /// Runs a cluster with the given seed, and returns one `Run` per node.
@@ -102,6 +106,32 @@ fn conflicts() -> Run {
     Run::new("conflicts".to_owned(), writes, SEGMENT_BYTES[0], &random_bytes(1, RUN_BYTES))
 }
 
+/// Returns a run whose snapshots write, rewrite and drop value files. The values of random runs are
+/// too small for that.
+fn saves() -> Run {
+    let hard_state = Some(HardState { term: Term(1), vote: None });
+    let mut writes = vec![Write { hard_state, ..Write::default() }];
+    let mut state = Snapshot::default();
+    state.store.set_value_limits(ValueLimits { inline_bytes_max: 0, ..ValueLimits::default() });
+    for keys in ["a b c", "a b", "d", "a b d", "c", "a"] {
+        let first = state.meta.last.index.next();
+        let set = |key: &'static str| {
+            command::Write::set(key.into(), format!("{key} at {first}").into(), Condition::Any)
+        };
+        let entry = |write| {
+            let payload = Payload::Command(Command::new(None, write).encode());
+            Entry { term: Term(1), time: ClusterTime(first.0), payload }
+        };
+        let entries =
+            Vec::from_iter(keys.split(' ').map(set).chain([command::Write::Purge]).map(entry));
+        entries.iter().for_each(|entry| state.apply(entry).expect("the command is valid"));
+        writes.push(Write { first, entries, ..Write::default() });
+        writes.push(Write { snapshot: Some(Box::new(state.clone())), ..Write::default() });
+    }
+    // With these choices, each snapshot completes before the next begins.
+    Run::new("saves".to_owned(), writes, SEGMENT_BYTES[0], &[1; RUN_BYTES])
+}
+
 fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
     let mut rng = Pcg32::seed_from_u64(seed);
     (0..length).map(|_| rng.next_u32() as u8).collect()
@@ -110,7 +140,7 @@ fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
 #[test]
 fn runs_cover_every_kind_of_write_and_file_operation() {
     let mut count = [0; 9];
-    for run in first_runs(4) {
+    for run in first_runs(8) {
         let mut log = DurableState::default();
         for write in &run.writes {
             let last = last(&log);
@@ -138,6 +168,8 @@ fn runs_cover_every_kind_of_write_and_file_operation() {
     assert!(terms >= 50 && conflicts >= 10 && installed > 0 && taken >= 5, "{count:?}");
     assert!(opened >= 20 && recycled > 0 && removed > 0, "{count:?}");
     assert!(changes >= 10 && votes >= 10, "{count:?}");
+    let drops_values = |step: &&Step| matches!(step, Step::Remove { name: Name::Values(_) });
+    assert!(saves().recording.steps.iter().filter(drops_values).count() >= 3);
 }
 
 #[test]

@@ -16,7 +16,7 @@ const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "nod
 
 #[test]
 fn parts_of_the_replica_cannot_change_it() {
-    let wiring = "apply duties memory requests responses snapshots status tests";
+    let wiring = "apply duties files memory requests responses snapshots status tests";
     let mut found = code_lines("core/src/replica", |line| {
         words(line).any(|word| word == "Replica")
             || ["State", "Raft", "Store", "Effects"].iter().any(|name| {

@@ -17,7 +17,7 @@ use crate::store::Store;
 use crate::store::changes::Moment;
 use crate::store::command::{Command, Write};
 use crate::time::{ClusterTime, UnixTime};
-use crate::wal::{Snapshot, Unsupported, command_of};
+use crate::wal::{ReplayError, Snapshot, command_of};
 use serde::{Deserialize, Serialize};
 
 /// The first byte of an encoded [`Segment`].
@@ -192,15 +192,15 @@ impl Replay {
     ///
     /// # Errors
     ///
-    /// If another version has written the command.
-    pub fn apply(&mut self, entry: &Entry) -> Result<(), Unsupported> {
+    /// Those of [`Snapshot::apply`].
+    pub fn apply(&mut self, entry: &Entry) -> Result<(), ReplayError> {
         if self.stop.is_some() {
             return Ok(());
         }
         let command = command_of(entry)?;
         self.stop = command.as_ref().and_then(|command| self.stop_at(entry.time, command));
         if self.stop.is_none() {
-            self.state.apply_decoded(entry, command.as_ref());
+            self.state.apply_decoded(entry, command.as_ref()).map_err(ReplayError::Value)?;
         }
         Ok(())
     }
@@ -218,7 +218,8 @@ impl Replay {
                 if store.revision() >= self.revision_max =>
             {
                 let mut trial = store.clone();
-                let _ = trial.apply(meta.last.index.next(), cluster_time, command);
+                // Damage leaves the revision as it is, and fails the entry itself.
+                let _ = trial.try_apply(meta.last.index.next(), cluster_time, command);
                 trial.revision() > self.revision_max
             }
             _ => false,
@@ -239,6 +240,11 @@ impl Replay {
     /// The state so far.
     pub fn state(&self) -> &Snapshot {
         &self.state
+    }
+
+    /// The store so far, for [`Store::spill_values`].
+    pub fn store_mut(&mut self) -> &mut Store {
+        &mut self.state.store
     }
 
     /// Returns the state.

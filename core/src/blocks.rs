@@ -10,6 +10,7 @@ use crate::bytes::Bytes;
 use crate::checksum::crc32;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// The length of a trailer: the magic number, a summary padded with zeros, and a checksum.
 const TRAILER_BYTES: usize = 128;
@@ -31,6 +32,9 @@ pub trait Sealed {
     ///
     /// The file is too short or unreadable.
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged>;
+
+    /// Makes the next read of these bytes come from the device, if the system has a copy of them.
+    fn uncache(&self, _range: Range<u64>) {}
 }
 
 impl Sealed for Bytes {
@@ -73,15 +77,18 @@ impl Block {
 
     /// Reads, verifies and decompresses the block.
     pub(crate) fn read(self, file: &dyn Sealed) -> Result<Vec<u8>, Damaged> {
+        let stored = self.verify(file)?;
+        lz4_flex::block::decompress(&stored, self.raw_bytes as usize).map_err(|_| Damaged)
+    }
+
+    /// Reads and verifies the compressed bytes.
+    pub(crate) fn verify(self, file: &dyn Sealed) -> Result<Vec<u8>, Damaged> {
         let (bytes, raw_bytes) = (u64::from(self.bytes), u64::from(self.raw_bytes));
         if self.offset.saturating_add(bytes) > file.length() || raw_bytes > bytes * RATIO_MAX {
             return Err(Damaged);
         }
         let stored = file.read(self.offset, self.bytes as usize)?;
-        if crc32(0, &stored) != self.checksum {
-            return Err(Damaged);
-        }
-        lz4_flex::block::decompress(&stored, self.raw_bytes as usize).map_err(|_| Damaged)
+        if crc32(0, &stored) == self.checksum { Ok(stored) } else { Err(Damaged) }
     }
 
     /// Reads a block that holds one encoded value.

@@ -4,6 +4,7 @@ pub use crate::raft::Extensions;
 
 use crate::id::{Incarnation, NodeId, Term};
 use crate::raft::{self, Member};
+use crate::store::values::ValueLimits;
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -234,8 +235,8 @@ pub struct Limits {
     /// not starve heartbeats.
     pub apply_entries_max: usize,
     /// A snapshot is taken after this many bytes of entries have been applied since the last one.
-    /// If the last saved snapshot is several times this size, only one in that many is saved, but
-    /// at least one for each half of the capacity.
+    /// If the last saved snapshot is several times this size without its large values, only one in
+    /// that many is saved, but at least one for each half of the capacity.
     pub snapshot_log_bytes: usize,
     /// A snapshot is also taken after this many entries have been applied since the last one.
     pub snapshot_log_entries: u64,
@@ -250,7 +251,8 @@ pub struct Limits {
     /// Maximum [work](crate::store::Budget) of one read or command on the main loop. A larger one
     /// becomes a job for the driver.
     pub inline_work_max: usize,
-    /// Maximum number of results that jobs are building.
+    /// Maximum number of large results that jobs are building. As many jobs again may read cold
+    /// values for small results, and for watches.
     pub query_jobs_max: usize,
     /// A reply of up to this many bytes needs no reservation. That of its request covers it.
     pub small_reply_bytes_max: usize,
@@ -269,6 +271,8 @@ pub struct Limits {
     /// The log on disk and the compacted history are each bounded by a fraction of the capacity,
     /// but may always take this many bytes.
     pub backlog_bytes_min: u64,
+    /// How values are divided between memory and files.
+    pub values: ValueLimits,
 }
 
 /// Bounds on the store's history. It is compacted when `age`, `bytes` or `revisions` is exceeded.
@@ -329,7 +333,7 @@ impl Default for Limits {
             writes_max: raft.writes_max,
             write_bytes_max: raft.write_bytes_max,
             apply_entries_max: 4_096,
-            snapshot_log_bytes: 128 << 20,
+            snapshot_log_bytes: 32 << 20,
             snapshot_log_entries: 400_000,
             log_keep_entries: raft.log_keep_entries,
             log_keep_bytes: raft.log_keep_bytes,
@@ -344,6 +348,7 @@ impl Default for Limits {
             watch_work_max: 16_384,
             history_retention: Retention::default(),
             backlog_bytes_min: 4 << 20,
+            values: ValueLimits::default(),
         }
     }
 }

@@ -149,6 +149,9 @@ pub enum Error {
         /// The kind of that alarm.
         kind: AlarmKind,
     },
+    /// The node cannot read a value from its disk. The request was not executed, and another node
+    /// may have an intact copy.
+    Damaged,
 }
 
 impl From<AuthError> for Error {
@@ -227,6 +230,7 @@ impl Error {
             Self::Diverged => "diverged",
             Self::Unavailable => "unavailable",
             Self::Alarm { .. } => "alarm",
+            Self::Damaged => "damaged",
         }
     }
 
@@ -241,6 +245,7 @@ impl Error {
                 | Self::Incomplete
                 | Self::Diverged
                 | Self::Unavailable
+                | Self::Damaged
         )
     }
 
@@ -337,6 +342,10 @@ impl fmt::Display for Error {
                 f,
                 "this node is behind the cluster, cut off from its leader or removed; use another \
                  node, and run raft-cli doctor"
+            ),
+            Self::Damaged => write!(
+                f,
+                "a value is damaged on this node's disk; use another node, and run raft-cli doctor"
             ),
             Self::Diverged => write!(
                 f,

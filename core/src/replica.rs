@@ -12,6 +12,7 @@
 // The wiring.
 mod apply;
 mod duties;
+mod files;
 mod memory;
 mod requests;
 mod responses;
@@ -35,10 +36,13 @@ mod profile;
 mod queries;
 mod quota;
 mod renewals;
+mod repairs;
+mod scrubber;
 mod state;
 mod state_check;
 mod ticks;
 mod undo;
+mod values;
 mod version;
 mod writes;
 
@@ -50,8 +54,10 @@ pub use fetches::{Fetch, Fetched, LogRead};
 pub use jobs::{Job, JobResult};
 pub use message::{Envelope, PeerBody};
 pub use quota::QuotaMessage;
+pub use repairs::RepairMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 pub use undo::UndoInput;
+pub use values::ValueInput;
 
 use crate::config::Config;
 use crate::error::Error;
@@ -73,16 +79,19 @@ use crate::replica::pending::{Origin, Pending};
 use crate::replica::profile::Publisher;
 use crate::replica::queries::Queries;
 use crate::replica::quota::Quotas;
+use crate::replica::repairs::Repairs;
+use crate::replica::scrubber::Scrubber;
 use crate::replica::snapshots::Snapshots;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
 use crate::replica::ticks::Ticks;
 use crate::replica::undo::Undo;
+use crate::replica::values::ValueMemory;
 use crate::replica::version::Versions;
 use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
 use crate::store::auth::Caller;
-use crate::store::undo::UndoTask;
+use crate::store::undo::{UndoFailure, UndoTask};
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
 use crate::store::{Accounts, Store, Unlimited, command};
 use crate::time::{Instant, UnixTime};
@@ -185,6 +194,9 @@ pub enum Input {
     Capacity(NodeId, Incarnation, u64),
     /// The capacity in bytes for which this node's disk has space at present.
     DiskCapacity(u64),
+    /// The bytes for which this node's disk would have space if it held nothing else. Without this
+    /// report, a leader does not [split](command::Write::SetLimits) the capacity.
+    DiskSize(u64),
     /// The quota in bytes that this node was given, if any. The smallest among the voters applies.
     Quota(Option<u64>),
     /// The highest cluster version that a node supports, reported like its capacity. Without any
@@ -194,6 +206,8 @@ pub enum Input {
     Profile(Profile),
     /// A report about the undo files.
     Undo(UndoInput),
+    /// A report about the value files, or the cache.
+    Values(ValueInput),
 }
 
 /// Work for the driver. The fields can be handled independently of each other; see the [driver
@@ -257,6 +271,9 @@ pub struct Replica {
     publisher: Publisher,
     garbage: Garbage,
     undo: Undo,
+    values: ValueMemory,
+    scrubber: Scrubber,
+    repairs: Repairs,
     ticks: Ticks,
     snapshots: Snapshots,
     spools: Spools,
@@ -278,7 +295,8 @@ impl Replica {
         let mut raft = Raft::restore(config.for_raft(), durable, now)?;
         // The first output only delivers entries, or requests the load that the driver has begun.
         let delivered = raft.output().map_or(applied.index, |output| output.committed.last());
-        let (store, restored_commit) = (Store::default(), raft.commit_index());
+        let (mut store, restored_commit) = (Store::default(), raft.commit_index());
+        store.set_value_limits(config.limits.values);
         Ok(Self {
             ticks: Ticks::new(raft.log().last()),
             state: State {
@@ -305,6 +323,9 @@ impl Replica {
             publisher: Publisher::default(),
             garbage: Garbage::default(),
             undo: Undo::default(),
+            values: ValueMemory::default(),
+            scrubber: Scrubber::default(),
+            repairs: Repairs::default(),
             snapshots: Snapshots::default(),
             spools: Spools::default(),
             page_ends: PageEnds::default(),
@@ -381,12 +402,19 @@ impl Replica {
                 self.quotas.record(&self.state, node, incarnation, bytes);
             }
             Input::DiskCapacity(bytes) => self.quotas.record_own_disk(&self.state, bytes),
+            Input::DiskSize(bytes) => self.quotas.record_own_disk_size(&self.state, bytes),
             Input::Quota(bytes) => self.quotas.set_own_quota(bytes),
             Input::SupportedVersion(node, version) => {
                 self.versions.record(&self.state, node, version);
             }
             Input::Profile(profile) => self.publisher.set(profile),
-            Input::Undo(input) => self.undo.on_input(input, &mut self.effects.undo),
+            Input::Undo(input) => {
+                if let UndoInput::Failed(_, UndoFailure::Damaged(damage)) = input {
+                    self.on_damage(damage);
+                }
+                self.undo.on_input(input, &mut self.effects.undo);
+            }
+            Input::Values(input) => self.on_value_input(input),
         }
     }
 
@@ -445,12 +473,15 @@ impl Replica {
         self.poll_calls();
         self.effects.fetches.extend(self.spools.release(&self.state));
         if !has_store {
+            self.start_fills();
             return self.urgent_effects();
         }
 
         // 3. Watches read the history before it is freed, and a snapshot holds only what is left.
         self.serve_watches(accounts);
+        self.start_fills();
         self.collect_garbage();
+        self.maintain_values();
         self.maybe_snapshot();
 
         // 4. Feed Raft. The node's own commands go first, so that no client delays the lease clock.
@@ -478,6 +509,7 @@ impl Replica {
         let has_work = self.can_apply()
             || self.watchers.has_work(&self.state.store)
             || self.has_garbage()
+            || self.exceeds_cache()
             || self.pending.has_confirmed_forward(self.state.applied.index)
             || self.spools.has_work()
             || self.queries.has_work();
@@ -534,6 +566,7 @@ impl Replica {
             PeerBody::Profile(profile) => {
                 self.hint(Hint::Profile(from, incarnation, profile));
             }
+            PeerBody::Repair(message) => self.on_repair_message(from, message),
             PeerBody::Quota(message) => self.quotas.on_message(&self.state, from, message),
             PeerBody::StateCheck(message) => self.check_state(|checks, state, actions| {
                 checks.on_message(state, from, incarnation, message, actions);
@@ -571,7 +604,8 @@ impl Replica {
                 Some(SnapshotWrite::Received(meta)) => write.installed = Some(Box::new(meta)),
                 None => {}
             }
-            if write.snapshot.is_some() {
+            if let Some(snapshot) = &write.snapshot {
+                self.values.saving = Some(snapshot.meta.last.index);
                 self.undo.flush(&self.state, &mut self.effects.undo);
             }
             self.effects.write = Some(write);

@@ -3,9 +3,11 @@
 mod excerpt;
 mod shorthand;
 mod size;
+mod waits;
 
 pub use excerpt::{EntryContent, EntrySummary, FollowerProgress, LogExcerpt};
 pub use size::ReplySize;
+pub use waits::{Wait, Waits};
 
 use crate::archive::LogPage;
 use crate::config::Limits;
@@ -228,6 +230,9 @@ pub struct Status {
     /// [`Store::wall_time_lead`], in whole seconds.
     #[serde(default)]
     pub wall_time_lead_seconds: u64,
+    /// How writes have waited at this node.
+    #[serde(default)]
+    pub waits: Waits,
 }
 
 /// The limits on one transaction.
@@ -273,20 +278,27 @@ pub struct StoreStatus {
     pub revision: Revision,
     /// The lowest readable revision, or 0 if the store has never been compacted.
     pub compact_revision: Revision,
-    /// The approximate memory of the keys, the leases and the history.
+    /// The approximate size of the keys, the leases and the history, before compression.
     pub bytes: u64,
-    /// How much of `quota_bytes` the keys and leases use. If the capacity is the nearest limit,
-    /// this is the share of `quota_bytes` that they use of the capacity.
+    /// How much of `quota_bytes` the keys and leases use. If another limit is the nearest,
+    /// this is the share of `quota_bytes` that they use of that limit.
     #[serde(default)]
     pub used_bytes: u64,
     /// The cluster's quota, or its capacity if there is no smaller quota. `None` until a leader has
     /// set either.
     #[serde(default)]
     pub quota_bytes: Option<u64>,
-    /// The limit on `bytes` that follows from the nodes' memory and disks.
+    /// The limit on `bytes`. It follows the nodes' disks, and also their memory if there is no
+    /// `memory_limit_bytes`.
     #[serde(default)]
     pub capacity_bytes: Option<u64>,
-    /// The limit of which the store uses the larger share.
+    /// The limit that follows the nodes' memory. `None` until an upgrade from 0.3 is finalized.
+    #[serde(default)]
+    pub memory_limit_bytes: Option<u64>,
+    /// What counts against that: the keys and leases without their large values.
+    #[serde(default)]
+    pub memory_used_bytes: u64,
+    /// The limit of which the store uses the largest share.
     #[serde(default)]
     pub nearest_limit: Limit,
     /// The number of leases.
@@ -310,6 +322,32 @@ pub struct StoreStatus {
     /// The total length of this node's undo files in bytes.
     #[serde(default)]
     pub undo_bytes: u64,
+    /// This node's large values.
+    #[serde(default)]
+    pub values: ValueStatus,
+}
+
+/// Where a node has its [large values](crate::store::values). The counts begin at its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueStatus {
+    /// The memory that they take in bytes, including the unsaved ones.
+    pub cache_bytes: u64,
+    /// The size of the cache in bytes. It shrinks while the node is short of memory.
+    pub cache_bytes_max: u64,
+    /// The memory of those that are not in a file yet, in bytes.
+    pub unsaved_bytes: u64,
+    /// The total length of the files in bytes.
+    pub file_bytes: u64,
+    /// How many were read from a file for clients.
+    pub misses: u64,
+    /// How many reads have found damage.
+    pub failed_reads: u64,
+    /// How many files are damaged, and not yet repaired.
+    pub damaged_files: u64,
+    /// Whether the node's files may still have bytes from before the last [purge](Write::Purge).
+    pub is_purging: bool,
+    /// The length of the value files that it has yet to check or rewrite for that, in bytes.
+    pub unpurged_bytes: u64,
 }
 
 impl StoreStatus {
@@ -321,7 +359,8 @@ impl StoreStatus {
     /// The size of the nearest limit in bytes.
     pub fn limit_bytes(&self) -> Option<u64> {
         match self.nearest_limit {
-            Limit::Capacity => self.capacity_bytes.or(self.quota_bytes),
+            Limit::Capacity | Limit::Disk => self.capacity_bytes.or(self.quota_bytes),
+            Limit::Memory => self.memory_limit_bytes,
             Limit::Quota => self.quota_bytes,
         }
     }
@@ -335,15 +374,14 @@ impl StoreStatus {
     /// The size that etcd's tools should compare with `quota_bytes`. It includes the history, and
     /// is never 0, because they divide by it.
     pub fn database_bytes(&self) -> u64 {
-        self.scale_to_quota(self.bytes).max(self.used_bytes).max(1)
+        self.scale_to_quota(self.bytes, self.capacity_bytes).max(self.used_bytes).max(1)
     }
 
-    /// Converts a part of the capacity into the same share of `quota_bytes`.
-    pub(crate) fn scale_to_quota(&self, bytes: u64) -> u64 {
-        let Some((quota, capacity)) = self.quota_bytes.zip(self.capacity_bytes) else {
-            return bytes;
-        };
-        (u128::from(bytes) * u128::from(quota) / u128::from(capacity.max(1))) as u64
+    /// Converts a part of `limit` into the same share of `quota_bytes`.
+    pub(crate) fn scale_to_quota(&self, bytes: u64, limit: Option<u64>) -> u64 {
+        let Some((quota, limit)) = self.quota_bytes.zip(limit) else { return bytes };
+        let scaled = u128::from(bytes) * u128::from(quota) / u128::from(limit.max(1));
+        scaled.try_into().unwrap_or(u64::MAX)
     }
 }
 
@@ -488,8 +526,8 @@ typed_replies! {
     LogPage: Reply::Log(page) => *page,
     Status: Reply::Status(status) => *status,
     Changed: Reply::Changed(changed) => *changed,
-    NodeId: Reply::Transferred { leader } => leader,
     Revision: Reply::Done { revision } => revision,
+    NodeId: Reply::Transferred { leader } => leader,
 }
 
 impl Store {

@@ -22,6 +22,7 @@
 //! | [`restore`] | Prepares a store for a new cluster; imports and exports its content |
 //! | [`backups`] | The backups that clients have reported |
 //! | `mvcc` | The versions of keys, and compaction |
+//! | [`values`], `value` | Large values, which are in files and in a cache |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
 mod accounts;
@@ -49,14 +50,15 @@ pub(crate) mod state;
 pub mod txn;
 pub mod undo;
 pub mod usage;
-mod value;
+pub(crate) mod value;
+pub mod values;
 pub mod watch;
 
 pub use accounts::{Accounts, Unlimited};
 pub(crate) use budget::BYTES_PER_UNIT;
 pub use budget::{Budget, ReadError};
 pub use capacity::write_bytes_max;
-pub use history::Evictions;
+pub use history::{Evictions, Purge};
 
 use crate::config::Limits;
 use crate::error::Error;
@@ -77,16 +79,15 @@ use stamp::Stamps;
 use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::sync::Arc;
+use txn::Plan;
 use value::Value;
+use values::DamagedValue;
 
 /// The most leases that one tick ends. The next tick follows at once if more have expired.
 const EXPIRIES_MAX: usize = 1_000;
 
 /// The store is defragmented whenever this fraction of the capacity may have been left in holes.
 const HOLES_DIVISOR: u64 = 8;
-
-/// How many leading bytes of a value to prefetch. The hardware prefetcher handles the rest.
-const PREFETCH_BYTES: usize = 512;
 
 /// The state that results from applying a prefix of the log.
 ///
@@ -100,11 +101,14 @@ pub struct Store {
     sessions: Sessions,
     settings: Settings,
     auth: Auth,
+    /// The limit on memory. Without a `disk_limit`, it counts the large values too.
     capacity: Option<u64>,
+    disk_limit: Option<u64>,
     quota: Option<u64>,
     alarms: BTreeSet<Alarm>,
     stamps: Stamps,
     backups: Backups,
+    last_purge: Purge,
     ancestor: Option<Incarnation>,
     /// Local to this node, like garbage.
     history_notes: history::Notes,
@@ -116,32 +120,51 @@ impl Store {
     /// A session's write is executed at most once. Returns its result with the index at which it
     /// was executed, which is an earlier one for a retry. An error leaves all keys and leases
     /// unchanged.
+    ///
+    /// # Panics
+    ///
+    /// If [`Store::try_apply`] would fail. Use that for a store with files on a real disk.
     pub fn apply(
         &mut self,
         index: Index,
         time: ClusterTime,
         command: &Command,
     ) -> (Index, Result<Outcome, Error>) {
+        self.try_apply(index, time, command).expect("the files are intact")
+    }
+
+    /// Like [`Store::apply`]. Blocks if the command compares a cold value.
+    ///
+    /// # Errors
+    ///
+    /// That value is in a damaged file. The store must then be discarded.
+    pub fn try_apply(
+        &mut self,
+        index: Index,
+        time: ClusterTime,
+        command: &Command,
+    ) -> Result<(Index, Result<Outcome, Error>), DamagedValue> {
         self.leases.clock = self.leases.clock.advanced_to(time);
         self.stamps.begin(command);
         let Command { session, write, caller, .. } = command;
         let permitted = self.authorize_write(caller, write).map_err(Failure::Auth);
+        let execute = |store: &mut Self| match permitted {
+            Ok(()) => store.execute(index, write),
+            Err(refusal) => Ok(Err(refusal)),
+        };
         let Some(session) = session else {
-            return (
-                index,
-                permitted.and_then(|()| self.execute(index, write)).map_err(Error::from),
-            );
+            return Ok((index, execute(self)?.map_err(Error::from)));
         };
         let digest = Digest::of(write);
         match self.sessions.cached(session, caller.name(), digest, index) {
             // The result is derived from the retry, which may forge the digest to read other keys.
             Some((_, Ok(_))) if permitted.is_err() && write.needs_history() => {
-                return (index, Err(Error::OutcomeUnknown));
+                return Ok((index, Err(Error::OutcomeUnknown)));
             }
-            Some(cached) => return cached,
+            Some(cached) => return Ok(cached),
             None => {}
         }
-        let result = permitted.and_then(|()| self.execute(index, write));
+        let result = execute(self)?;
         let response = CachedResponse {
             last_used: index,
             sequence: session.sequence,
@@ -150,7 +173,7 @@ impl Store {
             user: caller.name().map(|name| self.stamps.share_name(name)),
         };
         self.sessions.record(session.client, response, self.settings.sessions_max as usize);
-        (index, result.map_err(Error::from))
+        Ok((index, result.map_err(Error::from)))
     }
 
     /// The index and outcome of the write that `session` identifies, if it has succeeded.
@@ -194,7 +217,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`ReadError::OverBudget`] if there are too many.
+    /// [`ReadError::OverBudget`] if there are too many, or [`ReadError::Cold`] if it compares a
+    /// value that `budget` may not read.
     pub fn charge(
         &self,
         write: &Write,
@@ -220,17 +244,27 @@ impl Store {
         self.leases.keys(id).try_for_each(|key| budget.spend(key.work()))
     }
 
-    fn execute(&mut self, index: Index, write: &Write) -> Result<Outcome, Failure> {
-        self.check_alarms(write)?;
+    fn execute(
+        &mut self,
+        index: Index,
+        write: &Write,
+    ) -> Result<Result<Outcome, Failure>, DamagedValue> {
+        if let Err(failure) = self.check_alarms(write) {
+            return Ok(Err(failure));
+        }
+        let plan = if let Write::Txn(txn) = write { self.plan(txn)? } else { Plan::default() };
         let before = self.total_bytes();
-        let outcome = self.execute_write(index, write)?;
-        self.fit_history(before);
-        Ok(outcome)
+        Ok(self.execute_write(index, write, plan).inspect(|_| self.fit_history(before)))
     }
 
-    fn execute_write(&mut self, index: Index, write: &Write) -> Result<Outcome, Failure> {
+    fn execute_write(
+        &mut self,
+        index: Index,
+        write: &Write,
+        plan: Plan<'_>,
+    ) -> Result<Outcome, Failure> {
         match write {
-            Write::Txn(txn) => return self.apply_txn(index, txn).map(Outcome::Txn),
+            Write::Txn(txn) => return self.apply_txn(index, txn, plan).map(Outcome::Txn),
             Write::Grant { id, ttl } => {
                 // The timestamp makes IDs differ between clusters.
                 let seed = index.0.rotate_left(40) ^ self.leases.clock.last_command.0;
@@ -264,12 +298,16 @@ impl Store {
             Write::RevokeOwned(selection) => self.revoke_owned(selection),
             Write::RenewAll => self.leases.renew_all(),
             Write::Compact { revision } => self.mvcc.compact(*revision)?,
+            Write::Purge => self.purge(index),
             Write::Configure(settings) => {
                 let cluster_version = settings.cluster_version.max(self.settings.cluster_version);
                 self.settings = Settings { cluster_version, ..*settings };
             }
             Write::Auth(change) => self.auth.apply(change).map_err(Failure::Auth)?,
-            Write::SetCapacity { bytes } => self.capacity = Some(*bytes),
+            Write::SetCapacity { bytes } => (self.capacity, self.disk_limit) = (Some(*bytes), None),
+            Write::SetLimits { memory, disk } => {
+                (self.capacity, self.disk_limit) = (Some(*memory), Some(*disk));
+            }
             Write::SetQuota { bytes } => self.quota = *bytes,
             Write::Raise(alarm) => self.raise(*alarm)?,
             Write::Disarm(alarm) => _ = self.alarms.remove(alarm),
@@ -321,10 +359,10 @@ impl Store {
         for version in &versions {
             black_box((Arc::strong_count(version), version.position, version.version));
         }
-        for value in versions.iter().filter_map(|version| version.value.as_ref()) {
-            black_box(
-                value.iter().take(PREFETCH_BYTES).step_by(64).fold(0, |all, byte| all ^ byte),
-            );
+        for version in &versions {
+            if let Some(Value::Inline { bytes, .. }) = &version.value {
+                black_box(bytes.iter().step_by(64).fold(0, |all, byte| all ^ byte));
+            }
         }
     }
 
@@ -336,9 +374,11 @@ impl Store {
             settings: self.settings,
             auth: self.auth.clone(),
             capacity: self.capacity,
+            disk_limit: self.disk_limit,
             quota: self.quota,
             alarms: self.alarms.clone(),
             backups: self.backups,
+            last_purge: self.last_purge,
             ..Self::default()
         };
         std::mem::replace(self, placeholder)
@@ -405,9 +445,14 @@ impl Store {
         self.leases.by_id().len()
     }
 
-    /// The approximate memory of the keys and their history, in bytes.
+    /// The approximate size of the keys and their history with all values, in bytes.
     pub fn bytes(&self) -> usize {
         self.mvcc.live_bytes() + self.mvcc.history_bytes()
+    }
+
+    /// The same without the [large values](values::SMALL_BYTES_MAX): what is always in memory.
+    pub fn index_bytes(&self) -> u64 {
+        self.bytes() as u64 - self.mvcc.live_large_bytes() - self.mvcc.history_large_bytes()
     }
 
     /// The most [work](Budget) that one scan can take.

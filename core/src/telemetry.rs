@@ -123,7 +123,7 @@ impl Collector {
 }
 
 impl SentMessage {
-    /// Returns `None` for the messages of state checks, whose result is part of the status.
+    /// Returns `None` for the messages of state checks and repairs, whose results the status has.
     fn of(envelope: &Envelope) -> Option<Self> {
         let kind = match &envelope.body {
             PeerBody::Raft(message) => MessageKind::of(&message.body),
@@ -134,7 +134,7 @@ impl SentMessage {
             | PeerBody::Subscribe
             | PeerBody::Profile(_)
             | PeerBody::Quota(_) => MessageKind::Forwarded,
-            PeerBody::StateCheck(_) => return None,
+            PeerBody::StateCheck(_) | PeerBody::Repair(_) => return None,
         };
         Some(Self { to: envelope.to, kind })
     }

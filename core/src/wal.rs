@@ -76,7 +76,7 @@ pub struct Write {
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,
     /// A new local snapshot, which makes the entries it covers obsolete. Boxed because it is large
-    /// and rare.
+    /// and rare. It may end at the same entry as the previous one, and then replaces its files.
     pub snapshot: Option<Box<Snapshot>>,
     /// Chunks of a leader's snapshot, each with its byte offset.
     pub received: Vec<(u64, Bytes)>,
@@ -116,7 +116,9 @@ pub struct Snapshot {
 /// every segment it wrote to. Only then is the write durable, and only then may `Retire` run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
-    /// Stores a snapshot atomically: write a temporary file, fsync, rename, fsync the directory.
+    /// Saves the snapshot's [values](Store::save_values), and then stores it atomically as a
+    /// [local](snapshot::Encoder::local) one: write a temporary file, fsync, rename, fsync the
+    /// directory.
     /// The snapshot is not encoded yet, so that the driver can stream it in chunks.
     StoreSnapshot(Box<Snapshot>),
     /// Appends to the temporary file for a leader's snapshot. It need not survive a crash.
@@ -147,7 +149,8 @@ pub enum Op {
         bytes: Vec<u8>,
     },
     /// Takes the segments below `segment` out of the log, and deletes all snapshots except
-    /// `snapshot`. The driver recycles those segments, or [keeps](LogIndex::retain) them apart.
+    /// `snapshot`. The driver recycles those segments, or [keeps](LogIndex::retain) them apart. A
+    /// value file that `snapshot` does not list goes once no clone of the store has it.
     Retire {
         /// The first segment still needed.
         segment: u64,

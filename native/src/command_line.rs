@@ -147,10 +147,15 @@ struct Args {
     #[arg(long, value_name = "DURATION", value_parser = retention::parse_undo)]
     undo_retention: Option<Duration>,
 
+    /// The memory for caching values, such as 1GiB. Other values are read from the disk when they
+    /// are needed [default: a tenth of the memory, and at most 128MiB]
+    #[arg(long, value_name = "SIZE", value_parser = retention::parse_cache_size)]
+    cache_size: Option<u64>,
+
     /// The size of the keys and values, such as 2GiB, at which writes that add to them are
     /// rejected. Each key and lease counts for 32 bytes more, and history does not count. The
-    /// smallest value among the voters applies [default: only the capacity, which is about 40 % of
-    /// the memory, and at most a quarter of the disk]
+    /// smallest value among the voters applies [default: only what the nodes can hold: a quarter of
+    /// the disk, and as many keys as fit into about 40 % of the memory]
     #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
     quota: Option<u64>,
 
@@ -436,6 +441,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         bcrypt_cost: args.bcrypt_cost,
         slow_request_ms: args.slow_request,
         quota_bytes: args.quota,
+        cache_bytes: args.cache_size,
         capacity_bytes: args.test_capacity,
         connections_max: args.max_connections.map(|count| count as usize),
         request_bytes_max: args

@@ -70,6 +70,7 @@ use crate::linearizability::certificate::Effect;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::{Limits, Timing};
+use raft_kv_core::error::Error;
 use raft_kv_core::fair::Holder;
 use raft_kv_core::id::{
     EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Term, Ticket, WriteSeq,
@@ -80,9 +81,9 @@ use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::Write;
-use raft_kv_core::store::watch::WatchRequest;
+use raft_kv_core::store::watch::{WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_core::time::Instant;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks the safety properties across all nodes of a simulated cluster.
 #[derive(Clone, Debug)]
@@ -99,6 +100,8 @@ pub struct Checker {
     responses: Responses,
     watches: Watches,
     watch_access: WatchAccess,
+    /// The nodes whose value files have had a damaged byte.
+    rotten: BTreeSet<NodeId>,
     leases: Leases,
     clients: Clients,
     order: Order,
@@ -164,6 +167,7 @@ impl Checker {
             responses: Responses::default(),
             watches: Watches::default(),
             watch_access: WatchAccess::default(),
+            rotten: BTreeSet::new(),
             leases: Leases::default(),
             clients: Clients::default(),
             order: Order::default(),
@@ -318,6 +322,7 @@ impl Checker {
                 | PeerBody::Subscribe
                 | PeerBody::Profile(_)
                 | PeerBody::Quota(_)
+                | PeerBody::Repair(_)
                 | PeerBody::StateCheck(_) => {}
                 PeerBody::Forwarded { response, .. } => {
                     let index = response.as_ref().ok().map(|applied| applied.index);
@@ -386,6 +391,14 @@ impl Checker {
         } else if !view.is_loading && view.applied != applied {
             self.reference.check_same_state(view.node, view.applied, view.store)?;
         }
+        let ends = |(_, it): &(_, WatchResponse)| {
+            matches!(it.event, WatchEvent::Ended { error: Error::Damaged, .. })
+        };
+        let reports_damage = effects.watch.iter().any(ends)
+            || effects.reply.iter().any(|(_, response)| *response == Err(Error::Damaged));
+        ensure(!reports_damage || self.rotten.contains(&view.node), Property::Model, || {
+            format!("node {} cannot read a value, although its disk is intact", view.node)
+        })?;
         let model = &self.reference.model;
         for reply in &effects.reply {
             if let Some(pending) = self.responses.pending.get(&reply.0) {
@@ -408,6 +421,7 @@ impl Checker {
                 sometimes,
             )?;
         }
+        self.watch_access.on_step(view);
         Ok(())
     }
 
@@ -448,13 +462,18 @@ impl Checker {
         self.order.has_links = true;
     }
 
+    /// Records that a byte of a node's value files has rotted.
+    pub(crate) fn on_rot(&mut self, node: NodeId) {
+        self.rotten.insert(node);
+    }
+
     /// Records that a node is refused the memory for which `holder` has waited.
     pub(crate) fn on_memory_refused(&mut self, holder: Holder) {
         match holder {
             Holder::Reply(ticket) => {
                 self.responses.pending.entry(ticket).and_modify(|it| it.lacks_memory = true);
             }
-            Holder::Changes(stream) => _ = self.watch_access.lacking_memory.insert(stream),
+            Holder::Changes(stream) => self.watch_access.lacking_memory.push(stream),
         }
     }
 

@@ -22,6 +22,7 @@ mod tests;
 mod triggers;
 mod undo;
 mod upgrade;
+mod values;
 mod what_if;
 
 pub use counters::Counters;
@@ -61,7 +62,6 @@ use raft_kv_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_kv_core::raft::{Configuration, Member};
 use raft_kv_core::replica::Input;
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
-use raft_kv_core::store::undo::MemoryDirectory;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::Owner;
 use std::time::Duration;
@@ -427,14 +427,9 @@ impl Sim {
             Event::Release(..) | Event::PeerGone(..) => Ok(()),
             Event::Read(id, start, shares) => self.free_memory(id, start, shares),
             Event::JobDone(id, start, job) => {
-                let node = &self.nodes[self.index_of(id)];
-                let is_same_process = node.is_up() && node.starts == start;
-                if !is_same_process {
-                    return Ok(());
-                }
-                let none = MemoryDirectory::new();
-                let result = job.run(node.undo.as_ref().map_or(&none, |(_, undo)| &undo.files));
-                self.deliver(id, Input::JobDone(result))
+                let index = self.index_of(id);
+                let node = &self.nodes[index];
+                if node.is_up() && node.starts == start { self.run_job(index, job) } else { Ok(()) }
             }
             Event::UndoDone(id, start) => {
                 self.on_undo_done(id, start);

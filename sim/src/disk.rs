@@ -9,6 +9,9 @@ mod corruption;
 mod files;
 mod old_entries;
 mod pages;
+mod values;
+
+pub(crate) use values::{Rot, ValueFiles, with_rot};
 
 use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
@@ -16,10 +19,12 @@ use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::id::{EntryId, Incarnation, Index, WriteSeq};
 use raft_kv_core::raft::{Durable, SnapshotMeta};
 use raft_kv_core::store::undo::{UndoHistory, UndoWrite};
+use raft_kv_core::store::values::{SavedValues, ValueLimits};
 use raft_kv_core::time::Instant;
+use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{
     LogIndex, LogRetention, Op, Owner, Rebuild, Replay, ReplayError, Replayed, Snapshot, Tail, Wal,
-    Write, snapshot,
+    Write,
 };
 use std::time::Duration;
 
@@ -60,6 +65,9 @@ pub(crate) struct Disk {
     backup: Option<Box<Files>>,
     /// Whether corruption was injected since the node last started.
     is_corrupt: bool,
+    pub(crate) rot: Rot,
+    /// How the node stores the values of a state that it loads.
+    pub(crate) value_limits: ValueLimits,
 }
 
 /// The result of reading a data directory without modifying it.
@@ -102,6 +110,8 @@ impl Disk {
             commit: Index(0),
             backup: None,
             is_corrupt: false,
+            rot: Rot::new(),
+            value_limits: ValueLimits::default(),
         }
     }
 
@@ -175,22 +185,38 @@ impl Disk {
         let last = meta.last;
         let file = self.synced.snapshots.get(&last);
         let file = file.ok_or_else(|| format!("snapshot {last} is missing"))?;
-        let snapshot = snapshot::decode(&file.read());
+        let mut decoder = Decoder::for_node(self.value_limits);
+        let decoded = decoder.push(&file.read());
+        let snapshot = decoded.and_then(|()| decoder.finish_in(&self.synced.values));
         let snapshot = snapshot.map_err(|error| format!("snapshot {last} is {error}"))?;
         if snapshot.meta != *meta {
             return Err(format!("snapshot {last} does not match its log record"));
         }
-        Ok(snapshot)
+        let unreadable = snapshot.store.saved_values().unreadable().next();
+        unreadable.map_or(Ok(snapshot), |damage| Err(damage.to_string()))
+    }
+
+    /// Moves the values of a state that the node is loading into files, if they are many.
+    pub(crate) fn spill(&mut self, loaded: &mut Snapshot, sometimes: &mut Sometimes) {
+        let before = loaded.store.unsaved_bytes();
+        loaded.store.spill_values(&mut self.synced.values).expect("the disk has space");
+        sometimes.hit_if(loaded.store.unsaved_bytes() < before, Point::ValuesSpilled);
+    }
+
+    /// Takes the last entry and the files of a local snapshot that has become durable.
+    pub(crate) fn take_saved(&mut self) -> Option<(Index, SavedValues)> {
+        self.synced.unreported.take()
     }
 
     /// Applies the log up to entry `last` to the `saved` snapshot. See [`Rebuild`] for the rest.
     pub(crate) fn rebuild(
         &self,
-        saved: Snapshot,
+        mut saved: Snapshot,
         last: Index,
         undo: Option<UndoHistory>,
         save: &mut dyn FnMut(UndoWrite),
     ) -> Result<Snapshot, ReplayError> {
+        saved.store.set_value_limits(self.value_limits);
         let mut rebuild = Rebuild::new(self.salt(), saved, last, undo);
         for (number, segment) in &self.synced.segments {
             rebuild.push(*number, &segment.read(), save)?;
@@ -220,6 +246,10 @@ impl Disk {
         sometimes
             .hit_if(!self.synced.snapshots.keys().all(is_referenced), Point::SnapshotUnreferenced);
         self.synced.snapshots.retain(|name, _| is_referenced(name));
+        let listed = snapshot.as_ref().map(|it| it.store.saved_values().clone());
+        self.synced.values.on_stored(&listed.unwrap_or_default());
+        sometimes.hit_if(self.synced.values.retire(), Point::ValueFileUnreferenced);
+        (self.synced.saved, self.synced.unreported) = (None, None);
         let is_haunted = self.has_stale_record(tail);
         self.interrupted.clear();
         self.synced.received.clear();
@@ -343,6 +373,8 @@ impl Disk {
             CrashMode::NewFilesLost,
         ]);
         let torn = random.below(issued as u64) as usize;
+        // A save may have written its value files, and not yet its snapshot.
+        let unfinished = ops.get(issued).cloned();
         for (number, op) in ops.into_iter().take(issued).enumerate() {
             match (mode, &op) {
                 // Files are retired only after the sync, which never finished. A snapshot has its
@@ -366,6 +398,9 @@ impl Disk {
                     self.synced.execute_partially(op, |at| kept[(start + at) / SECTOR_BYTES]);
                 }
             }
+        }
+        if let Some(Op::StoreSnapshot(mut snapshot)) = unfinished {
+            self.synced.save_values(&mut snapshot);
         }
     }
 }

@@ -57,11 +57,15 @@ impl fmt::Display for DisplayRequest<'_> {
                         }
                         None => write!(f, "transaction"),
                     },
+                    Write::Purge => write!(f, "purge the history"),
                     Write::Compact { revision } => write!(f, "compact to revision {revision}"),
                     Write::Grant { ttl, .. } => write!(f, "grant a lease of {ttl} s"),
                     Write::KeepAlive { id } => write!(f, "renew lease {id}"),
                     Write::Revoke { id } => write!(f, "revoke lease {id}"),
                     Write::SetCapacity { bytes } => write!(f, "set the capacity to {bytes} bytes"),
+                    Write::SetLimits { memory, disk } => {
+                        write!(f, "set the limits to {memory} and {disk} bytes")
+                    }
                     Write::SetQuota { bytes: Some(it) } => write!(f, "set the quota to {it} bytes"),
                     Write::SetQuota { bytes: None } => write!(f, "remove the quota"),
                     Write::Tick => write!(f, "tick"),

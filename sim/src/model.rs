@@ -81,6 +81,7 @@ pub(crate) struct State {
     /// The latest time of any command, and the author of the last one.
     stamp: Stamp,
     capacity: Option<u64>,
+    disk_limit: Option<u64>,
     quota: Option<u64>,
     pub(crate) cluster_version: u32,
     alarms: BTreeSet<Alarm>,
@@ -201,7 +202,7 @@ impl Model {
         let stopped_by: &[AlarmKind] = match write {
             Write::Txn(txn) if !has_put(txn) => &[AlarmKind::Corrupt],
             Write::Txn(_) | Write::Grant { .. } => &[AlarmKind::Corrupt, AlarmKind::NoSpace],
-            Write::Compact { .. } | Write::Revoke { .. } | Write::RevokeOwned(_) => {
+            Write::Compact { .. } | Write::Purge | Write::Revoke { .. } | Write::RevokeOwned(_) => {
                 &[AlarmKind::Corrupt]
             }
             _ => &[],
@@ -227,13 +228,13 @@ impl Model {
                 if state.leases.contains_key(&id) {
                     return Err(Error::LeaseExists);
                 }
-                self.check_space(state, Limit::Capacity)?;
-                // A grant makes no revision, so it cannot evict the newest one.
-                if let Some(quota) = state.capacity.filter(|_| state.has_version_3())
-                    && self.used(state) + self.own_bytes(state.revision)
-                        >= quota.saturating_add(quota / 16)
-                {
-                    return Err(Error::QuotaExceeded { quota, limit: Limit::Capacity });
+                for (limit, quota) in state.capacities() {
+                    self.check_space(state, limit)?;
+                    // A grant makes no revision, so it cannot evict the newest one.
+                    let bytes = self.used(state, limit) + self.own_bytes(state.revision);
+                    if state.has_version_3() && bytes >= quota.saturating_add(quota / 16) {
+                        return Err(Error::QuotaExceeded { quota, limit });
+                    }
                 }
                 self.check_space(state, Limit::Quota)?;
                 let owner = caller.name().filter(|_| state.has_version_3()).cloned();
@@ -276,10 +277,16 @@ impl Model {
                 return Err(Error::Compacted { compact_revision: state.compacted });
             }
             Write::Compact { revision } => state.compacted = state.readable(*revision)?,
+            Write::Purge => state.compacted = state.revision,
             Write::Raise(alarm) => _ = state.alarms.insert(*alarm),
             Write::Disarm(alarm) => _ = state.alarms.remove(alarm),
             Write::RecordBackup(_) => {}
-            Write::SetCapacity { bytes } => state.capacity = Some(*bytes),
+            Write::SetCapacity { bytes } => {
+                (state.capacity, state.disk_limit) = (Some(*bytes), None);
+            }
+            Write::SetLimits { memory, disk } => {
+                (state.capacity, state.disk_limit) = (Some(*memory), Some(*disk));
+            }
             Write::SetQuota { bytes } => state.quota = *bytes,
             Write::Configure(settings) => {
                 self.sessions.limit = settings.sessions_max as usize;
@@ -329,31 +336,24 @@ impl Model {
 
     /// Fails if the keys and leases have reached `limit`.
     fn check_space(&self, state: &State, limit: Limit) -> Result<(), Error> {
-        let reached = match limit {
-            Limit::Capacity => state.capacity.filter(|it| self.used(state) >= *it),
-            Limit::Quota => state.quota.filter(|it| self.logical(state) >= *it),
-        };
-        reached.map_or(Ok(()), |quota| Err(Error::QuotaExceeded { quota, limit }))
+        let is_reached = |it: &(Limit, u64)| it.0 == limit && self.used(state, limit) >= it.1;
+        let reached = state.limits().find(is_reached);
+        reached.map_or(Ok(()), |(_, quota)| Err(Error::QuotaExceeded { quota, limit }))
     }
 
-    /// The limit of which `state` uses the larger share.
+    /// The limit of which `state` uses the largest share, and the last among equal ones.
     fn nearest_limit(&self, state: &State) -> Limit {
-        let share = |used: u64, of: u64| used as f64 / of as f64;
-        let of_capacity = share(self.used(state), state.capacity.unwrap_or(u64::MAX));
-        let is_nearer = |quota| share(self.logical(state), quota) >= of_capacity;
-        if state.quota.is_some_and(is_nearer) { Limit::Quota } else { Limit::Capacity }
+        let share = |(limit, of): &(Limit, u64)| self.used(state, *limit) as f64 / *of as f64;
+        let nearest = state.limits().max_by(|a, b| share(a).total_cmp(&share(b)));
+        nearest.map_or(Limit::Capacity, |(limit, _)| limit)
     }
 
-    /// What counts against the quota.
-    fn logical(&self, state: &State) -> u64 {
-        let keys = self.keys(state.revision).values().map(|item| size(item, Limit::Quota));
-        (keys.sum::<usize>() + state.leases.len() * ITEM_BYTES) as u64
-    }
-
-    /// What counts against the capacity.
-    fn used(&self, state: &State) -> u64 {
-        let keys = self.keys(state.revision).values();
-        let keys: usize = keys.map(|item| size(item, Limit::Capacity)).sum();
+    /// What counts against `limit`.
+    fn used(&self, state: &State, limit: Limit) -> u64 {
+        let keys: usize = self.keys(state.revision).values().map(|item| size(item, limit)).sum();
+        if limit == Limit::Quota {
+            return (keys + state.leases.len() * ITEM_BYTES) as u64;
+        }
         let claimed = state.claims.keys().filter(|_| state.has_version_3()).map(|key| key.len());
         let claims = state.claims.len() * CLAIM_BYTES + claimed.sum::<usize>();
         (keys + claims) as u64 + state.owners().iter().map(|it| it.quota_bytes).sum::<u64>()
@@ -363,13 +363,17 @@ impl Model {
     fn own_bytes(&self, revision: Revision) -> u64 {
         let changes = self.changes(revision);
         let tombstones = changes.iter().map(|it| &it.item).filter(|it| it.value.is_none());
-        (changes.len() * CHANGE_BYTES + tombstones.map(version_size).sum::<usize>()) as u64
+        (changes.len() * CHANGE_BYTES
+            + tombstones.map(|it| version_size(it, Limit::Disk)).sum::<usize>()) as u64
     }
 
-    /// If the history exceeds its room in the capacity, compacts it to 15/16 of that room.
     fn evict(&self, state: &mut State) {
-        let Some(capacity) = state.capacity else { return };
-        let room = capacity.saturating_sub(self.used(state)).max(capacity / 16);
+        state.capacities().for_each(|(limit, bytes)| self.evict_for(state, limit, bytes));
+    }
+
+    /// If the history exceeds its room in a limit, compacts it to 15/16 of that room.
+    fn evict_for(&self, state: &mut State, limit: Limit, capacity: u64) {
+        let room = capacity.saturating_sub(self.used(state, limit)).max(capacity / 16);
         let (mut bytes, mut oldest_fitting) = (0, state.revision);
         for revision in (state.compacted.0..=state.revision.0).rev().map(Revision) {
             bytes += self.own_bytes(revision);
@@ -381,13 +385,13 @@ impl Model {
             }
             // The replaced versions belong to the revision before.
             let replaced = self.changes(revision).iter().flat_map(|it| &it.previous);
-            bytes += replaced.map(version_size).sum::<usize>() as u64;
+            bytes += replaced.map(|it| version_size(it, limit)).sum::<usize>() as u64;
         }
     }
 
     /// Fails if the store is full and the draft adds a key or makes one larger.
     fn check_growth(&self, state: &State, draft: &Draft) -> Result<(), Error> {
-        for limit in [Limit::Capacity, Limit::Quota] {
+        for (limit, _) in state.limits() {
             let size = |item: &Item| size(item, limit);
             let grows = |it: &KeyChange| size(&it.item) > it.previous.as_ref().map_or(0, size);
             if draft.changes.iter().any(grows) {
@@ -540,14 +544,19 @@ impl Model {
 /// What an item counts for against `limit`. A deleted one counts for nothing.
 fn size(item: &Item, limit: Limit) -> usize {
     item.value.as_ref().map_or(0, |value| match limit {
-        Limit::Capacity => KEY_BYTES + memory(&item.key) + memory(value),
         Limit::Quota => ITEM_BYTES + item.key.len() + value.len(),
+        _ => KEY_BYTES + memory(&item.key) + value_size(value, limit),
     })
 }
 
 /// What a replaced version or a tombstone counts for in the history.
-fn version_size(item: &Item) -> usize {
-    VERSION_BYTES + memory(&item.key) + item.value.as_deref().map_or(0, memory)
+fn version_size(item: &Item, limit: Limit) -> usize {
+    VERSION_BYTES + memory(&item.key) + item.value.as_ref().map_or(0, |it| value_size(it, limit))
+}
+
+/// The limit on memory does not count a value of over 128 bytes.
+fn value_size(value: &[u8], limit: Limit) -> usize {
+    if limit == Limit::Memory && value.len() > 128 { 0 } else { memory(value) }
 }
 
 /// With a header of 16 bytes, a key or value takes the next size class from 1 to 512 KiB.
@@ -558,6 +567,20 @@ fn memory(bytes: &[u8]) -> usize {
 }
 
 impl State {
+    /// The limits that follow from the nodes, with their sizes.
+    fn capacities(&self) -> impl Iterator<Item = (Limit, u64)> + use<> {
+        let limits = match self.disk_limit {
+            None => [self.capacity.map(|it| (Limit::Capacity, it)), None],
+            Some(disk) => [self.capacity.map(|it| (Limit::Memory, it)), Some((Limit::Disk, disk))],
+        };
+        limits.into_iter().flatten()
+    }
+
+    /// The same with the quota, in the order in which a write is checked against them.
+    fn limits(&self) -> impl Iterator<Item = (Limit, u64)> + use<> {
+        self.capacities().chain(self.quota.map(|it| (Limit::Quota, it)))
+    }
+
     /// Whether leases get owners, and the capacity counts as it does from cluster version 3 on.
     fn has_version_3(&self) -> bool {
         self.cluster_version >= 3
@@ -568,7 +591,11 @@ impl State {
         self.has_version_3()
             || !matches!(
                 write,
-                Write::RevokeOwned(_) | Write::KeepAliveBatch(_) | Write::SetQuota { .. }
+                Write::RevokeOwned(_)
+                    | Write::KeepAliveBatch(_)
+                    | Write::SetQuota { .. }
+                    | Write::SetLimits { .. }
+                    | Write::Purge
             )
     }
 

@@ -379,6 +379,7 @@ impl fmt::Display for Packet {
             Self::Peer(Envelope { body: PeerBody::Profile(it), .. }) => {
                 write!(f, "profile {}", it.name)
             }
+            Self::Peer(Envelope { body: PeerBody::Repair(_), .. }) => write!(f, "repair"),
             Self::Peer(Envelope { body: PeerBody::Quota(it), .. }) => write!(f, "quota {it:?}"),
             Self::Peer(Envelope { body: PeerBody::StateCheck(message), .. }) => {
                 write!(f, "StateCheck {message:?}")

@@ -206,6 +206,7 @@ impl Node {
                     | Input::DiskFull(_)
                     | Input::JobDone(_)
                     | Input::Undo(_)
+                    | Input::Values(_)
                     | Input::Fetched(_)
                     | Input::Release(_)
                     | Input::Room { .. }

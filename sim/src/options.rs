@@ -9,6 +9,7 @@ use crate::random::{Purpose, Random, mix};
 use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::values::ValueLimits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -606,6 +607,8 @@ impl Options {
             // These only rise, because the ordinary clients expect every node to admit them.
             limits.request_bytes_max += random.pick(&[0, 500]);
             limits.txn_ops_max += random.pick(&[0, 20]);
+            let ValueLimits { inline_bytes_max, cache_bytes, .. } = limits::values(random);
+            limits.values = ValueLimits { inline_bytes_max, cache_bytes, ..limits.values };
         }
         limits
     }

@@ -5,6 +5,7 @@ use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Incarnation, Index, Revision};
 use raft_kv_core::replica::UndoInput;
+use raft_kv_core::store::undo::UndoFailure;
 use raft_kv_core::store::undo::{
     MemoryDirectory, Removal, UndoHistory, UndoSettings, UndoTask, UndoWrite,
 };
@@ -102,6 +103,7 @@ impl UndoDisk {
                     Removal::Space => Point::UndoGaveWay,
                     Removal::Damage => Point::UndoDamaged,
                     Removal::Gap => Point::UndoGap,
+                    Removal::Purged => Point::UndoPurged,
                 });
                 self.removed.extend(self.files.remove_entry(&last));
                 Vec::new()
@@ -125,7 +127,15 @@ impl UndoDisk {
             bytes.extend_from_slice(block);
             Ok(())
         });
-        let Ok(file) = result else { return UndoInput::Failed(last) };
+        let file = match result {
+            Ok(file) => file,
+            Err(failure) => {
+                if let UndoFailure::Damaged(_) = failure {
+                    self.excuse(last);
+                }
+                return UndoInput::Failed(last, failure);
+            }
+        };
         // A merge copies damage without noticing it.
         if self.damaged.range(file.after().next()..last).next().is_some() {
             self.mark_damaged(last);

@@ -30,14 +30,14 @@ pub(crate) const WRITE_KINDS: usize = 14;
 fn kind(write: &Write) -> usize {
     match write {
         Write::Txn(_) => 0,
-        Write::Compact { .. } => 1,
+        Write::Compact { .. } | Write::Purge => 1,
         Write::Grant { .. } => 2,
         Write::KeepAlive { .. } | Write::KeepAliveBatch(_) => 3,
         Write::Revoke { .. } => 4,
         Write::Tick => 5,
         Write::Configure(_) => 6,
         Write::Auth(_) => 7,
-        Write::SetCapacity { .. } | Write::SetQuota { .. } => 8,
+        Write::SetCapacity { .. } | Write::SetLimits { .. } | Write::SetQuota { .. } => 8,
         Write::RenewAll => 9,
         Write::Raise(_) => 10,
         Write::Disarm(_) => 11,

@@ -80,22 +80,26 @@ async fn compare(
         }
     }
     archiver.audit(revision, &items, &mut outcome.coverage).await?;
+    // The listings may have found damage.
+    await_convergence(cluster).await?;
     cluster.stop_all().await?;
     for id in cluster.ids() {
-        if !read_store_from_disk(cluster, id, commit)?.items().eq(items.iter().cloned()) {
+        if !read_store_from_disk(cluster, id, commit)?.try_items().eq(items.iter().cloned().map(Ok))
+        {
             return Err(format!("the store on node {id}'s disk differs from the one it served"));
         }
     }
     Ok(())
 }
 
-/// Waits until all nodes have applied the same last entry, and returns its index.
+/// Waits until all nodes have applied the same last entry and have repaired their value files.
+/// Returns the index of that entry.
 async fn await_convergence(cluster: &Cluster) -> Result<Index, String> {
     let deadline = Instant::now() + CONVERGE_TIMEOUT;
     while Instant::now() < deadline {
         let statuses = cluster.statuses().await;
         let mut applied = statuses.iter().map(|status| {
-            let status = status.as_ref()?;
+            let status = status.as_ref().filter(|it| it.store.values.damaged_files == 0)?;
             (status.applied_index == status.last_index).then_some(status.last_index)
         });
         let first = applied.next().flatten();

@@ -43,17 +43,20 @@ enum Kind {
     List,
     /// Large values.
     Blob,
+    /// So many large values that each stays unchanged until it has left the memory.
+    Cold,
 }
 
 impl Kind {
-    /// Returns the key prefix and the number of keys in use at a time, which is small to cause
-    /// contention.
+    /// Returns the key prefix and the number of keys in use at a time, which is mostly small to
+    /// cause contention.
     fn name(self) -> (&'static str, u64) {
         match self {
             Self::Register => ("register", 4),
             Self::Counter => ("counter", 2),
             Self::List => ("list", 2),
             Self::Blob => ("blob", 2),
+            Self::Cold => ("cold", 1_000),
         }
     }
 }
@@ -215,7 +218,7 @@ impl Worker {
 
     async fn run(mut self) {
         while !self.shared.is_stopped.get() {
-            match self.random.below(20) {
+            match self.random.below(23) {
                 0..=4 => drop(self.read(Kind::Register).await),
                 5..=6 => self.set(|_| Condition::Any).await,
                 7..=8 => self.set(|seen| seen.map_or(Condition::Absent, is_value)).await,
@@ -224,8 +227,10 @@ impl Worker {
                 11..=12 => self.increment().await,
                 13..=14 => self.append().await,
                 15 => drop(self.read(Kind::Blob).await),
-                16 => self.write_blob().await,
+                16 => self.write_large(Kind::Blob).await,
                 17..=18 => self.write_unique().await,
+                19..=20 => drop(self.read(Kind::Cold).await),
+                21 => self.write_large(Kind::Cold).await,
                 _ => self.set_twice().await,
             }
         }
@@ -273,8 +278,8 @@ impl Worker {
         self.perform(key, Call::Set { value, condition }).await;
     }
 
-    async fn write_blob(&mut self) {
-        let key = self.draw_key(Kind::Blob);
+    async fn write_large(&mut self, kind: Kind) {
+        let key = self.draw_key(kind);
         let value = value::large(&self.new_name());
         self.perform(key, Call::Set { value, condition: Condition::Any }).await;
     }

@@ -66,7 +66,9 @@ impl Node {
         random: &mut Random,
     ) -> Result<Self, String> {
         let volume = Volume::create(dir, &format!("node-{id}"), machine.volumes)?;
-        let mut command: Vec<OsString> = vec![binary("raft-kv").into()];
+        // With so small a cache, nearly every saved value is read from its file.
+        let mut command: Vec<OsString> =
+            vec![binary("raft-kv").into(), "--cache-size=64KiB".into()];
         if has_leases {
             command.extend(["--lease-reads".into(), LEASE_DRIFT_PERCENT.into()]);
         }
@@ -185,7 +187,7 @@ impl Node {
                     if spares_identity { 0..end.max(1) } else { SEGMENT_HEADER_BYTES..end }
                 }
                 "identity" if spares_identity => continue,
-                "snapshot" | "identity" => 0..written_bytes(&path).map_err(failed)?,
+                "snapshot" | "values" | "identity" => 0..written_bytes(&path).map_err(failed)?,
                 _ => continue,
             };
             if !range.is_empty() {

@@ -18,6 +18,7 @@ use raft_kv_core::request::{
     LogExcerpt, Reply, Request, Resources, Response, StateCheckResult, StateCheckStatus, Status,
     StoreStatus, TxnLimits,
 };
+use raft_kv_core::request::{ValueStatus, Wait, Waits};
 use raft_kv_core::store::alarm::{self, AlarmKind};
 use raft_kv_core::store::auth::{
     Access, AuthChange, AuthInfo, AuthQuery, Caller, Permission, Secret,
@@ -244,6 +245,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::ResultOmitted { revision: Revision(9), succeeded: true },
         Error::Auth { reason: AuthError::PermissionDenied },
         Error::Diverged,
+        Error::Damaged,
         Error::QuotaExceeded { quota: 8192, limit: Limit::Quota },
         Error::Alarm { kind: AlarmKind::Corrupt },
     ];
@@ -317,6 +319,8 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
     bodies.push(("disk quota".to_owned(), PeerBody::Quota(QuotaMessage::Disk(8192))));
+    let space = QuotaMessage::Space { size: 8192, available: 4096 };
+    bodies.push(("disk space".to_owned(), PeerBody::Quota(space)));
     bodies.push(("own quota".to_owned(), PeerBody::Quota(QuotaMessage::Quota(Some(8192)))));
     bodies.push(("quota refusal".to_owned(), PeerBody::Quota(QuotaMessage::Refused(8192))));
     let check = StateCheckId { index: Index(901), time: ClusterTime(7) };
@@ -513,6 +517,8 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("keep alive", write(Write::KeepAlive { id: LEASE }, None)),
         ("revoke", write(Write::Revoke { id: LEASE }, None)),
         ("set capacity", write(Write::SetCapacity { bytes: 8192 }, None)),
+        ("set limits", write(Write::SetLimits { memory: 4096, disk: 8192 }, None)),
+        ("purge", write(Write::Purge, None)),
         ("set quota", write(Write::SetQuota { bytes: Some(8192) }, None)),
         ("tick", write(Write::Tick, None)),
         (
@@ -935,6 +941,19 @@ fn status() -> Status {
             oldest_revision: Revision(300),
             oldest_time: POINT.time,
             undo_bytes: 4096,
+            memory_limit_bytes: Some(12_288),
+            memory_used_bytes: 2048,
+            values: ValueStatus {
+                cache_bytes: 1024,
+                cache_bytes_max: 2048,
+                unsaved_bytes: 512,
+                file_bytes: 900,
+                misses: 6,
+                failed_reads: 2,
+                damaged_files: 1,
+                is_purging: true,
+                unpurged_bytes: 300,
+            },
             leases: 2,
             watches: 3,
             cluster_version: 1,
@@ -949,6 +968,7 @@ fn status() -> Status {
         txn_limits: TxnLimits { operations_max: 128, bytes_max: 4_096 },
         first_cluster: LINEAGE.first_cluster,
         wall_time_lead_seconds: 3,
+        waits: Waits { waited_us: [1, 2, 3, 4], refused_for: Some(Wait::Save) },
         state_check: StateCheckStatus {
             result: StateCheckResult::Verified,
             verified_index: Index(880),

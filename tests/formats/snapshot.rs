@@ -15,9 +15,10 @@ use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::{Command, Condition, Outcome, Session, Settings, Write};
 use raft_kv_core::store::txn::{Op, Put};
+use raft_kv_core::store::values::MemoryValues;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::Snapshot;
-use raft_kv_core::wal::snapshot::{Decoder, Encoder, SnapshotError, decode, encode};
+use raft_kv_core::wal::snapshot::{Decoder, Encoder, SnapshotError, decode, encode, length};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 
@@ -30,6 +31,20 @@ const LONG_VALUE_BYTES: usize = 1 << 20;
 #[test]
 fn snapshot_matches_the_golden_file() {
     golden("snapshot.golden", &[("snapshot".to_owned(), hex(&encode(&meta(), &store())))]);
+}
+
+#[test]
+fn local_snapshot_and_its_value_file_match_the_golden_file() {
+    let (mut store, mut files) = (Store::default(), MemoryValues::new());
+    for (index, key) in (1..).zip(["a", "b"]) {
+        let write = Write::set(key.into(), key.repeat(200).into(), Condition::Any);
+        apply(&mut store, index, &Command::new(None, write));
+    }
+    store.save_values(&mut files, u64::MAX).unwrap();
+    let mut encoder = Encoder::local(Snapshot { meta: meta(), store }, usize::MAX);
+    let (local, _) = encoder.chunk(0).unwrap().unwrap();
+    let named = [("local snapshot", &local[..]), ("value file", &files[&1][..])];
+    golden("values.golden", &named.map(|(name, bytes)| (name.to_owned(), hex(bytes))));
 }
 
 #[test]
@@ -67,6 +82,7 @@ fn random_states_encode_like_the_reference_model() {
         }
         let bytes = encode(&meta(), &store);
         assert_eq!(bytes, model.encode(), "seed {seed}");
+        assert_eq!(bytes.len() as u64, length(&meta(), &store), "seed {seed}");
         assert_eq!(decode(&bytes), Ok(Snapshot { meta: meta(), store }), "seed {seed}");
         evicted |= model.evicted_up_to > 0;
     }
@@ -95,7 +111,7 @@ fn chunks_of_any_size_concatenate_to_the_same_bytes() {
             let mut encoder = encoder(&store, limit);
             let (mut bytes, mut is_last) = (Vec::new(), false);
             while !is_last {
-                let chunk = encoder.chunk(bytes.len() as u64);
+                let chunk = encoder.chunk(bytes.len() as u64).unwrap();
                 let (chunk, last) = chunk.expect("sequential chunks need no seek");
                 assert!(!chunk.is_empty() && chunk.len() <= limit);
                 bytes.extend_from_slice(&chunk);
@@ -159,7 +175,7 @@ fn chunk_within_a_large_value_copies_only_itself() {
     apply(&mut store, 1, &Command::new(None, Write::set("k".into(), value.into(), Condition::Any)));
     let (whole, mut encoder) = (encode(&meta(), &store), encoder(&store, LIMIT));
     for offset in [0, 3, LIMIT, 90_000] {
-        let (chunk, peak) = peak_of(|| encoder.chunk(offset as u64));
+        let (chunk, peak) = peak_of(|| encoder.chunk(offset as u64).unwrap());
         assert_eq!(chunk, Some((whole[offset..][..LIMIT].to_vec(), false)));
         assert!(peak < 4 * LIMIT, "{peak} bytes");
     }
@@ -396,7 +412,7 @@ fn encoder(store: &Store, limit: usize) -> Encoder {
 
 /// Calls the encoder until it reaches `offset`. Returns the chunk and the number of calls.
 fn seek(encoder: &mut Encoder, offset: u64) -> ((Vec<u8>, bool), usize) {
-    let results = std::iter::repeat_with(|| encoder.chunk(offset));
+    let results = std::iter::repeat_with(|| encoder.chunk(offset).unwrap());
     let mut results = (1..).zip(results).take(2_000);
     let found = results.find_map(|(calls, chunk)| chunk.map(|chunk| (chunk, calls)));
     found.expect("the encoder reaches the offset")

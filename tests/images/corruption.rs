@@ -56,8 +56,8 @@ pub(crate) fn blocks(
     }
 }
 
-/// Returns the files that recovery reads: segments and snapshots.
+/// Returns the files that recovery reads: segments, snapshots and value files.
 fn files_read(dir: &Directory) -> impl Iterator<Item = (Name, FileId)> + '_ {
-    let is_read = |(name, _): &(Name, FileId)| matches!(name, Name::Segment(_) | Name::Snapshot(_));
+    let is_read = |(name, _): &(Name, FileId)| !matches!(name, Name::Spare(_) | Name::Temporary(_));
     dir.names.iter().map(|(name, file)| (*name, *file)).filter(is_read)
 }

@@ -3,7 +3,9 @@
 use crate::cluster::DurableState;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::wal::{Replayed, Tail, replay, snapshot};
+use raft_kv_core::store::values::{MemoryValues, ValueLimits};
+use raft_kv_core::wal::snapshot::Decoder;
+use raft_kv_core::wal::{Replayed, Snapshot, Tail, replay};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -17,6 +19,7 @@ pub(crate) enum Name {
     /// A retired segment that waits to be recycled.
     Spare(u64),
     Snapshot(EntryId),
+    Values(u64),
     /// A snapshot that is still being written.
     Temporary(EntryId),
 }
@@ -100,9 +103,27 @@ impl Directory {
     pub(crate) fn segments(&self) -> Vec<(u64, &[u8])> {
         let segment = |(name, file): (&Name, &FileId)| match name {
             Name::Segment(number) => Some((*number, self.files[*file].as_slice())),
-            Name::Spare(_) | Name::Snapshot(_) | Name::Temporary(_) => None,
+            Name::Spare(_) | Name::Snapshot(_) | Name::Values(_) | Name::Temporary(_) => None,
         };
         self.names.iter().filter_map(segment).collect()
+    }
+
+    /// Returns the value files by number.
+    pub(crate) fn values(&self) -> MemoryValues {
+        let values = |(name, file): (&Name, &FileId)| match name {
+            Name::Values(number) => Some((*number, self.files[*file].to_vec().into())),
+            _ => None,
+        };
+        self.names.iter().filter_map(values).collect()
+    }
+
+    /// Decodes a snapshot, and reads all its values.
+    fn load(&self, bytes: &[u8]) -> Result<Snapshot, String> {
+        let mut decoder = Decoder::for_node(ValueLimits::default());
+        let decoded = decoder.push(bytes).and_then(|()| decoder.finish_in(&self.values()));
+        let snapshot = decoded.map_err(|error| error.to_string())?;
+        snapshot.store.verify_values().map_err(|error| error.to_string())?;
+        Ok(snapshot)
     }
 
     /// Recovers the durable state and the WAL's tail, as a node does at startup. An error describes
@@ -114,7 +135,7 @@ impl Directory {
             Some(SnapshotMeta { last, .. }) => {
                 let bytes = self.bytes(Name::Snapshot(*last));
                 let bytes = bytes.ok_or_else(|| format!("snapshot {last} is missing"))?;
-                Some(snapshot::decode(bytes).map_err(|error| error.to_string())?)
+                Some(self.load(bytes)?)
             }
         };
         let entries = std::mem::take(&mut replayed.entries);

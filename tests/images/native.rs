@@ -54,6 +54,7 @@ pub(crate) fn fill(root: &Path, dir: &Directory, identity: &[u8]) {
         let file_name = match name {
             Name::Segment(number) => format!("segment-{number:016x}.wal"),
             Name::Spare(number) => format!("spare-{number:016x}.wal"),
+            Name::Values(number) => format!("values-{number:016x}.val"),
             Name::Snapshot(last) => snapshot(last.term.0, last.index.0),
             Name::Temporary(last) => snapshot(last.term.0, last.index.0) + ".tmp",
         };
@@ -101,5 +102,7 @@ fn read(
     snapshot: Option<StoredSnapshot>,
 ) -> Result<cluster::DurableState, RecoveryError> {
     let snapshot = snapshot.map(|snapshot| snapshot.read(|| true)).transpose()?;
+    let verified = snapshot.iter().try_for_each(|snapshot| snapshot.store.verify_values());
+    verified.map_err(|damage| RecoveryError::Corrupt(damage.to_string()))?;
     Ok(cluster::DurableState::new(durable, snapshot))
 }

@@ -9,7 +9,9 @@ use crate::cluster::{DurableState, apply};
 use crate::directory::{Directory, FileId, Name, SALT, Step};
 use crate::tape::Tape;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::wal::{Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal, Write, snapshot};
+use raft_kv_core::store::values::{MemoryValues, SavedValues};
+use raft_kv_core::wal::snapshot::Encoder;
+use raft_kv_core::wal::{Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal, Write};
 use std::collections::BTreeMap;
 
 /// The owner of the WAL.
@@ -132,6 +134,9 @@ struct Driver {
     /// The segments that wait to be recycled, as (name, file, length).
     spares: Vec<(Name, FileId, usize)>,
     snapshots: Vec<EntryId>,
+    /// All value files so far, and those of the latest snapshot that a record references.
+    values: MemoryValues,
+    listed: SavedValues,
     files: usize,
     /// A local snapshot that has been stored, but that no record references yet.
     storing: Option<Snapshot>,
@@ -150,6 +155,8 @@ impl Driver {
             open: replayed.tail.segments.last().map(|(number, _)| *number).into_iter().collect(),
             spares: Vec::new(),
             snapshots: Vec::new(),
+            values: dir.values(),
+            listed: SavedValues::default(),
             files: dir.files.len(),
             storing: None,
             has_new_names: false,
@@ -164,7 +171,7 @@ impl Driver {
                 }
                 Name::Spare(_) => driver.spares.push((*name, *file, bytes.len())),
                 Name::Snapshot(last) => driver.snapshots.push(*last),
-                Name::Temporary(_) => {}
+                Name::Values(_) | Name::Temporary(_) => {}
             }
         }
         driver
@@ -173,7 +180,9 @@ impl Driver {
     /// Writes and syncs a batch. If `snapshot_completes` is set, a background snapshot completes
     /// first.
     fn batch(&mut self, snapshot_completes: bool, batch: &[&Write]) {
+        let before = self.listed.clone();
         if let Some(snapshot) = self.storing.take_if(|_| snapshot_completes) {
+            self.listed = snapshot.store.saved_values().clone();
             let ops = self.wal.append_stored_snapshot(snapshot.meta.clone());
             self.execute_ops(
                 ops,
@@ -191,6 +200,11 @@ impl Driver {
             self.execute_ops(ops, &write);
         }
         self.sync();
+        for (number, _) in before.files() {
+            if self.listed.files().all(|(listed, _)| listed != number) {
+                self.step(Step::Remove { name: Name::Values(number) });
+            }
+        }
     }
 
     /// Appends a sync marker if one is needed, as the disk thread does when it is idle.
@@ -279,11 +293,22 @@ impl Driver {
         self.step(Step::SyncDirectory);
     }
 
-    fn store_in_background(&mut self, snapshot: Snapshot) {
-        if self.storing.is_none() {
-            self.store(snapshot.meta.last, snapshot::encode(&snapshot.meta, &snapshot.store));
-            self.storing = Some(snapshot);
+    fn store_in_background(&mut self, mut snapshot: Snapshot) {
+        if self.storing.is_some() {
+            return;
         }
+        let known = self.values.len();
+        snapshot.store.adopt_saved(self.listed.clone());
+        snapshot.store.save_values(&mut self.values, u64::MAX).expect("memory has space");
+        for (number, bytes) in self.values.clone().into_iter().skip(known) {
+            let file = self.create(Name::Values(number), 0);
+            self.step(Step::Write { file, offset: 0, bytes: bytes.to_vec() });
+            self.step(Step::SyncFile { file });
+            self.step(Step::SyncDirectory);
+        }
+        let chunk = Encoder::local(snapshot.clone(), usize::MAX).chunk(0);
+        self.store(snapshot.meta.last, chunk.ok().flatten().expect("it reads no value").0);
+        self.storing = Some(snapshot);
     }
 
     fn store(&mut self, last: EntryId, bytes: Vec<u8>) {

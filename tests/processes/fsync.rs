@@ -232,11 +232,11 @@ fn completed(trace: &str) -> Vec<String> {
 }
 
 /// An strace process attached to a node. It records system calls or injects faults until dropped.
-struct Tracer(Child);
+pub(crate) struct Tracer(Child);
 
 impl Tracer {
     /// Returns `None`, and reports the test as skipped, if strace cannot attach.
-    fn attach(cluster: &Cluster, id: u64, inject: &str) -> Option<Self> {
+    pub(crate) fn attach(cluster: &Cluster, id: u64, inject: &str) -> Option<Self> {
         let call = inject.split(':').next().unwrap();
         let options = ["-e", &format!("trace={call}"), "-e", &format!("inject={inject}")];
         Self::start(cluster, id, &options, Path::new("/dev/null"))

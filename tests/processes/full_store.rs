@@ -1,4 +1,4 @@
-//! A store at its capacity fits into its node's memory, whatever happens to the cluster.
+//! A store at its limit fits into its node's memory, whatever happens to the cluster.
 
 use crate::backup::maintenance;
 use crate::harness::{Cluster, WAIT_TIMEOUT, binary, wait_until};
@@ -10,6 +10,7 @@ use raft_kv_core::error::Error;
 use raft_kv_core::error::Limit;
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::txn::{Op, Put, Txn};
+use raft_kv_core::store::values::SMALL_BYTES_MAX;
 use raft_kv_etcd_api::etcdserverpb::SnapshotRequest;
 use std::fs;
 use std::io::Write as _;
@@ -21,7 +22,7 @@ const MEMORY_KIB: u64 = 1 << 20;
 /// The keys of one transaction. Unlike a single put, it does not share its values with the log.
 const GROUP_KEYS: u32 = 12;
 
-/// The size of the values, and how many groups of them nearly fill the capacity.
+/// The size of the values, and how many groups of them nearly fill the quota.
 const VALUE_BYTES: usize = 30_000;
 const GROUPS: u32 = 1_000;
 
@@ -45,7 +46,16 @@ async fn put_groups(
 async fn fill(client: &Client, first_group: u32, value_bytes: usize) {
     let result = put_groups(client, first_group.., value_bytes).await;
     let Err(ClientError::Api(error)) = result else { panic!("{result:?}") };
-    assert_eq!(error, Error::QuotaExceeded { quota: 400 << 20, limit: Limit::Capacity });
+    let limit = if value_bytes > SMALL_BYTES_MAX { Limit::Quota } else { Limit::Memory };
+    assert_eq!(error, Error::QuotaExceeded { quota: 400 << 20, limit });
+}
+
+/// Starts nodes whose quota equals their limit on memory. Without one, values would fill the disk.
+fn start(size: usize) -> Cluster {
+    let mut cluster = Cluster::with_size(size, 0);
+    cluster.add_flags(["--quota", "400MiB"]);
+    start_all(&mut cluster);
+    cluster
 }
 
 fn start_all(cluster: &mut Cluster) {
@@ -58,8 +68,7 @@ fn start_all(cluster: &mut Cluster) {
 #[test]
 #[ignore = "takes minutes; `cargo xtask verify full-store` runs it"]
 fn survives_overwrites_a_slow_backup_refills_and_a_restart() {
-    let mut cluster = Cluster::prepare();
-    start_all(&mut cluster);
+    let mut cluster = start(3);
     let (client, backup) = (connect(&cluster), cluster.dir().join("backup"));
     block_on(async {
         fill(&client, 0, VALUE_BYTES).await;
@@ -109,8 +118,7 @@ fn survives_overwrites_a_slow_backup_refills_and_a_restart() {
 fn survives_overwrites_during_a_slow_snapshot_for_etcd() {
     // The smallest keys take the most memory to sort.
     for value_bytes in [VALUE_BYTES, 1] {
-        let mut cluster = Cluster::with_size(1, 0);
-        start_all(&mut cluster);
+        let cluster = start(1);
         let (client, snapshot) = (connect(&cluster), cluster.dir().join("snapshot"));
         block_on(async {
             fill(&client, 0, value_bytes).await;
@@ -130,8 +138,7 @@ fn survives_overwrites_during_a_slow_snapshot_for_etcd() {
 #[test]
 #[ignore = "takes minutes; `cargo xtask verify full-store` runs it"]
 fn reuses_the_memory_of_deleted_values_for_values_of_another_size() {
-    let mut cluster = Cluster::prepare();
-    start_all(&mut cluster);
+    let mut cluster = start(3);
     // The leader keeps a snapshot for this follower.
     cluster.kill(cluster.leader() % 3 + 1);
     let client = connect(&cluster);
@@ -150,8 +157,7 @@ fn reuses_the_memory_of_deleted_values_for_values_of_another_size() {
 #[test]
 #[ignore = "takes minutes; `cargo xtask verify full-store` runs it"]
 fn one_command_can_delete_all_of_the_smallest_keys() {
-    let mut cluster = Cluster::with_size(1, 0);
-    start_all(&mut cluster);
+    let mut cluster = start(1);
     let client = connect(&cluster);
     block_on(async {
         fill(&client, 0, 1).await;

@@ -1,10 +1,11 @@
 //! A node whose memory or connections have run out stays up, says so, and can be operated.
 
 use crate::connections::connect_client;
-use crate::harness::{Cluster, is_committed, wait_until};
+use crate::harness::{Cluster, WAIT_TIMEOUT, is_committed, wait_until};
 use crate::http::call;
-use crate::load::block_on;
+use crate::load::{block_on, set};
 use futures_util::future::join_all;
+use raft_kv_client::Client;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, request_op};
 use serde_json::Value;
@@ -16,7 +17,7 @@ use tonic::transport::Channel;
 
 /// The limit on the data segment in KiB, and the capacity that follows from it in bytes.
 const MEMORY_KIB: u64 = 432 << 10;
-const QUOTA_BYTES: u64 = 121 << 20;
+const CAPACITY_BYTES: u64 = 121 << 20;
 
 /// Sends a request to node 1, and returns the status code and the body of the response.
 fn ask(cluster: &Cluster, request: &str, body: &[u8]) -> (u16, String) {
@@ -40,18 +41,25 @@ fn start_with_flags<const N: usize>(flags: [&str; N]) -> Cluster {
     cluster
 }
 
+/// Wraps `command` in a shell that limits its data segment.
+pub(crate) fn with_memory(command: &Command, kibibytes: u64) -> Command {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("ulimit -d {kibibytes} && exec \"$0\" \"$@\"")]);
+    shell.arg(command.get_program()).args(command.get_args());
+    shell
+}
+
 /// Starts a node with a limit on its data segment.
 pub(crate) fn start_with_memory(cluster: &mut Cluster, id: u64, kibibytes: u64) {
-    let (node, mut shell) = (cluster.command(id), Command::new("sh"));
-    shell.args(["-c", &format!("ulimit -d {kibibytes} && exec \"$0\" \"$@\"")]);
-    shell.arg(node.get_program()).args(node.get_args());
-    cluster.start_as(id, shell);
+    cluster.start_as(id, with_memory(&cluster.command(id), kibibytes));
 }
 
 fn start_with_little_memory(cluster: &mut Cluster) {
     start_with_memory(cluster, 1, MEMORY_KIB);
     cluster.leader();
-    wait_until("the quota is set", || status(cluster)["store"]["quota_bytes"] == QUOTA_BYTES);
+    wait_until("the limit is set", || {
+        status(cluster)["store"]["memory_limit_bytes"] == CAPACITY_BYTES
+    });
 }
 
 /// Sends a GET on a connection that stays open, and returns it with the status code.
@@ -95,13 +103,20 @@ fn smallest_quota_applies_on_every_api_and_a_delete_clears_its_alarm() {
 fn capacity_keeps_a_node_within_its_memory_limit() {
     let mut cluster = Cluster::with_size(1, 0);
     start_with_little_memory(&mut cluster);
-    let value = vec![b'x'; 1 << 20];
-    let put = |number| ask(&cluster, &format!("PUT /v1/kv/{number}"), &value).0;
-    assert_eq!((0..200).position(|number| put(number) == 507), Some(121));
+    // Unlike long values, long keys stay in memory.
+    let client = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
+    let key = |number: usize| format!("{number:04}").repeat(256 << 10);
+    let mut count = 0;
+    block_on(async {
+        while count < 200 && set(&client, &key(count), "").await.is_ok() {
+            count += 1;
+        }
+    });
+    assert_eq!(count, 121);
     assert!(cluster.cli(["set", "name", "Alice"]).stderr.contains("more memory"));
     cluster.kill(1);
     start_with_little_memory(&mut cluster);
-    assert!(is_committed(&cluster.cli(["delete", "0"])));
+    assert_eq!(cluster.cli(["delete", "0000", "--prefix"]).code, 0);
 }
 
 #[test]

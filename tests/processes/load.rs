@@ -46,8 +46,7 @@ pub(crate) fn get_request(key: &str) -> Request {
     Request::Read { read, consistency: Consistency::Linearizable }
 }
 
-/// Writes enough to trigger a snapshot (80 to 128 MiB of log, depending on the node)). That is more
-/// than compaction retains.
+/// Writes 150 MiB, which triggers several snapshots, and is more than compaction retains.
 pub(crate) fn write_enough_for_snapshot(addresses: &[String]) {
     block_on(async {
         let clients = (0..16).map(async |first| {

@@ -45,6 +45,7 @@ mod terminal;
 mod tls;
 mod undo;
 mod undo_files;
+mod values;
 mod versions;
 mod watches;
 

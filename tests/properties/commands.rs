@@ -99,6 +99,7 @@ fn valid_command(tape: &mut Tape) -> Option<Command> {
             | Write::RenewAll
             | Write::Configure(_)
             | Write::SetCapacity { .. }
+            | Write::SetLimits { .. }
             | Write::SetQuota { .. }
     );
     (is_leaders || command.write.validate().is_ok()).then_some(command)

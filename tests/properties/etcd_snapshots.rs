@@ -52,12 +52,17 @@ fn read(file: &[u8]) -> Option<Backup> {
 
 /// Checks that `format` keeps the content of `backup`, and returns the file.
 fn round_trip(backup: &Backup, format: Format) -> Vec<u8> {
-    let file = format.encode(backup, drop).map(|(bytes, _)| bytes).collect::<Vec<_>>().concat();
+    let file = format
+        .encode(backup, drop)
+        .unwrap()
+        .map(|chunk| chunk.unwrap().0)
+        .collect::<Vec<_>>()
+        .concat();
     let content = |store: &Store| {
         let token_key = store.auth().is_enabled().then(Secret::default);
         (
             (store.revision(), store.compact_revision()),
-            store.items().chain(store.versions()).collect::<Vec<_>>(),
+            store.items().chain(store.versions().map(Result::unwrap)).collect::<Vec<_>>(),
             store.granted_leases().collect::<Vec<_>>(),
             AuthTables { token_key, ..store.auth().to_tables() },
         )

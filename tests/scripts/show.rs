@@ -125,6 +125,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
         PeerBody::Withdraw { .. } => "Withdraw".to_owned(),
         PeerBody::Subscribe => "Subscribe".to_owned(),
         PeerBody::Profile(profile) => format!("Profile {}", profile.name),
+        PeerBody::Repair(_) => "Repair".to_owned(),
         PeerBody::Quota(message) => format!("Quota {message:?}"),
         PeerBody::StateCheck(message) => format!("StateCheck {message:?}"),
     }
@@ -192,12 +193,14 @@ fn change(write: &Write) -> String {
                 None => format!("delete {key}{only}"),
             }
         }
+        Write::Purge => "purge".to_owned(),
         Write::Compact { revision } => format!("compact to revision {revision}"),
         Write::Grant { id, ttl } => format!("grant lease {} for {ttl} s", id.map_or(0, |id| id.0)),
         Write::KeepAlive { id } => format!("renew lease {}", id.0),
         Write::Revoke { id } => format!("revoke lease {}", id.0),
         Write::Auth(change) => change.to_string(),
         Write::SetCapacity { bytes } => format!("set_capacity {bytes}"),
+        Write::SetLimits { memory, disk } => format!("set_limits {memory} {disk}"),
         Write::SetQuota { bytes } => format!("set_quota {bytes:?}"),
         Write::Tick => "tick".to_owned(),
         Write::Raise(alarm) => format!("raise {}", alarm.kind),

@@ -7,11 +7,16 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Limit {
-    /// What the memory and the disks of the nodes can hold. A key counts for its memory.
+    /// What the nodes can hold if all values are in memory, as in raft-kv 0.3. It applies in place
+    /// of [`Limit::Memory`] and [`Limit::Disk`] until an upgrade is finalized.
     #[default]
     Capacity,
     /// What the operator allows. A key counts for its name, its value and 32 bytes.
     Quota,
+    /// What the memory of the nodes can hold. A key counts without a value of over 128 bytes.
+    Memory,
+    /// What their disks can hold. A key counts with its value, before compression.
+    Disk,
 }
 
 impl Limit {
@@ -20,6 +25,8 @@ impl Limit {
         match self {
             Self::Capacity => "give every node more memory or disk space",
             Self::Quota => "raise --quota or --quota-backend-bytes on every node",
+            Self::Memory => "give every node more memory",
+            Self::Disk => "give every node more disk space",
         }
     }
 }
@@ -29,6 +36,8 @@ impl fmt::Display for Limit {
         f.write_str(match self {
             Self::Capacity => "capacity",
             Self::Quota => "quota",
+            Self::Memory => "memory limit",
+            Self::Disk => "disk limit",
         })
     }
 }

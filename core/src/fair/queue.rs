@@ -57,10 +57,6 @@ impl<K: Copy + Ord, T> FairQueue<K, T> {
         self.items.contains_key(&key)
     }
 
-    pub(crate) fn has_tenant(&self, tenant: u64) -> bool {
-        self.tenants.contains_key(&tenant)
-    }
-
     /// Adds an item, unless its key is in the queue already.
     pub fn push(&mut self, key: K, flow: Flow, cost: usize, item: T) {
         let Entry::Vacant(entry) = self.items.entry(key) else { return };

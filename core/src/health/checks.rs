@@ -3,6 +3,7 @@
 use super::state::{ClusterState, Fault};
 use super::{Finding, Level, list_nodes, worst};
 use crate::id::{Index, NodeId};
+use crate::request::Wait;
 use crate::request::{StateCheckResult, Status};
 use crate::store::backups::{BackupRecord, Backups};
 use crate::telemetry::bundle::Diagnostics;
@@ -45,6 +46,8 @@ pub(super) fn run(state: &ClusterState, now: UnixTime) -> Vec<(&'static str, Fin
         ("elections", if_diagnosed(elections(state))),
         ("timeouts", if_diagnosed(timeouts(state))),
         ("versions", if_diagnosed(versions(state))),
+        ("writes", Some(of_each(writes(state)))),
+        ("values", Some(of_each(values(state)))),
         ("quota", Some(quota(state))),
         ("history", Some(history(state))),
         ("backup", state.expects_diagnostics.then(|| backup(state, now))),
@@ -70,7 +73,7 @@ fn disk(state: &ClusterState) -> Finding {
             problems.push(Level::Fail.because(&title, found, advice));
         }
     }
-    // A new snapshot is written before the old one is deleted.
+    // A snapshot for another node is written to a file first.
     for Status { node, resources, store, .. } in state.statuses() {
         if let Some(free) = resources.disk_free_bytes.filter(|free| *free < store.bytes) {
             let title = format!("Little disk space on node {node}");
@@ -219,6 +222,40 @@ fn quota(state: &ClusterState) -> Finding {
     }
 }
 
+/// Whether writes have recently waited so long that a node has refused them, and why.
+fn writes(state: &ClusterState) -> Finding {
+    let problems = state.statuses().filter_map(|Status { node, waits, .. }| {
+        let (cause, advice) = waits.refused_for?.explain();
+        let found = format!("node {node} has refused writes in the last minute, because {cause}");
+        Some(Level::Warn.because("Writes wait too long", found, advice))
+    });
+    let total = |reason: Wait| {
+        let each = state.statuses().map(|status| status.waits.waited_us[reason as usize]);
+        each.fold(0, u64::saturating_add)
+    };
+    let summary =
+        match Wait::ALL.into_iter().max_by_key(|it| total(*it)).filter(|it| total(*it) > 0) {
+            Some(reason) => format!(
+                "no write has waited too long; most waits were because {}",
+                reason.explain().0
+            ),
+            None => "no write has had to wait".to_owned(),
+        };
+    worst(problems, &summary)
+}
+
+/// Whether a node has a damaged value file.
+fn values(state: &ClusterState) -> Finding {
+    let problems = state.statuses().filter_map(|Status { node, store, .. }| {
+        let count = Some(store.values.damaged_files).filter(|count| *count > 0)?;
+        let found = format!("node {node} has damage in {count} of its value files");
+        let advice = "check its disk; the node repairs the files from the other members, so \
+                      start any that are down, or restore a backup if this persists";
+        Some(Level::Fail.because("Values are damaged", found, advice))
+    });
+    worst(problems, "no node has found a damaged value file")
+}
+
 /// Whether the capacity has recently forced out history.
 fn history(state: &ClusterState) -> Finding {
     let undo = undo_reach(state);
@@ -226,7 +263,8 @@ fn history(state: &ClusterState) -> Finding {
         Some(seconds) => Level::Warn.because(
             "The history is cut short",
             format!("the capacity has forced out history older than {seconds} s; {undo}"),
-            "give every node more memory, or paged lists and resumed watches may fail as compacted",
+            "give every node more memory or disk space, or paged lists and resumed watches may \
+             fail as compacted",
         ),
         None => Finding::ok(undo),
     }

@@ -46,6 +46,7 @@ fn healthy(id: u64, size: u64) -> NodeReport {
         txn_limits: Default::default(),
         first_cluster: Default::default(),
         wall_time_lead_seconds: 0,
+        waits: Default::default(),
         resources: Default::default(),
     };
     let (name, expires_at) = ("node".to_owned(), UnixTime(90 * DAY_US));

@@ -41,6 +41,7 @@ impl Lane {
                 _ => Self::Urgent,
             },
             PeerBody::Forward { .. } if bytes > SMALL_WRITE_BYTES_MAX => Self::Bulk,
+            PeerBody::Repair(_) => Self::Bulk,
             PeerBody::Forward { .. }
             | PeerBody::Forwarded { .. }
             | PeerBody::Inquire { .. }

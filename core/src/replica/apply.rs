@@ -3,9 +3,9 @@
 use crate::error::Error;
 use crate::id::{EntryId, Index};
 use crate::raft::{LogSize, Payload};
-use crate::replica::Replica;
-use crate::replica::jobs::{Done, Job, JobResult};
+use crate::replica::jobs::{Answer, Done, Job, JobResult};
 use crate::replica::pending::PendingCount;
+use crate::replica::{PeerBody, Replica};
 use crate::request::{Applied, Reply};
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Outcome, Write};
@@ -46,6 +46,7 @@ impl Replica {
                 self.on_applied(id, command, result);
             } else if self.garbage.bars_clones
                 && !self.queries.has_jobs()
+                && !self.repairs.has_job()
                 && !self.undo.is_writing()
                 && !self.state_checks.is_hashing()
             {
@@ -88,6 +89,8 @@ impl Replica {
             && self.state.applying.is_none()
             && !self.is_outdated()
             && !self.undo.is_overdue(&self.state)
+            && !self.values.is_full(&self.state)
+            && self.repairs.blocks_apply.is_none()
     }
 
     pub(super) fn on_job_done(&mut self, JobResult(done): JobResult) {
@@ -95,22 +98,63 @@ impl Replica {
             Done::Applied { id, command, result, mut store } => {
                 // A leader's snapshot may have overtaken the job.
                 if self.state.applying.take_if(|applying| *applying == id).is_some() {
-                    std::mem::swap(&mut self.state.store, &mut store);
-                    self.on_applied(id, command, result);
+                    match result {
+                        Ok(result) => {
+                            store.adopt_files_of(&self.state.store);
+                            std::mem::swap(&mut self.state.store, &mut store);
+                            self.on_applied(id, command, result);
+                        }
+                        Err(damage) => self.on_damage_in_entry(damage),
+                    }
                 }
                 self.drop_store(store);
             }
             Done::Hashed(hash) => {
                 self.check_state(|checks, state, actions| checks.on_hashed(state, hash, actions));
             }
-            Done::Answered { ticket, result, work } => {
-                if let Err(ReadError::Damaged(last)) = result {
-                    self.undo.on_damaged(last, &mut self.effects.undo);
-                }
-                if let Some(response) = self.queries.on_job_done(ticket, result, work) {
-                    self.reply(ticket, response);
-                }
+            Done::Answered(answer) => {
+                self.queries.end_job(answer.ticket, answer.work);
+                self.on_answer(answer);
             }
+            Done::Loaded { answers, origin, values } => {
+                self.queries.end_load();
+                self.state.store.recall(origin, values);
+                answers.into_iter().for_each(|answer| self.on_answer(answer));
+            }
+            Done::Filled { fill, misses, damage } => {
+                self.values.misses += misses;
+                self.watchers.on_filled(fill, &self.state.store, &mut self.effects.watch);
+                damage.into_iter().for_each(|damage| self.on_damage(damage));
+            }
+            Done::Scrubbed(damage) => {
+                self.scrubber.on_done(&self.state);
+                damage.into_iter().for_each(|damage| self.on_damage(damage));
+            }
+            Done::Surveyed { origin, file, lost } => self.on_surveyed(origin, file, lost),
+            Done::Copied { to, message, damage } => {
+                self.repairs.is_answering = false;
+                self.send(to, PeerBody::Repair(message));
+                damage.into_iter().for_each(|damage| self.on_damage(damage));
+            }
+        }
+    }
+
+    fn on_answer(&mut self, Answer { ticket, result, work, misses }: Answer) {
+        self.values.misses += misses;
+        match result {
+            Err(ReadError::Damaged(last)) => self.undo.on_damaged(last, &mut self.effects.undo),
+            Err(ReadError::DamagedValue(damage)) => self.on_damage(damage),
+            _ => {}
+        }
+        let is_damaged = matches!(result, Err(ReadError::DamagedValue(_)));
+        match self.queries.on_answer(ticket, result, work) {
+            // Another node can answer at once, so this one does not retry.
+            Some(response) if is_damaged && !self.calls.is_abandoned(ticket) => {
+                self.calls.cancel(ticket, false);
+                self.effects.reply.push((ticket, response));
+            }
+            Some(response) => self.reply(ticket, response),
+            None => {}
         }
     }
 

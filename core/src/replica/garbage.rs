@@ -1,8 +1,7 @@
 //! Frees compacted history, but not at once if a watch or the result of a write still needs it.
 //!
-//! What they *pin* is bounded by the store's backlog. As that fills, a leader delays puts for a
-//! watch that makes progress. When it is full, the slowest lose their history, and the node applies
-//! no entry until it has freed enough.
+//! What they *pin* is bounded by the store's backlog. When that is full, the slowest lose their
+//! history, and the node applies no entry until it has freed enough. No write waits for a watch.
 
 use crate::config::Retention;
 use crate::id::Revision;
@@ -14,30 +13,18 @@ use std::time::Duration;
 /// A lagging watch pins compacted history for at least this long, and at most twice as long.
 const PIN_TIME: Duration = Duration::from_secs(60);
 
-/// A watch that has not advanced for this long delays no puts.
-const STALL_TIME: Duration = Duration::from_millis(250);
-
-/// Watches delay puts for at most this long in a row, and for at most half of the time.
-const DELAY_MAX: Duration = Duration::from_secs(1);
-
 /// The state of a node's garbage collection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Garbage {
-    /// The position of the slowest watch, and since when it has been there.
-    slowest: Option<(Revision, u64)>,
-    slowest_since: Instant,
+    /// The oldest revision that a watch needs.
+    slowest: Option<Revision>,
     /// When `slowest` was determined, and the compacted revision at that time.
     searched: (Instant, Revision),
     /// Lagging watches pin nothing before this revision.
     released: Revision,
     /// When `released` is raised next, and to which revision.
     next_release: (Instant, Revision),
-    /// Whether puts wait for the slowest watch, as of `updated_at`.
-    pub(super) is_delaying: bool,
-    updated_at: Instant,
-    /// The time for which puts have waited, less the time for which they have not.
-    delayed: Duration,
-    /// The store's count of evictions at `updated_at`.
+    /// The store's count of evictions when they were last noted.
     evictions_seen: u64,
     /// How many evictions have taken history that should have been kept, since the node started.
     early_evictions: u64,
@@ -66,8 +53,9 @@ impl Garbage {
         results: [Option<Revision>; 2],
     ) -> Revision {
         let Self { slowest, searched: (_, compacted), released, .. } = *self;
+        let released = released.max(state.store.last_purge().revision);
         // A watch that was created since the search starts at `compacted` or later.
-        let watched = slowest.map_or(compacted, |(revision, _)| revision.min(compacted));
+        let watched = slowest.map_or(compacted, |revision| revision.min(compacted));
         let wanted = results.into_iter().flatten().fold(watched.max(released), Ord::min);
         let kept =
             state.store.oldest_affordable(&state.config.limits).unwrap_or_default().max(wanted);
@@ -85,25 +73,8 @@ impl Garbage {
         let pause = Duration::from_micros(watchers.len() as u64 / 64 * 64);
         if now >= self.searched.0 + pause {
             self.searched = (now, compacted);
-            let slowest = watchers.slowest(&state.store);
-            if std::mem::replace(&mut self.slowest, slowest) != slowest {
-                self.slowest_since = now;
-            }
+            self.slowest = watchers.slowest(&state.store);
         }
-    }
-
-    pub(super) fn update_delay(&mut self, state: &State) {
-        let now = state.now;
-        let elapsed = now - std::mem::replace(&mut self.updated_at, now);
-        self.delayed = if self.is_delaying {
-            self.delayed + elapsed
-        } else {
-            self.delayed.saturating_sub(elapsed)
-        };
-        self.is_delaying = self.delayed < DELAY_MAX
-            && now - self.slowest_since < STALL_TIME
-            && self.slowest.is_some_and(|(needed, _)| needed < state.store.compact_revision())
-            && state.store.has_backlog(&state.config.limits);
     }
 
     pub(super) fn note_evictions(&mut self, state: &State) {

@@ -4,20 +4,32 @@
 //! suffice, it becomes a [`Job`] with its own clone of the store, which the driver runs on another
 //! thread. While a command is applied that way, reads see the state before it and later entries
 //! wait.
+//!
+//! The same goes for anything that needs a [cold value](crate::store::values). Small queries share
+//! a job for that, and do not wait for the large ones.
 
+use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;
-use crate::id::{EntryId, Index, Ticket};
+use crate::id::{EntryId, Index, NodeId, Ticket};
+use crate::replica::repairs::{RepairMessage, Request};
 use crate::request::Reply;
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Outcome, Read};
 use crate::store::txn::{Receipt, Shape, Txn, TxnOutcome};
 use crate::store::undo::{UndoDirectory, UndoHistory, UndoSource};
-use crate::store::{Budget, ReadError, Store};
+use crate::store::value::ValueId;
+use crate::store::values::{DamagedValue, Scrub, ValueReader, Wanted};
+use crate::store::watch::Fill;
+use crate::store::{BYTES_PER_UNIT, Budget, ReadError, Store};
 use crate::time::ClusterTime;
 
 /// A phase of `effects` stops after this many times [`Limits::inline_work_max`].
 const WORK_FACTOR: usize = 8;
+
+/// Without a reservation, a job keeps this many times [`Limits::inline_work_max`] items, and cold
+/// values of as many units. It only measures a larger result.
+const UNRESERVED_FACTOR: usize = 4;
 
 /// The units of work that the main loop has done in one phase of `effects`.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +42,7 @@ impl Work {
 
     /// Runs `task` with the budget of the main loop, and counts what it used.
     pub(super) fn run<T>(&mut self, limits: &Limits, task: impl FnOnce(&mut Budget) -> T) -> T {
-        let mut budget = Budget::new(limits.inline_work_max);
+        let mut budget = Budget::in_memory(limits.inline_work_max);
         let result = task(&mut budget);
         self.0 += budget.spent();
         result
@@ -39,38 +51,88 @@ impl Work {
 
 /// A computation for the driver to [run](Job::run) off the main loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Job(Box<(Store, Task)>);
+pub struct Job(Box<Task>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 enum Task {
     Apply {
+        store: Store,
         id: EntryId,
         time: ClusterTime,
         command: Command,
     },
     Query {
+        source: JobSource,
         ticket: Ticket,
         query: Query,
-        undo: Option<UndoHistory>,
-        limits: Limits,
-        items_max: usize,
+        reserved: Reserved,
+    },
+    /// Small queries that need cold values.
+    Load {
+        source: JobSource,
+        queries: Vec<(Ticket, Query)>,
     },
     Hash {
+        store: Store,
         round: u64,
     },
+    Fill(Fill),
+    Scrub(Scrub),
+    Survey {
+        store: Store,
+        file: u64,
+    },
+    Copy {
+        store: Store,
+        to: NodeId,
+        request: Request,
+        bytes_max: usize,
+        may_refill: bool,
+    },
+}
+
+/// What the queries of a job read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct JobSource {
+    pub(super) store: Store,
+    pub(super) undo: Option<UndoHistory>,
+    pub(super) limits: Limits,
+}
+
+/// What the latest reservation for a result covers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Reserved {
+    pub(super) items: usize,
+    pub(super) bytes: usize,
 }
 
 /// The result of a [`Job`], for [`Input::JobDone`](super::Input::JobDone).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobResult(pub(super) Box<Done>);
 
+/// An `origin` is that of the store's [values](crate::store::values::SavedValues).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 pub(super) enum Done {
-    Applied { id: EntryId, command: Command, result: Executed, store: Store },
-    Answered { ticket: Ticket, result: Result<Built, ReadError>, work: usize },
+    Applied { id: EntryId, command: Command, result: Result<Executed, DamagedValue>, store: Store },
+    Answered(Answer),
+    Loaded { answers: Vec<Answer>, origin: Index, values: Vec<(ValueId, Bytes)> },
     Hashed(u32),
+    Filled { fill: Fill, misses: u64, damage: Option<DamagedValue> },
+    Scrubbed(Option<DamagedValue>),
+    Surveyed { origin: Index, file: u64, lost: Vec<Wanted> },
+    Copied { to: NodeId, message: RepairMessage, damage: Option<DamagedValue> },
+}
+
+/// What a job has made of a query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Answer {
+    pub(super) ticket: Ticket,
+    pub(super) result: Result<Built, ReadError>,
+    pub(super) work: usize,
+    /// How many cold values it has read.
+    pub(super) misses: u64,
 }
 
 /// The result of [`Store::apply`].
@@ -87,7 +149,7 @@ pub(super) enum Query {
 /// The result of a [`Query`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Built {
-    /// `None` if it has too many items, and was only measured.
+    /// `None` if it has too many items or cold values, and was only measured.
     pub(super) reply: Option<Reply>,
     /// The memory that it needs.
     pub(super) bytes: usize,
@@ -152,43 +214,127 @@ impl Query {
     }
 }
 
-impl Job {
-    pub(super) fn apply(store: Store, id: EntryId, time: ClusterTime, command: Command) -> Self {
-        Self(Box::new((store, Task::Apply { id, time, command })))
+impl JobSource {
+    /// How many bytes of cold values a job may keep without a reservation.
+    fn unreserved_bytes(&self) -> usize {
+        self.limits.inline_work_max.saturating_mul(UNRESERVED_FACTOR * BYTES_PER_UNIT)
     }
 
-    /// The job only measures a result with more than `items_max` items.
+    fn answer(
+        &self,
+        directory: &dyn UndoDirectory,
+        (ticket, query): (Ticket, &Query),
+        budget: &mut Budget,
+    ) -> Answer {
+        let undo = UndoSource { history: self.undo.as_ref(), directory: Some(directory) };
+        let result = query.run(&self.store, undo, &self.limits, budget);
+        let (misses, cold_work) = budget.cold_reads();
+        Answer { ticket, result, work: budget.spent() + cold_work, misses }
+    }
+
+    fn load(&self, directory: &dyn UndoDirectory, queries: &[(Ticket, Query)]) -> Done {
+        let (mut answers, mut values, mut room) = (Vec::new(), Vec::new(), self.unreserved_bytes());
+        for (ticket, query) in queries {
+            let mut budget = Budget::new(self.limits.inline_work_max);
+            budget.limit_result(usize::MAX, room);
+            answers.push(self.answer(directory, (*ticket, query), &mut budget));
+            values.extend(budget.take_loaded().into_iter().inspect(|it| room -= it.1.len()));
+        }
+        Done::Loaded { answers, origin: self.store.saved_values().origin(), values }
+    }
+}
+
+impl Job {
+    pub(super) fn apply(store: Store, id: EntryId, time: ClusterTime, command: Command) -> Self {
+        Self(Box::new(Task::Apply { store, id, time, command }))
+    }
+
+    /// The job only measures a result that is much larger than what is `reserved`.
     pub(super) fn query(
-        store: Store,
-        undo: Option<UndoHistory>,
+        source: JobSource,
         ticket: Ticket,
         query: Query,
-        limits: Limits,
-        items_max: usize,
+        reserved: Reserved,
     ) -> Self {
-        Self(Box::new((store, Task::Query { ticket, query, undo, limits, items_max })))
+        Self(Box::new(Task::Query { source, ticket, query, reserved }))
+    }
+
+    /// The cold values of these queries return to the cache. Those of a large query do not, so that
+    /// a scan cannot empty it.
+    pub(super) fn load(source: JobSource, queries: Vec<(Ticket, Query)>) -> Self {
+        Self(Box::new(Task::Load { source, queries }))
     }
 
     pub(super) fn hash(store: Store, round: u64) -> Self {
-        Self(Box::new((store, Task::Hash { round })))
+        Self(Box::new(Task::Hash { store, round }))
+    }
+
+    pub(super) fn fill(fill: Fill) -> Self {
+        Self(Box::new(Task::Fill(fill)))
+    }
+
+    pub(super) fn scrub(step: Scrub) -> Self {
+        Self(Box::new(Task::Scrub(step)))
+    }
+
+    pub(super) fn survey(store: Store, file: u64) -> Self {
+        Self(Box::new(Task::Survey { store, file }))
+    }
+
+    pub(super) fn copy(
+        store: Store,
+        to: NodeId,
+        request: Request,
+        bytes_max: usize,
+        may_refill: bool,
+    ) -> Self {
+        Self(Box::new(Task::Copy { store, to, request, bytes_max, may_refill }))
+    }
+
+    /// What the job does, as a word for traces and tests.
+    pub fn kind(&self) -> &'static str {
+        match *self.0 {
+            Task::Apply { .. } => "apply",
+            Task::Query { .. } => "query",
+            Task::Load { .. } => "load",
+            Task::Hash { .. } => "hash",
+            Task::Fill(_) => "fill",
+            Task::Scrub(_) => "scrub",
+            Task::Survey { .. } => "survey",
+            Task::Copy { .. } => "copy",
+        }
     }
 
     /// Does the work. This may take seconds, and touches nothing outside the job but the node's
-    /// undo files, which it reads from `directory`.
+    /// value files, and its undo files, which it reads from `directory`.
     pub fn run(self, directory: &dyn UndoDirectory) -> JobResult {
-        let (mut store, task) = *self.0;
-        JobResult(Box::new(match task {
-            Task::Apply { id, time, command } => {
-                let result = store.apply(id.index, time, &command);
+        JobResult(Box::new(match *self.0 {
+            Task::Apply { mut store, id, time, command } => {
+                let result = store.try_apply(id.index, time, &command);
                 Done::Applied { id, command, result, store }
             }
-            Task::Hash { round } => Done::Hashed(store.state_hash(round)),
-            Task::Query { ticket, query, undo, limits, items_max } => {
-                let undo = UndoSource { history: undo.as_ref(), directory: Some(directory) };
+            Task::Hash { store, round } => Done::Hashed(store.state_hash(round)),
+            Task::Query { source, ticket, query, reserved } => {
                 let mut budget = Budget::new(usize::MAX);
-                budget.limit_items(items_max);
-                let result = query.run(&store, undo, &limits, &mut budget);
-                Done::Answered { ticket, result, work: budget.spent() }
+                let items = source.limits.inline_work_max.saturating_mul(UNRESERVED_FACTOR);
+                let bytes = reserved.bytes.saturating_add(source.unreserved_bytes());
+                budget.limit_result(reserved.items.saturating_add(items), bytes);
+                Done::Answered(source.answer(directory, (ticket, &query), &mut budget))
+            }
+            Task::Load { source, queries } => source.load(directory, &queries),
+            Task::Fill(mut fill) => {
+                let mut reader = ValueReader::default();
+                let damage = fill.run(&mut reader).err();
+                Done::Filled { fill, misses: reader.values, damage }
+            }
+            Task::Scrub(step) => Done::Scrubbed(step.run().err()),
+            Task::Survey { store, file } => {
+                let origin = store.saved_values().origin();
+                Done::Surveyed { origin, file, lost: store.lost_values(file) }
+            }
+            Task::Copy { store, to, request, bytes_max, may_refill } => {
+                let (message, damage) = request.answer(&store, bytes_max, may_refill);
+                Done::Copied { to, message, damage }
             }
         }))
     }

@@ -13,12 +13,6 @@ impl Replica {
         self.undo.pinned_revision().map_or(pinned, |saved| saved.min(pinned))
     }
 
-    /// Whether a leader should hold back puts, because a watch keeps it from freeing memory. That
-    /// never lasts long.
-    pub(super) fn has_compaction_backlog(&self) -> bool {
-        self.garbage.is_delaying
-    }
-
     pub(super) fn has_garbage(&self) -> bool {
         // The result of a job replaces the store, and would undo the collection.
         self.state.applying.is_none()
@@ -49,7 +43,6 @@ impl Replica {
         if !self.has_garbage() && !self.garbage.bars_clones {
             self.undo.poll_write(&self.state, &mut self.effects.undo);
         }
-        self.garbage.update_delay(&self.state);
     }
 
     /// Does a bounded part of the work that keeps the store's memory dense. Returns whether the
@@ -61,6 +54,7 @@ impl Replica {
         let has_clone = driver_has_clone
             || self.state.applying.is_some()
             || self.queries.has_jobs()
+            || self.repairs.has_job()
             || self.undo.is_writing()
             || self.state_checks.is_hashing()
             || self.snapshots.latest.is_some();

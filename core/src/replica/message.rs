@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{Incarnation, NodeId, Term, Ticket};
 use crate::raft::{Message, Profile};
-use crate::replica::{QuotaMessage, StateCheckMessage};
+use crate::replica::{QuotaMessage, RepairMessage, StateCheckMessage};
 use crate::request::{Applied, Request};
 use crate::store::auth::Caller;
 use crate::store::command::{Session, Write};
@@ -85,6 +85,8 @@ pub enum PeerBody {
         /// The ticket of the [`PeerBody::Forward`] message.
         ticket: Ticket,
     },
+    /// A request for values that the sender's disk has lost, or the answer.
+    Repair(RepairMessage),
 }
 
 impl PeerBody {

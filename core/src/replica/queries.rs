@@ -5,10 +5,11 @@
 //! and built again later, so a waiting query holds nothing but its request. A write reaches this
 //! point only after it has been applied, so nothing here ever waits for a commit.
 
+use crate::error::Error;
 use crate::fair::{Demand, FairQueue, Flow, Holder};
 use crate::id::{Revision, Ticket};
 use crate::replica::admission::OVERLOADED;
-use crate::replica::jobs::{Built, Job, Query, Work};
+use crate::replica::jobs::{Built, Job, JobSource, Query, Reserved, Work};
 use crate::replica::log_reads::PageEnds;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
@@ -18,10 +19,8 @@ use crate::store::undo::{UndoHistory, UndoSource};
 use crate::store::{Accounts, Budget, ReadError};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Without a reservation, a job keeps this many times
-/// [`inline_work_max`](crate::config::Limits::inline_work_max) items. It only measures a longer
-/// result.
-const UNRESERVED_ITEMS_FACTOR: usize = 4;
+/// A job takes no further small query once they have this many comparisons and operations.
+const LOAD_ELEMENTS_MAX: usize = 64;
 
 /// The queries that could not be answered at once. One that is in no queue waits for memory.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +28,10 @@ pub(super) struct Queries {
     by_ticket: BTreeMap<Ticket, Deferred>,
     awaiting_loop: FairQueue<Ticket, ()>,
     awaiting_job: FairQueue<Ticket, Flow>,
-    /// The running jobs, including those whose client has gone.
+    /// The small queries that need cold values, and the number of jobs that run such queries.
+    awaiting_load: FairQueue<Ticket, ()>,
+    loads: usize,
+    /// The running jobs of large queries, including those whose client has gone.
     jobs: BTreeMap<Ticket, Flow>,
     /// The large results since the last call to `effects`.
     built: Vec<(Ticket, Built)>,
@@ -54,8 +56,7 @@ struct Deferred {
     flow: Flow,
     /// The compacted revision when the query was deferred.
     compact_revision: Revision,
-    /// How many items the latest reservation covers.
-    reserved_items: usize,
+    reserved: Reserved,
 }
 
 impl Queries {
@@ -68,7 +69,7 @@ impl Queries {
     }
 
     pub(super) fn has_jobs(&self) -> bool {
-        !self.jobs.is_empty()
+        !self.jobs.is_empty() || self.loads > 0
     }
 
     pub(super) fn has_work(&self) -> bool {
@@ -85,6 +86,7 @@ impl Queries {
         let deferred = self.by_ticket.remove(&ticket)?;
         self.awaiting_loop.remove(ticket);
         self.awaiting_job.remove(ticket);
+        self.awaiting_load.remove(ticket);
         self.pins.remove(&(deferred.compact_revision, ticket));
         Some(deferred.query)
     }
@@ -100,6 +102,20 @@ impl Queries {
         if let Some(Deferred { query, flow, .. }) = self.by_ticket.get(&ticket) {
             let shape = query.shape();
             self.awaiting_job.push(ticket, *flow, shape.scans + shape.ranges, *flow);
+        }
+    }
+
+    /// Queues a query that needs a cold value.
+    fn await_load(&mut self, ticket: Ticket) {
+        let Some(Deferred { query, flow, reserved, .. }) = self.by_ticket.get(&ticket) else {
+            return;
+        };
+        let shape = query.shape();
+        // The memory of a reservation is of no use to a job that others share.
+        if shape.scans + shape.ranges > 0 || reserved.items > 0 {
+            self.await_job(ticket);
+        } else {
+            self.awaiting_load.push(ticket, *flow, shape.elements, ());
         }
     }
 
@@ -130,7 +146,7 @@ impl Queries {
     ) -> Option<Response> {
         let state = source.state;
         let compact_revision = state.store.compact_revision();
-        let deferred = Deferred { query, flow, compact_revision, reserved_items: 0 };
+        let deferred = Deferred { query, flow, compact_revision, reserved: Reserved::default() };
         let result = match &deferred.query {
             Query::Read(_, read) if !read.is_point_read() => {
                 self.insert(ticket, deferred);
@@ -193,20 +209,39 @@ impl Queries {
             Ok(built) => self.built.push((ticket, built)),
             // After damage, the next job sees the undo files that remain.
             Err(ReadError::OverBudget | ReadError::Damaged(_)) => self.await_job(ticket),
+            Err(ReadError::Cold) => self.await_load(ticket),
+            Err(ReadError::DamagedValue(_)) => {
+                // A write has been executed, and its retry at another node gets the result.
+                let error = |it: Query| {
+                    if it.is_of_write() { Error::OutcomeUnknown } else { Error::Damaged }
+                };
+                return self.remove(ticket).map(|query| Err(error(query)));
+            }
             Err(ReadError::Failed(error)) => return self.remove(ticket).map(|_| Err(error)),
         }
         None
     }
 
+    /// Frees the slot of the job for a large query. Its `work` counts even if the client has gone.
+    pub(super) fn end_job(&mut self, ticket: Ticket, work: usize) {
+        if let Some(flow) = self.jobs.remove(&ticket).filter(|_| !self.contains(ticket)) {
+            self.add_work(flow, work);
+        }
+    }
+
+    /// Frees the slot of a job for small queries.
+    pub(super) fn end_load(&mut self) {
+        self.loads = self.loads.saturating_sub(1);
+    }
+
     /// Handles the result of a job that has done `work`. Returns the response if it has failed.
-    pub(super) fn on_job_done(
+    pub(super) fn on_answer(
         &mut self,
         ticket: Ticket,
         result: Result<Built, ReadError>,
         work: usize,
     ) -> Option<Response> {
-        let flow = self.jobs.remove(&ticket)?;
-        self.add_work(flow, work);
+        self.add_work(self.by_ticket.get(&ticket)?.flow, work);
         self.on_result(ticket, result)
     }
 
@@ -234,20 +269,33 @@ impl Queries {
         responses
     }
 
-    /// The job for the next query, if a slot is free.
+    /// The job for the next queries, if a slot is free.
     pub(super) fn start_job(&mut self, state: &State, undo: Option<&UndoHistory>) -> Option<Job> {
         let limits = &state.config.limits;
+        let source = || JobSource {
+            store: state.store.clone(),
+            undo: undo.cloned(),
+            limits: limits.clone(),
+        };
+        if self.loads < limits.query_jobs_max && !self.awaiting_load.is_empty() {
+            self.loads += 1;
+            return Some(Job::load(source(), self.next_load()));
+        }
         let ticket = self.next_job(limits.query_jobs_max)?;
-        let Deferred { query, reserved_items, .. } = self.by_ticket[&ticket].clone();
-        let items_max = reserved_items + limits.inline_work_max * UNRESERVED_ITEMS_FACTOR;
-        Some(Job::query(
-            state.store.clone(),
-            undo.cloned(),
-            ticket,
-            query,
-            limits.clone(),
-            items_max,
-        ))
+        let Deferred { query, reserved, .. } = self.by_ticket[&ticket].clone();
+        Some(Job::query(source(), ticket, query, reserved))
+    }
+
+    fn next_load(&mut self) -> Vec<(Ticket, Query)> {
+        let (mut queries, mut elements) = (Vec::new(), 0);
+        while elements < LOAD_ELEMENTS_MAX
+            && let Some((ticket, ())) = self.awaiting_load.pop()
+        {
+            let query = self.by_ticket[&ticket].query.clone();
+            elements += query.shape().elements.max(1);
+            queries.push((ticket, query));
+        }
+        queries
     }
 
     /// Reserves the memory of a result, and then returns it, or builds it if it was only measured.
@@ -261,7 +309,7 @@ impl Queries {
         let deferred = self.by_ticket.get_mut(&ticket)?;
         let Built { reply, bytes, items } = built;
         let (holder, flow) = (Holder::Reply(ticket), deferred.flow);
-        deferred.reserved_items = items;
+        deferred.reserved = Reserved { items, bytes };
         if bytes > state.config.limits.small_reply_bytes_max
             && !accounts.reserve(Demand { holder, flow, bytes, revision_bytes: 0, may_wait: true })
         {

@@ -3,8 +3,9 @@
 //! Every member holds the whole store, so the leader proposes the smallest of the voters'
 //! capacities. A learner never lowers it, and is refused if its own is smaller.
 //!
-//! The capacity also follows the disk space that a quorum has. The store therefore fills up before
-//! the disks do, and can still log deletes. One full disk stops only its own node.
+//! That is the limit on memory. The one on the disks follows the smallest disk, and the free space
+//! that a quorum has. The store therefore fills up before the disks do, and can still log deletes.
+//! One full disk stops only its own node.
 //!
 //! The quota is the smallest that any running voter was given. A follower reports its own for as
 //! long as that differs from the store's, so one that reports nothing has the present quota.
@@ -24,6 +25,10 @@ const REPORTS_MAX: usize = 64;
 /// report slightly different amounts of memory.
 const TOLERANCE_DIVISOR: u64 = 16;
 
+/// The limit on the disks may differ from what they allow by this fraction, because every change
+/// takes an entry.
+const DISK_TOLERANCE_DIVISOR: u64 = 32;
+
 /// How often a follower repeats its reports, and for how long the leader uses them.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_VALIDITY: Duration = Duration::from_secs(3);
@@ -38,6 +43,13 @@ pub enum QuotaMessage {
     Refused(u64),
     /// A follower's own quota in bytes, which is not that of the store.
     Quota(Option<u64>),
+    /// What a follower's disk allows, in bytes.
+    Space {
+        /// If it held nothing else.
+        size: u64,
+        /// At present.
+        available: u64,
+    },
 }
 
 /// What a node knows about the limits of all nodes, including itself. All are in bytes.
@@ -54,7 +66,9 @@ pub(super) struct Quotas {
 struct Report {
     incarnation: Incarnation,
     bytes: u64,
-    /// What the node's disk has space for, and until when that is valid.
+    /// What the node's disk would have space for if it held nothing else.
+    disk_size: Option<u64>,
+    /// What it has space for, and until when that is valid.
     disk: Option<(u64, Instant)>,
     /// The quota that a follower has reported, and until when that is valid.
     quota: Option<(Option<u64>, Instant)>,
@@ -78,8 +92,9 @@ impl Quotas {
             let members = &state.raft.configuration().members;
             reports.retain(|node, _| *node == state.config.id || members.contains_key(node));
         }
-        let (disk, quota) = reports.get(&node).map_or((None, None), |it| (it.disk, it.quota));
-        reports.insert(node, Report { incarnation, bytes, disk, quota });
+        let new = Report { incarnation, bytes, disk_size: None, disk: None, quota: None };
+        let report = reports.entry(node).or_insert(new);
+        (report.incarnation, report.bytes) = (incarnation, bytes);
     }
 
     pub(super) fn set_own_quota(&mut self, bytes: Option<u64>) {
@@ -89,7 +104,15 @@ impl Quotas {
     /// Records the capacity in bytes for which this node's disk has space at present.
     pub(super) fn record_own_disk(&mut self, state: &State, bytes: u64) {
         if let Some(own) = self.reports.get_mut(&state.config.id) {
-            own.disk = (bytes < own.bytes).then_some((bytes, Instant::MAX));
+            let is_needed = bytes < own.bytes || own.disk_size.is_some();
+            own.disk = is_needed.then_some((bytes, Instant::MAX));
+        }
+    }
+
+    /// Records the bytes for which this node's disk would have space if it held nothing else.
+    pub(super) fn record_own_disk_size(&mut self, state: &State, bytes: u64) {
+        if let Some(own) = self.reports.get_mut(&state.config.id) {
+            own.disk_size = Some(bytes);
         }
     }
 
@@ -101,16 +124,20 @@ impl Quotas {
     /// fail, and its entry would take space that deletes need.
     pub(super) fn is_short_of_disk(&self, state: &State) -> bool {
         let mut disks = self.reports.values().filter_map(|report| report.disk);
-        state.store.room().is_none()
-            && disks.any(|(bytes, _)| Some(bytes) <= state.store.capacity())
+        let limit = state.store.disk_limit().or(state.store.capacity());
+        state.store.exceeds_disks() && disks.any(|(bytes, _)| Some(bytes) <= limit)
     }
 
-    /// The messages for the leader that are due: if this node's disk has no space for its capacity,
-    /// and if its quota is not the store's.
+    /// The messages for the leader that are due: about this node's disk, and about its quota if
+    /// that is not the store's.
     pub(super) fn poll_reports(&mut self, state: &State) -> [Option<QuotaMessage>; 2] {
-        let disk = self.reports.get(&state.config.id).and_then(|own| own.disk);
+        let disk = self.reports.get(&state.config.id).and_then(|own| {
+            let (available, _) = own.disk?;
+            let space = own.disk_size.map(|size| QuotaMessage::Space { size, available });
+            Some(space.unwrap_or(QuotaMessage::Disk(available)))
+        });
         let quota = (self.own_quota != state.store.quota()).then_some(self.own_quota);
-        let reports = [disk.map(|it| QuotaMessage::Disk(it.0)), quota.map(QuotaMessage::Quota)];
+        let reports = [disk, quota.map(QuotaMessage::Quota)];
         let (term, now) = (state.raft.term(), state.now);
         let is_due = reports != [None; 2]
             && state.remote_leader().is_some()
@@ -127,6 +154,12 @@ impl Quotas {
             QuotaMessage::Disk(bytes) => {
                 if let Some(report) = self.reports.get_mut(&from) {
                     report.disk = Some((bytes, state.now + REPORT_VALIDITY));
+                }
+            }
+            QuotaMessage::Space { size, available } => {
+                if let Some(report) = self.reports.get_mut(&from) {
+                    report.disk_size = Some(size);
+                    report.disk = Some((available, state.now + REPORT_VALIDITY));
                 }
             }
             QuotaMessage::Quota(bytes) => {
@@ -191,10 +224,34 @@ impl Quotas {
         };
         let fits = |bytes: &u64| configuration.has_quorum(|voter| disk(voter) >= *bytes);
         let bytes = configuration.all_voters().map(disk).filter(fits).max()?;
+        if let Some(disk) = self.disk_limit(state).filter(|_| cluster_version >= OWNERS_VERSION) {
+            let memory = bytes.min(disk);
+            let is_right = (Some(memory), Some(disk)) == (current, state.store.disk_limit());
+            return (!is_right).then_some(Write::SetLimits { memory, disk });
+        }
         // Until its upgrade is finalized, a cluster has only the one limit of raft-kv 0.3.
         let quota = self.smallest_quota(state).filter(|_| cluster_version < OWNERS_VERSION);
         let bytes = bytes.min(quota.unwrap_or(u64::MAX));
-        (Some(bytes) != current).then_some(Write::SetCapacity { bytes })
+        (Some(bytes) != current || state.store.disk_limit().is_some())
+            .then_some(Write::SetCapacity { bytes })
+    }
+
+    /// What the limit on the disks should be, if this node knows its own disk. A voter that has not
+    /// reported counts as one that allows the present limit.
+    fn disk_limit(&self, state: &State) -> Option<u64> {
+        let (own, current) = (self.reports.get(&state.config.id)?, state.store.disk_limit());
+        let own_size = own.disk_size?;
+        let assumed = current.unwrap_or(own.disk.map_or(own_size, |(bytes, _)| bytes));
+        let size = |node| self.reports.get(&node).and_then(|report| report.disk_size);
+        let available = |node| {
+            let disk = self.reports.get(&node).and_then(|report| report.disk);
+            disk.filter(|(_, until)| state.now < *until).map_or(assumed, |(bytes, _)| bytes)
+        };
+        let configuration = state.raft.configuration();
+        let smallest = configuration.all_voters().map(|it| size(it).unwrap_or(assumed)).min()?;
+        let bytes = configuration.quorum_value(available)?.min(smallest);
+        let is_near = |it: &u64| it.abs_diff(bytes) <= it / DISK_TOLERANCE_DIVISOR;
+        current.filter(is_near).or(Some(bytes))
     }
 
     /// The command that a leader should propose, if the store has the wrong quota.

@@ -2,7 +2,8 @@
 //!
 //! A snapshot is a clone of the store, which costs only what is replaced while it is held. Most
 //! snapshots merely cut the log in memory. One is *saved* when the log on disk has grown as large
-//! as the state, and a restart [rebuilds](crate::wal::Rebuild) the others from that log.
+//! as the keys, or when its [values](crate::store::values) take much memory, and a restart
+//! [rebuilds](crate::wal::Rebuild) the others from that log.
 //!
 //! A leader has its driver encode a snapshot into a [file](super::fetches), and sends that. The
 //! follower writes the chunks to a file, drops its old state, and loads the file as it would after
@@ -13,6 +14,7 @@ use crate::injected::{Bug, injected};
 use crate::raft::{self, ChunkRequest, Hint, LogSize};
 use crate::replica::{Dropped, Fetched, LogRead, Replica};
 use crate::store::Store;
+use crate::store::values::SavedValues;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::Decoder;
 
@@ -23,8 +25,14 @@ pub(super) struct Snapshots {
     since_latest: LogSize,
     /// The entries between the latest saved snapshot and the latest one.
     unsaved: LogSize,
-    /// The size of the store in the latest saved snapshot, in bytes.
+    /// The size of the store without its large values in the latest saved snapshot, in bytes.
     saved_bytes: usize,
+    /// The store's [count](Store::added_value_bytes) of new values at that snapshot.
+    added_value_bytes: u64,
+    /// The length of the values in the files, before compression.
+    file_bytes: usize,
+    /// Whether a save would improve the value files, even without any new entry.
+    pub(super) has_stale_files: bool,
     /// The committed entries up to `counted` that have not been applied.
     unapplied: LogSize,
     counted: Index,
@@ -44,6 +52,11 @@ impl Snapshots {
     pub(super) fn on_applied(&mut self, entry: LogSize) {
         (self.since_latest, self.unapplied) = (self.since_latest + entry, self.unapplied - entry);
     }
+
+    pub(super) fn on_new_files(&mut self, files: &SavedValues) {
+        self.file_bytes = files.value_bytes() as usize;
+        self.has_stale_files |= files.needs_save();
+    }
 }
 
 impl Replica {
@@ -54,15 +67,20 @@ impl Replica {
         self.snapshots.unsaved = entries;
     }
 
-    pub(super) fn load_snapshot(&mut self, Snapshot { meta, store }: Snapshot) {
+    pub(super) fn load_snapshot(&mut self, Snapshot { meta, mut store }: Snapshot) {
         if !self.state.raft.inspect().is_loading() || meta.last != self.state.raft.snapshot_last() {
             return self.drop_store(store);
         }
         self.state.raft.step(self.state.now, raft::Input::Loaded(meta.last));
-        self.snapshots.saved_bytes = store.bytes();
+        self.snapshots.saved_bytes = store.index_bytes() as usize;
+        self.snapshots.added_value_bytes = store.added_value_bytes() - store.unsaved_bytes();
+        store.set_value_limits(self.state.config.limits.values);
         if !std::mem::take(&mut self.snapshots.is_installing) || !injected(Bug::KeepsOldState) {
             self.state.store = store;
             self.watchers.on_store_replaced(&self.state.store, &self.state.config.limits);
+            self.on_new_files();
+            let unreadable = Vec::from_iter(self.state.store.saved_values().unreadable());
+            unreadable.into_iter().for_each(|damage| self.on_damage(damage));
         }
         self.page_ends.end_page(&self.state);
     }
@@ -91,7 +109,9 @@ impl Replica {
     /// one.
     pub(super) fn maybe_snapshot(&mut self) {
         let Snapshots { since_latest, unsaved, .. } = self.snapshots;
-        let should_save = self.should_save() && (since_latest + unsaved).entries > 0;
+        let should_save = (self.should_save() && (since_latest + unsaved).entries > 0)
+            // The clone must have the files of the running save, or it would repeat its work.
+            || (self.snapshots.has_stale_files && self.values.saving.is_none());
         if (should_save || self.has_grown(since_latest, 1))
             && !self.state.raft.inspect().disk_is_full()
         {
@@ -148,14 +168,21 @@ impl Replica {
     fn should_save(&mut self) -> bool {
         let Snapshots { since_latest, unsaved, saved_bytes, .. } = self.snapshots;
         let (log, limits) = (since_latest + unsaved, &self.state.config.limits);
-        // After a compaction, the old snapshot and the log may hold mostly data that is gone.
-        let has_shrunk = std::mem::take(&mut self.garbage.has_collected)
-            && (saved_bytes + log.bytes).saturating_sub(3 * self.state.store.bytes())
-                > limits.snapshot_log_bytes / 8;
+        // After a compaction, the files and the log may hold mostly data that is gone.
+        let excess = |bytes: usize| {
+            bytes.saturating_sub(3 * self.state.store.bytes()) > limits.snapshot_log_bytes / 8
+        };
+        let has_collected = std::mem::take(&mut self.garbage.has_collected);
+        let has_shrunk =
+            has_collected && excess(saved_bytes + log.bytes + self.snapshots.file_bytes);
+        self.snapshots.has_stale_files |= has_collected && excess(self.snapshots.file_bytes);
+        let added =
+            self.state.store.added_value_bytes().saturating_sub(self.snapshots.added_value_bytes);
         // The thresholds grow with the state, so that snapshots never write more than the log does.
         let scale = (saved_bytes / limits.snapshot_log_bytes.max(1)).max(1);
         std::mem::take(&mut self.snapshots.is_requested)
             || has_shrunk
+            || added > limits.values.unsaved_bytes_max / 2
             || self.has_grown(log, scale)
             || log.memory() >= self.state.store.log_bytes_max(limits)
     }
@@ -178,8 +205,9 @@ impl Replica {
         snapshots.latest = Some(Snapshot { meta, store: self.state.store.clone() });
         snapshots.unsaved = snapshots.unsaved + std::mem::take(&mut snapshots.since_latest);
         if should_save {
-            (snapshots.unsaved, snapshots.saved_bytes) =
-                (LogSize::default(), self.state.store.bytes());
+            (snapshots.unsaved, snapshots.has_stale_files) = (LogSize::default(), false);
+            snapshots.saved_bytes = self.state.store.index_bytes() as usize;
+            snapshots.added_value_bytes = self.state.store.added_value_bytes();
         }
     }
 
@@ -208,6 +236,8 @@ impl Replica {
         self.drop_snapshot();
         self.snapshots = Snapshots { is_installing: true, ..Snapshots::default() };
         (self.state.applied, self.state.applying) = (self.state.raft.snapshot_last(), None);
+        self.values.saving = None;
+        self.repairs.on_store_replaced();
         self.limit_unapplied();
         self.state_checks.on_store_replaced(self.state.config.id);
         if !injected(Bug::KeepsOldState) {

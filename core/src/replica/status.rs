@@ -6,8 +6,11 @@ use crate::error::Limit;
 use crate::id::{Index, NodeId};
 use crate::raft::{Progress, Raft, SnapshotMeta};
 use crate::replica::{Availability, Replica, fetches};
-use crate::request::{FollowerStatus, Resources, Status, StoreStatus, TxnLimits};
+use crate::request::{
+    FollowerStatus, Resources, Status, StoreStatus, TxnLimits, ValueStatus, Waits,
+};
 use crate::store::undo::UndoHistory;
+use crate::store::values::DamagedValue;
 use crate::store::{Store, write_bytes_max};
 use crate::wal::{LogRetention, Snapshot};
 use std::time::Duration;
@@ -51,6 +54,7 @@ impl Replica {
             backups: self.state.store.backups(),
             first_cluster: Lineage::of(raft.configuration(), &self.state.store).first_cluster,
             wall_time_lead_seconds: self.state.store.wall_time_lead().as_secs(),
+            waits: self.waits(),
             txn_limits: TxnLimits {
                 operations_max: self.state.config.limits.txn_ops_max as u64,
                 bytes_max: write_bytes_max(self.state.store.capacity())
@@ -64,14 +68,18 @@ impl Replica {
     pub fn store_status(&self) -> StoreStatus {
         let (store, (history_evictions, reach)) = (&self.state.store, self.early_evictions());
         let (oldest_revision, oldest_time) = self.undo.source().oldest(store);
+        let (capacity_bytes, nearest_limit) =
+            (store.disk_limit().or(store.capacity()), store.nearest_limit());
         let mut status = StoreStatus {
             revision: store.revision(),
             compact_revision: store.compact_revision(),
             bytes: store.total_bytes(),
             used_bytes: store.logical_bytes(),
-            quota_bytes: store.quota().into_iter().chain(store.capacity()).min(),
-            capacity_bytes: store.capacity(),
-            nearest_limit: store.nearest_limit(),
+            quota_bytes: store.quota().into_iter().chain(capacity_bytes).min(),
+            capacity_bytes,
+            memory_limit_bytes: store.disk_limit().and(store.capacity()),
+            memory_used_bytes: store.used_of(Limit::Memory),
+            nearest_limit,
             leases: store.lease_count() as u64,
             watches: self.watchers.len() as u64,
             cluster_version: self.state.cluster_version(),
@@ -80,9 +88,21 @@ impl Replica {
             oldest_revision,
             oldest_time,
             undo_bytes: self.undo_history().map_or(0, UndoHistory::bytes),
+            values: ValueStatus {
+                cache_bytes: store.cached_bytes(),
+                cache_bytes_max: self.values.cache_bytes(&self.state),
+                unsaved_bytes: store.unsaved_bytes(),
+                file_bytes: store.saved_values().file_bytes(),
+                misses: self.values.misses,
+                failed_reads: self.repairs.failures.0,
+                damaged_files: store.damaged_files().count() as u64,
+                is_purging: store.last_purge().index != self.values.purged,
+                unpurged_bytes: store.saved_values().unpurged_bytes(store.last_purge().index),
+            },
         };
-        if status.nearest_limit == Limit::Capacity {
-            status.used_bytes = status.scale_to_quota(store.used_bytes());
+        if nearest_limit != Limit::Quota {
+            status.used_bytes =
+                status.scale_to_quota(store.used_of(nearest_limit), status.limit_bytes());
         }
         status
     }
@@ -91,6 +111,11 @@ impl Replica {
     /// the node has applied its own admission, or while it replays its log after a restart.
     pub fn has_complete_state(&self) -> bool {
         self.state.has_complete_state()
+    }
+
+    /// How writes have waited at this node.
+    pub fn waits(&self) -> Waits {
+        self.writes.waits(&self.state)
     }
 
     /// This node's limits.
@@ -117,6 +142,23 @@ impl Replica {
     /// The compacted history that this node keeps in files, unless that is turned off.
     pub fn undo_history(&self) -> Option<&UndoHistory> {
         self.undo.history.as_ref()
+    }
+
+    /// Whether responses on watch streams are waiting for cold values. They were chosen, and
+    /// checked against the permissions, in an earlier state.
+    pub fn holds_watch_responses(&self) -> bool {
+        self.watchers.is_filling()
+    }
+
+    /// The file of the latest value that could not be read, if there has been one.
+    pub fn last_damage(&self) -> Option<DamagedValue> {
+        self.repairs.failures.1
+    }
+
+    /// The damage that keeps this node from applying entries, if no member has a copy of the value,
+    /// and a quorum does not need this node. The driver should then start it again without data.
+    pub fn needs_refill(&self) -> Option<DamagedValue> {
+        self.repairs.must_refill
     }
 
     /// Which retired segments of the log the driver should keep for members and archivers.

@@ -3,6 +3,7 @@
 mod admission;
 mod excerpt;
 mod undo;
+mod values;
 
 use super::*;
 use crate::config::Limits;

@@ -9,7 +9,7 @@
 
 use crate::id::Revision;
 use crate::replica::state::State;
-use crate::store::undo::{Removal, UndoFile, UndoHistory, UndoSource, UndoTask};
+use crate::store::undo::{Removal, UndoFailure, UndoFile, UndoHistory, UndoSource, UndoTask};
 use crate::time::{Instant, UnixTime};
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ pub enum UndoInput {
     Opened(Box<UndoHistory>),
     /// A file is durable.
     Written(Box<UndoFile>),
-    /// There was no space for the file that ends with this revision.
-    Failed(Revision),
+    /// The file that ends with this revision was not written.
+    Failed(Revision, UndoFailure),
     /// A measurement of the disk. Before the first, the files may take any space.
     Space {
         /// The size of the disk in bytes.
@@ -74,13 +74,16 @@ impl Undo {
         match (input, &mut self.history) {
             (UndoInput::Opened(history), _) => self.history = Some(*history),
             (UndoInput::Written(file), Some(history)) => history.add(*file, tasks),
-            (UndoInput::Failed(last), Some(history)) => {
+            (UndoInput::Failed(last, UndoFailure::NoSpace), Some(history)) => {
                 history.skip_to(last, Removal::Space, tasks);
+            }
+            (UndoInput::Failed(last, UndoFailure::Damaged(_)), Some(history)) => {
+                history.skip_to(last, Removal::Damage, tasks);
             }
             (UndoInput::Space { disk_bytes, available_bytes }, _) => {
                 self.space = Some((disk_bytes, available_bytes));
             }
-            (UndoInput::Written(_) | UndoInput::Failed(_), None) => {}
+            (UndoInput::Written(_) | UndoInput::Failed(..), None) => {}
         }
     }
 

@@ -8,14 +8,17 @@
 //! lane may have a few small writes in flight however full the window is, so none starves another.
 //! The leader's own maintenance bypasses the window.
 //!
+//! [`Writes::reason_to_wait`] is the only place that holds back a write, and it names the [`Wait`].
+//!
 //! The leader also *paces* each tenant's puts, so that they take about a second to replace the
 //! whole history. Otherwise one writer in a full store would fail every paged list as compacted.
 
-use crate::error::Error;
+use crate::error::{Error, Limit};
 use crate::fair::{FairQueue, Flow};
 use crate::id::{NodeId, Term, Ticket};
 use crate::replica::pending::{Origin, Pending, Slot};
 use crate::replica::state::State;
+use crate::request::{Wait, Waits};
 use crate::store::command::{Command, Write};
 use crate::store::txn::Shape;
 use crate::time::{Instant, micros};
@@ -44,6 +47,9 @@ const TURNOVER: Duration = Duration::from_secs(1);
 /// Pacing assumes a history of at least this many bytes.
 const HISTORY_BYTES_MIN: u64 = 2 << 20;
 
+/// For how long the status reports that a write has expired.
+const REFUSAL_MEMORY: Duration = Duration::from_secs(60);
+
 /// The writes that wait for the window, by their forwarding node and ticket.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writes {
@@ -54,6 +60,10 @@ pub(super) struct Writes {
     forwarded_costs: BTreeMap<NodeId, usize>,
     /// Until when the puts that each lane has made last, at its pace.
     paced_until: BTreeMap<u64, Instant>,
+    /// See [`Waits::waited_us`].
+    waited_us: [u64; Wait::ALL.len()],
+    /// Why and when a write has last expired.
+    refused: Option<(Wait, Instant)>,
 }
 
 /// What decides whether a write may start.
@@ -61,8 +71,8 @@ pub(super) struct Writes {
 pub(super) struct Load<'a> {
     pub(super) state: &'a State,
     pub(super) pending: &'a Pending,
-    /// Whether a leader should hold back puts, because it cannot free memory.
-    pub(super) has_backlog: bool,
+    /// Whether the unsaved values are near their limit.
+    pub(super) awaits_save: bool,
 }
 
 /// A write that has yet to be proposed or forwarded.
@@ -78,6 +88,8 @@ pub(super) struct Waiting {
     /// What the write counts for in the fair queue.
     turn_cost: usize,
     since: Instant,
+    /// What has held it back when it arrived.
+    reason: Wait,
     /// The term in which the write arrived.
     pub(super) term: Term,
 }
@@ -96,7 +108,19 @@ impl Waiting {
         let slot = Slot { lane, cost: cost.min(state.config.limits.write_window_bytes) };
         let (put_bytes, duration) = turnover_of(state, &command.write);
         let (turn_cost, since, term) = (cost.max(put_bytes), state.now, state.raft.term());
-        Self { origin, command, count_replicas, can_put, duration, slot, turn_cost, since, term }
+        let reason = Wait::Window;
+        Self {
+            origin,
+            command,
+            count_replicas,
+            can_put,
+            duration,
+            slot,
+            turn_cost,
+            since,
+            reason,
+            term,
+        }
     }
 }
 
@@ -172,11 +196,24 @@ impl Writes {
 
     /// Returns a write if it may start at once, and otherwise queues it.
     pub(super) fn submit(&mut self, load: Load<'_>, write: Waiting) -> Option<Waiting> {
-        if !self.queue.has_tenant(write.slot.lane) && self.may_start(load, &write) {
-            return Some(write);
-        }
-        self.push(write);
+        let first = self.queue.head_of(write.slot.lane).map(|(_, first)| first);
+        let reason = first.map_or_else(
+            || self.reason_to_wait(load, &write),
+            |first| self.reason_to_wait(load, first).or(Some(first.reason)),
+        );
+        let Some(reason) = reason else { return Some(write) };
+        self.push(Waiting { reason, ..write });
         None
+    }
+
+    pub(super) fn waits(&self, state: &State) -> Waits {
+        let recent = self.refused.filter(|(_, at)| state.now - *at < REFUSAL_MEMORY);
+        Waits { waited_us: self.waited_us, refused_for: recent.map(|(reason, _)| reason) }
+    }
+
+    fn count_wait(&mut self, state: &State, write: &Waiting) {
+        let total = &mut self.waited_us[write.reason as usize];
+        *total = total.saturating_add(micros(state.now - write.since));
     }
 
     /// Queues a write after Raft's output has been taken. It starts with the next effects, which
@@ -186,14 +223,14 @@ impl Writes {
         self.push(write);
     }
 
-    fn may_start(&self, Load { state, pending, has_backlog }: Load<'_>, write: &Waiting) -> bool {
-        let limits = &state.config.limits;
-        let is_leader = state.is_leader();
+    /// Why `write` must not start now, if anything holds it back.
+    fn reason_to_wait(&self, load: Load<'_>, write: &Waiting) -> Option<Wait> {
+        let (Load { state, pending, awaits_save }, limits) = (load, &load.state.config.limits);
         let paced_until = self.paced_until.get(&write.slot.lane);
         let is_early =
             paced_until.is_some_and(|until| *until + write.duration > state.now + TURNOVER);
-        if is_leader && write.can_put && (is_early || has_backlog) {
-            return false;
+        if state.is_leader() && write.can_put && (is_early || awaits_save) {
+            return Some(if awaits_save { Wait::Save } else { Wait::Pace });
         }
         let (window, (total, own)) =
             (limits.write_window_bytes, pending.in_flight(write.slot.lane));
@@ -202,12 +239,13 @@ impl Writes {
         if state.raft.inspect().is_congested(state.now) {
             // Deletes go one at a time, or their retries alone could sustain the backlog.
             let is_renewal = write.command.write.is_renewal();
-            return is_guaranteed && !write.can_put && (is_renewal || own == 0);
+            let may_pass = is_guaranteed && !write.can_put && (is_renewal || own == 0);
+            return (!may_pass).then_some(Wait::Congestion);
         }
         // A lane's own writes count twice, which leaves room for the other lanes.
         // On a slow link the window shrinks, because renewals queue behind all that is in it.
-        is_guaranteed
-            || total + own <= window / state.raft.inspect().commit_slowdown().clamp(1, SLOWDOWN_MAX)
+        let slowdown = state.raft.inspect().commit_slowdown().clamp(1, SLOWDOWN_MAX);
+        (!is_guaranteed && total + own > window / slowdown).then_some(Wait::Window)
     }
 
     /// Removes the writes that have waited for half of the request timeout, with their errors.
@@ -222,14 +260,22 @@ impl Writes {
         let is_late = |write: &Waiting| state.now - write.since >= timing.request_timeout / 2;
         let late = self.queue.iter().filter(|(_, write)| is_late(write));
         let late: Vec<_> = late.map(|(key, _)| key).collect();
-        let removed = late.into_iter().filter_map(|key| self.remove(key));
-        removed.map(|write| (write.origin, Error::Overloaded { retry_after_ms })).collect()
+        let refuse = |key| {
+            let write = self.remove(key)?;
+            self.count_wait(state, &write);
+            self.refused = Some((write.reason, state.now));
+            Some((write.origin, Error::Overloaded { retry_after_ms }))
+        };
+        late.into_iter().filter_map(refuse).collect()
     }
 
     /// Takes the next write for which the window has room.
     pub(super) fn next(&mut self, load: Load<'_>) -> Option<Waiting> {
-        let (key, _) = self.queue.heads().find(|(_, write)| self.may_start(load, write))?;
-        self.queue.serve(key).map(|write| self.on_removed(write))
+        let may_start = |write| self.reason_to_wait(load, write).is_none();
+        let (key, _) = self.queue.heads().find(|(_, write)| may_start(write))?;
+        let write = self.queue.serve(key)?;
+        self.count_wait(load.state, &write);
+        Some(self.on_removed(write))
     }
 
     /// Takes the next write, whether or not the window has room.
@@ -261,8 +307,13 @@ fn cost_of(state: &State, write: &Write) -> usize {
 
 /// The bytes of history that a write can displace, and their part of the [`TURNOVER`].
 fn turnover_of(state: &State, write: &Write) -> (usize, Duration) {
-    let history_bytes = state.store.history_bytes_max().max(HISTORY_BYTES_MIN);
-    let bytes = if let Write::Txn(txn) = write { state.store.put_bytes(txn) } else { 0 };
-    let bytes = bytes.min(history_bytes);
-    (bytes as usize, Duration::from_micros(micros(TURNOVER).saturating_mul(bytes) / history_bytes))
+    let Write::Txn(txn) = write else { return (0, Duration::ZERO) };
+    let share = |(bytes, room): (u64, u64)| {
+        let (room, turnover) = (room.max(HISTORY_BYTES_MIN), micros(TURNOVER));
+        let bytes = bytes.min(room);
+        (bytes as usize, Duration::from_micros(turnover.saturating_mul(bytes) / room))
+    };
+    let most = |a: (usize, Duration), b: (usize, Duration)| (a.0.max(b.0), a.1.max(b.1));
+    let shares = state.store.turnover(txn).map(share).reduce(most);
+    shares.unwrap_or_else(|| (state.store.put_bytes(txn, Limit::Capacity) as usize, Duration::ZERO))
 }

@@ -12,9 +12,15 @@ pub trait Accounts {
 
     /// The length of `change` in a message of `stream` that has a whole revision. With the exact
     /// length, a driver can begin to send that message before it has all the pieces.
-    fn encoded_bytes(&self, _stream: Ticket, change: &KeyChange) -> usize {
-        change.size()
+    ///
+    /// A cold value is empty in `change`. `cold_bytes` has the length of the new value and of the
+    /// previous one if they are cold, and otherwise 0.
+    fn encoded_bytes(&self, _stream: Ticket, change: &KeyChange, cold_bytes: [usize; 2]) -> usize {
+        change.size() + cold_bytes[0] + cold_bytes[1]
     }
+
+    /// Releases the latest reservation of a watch `stream`, whose response will never be sent.
+    fn discard(&mut self, _stream: Ticket) {}
 
     /// Releases any memory that a watch `stream` has waited for, and has not used in its turn.
     fn release(&mut self, _stream: Ticket) {}

@@ -41,6 +41,7 @@ impl Store {
         let stops = |kind: &AlarmKind| match write {
             Write::Txn(_)
             | Write::Compact { .. }
+            | Write::Purge
             | Write::Revoke { .. }
             | Write::RevokeOwned(_) => *kind == AlarmKind::Corrupt || write.can_put(),
             Write::Grant { .. } => true,

@@ -1,9 +1,13 @@
 //! Bounds the work and the memory of one operation on the store.
 
+use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::Revision;
 use crate::store::failure::Failure;
+use crate::store::mvcc::Version;
 use crate::store::range::Item;
+use crate::store::value::{Value, ValueId};
+use crate::store::values::{DamagedValue, ValueReader, Values};
 
 /// Comparing this many bytes is one unit of work.
 pub(crate) const BYTES_PER_UNIT: usize = 512;
@@ -17,6 +21,14 @@ pub struct Budget {
     items: usize,
     items_max: usize,
     item_bytes: usize,
+    /// Whether the result lacks an item or a value.
+    is_short: bool,
+    /// `None` if the operation must not wait for the disk.
+    reader: Option<ValueReader>,
+    /// The cold values in the result. Unlike the others, they take memory of their own.
+    loaded: Vec<(ValueId, Bytes)>,
+    /// How many more bytes of them it may have.
+    load_bytes_left: usize,
 }
 
 /// Why a read has no result.
@@ -28,6 +40,16 @@ pub enum ReadError {
     OverBudget,
     /// The [undo file](super::undo) that ends with this revision is damaged or gone.
     Damaged(Revision),
+    /// The read needs a [cold value](super::values), and its budget does not let it block.
+    Cold,
+    /// A value cannot be read.
+    DamagedValue(DamagedValue),
+}
+
+impl From<DamagedValue> for ReadError {
+    fn from(damage: DamagedValue) -> Self {
+        Self::DamagedValue(damage)
+    }
 }
 
 impl From<Error> for ReadError {
@@ -43,9 +65,24 @@ impl From<Failure> for ReadError {
 }
 
 impl Budget {
-    /// Allows `work_max` units of work.
+    /// Allows `work_max` units of work, and reading cold values.
     pub fn new(work_max: usize) -> Self {
-        Self { work: 0, work_max, items: 0, items_max: usize::MAX, item_bytes: 0 }
+        Self { reader: Some(ValueReader::default()), ..Self::in_memory(work_max) }
+    }
+
+    /// Allows `work_max` units of work, and nothing that waits for the disk.
+    pub(crate) fn in_memory(work_max: usize) -> Self {
+        Self {
+            work: 0,
+            work_max,
+            items: 0,
+            items_max: usize::MAX,
+            item_bytes: 0,
+            is_short: false,
+            reader: None,
+            loaded: Vec::new(),
+            load_bytes_left: usize::MAX,
+        }
     }
 
     /// Runs `read` without a limit on its work.
@@ -57,13 +94,15 @@ impl Budget {
         read(&mut Self::new(usize::MAX)).map_err(|error| match error {
             ReadError::Failed(error) => error,
             ReadError::Damaged(compact_revision) => Error::Compacted { compact_revision },
-            ReadError::OverBudget => unreachable!("the budget is unlimited"),
+            ReadError::DamagedValue(_) => Error::Damaged,
+            ReadError::OverBudget | ReadError::Cold => unreachable!("the budget is unlimited"),
         })
     }
 
-    /// Makes the result drop the items beyond `items_max`. They are still measured.
-    pub(crate) fn limit_items(&mut self, items_max: usize) {
-        self.items_max = items_max;
+    /// Makes the result drop its items beyond `items_max`, or once its cold values would exceed
+    /// `load_bytes_max`. They are still measured.
+    pub(crate) fn limit_result(&mut self, items_max: usize, load_bytes_max: usize) {
+        (self.items_max, self.load_bytes_left) = (items_max, load_bytes_max);
     }
 
     /// The units of work so far.
@@ -85,7 +124,60 @@ impl Budget {
     pub(super) fn keeps(&mut self, bytes: usize) -> bool {
         self.items += 1;
         self.item_bytes = self.item_bytes.saturating_add(bytes + Item::OVERHEAD_BYTES);
-        self.items <= self.items_max
+        self.is_short |= self.items > self.items_max;
+        !self.is_short
+    }
+
+    /// Fails if `value` is cold, and the operation must not wait for the disk.
+    pub(super) fn check_readable(&self, values: &Values, value: &Value) -> Result<(), ReadError> {
+        if self.reader.is_none() && values.peek(value).is_err() {
+            Err(ReadError::Cold)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Runs `read`, which may read cold values that the result does not keep. That is no work, so
+    /// that the cache cannot decide whether an operation exceeds a limit.
+    pub(super) fn with_reader<T>(
+        &mut self,
+        read: impl FnOnce(&mut ValueReader) -> Result<T, DamagedValue>,
+    ) -> Result<T, ReadError> {
+        Ok(read(self.reader.as_mut().ok_or(ReadError::Cold)?)?)
+    }
+
+    /// The bytes of a value that the result does not keep.
+    pub(super) fn read(&mut self, values: &Values, value: &Value) -> Result<Bytes, ReadError> {
+        let cold = |handle| self.with_reader(|reader| values.saved().read(handle, reader));
+        values.peek(value).cloned().or_else(cold)
+    }
+
+    /// The item of `version` for the result, which [`Budget::keeps`] must have measured.
+    #[inline]
+    pub(super) fn item(&mut self, values: &Values, version: &Version) -> Result<Item, ReadError> {
+        let Some(value) = &version.value else { return Ok(version.item_with(None)) };
+        let handle = match values.peek(value) {
+            Ok(bytes) => return Ok(version.item_with(Some(bytes.clone()))),
+            Err(handle) => handle,
+        };
+        self.is_short |= handle.len() > self.load_bytes_left;
+        if self.is_short {
+            return Ok(version.item_with(None));
+        }
+        self.load_bytes_left -= handle.len();
+        let bytes = self.with_reader(|reader| values.saved().read(handle, reader))?;
+        self.loaded.push((handle.id, bytes.clone()));
+        Ok(version.item_with(Some(bytes)))
+    }
+
+    /// Takes the cold values in the result.
+    pub(crate) fn take_loaded(&mut self) -> Vec<(ValueId, Bytes)> {
+        std::mem::take(&mut self.loaded)
+    }
+
+    /// How many cold values were read, and the units of work that this was like.
+    pub(crate) fn cold_reads(&self) -> (u64, usize) {
+        self.reader.as_ref().map_or((0, 0), |it| (it.values, it.block_bytes / BYTES_PER_UNIT))
     }
 
     /// The number of items that were measured.
@@ -95,6 +187,6 @@ impl Budget {
 
     /// The memory that those items need, if any of them was dropped.
     pub(crate) fn shortfall(&self) -> Option<usize> {
-        (self.items > self.items_max).then_some(self.item_bytes)
+        self.is_short.then_some(self.item_bytes)
     }
 }

@@ -1,30 +1,34 @@
-//! The capacity, which bounds the memory of the store. It follows the memory and the disks of the
-//! nodes, and applies in addition to any [quota](super::quota).
+//! The capacity: the limits that follow from the memory and the disks of the nodes. They apply in
+//! addition to any [quota](super::quota).
 //!
-//! The capacity counts the current keys, the leases and the claims. Once their sum reaches it, the
-//! store is *full* and rejects the writes that would add to it. That raises no
-//! [alarm](super::alarm), so none has to be disarmed.
+//! The *disk limit* counts the current keys with their values, the leases and the claims. The
+//! *memory limit* counts the same without the [large values](super::values). A cluster of raft-kv
+//! 0.3 has a single limit for both, until its upgrade is finalized.
 //!
-//! The [history](super::history) gets the part of the capacity that is unused, so a delete frees
-//! space at once. The log and the sessions are bounded in proportion to the capacity.
+//! Once a count reaches its limit, the store is *full* and rejects the writes that would add to it.
+//! That raises no [alarm](super::alarm), so none has to be disarmed.
+//!
+//! The [history](super::history) gets the part of each limit that is unused, so a delete frees
+//! space at once. The log and the sessions are bounded in proportion to the smaller one.
 //!
 //! `tests/capacity.rs` compares these counts with the real heap. They decide the results of
 //! commands, so changing one needs a new cluster version.
 
 use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
+use crate::error::Limit;
 use crate::store::Store;
 use crate::store::auth::Name;
 use crate::store::command::OWNERS_VERSION;
 use crate::store::failure::Failure;
 use crate::store::history::HISTORY_DIVISOR;
 use crate::store::key::Key;
-use crate::store::mvcc::{VERSION_OVERHEAD_BYTES, allocated};
+use crate::store::mvcc::{VERSION_OVERHEAD_BYTES, Version, allocated, large_bytes};
 use crate::store::txn::{Op, Put};
 
 /// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
 /// headers of allocations, and an entry in the index of leases. The rest is for its tombstone,
 /// because one command can delete all keys before any of them is freed.
-pub(super) const KEY_OVERHEAD_BYTES: u64 = 256;
+const KEY_OVERHEAD_BYTES: u64 = 256;
 
 /// What a lease counts for, in bytes. Half of it is for a copy, because one command renews all
 /// leases on a clone of the store.
@@ -58,6 +62,9 @@ const CAPACITY_BYTES_PER_SESSION: u64 = 4 << 10;
 /// The number of sessions that every capacity allows.
 const SESSIONS_MIN: u64 = 8_192;
 
+/// The cache may always take this fraction of the limit on memory.
+const CACHE_DIVISOR: u64 = 16;
+
 /// One write may take this fraction of the capacity.
 const WRITE_DIVISOR: u64 = 8;
 
@@ -69,19 +76,74 @@ pub fn write_bytes_max(capacity: Option<u64>) -> usize {
     bytes.clamp(REQUEST_BYTES_DEFAULT as u64, REQUEST_BYTES_CEILING as u64) as usize
 }
 
+/// A limit of the capacity, with its size.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bound {
+    pub(super) limit: Limit,
+    pub(super) bytes: u64,
+}
+
+impl Bound {
+    fn exceeded(self) -> Failure {
+        match self.limit {
+            Limit::Capacity => Failure::CapacityExceeded { capacity: self.bytes },
+            limit => Failure::LimitExceeded { limit, bytes: self.bytes },
+        }
+    }
+}
+
+/// What `limit` counts of `bytes`, of which `large_bytes` are large values.
+pub(super) fn counted(limit: Limit, bytes: u64, large_bytes: u64) -> u64 {
+    if limit == Limit::Memory { bytes - large_bytes } else { bytes }
+}
+
+/// What a current key counts for against a limit of the capacity, given its length and that of its
+/// value.
+pub(super) fn key_bytes(limit: Limit, key: usize, value: usize) -> u64 {
+    let bytes = (VERSION_OVERHEAD_BYTES + allocated(key) + allocated(value)) as u64;
+    counted(limit, KEY_OVERHEAD_BYTES + bytes, large_bytes(value) as u64)
+}
+
 /// What an owner counts for while it has leases.
 pub(super) fn owner_bytes(owner: Option<&Name>) -> u64 {
     owner.map_or(0, |name| OWNER_BYTES + name.len() as u64)
 }
 
 impl Store {
-    /// The replicated capacity in bytes, or `None` if no leader has set one.
+    /// The replicated limit on memory in bytes, or `None` if no leader has set one. A leader never
+    /// sets it above the [one on the disks](Store::disk_limit).
     pub fn capacity(&self) -> Option<u64> {
         self.capacity
     }
 
-    /// The bytes that count against the capacity: the approximate memory of keys, leases and
-    /// claims.
+    /// The replicated limit on the disks in bytes. Without one, the [capacity](Store::capacity)
+    /// counts the large values too.
+    pub fn disk_limit(&self) -> Option<u64> {
+        self.disk_limit
+    }
+
+    /// The limits of the capacity. The first is for the memory, and the last counts everything.
+    pub(super) fn bounds(&self) -> impl Iterator<Item = Bound> + use<> {
+        let limit = if self.disk_limit.is_some() { Limit::Memory } else { Limit::Capacity };
+        let memory = self.capacity.map(|bytes| Bound { limit, bytes });
+        memory.into_iter().chain(self.disk_limit.map(|bytes| Bound { limit: Limit::Disk, bytes }))
+    }
+
+    /// The bytes that count against `limit`.
+    pub fn used_of(&self, limit: Limit) -> u64 {
+        match limit {
+            Limit::Quota => self.logical_bytes(),
+            _ => counted(limit, self.used_bytes(), self.mvcc.live_large_bytes()),
+        }
+    }
+
+    /// The memory that the keys and the history leave for the cache, in bytes.
+    pub(crate) fn cache_room(&self) -> u64 {
+        let memory = self.capacity.filter(|_| self.disk_limit.is_some());
+        memory.map_or(u64::MAX, |bytes| self.unused_bytes().saturating_add(bytes / CACHE_DIVISOR))
+    }
+
+    /// The approximate memory that the keys, leases and claims would take with all their values.
     pub fn used_bytes(&self) -> u64 {
         self.mvcc.live_bytes() as u64
             + self.len() as u64 * KEY_OVERHEAD_BYTES
@@ -96,11 +158,13 @@ impl Store {
         self.data_heap_bytes() + self.auth.size() as u64 * AUTH_FACTOR
     }
 
-    /// The same without the users and roles, in constant time.
+    /// The same without the users and roles, in time that grows only with the value files.
     pub(crate) fn data_heap_bytes(&self) -> u64 {
         // A value may keep its log entry alive, if that is only a sixteenth longer.
-        self.total_bytes()
-            + self.bytes() as u64 / 16
+        let large_bytes = self.bytes() as u64 - self.index_bytes();
+        self.total_bytes() - large_bytes
+            + self.mvcc.values.memory_bytes()
+            + (self.index_bytes() + self.cached_bytes()) / 16
             + self.mvcc.history().len() as u64 * CHANGE_EXCESS_BYTES
             + self.sessions.len() as u64 * SESSION_BYTES
             + self.stamps.known_bytes as u64
@@ -133,49 +197,46 @@ impl Store {
         self.mvcc.history_bytes() as u64
     }
 
-    /// Whether the store has reached its capacity or its quota.
+    /// Whether the store has reached any of its limits.
     pub fn is_full(&self) -> bool {
-        self.check_space().and_then(|()| self.check_quota()).is_err()
+        self.bounds().any(|bound| self.check_space(bound).is_err()) || self.check_quota().is_err()
     }
 
-    /// The most bytes that one write may add, or `None` if the store rejects every put.
-    pub(crate) fn room(&self) -> Option<u64> {
-        let limit = self.capacity.unwrap_or(u64::MAX).saturating_add(OVERSHOOT_BYTES_MAX);
-        limit.checked_sub(self.used_bytes())
+    /// The most bytes that one write may add, or `None` if `bound` rejects every put.
+    fn room(&self, bound: Bound) -> Option<u64> {
+        bound.bytes.saturating_add(OVERSHOOT_BYTES_MAX).checked_sub(self.used_of(bound.limit))
     }
 
-    /// Fails if the store is full.
-    fn check_space(&self) -> Result<(), Failure> {
-        match self.capacity {
-            Some(capacity) if self.used_bytes() >= capacity => {
-                Err(Failure::CapacityExceeded { capacity })
-            }
-            _ => Ok(()),
-        }
+    /// Whether the store is so far beyond the limit for its disks that it rejects every put.
+    pub(crate) fn exceeds_disks(&self) -> bool {
+        self.bounds().last().is_some_and(|bound| self.room(bound).is_none())
+    }
+
+    /// Fails if the store has reached `bound`.
+    fn check_space(&self, bound: Bound) -> Result<(), Failure> {
+        if self.used_of(bound.limit) >= bound.bytes { Err(bound.exceeded()) } else { Ok(()) }
     }
 
     /// Fails if the store is full, or would be with the history that a grant cannot evict.
     pub(super) fn check_space_for_lease(&self) -> Result<(), Failure> {
-        match self.capacity {
-            Some(capacity) if self.used_bytes() + self.unevictable_bytes(capacity) >= capacity => {
-                Err(Failure::CapacityExceeded { capacity })
-            }
-            _ => Ok(()),
-        }
+        let is_reached =
+            |it: &Bound| self.used_of(it.limit) + self.unevictable_bytes(it.bytes) >= it.bytes;
+        self.bounds().find(is_reached).map_or(Ok(()), |bound| Err(bound.exceeded()))
     }
 
     /// Fails if the store is full and a put adds a key or lengthens a value. Also fails if the
-    /// operations have a put or a new claim, and would leave the store far beyond its capacity. A
-    /// store whose capacity has shrunk thus keeps its remaining disk space for deletes.
+    /// operations have a put or a new claim, and would leave the store far beyond a limit. A store
+    /// whose limit has shrunk thus keeps its remaining disk space for deletes.
     pub(super) fn check_space_for(&self, operations: &[Op]) -> Result<(), Failure> {
-        let Some(capacity) = self.capacity else { return Ok(()) };
+        self.bounds().try_for_each(|bound| self.check_bound_for(bound, operations))
+    }
+
+    fn check_bound_for(&self, bound: Bound, operations: &[Op]) -> Result<(), Failure> {
         let has_put = operations.iter().any(|op| matches!(op, Op::Put(_)));
-        let taken = if has_put { 0 } else { self.unevictable_bytes(capacity) };
-        let room = self.room().and_then(|room| room.checked_sub(taken));
+        let taken = if has_put { 0 } else { self.unevictable_bytes(bound.bytes) };
+        let room = self.room(bound).and_then(|room| room.checked_sub(taken));
         let size = |put: &Put| {
-            let bytes = allocated(put.key.len())
-                + put.value.as_ref().map_or(0, |value| allocated(value.len()));
-            KEY_OVERHEAD_BYTES + (VERSION_OVERHEAD_BYTES + bytes) as u64
+            key_bytes(bound.limit, put.key.len(), put.value.as_ref().map_or(0, |it| it.len()))
         };
         // Most writes fit even if they replace nothing, which saves the lookups.
         let most = |op: &Op| match op {
@@ -183,17 +244,17 @@ impl Store {
             Op::Claim { key, .. } => self.claim_bytes(1, key.len()),
             _ => 0,
         };
-        if self.check_space().is_ok() && Some(operations.iter().map(most).sum()) <= room {
+        if self.check_space(bound).is_ok() && Some(operations.iter().map(most).sum()) <= room {
             return Ok(());
         }
         let mut total = 0;
         for op in operations {
             total += match op {
                 Op::Put(put) => {
-                    let old = self.mvcc.get(&put.key);
-                    let old = old.map_or(0, |old| KEY_OVERHEAD_BYTES + old.size() as u64);
+                    let old = self.mvcc.get(&put.key).map(Version::value_bytes);
+                    let old = old.map_or(0, |old| key_bytes(bound.limit, put.key.len(), old));
                     if size(put) > old {
-                        self.check_space()?;
+                        self.check_space(bound)?;
                     }
                     size(put).saturating_sub(old)
                 }
@@ -201,7 +262,7 @@ impl Store {
                 _ => continue,
             };
             if Some(total) > room {
-                return Err(Failure::CapacityExceeded { capacity });
+                return Err(bound.exceeded());
             }
         }
         Ok(())

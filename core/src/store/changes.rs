@@ -8,6 +8,7 @@ use crate::store::mvcc::{Position, Version};
 use crate::store::range::{Item, KeyRange};
 use crate::store::stamp::Stamp;
 use crate::store::undo::{Reader, UndoSource};
+use crate::store::values::{DamagedValue, ValueReader};
 use crate::store::{Budget, ReadError, Store};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
@@ -100,11 +101,6 @@ impl ChangeQuery {
 }
 
 impl StampedChange {
-    fn of(new: &Version, previous: Option<&Version>) -> Self {
-        let previous = previous.filter(|old| old.is_live()).map(|old| old.item(false));
-        Self { item: new.item(false), previous, stamp: new.stamp.clone() }
-    }
-
     /// The approximate size in bytes, in memory or encoded.
     pub fn size(&self) -> usize {
         self.item.size() + self.previous.as_ref().map_or(0, Item::size) + self.stamp.size()
@@ -170,13 +166,18 @@ impl Store {
         Ok(revision.ok_or(Failure::Compacted { compact_revision: oldest })?)
     }
 
-    /// Iterates over the retained changes after `revision`, to all keys.
-    pub fn changes_after(&self, revision: Revision) -> impl Iterator<Item = StampedChange> {
+    /// Iterates over the retained changes after `revision`, to all keys. A change whose value is in
+    /// a damaged file gives an error.
+    pub fn changes_after(
+        &self,
+        revision: Revision,
+    ) -> impl Iterator<Item = Result<StampedChange, DamagedValue>> {
         let first = Position::start_of(revision.next().max(self.compact_revision()));
-        self.mvcc
-            .history()
-            .iter_from(&first)
-            .map(|(_, change)| StampedChange::of(&change.new, None))
+        let mut reader = ValueReader::default();
+        self.mvcc.history().iter_from(&first).map(move |(_, change)| {
+            let item = self.item_of(&change.new, &mut reader)?;
+            Ok(StampedChange { item, previous: None, stamp: change.new.stamp.clone() })
+        })
     }
 
     /// Reads a page of changes. All pages of a query together visit the history once.
@@ -202,14 +203,17 @@ impl Store {
 
         let (mut changes, mut count, mut bytes) = (Vec::new(), 0, 0);
         let mut add = |new: &Version, previous: Option<&Version>, budget: &mut Budget| {
-            let change = StampedChange::of(new, previous.filter(|_| query.previous));
-            (count, bytes) = (count + 1, bytes + change.size());
+            let previous = previous.filter(|old| query.previous && old.is_live());
+            let size = new.item_size() + previous.map_or(0, Version::item_size) + new.stamp.size();
+            (count, bytes) = (count + 1, bytes + size);
             let fits =
                 count == 1 || (count <= limits.list_keys_max && bytes <= limits.list_bytes_max);
-            if fits {
-                changes.extend(budget.keeps(change.size()).then_some(change));
+            if fits && budget.keeps(size) {
+                let (values, stamp) = (&self.mvcc.values, new.stamp.clone());
+                let previous = previous.map(|old| budget.item(values, old)).transpose()?;
+                changes.push(StampedChange { item: budget.item(values, new)?, previous, stamp });
             }
-            fits
+            Ok(fits)
         };
         let first = Position { revision: since.next(), sub: query.skip };
         let mut next = undo.changes(&query.keys, (first, until), budget, &mut add)?;
@@ -220,7 +224,7 @@ impl Store {
             }
             budget.spend(change.new.work())?;
             if query.keys.contains(change.new.key.as_bytes())
-                && !add(&change.new, change.previous.as_deref(), budget)
+                && !add(&change.new, change.previous.as_deref(), budget)?
             {
                 next = Some(*position);
             }

@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 /// is [`OWNERS_VERSION`].
 pub const CLUSTER_VERSION_MAX: u32 = 3;
 
-/// The cluster version from which leases have owners. It also adds the quota, and changes what the
-/// capacity counts for leases, claims and tombstones.
+/// The cluster version from which leases have owners. It also adds the quota, splits the
+/// capacity, and changes what that counts for leases, claims and tombstones.
 pub const OWNERS_VERSION: u32 = 3;
 
 /// Identifies a write within a client session, for deduplication. See [`crate::store::session`].
@@ -99,6 +99,18 @@ pub enum Write {
         /// The limit on [`Store::logical_bytes`](crate::store::Store::logical_bytes), if any.
         bytes: Option<u64>,
     },
+    /// Splits the store's capacity into a limit for the memory and one for the disks, until the
+    /// next [`Write::SetCapacity`]. Only leaders propose it.
+    SetLimits {
+        /// The size of [`Limit::Memory`](crate::error::Limit::Memory) in bytes.
+        memory: u64,
+        /// The size of [`Limit::Disk`](crate::error::Limit::Disk) in bytes.
+        disk: u64,
+    },
+    /// Discards all history, and has every node remove its bytes from its files, including the undo
+    /// history and the log. That takes a while; see
+    /// [`is_purging`](crate::request::ValueStatus::is_purging).
+    Purge,
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -295,7 +307,9 @@ impl Write {
             | Self::Disarm(_)
             | Self::RecordBackup(_)
             | Self::Auth(_) => 1,
-            Self::RevokeOwned(_) | Self::SetQuota { .. } => OWNERS_VERSION,
+            Self::RevokeOwned(_) | Self::SetQuota { .. } | Self::SetLimits { .. } | Self::Purge => {
+                OWNERS_VERSION
+            }
             Self::KeepAliveBatch(_) => LeaseBatch::VERSION,
         }
     }
@@ -305,11 +319,12 @@ impl Write {
         match self {
             Self::Txn(_) => "txn",
             Self::Compact { .. } => "compact",
+            Self::Purge => "purge",
             Self::Grant { .. } => "grant",
             Self::KeepAlive { .. } | Self::KeepAliveBatch(_) => "renew",
             Self::Revoke { .. } | Self::RevokeOwned(_) => "revoke",
             Self::SetQuota { .. } => "quota",
-            Self::SetCapacity { .. } => "capacity",
+            Self::SetCapacity { .. } | Self::SetLimits { .. } => "capacity",
             Self::Tick => "tick",
             Self::Raise(_) => "alarm",
             Self::Disarm(_) => "disarm",
@@ -366,11 +381,12 @@ impl Write {
             }
             Self::Compact { .. } | Self::Grant { .. } | Self::Raise(_) | Self::Disarm(_) => Ok(()),
             Self::KeepAlive { .. } | Self::Revoke { .. } | Self::RecordBackup(_) => Ok(()),
-            Self::RevokeOwned(_) | Self::KeepAliveBatch(_) => Ok(()),
+            Self::RevokeOwned(_) | Self::KeepAliveBatch(_) | Self::Purge => Ok(()),
             Self::Tick
             | Self::RenewAll
             | Self::Configure(_)
             | Self::SetCapacity { .. }
+            | Self::SetLimits { .. }
             | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")
             }

@@ -44,6 +44,7 @@ impl Digest {
             write,
             Write::Auth(_)
                 | Write::Compact { .. }
+                | Write::Purge
                 | Write::Raise(_)
                 | Write::Disarm(_)
                 | Write::RecordBackup(_)

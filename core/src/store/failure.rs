@@ -18,6 +18,7 @@ pub(crate) enum Failure {
     Auth(AuthError),
     Alarm(AlarmKind),
     QuotaExceeded { quota: u64 },
+    LimitExceeded { limit: Limit, bytes: u64 },
 }
 
 impl From<Failure> for Error {
@@ -32,6 +33,7 @@ impl From<Failure> for Error {
             Failure::CapacityExceeded { capacity } => {
                 Self::QuotaExceeded { quota: capacity, limit: Limit::Capacity }
             }
+            Failure::LimitExceeded { limit, bytes } => Self::QuotaExceeded { quota: bytes, limit },
             Failure::Auth(reason) => Self::Auth { reason },
             Failure::Alarm(kind) => Self::Alarm { kind },
         }

@@ -8,9 +8,13 @@
 //! A node may keep a bounded *backlog* of compacted history for its own clients.
 
 use crate::config::{Limits, Retention};
-use crate::id::Revision;
+use crate::error::Limit;
+use crate::id::{Index, Revision};
 use crate::store::Store;
+use crate::store::capacity::{Bound, counted};
+use crate::store::txn::Txn;
 use crate::time::{ClusterTime, micros};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The history may always take this fraction of the capacity, so that watches work in a full store.
@@ -32,6 +36,15 @@ pub struct Evictions {
     pub reach: Duration,
 }
 
+/// A [purge](super::command::Write::Purge). The default stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Purge {
+    /// Its entry in the log.
+    pub index: Index,
+    /// The revision before which it has removed everything.
+    pub revision: Revision,
+}
+
 /// What a node remembers about its history. It does not affect the result of any command.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Notes {
@@ -43,12 +56,23 @@ pub(super) struct Notes {
 }
 
 impl Store {
+    /// The latest purge.
+    pub fn last_purge(&self) -> Purge {
+        self.last_purge
+    }
+
+    pub(super) fn purge(&mut self, index: Index) {
+        // The history may be compacted already.
+        let _ = self.mvcc.compact(self.revision());
+        self.last_purge = Purge { index, revision: self.revision() };
+    }
+
     /// The compactions that the capacity has forced.
     pub fn evictions(&self) -> Evictions {
         self.history_notes.evictions
     }
 
-    /// The approximate memory of the keys, the leases and the history, including garbage.
+    /// The approximate size of the keys, the leases and the history, including garbage.
     pub fn total_bytes(&self) -> u64 {
         self.used_bytes() + self.history_bytes()
     }
@@ -58,9 +82,11 @@ impl Store {
         self.used_bytes() + self.mvcc.history_bytes_from(self.compact_revision())
     }
 
-    /// The part of the capacity that neither keys nor history take.
+    /// The part of the limit on memory that neither keys nor history take.
     pub fn unused_bytes(&self) -> u64 {
-        self.capacity.unwrap_or(0).saturating_sub(self.total_bytes())
+        let unused =
+            |it: Bound| it.bytes.saturating_sub(self.used_of(it.limit) + self.history_of(it.limit));
+        self.bounds().next().map_or(0, unused)
     }
 
     /// A running total of the bytes that were freed. Only the difference between two readings has a
@@ -69,10 +95,27 @@ impl Store {
         self.history_notes.added_bytes.cast_signed() - self.total_bytes().cast_signed()
     }
 
-    /// How many bytes of history the capacity leaves room for.
-    pub(crate) fn history_bytes_max(&self) -> u64 {
-        let unused = |capacity: u64| capacity.saturating_sub(self.used_bytes());
-        self.capacity.map_or(u64::MAX, |capacity| unused(capacity).max(capacity / HISTORY_DIVISOR))
+    /// What the history counts for against `limit`, including garbage.
+    fn history_of(&self, limit: Limit) -> u64 {
+        counted(limit, self.history_bytes(), self.mvcc.history_large_bytes())
+    }
+
+    /// What it would count for after a compaction to `revision`.
+    fn history_from(&self, limit: Limit, revision: Revision) -> u64 {
+        let mvcc = &self.mvcc;
+        counted(limit, mvcc.history_bytes_from(revision), mvcc.history_large_bytes_from(revision))
+    }
+
+    /// How many bytes of history `bound` leaves room for.
+    fn history_room(&self, bound: Bound) -> u64 {
+        bound.bytes.saturating_sub(self.used_of(bound.limit)).max(bound.bytes / HISTORY_DIVISOR)
+    }
+
+    /// For each limit of the capacity: how many bytes of history `txn` can displace, and how many
+    /// there is room for.
+    pub(crate) fn turnover(&self, txn: &Txn) -> impl Iterator<Item = (u64, u64)> {
+        let of = |bound: Bound| (self.put_bytes(txn, bound.limit), self.history_room(bound));
+        self.bounds().map(of)
     }
 
     /// Evicts the history that no longer fits after a command. `bytes_before` is the result of
@@ -83,11 +126,15 @@ impl Store {
         if growth >= self.largest_growth() {
             self.history_notes.largest_growth = (growth, self.revision());
         }
-        let (room, compacted) = (self.history_bytes_max(), self.compact_revision());
-        if self.history_bytes() <= room || self.mvcc.history_bytes_from(compacted) <= room {
+        self.bounds().for_each(|bound| self.evict_for(bound));
+    }
+
+    fn evict_for(&mut self, bound @ Bound { limit, .. }: Bound) {
+        let (room, compacted) = (self.history_room(bound), self.compact_revision());
+        if self.history_of(limit) <= room || self.history_from(limit, compacted) <= room {
             return;
         }
-        let target = self.oldest_within_bytes(compacted, room - room / EVICTION_DIVISOR);
+        let target = self.oldest_within_bytes(limit, compacted, room - room / EVICTION_DIVISOR);
         if self.mvcc.compact(target).is_ok() {
             let reach = Duration::from_micros(self.age(target.prev(), self.last_command_time()));
             self.history_notes.evictions = Evictions { count: self.evictions().count + 1, reach };
@@ -99,22 +146,27 @@ impl Store {
         if revision > self.mvcc.floor() { bytes } else { 0 }
     }
 
-    /// How many bytes of history may be in memory with this fraction of the full backlog. The
-    /// largest command does not count, because no watch can deliver it before it is applied.
-    fn bytes_with_backlog(&self, limits: &Limits, divisor: u64) -> u64 {
-        let backlog = limits.backlog_bytes_min.max(self.capacity.unwrap_or(0) / BACKLOG_DIVISOR);
-        self.history_bytes_max().saturating_add(backlog / divisor + self.largest_growth())
+    /// The limits whose room for history is exceeded even with this fraction of the full backlog,
+    /// each with what it allows. The largest command does not count, because no watch can deliver
+    /// it before it is applied.
+    fn exceeded_backlogs(&self, limits: &Limits, divisor: u64) -> impl Iterator<Item = Bound> {
+        let with_backlog = move |bound: Bound| {
+            let backlog = limits.backlog_bytes_min.max(bound.bytes / BACKLOG_DIVISOR) / divisor;
+            let bytes = self.history_room(bound).saturating_add(backlog + self.largest_growth());
+            Bound { bytes, ..bound }
+        };
+        self.bounds().map(with_backlog).filter(|it| self.history_of(it.limit) > it.bytes)
     }
 
     /// Whether a quarter of the backlog is in use. The rest is for the writes in flight.
     pub(crate) fn has_backlog(&self, limits: &Limits) -> bool {
-        self.history_bytes() > self.bytes_with_backlog(limits, 4)
+        self.exceeded_backlogs(limits, 4).next().is_some()
     }
 
     /// If the backlog is exceeded, the oldest revision that may stay in memory.
     pub(crate) fn oldest_affordable(&self, limits: &Limits) -> Option<Revision> {
-        let bytes = self.bytes_with_backlog(limits, 1);
-        (self.history_bytes() > bytes).then(|| self.oldest_within_bytes(self.mvcc.floor(), bytes))
+        let oldest = |it: Bound| self.oldest_within_bytes(it.limit, self.mvcc.floor(), it.bytes);
+        self.exceeded_backlogs(limits, 1).map(oldest).max()
     }
 
     /// The revision to compact to, if the history exceeds its retention at `now`.
@@ -141,8 +193,8 @@ impl Store {
         self.mvcc.replaced_at(revision).map_or(0, |time| now.0.saturating_sub(time.0))
     }
 
-    fn oldest_within_bytes(&self, from: Revision, bytes: u64) -> Revision {
-        self.first_revision(from, |revision| self.mvcc.history_bytes_from(revision) <= bytes)
+    fn oldest_within_bytes(&self, limit: Limit, from: Revision, bytes: u64) -> Revision {
+        self.first_revision(from, |revision| self.history_from(limit, revision) <= bytes)
     }
 
     /// Bisects for the first revision from `from` on that `holds` for, or else the current one.

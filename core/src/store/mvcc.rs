@@ -4,19 +4,23 @@
 //! previous one. A read of the past starts at the index and follows these links. A watch is a
 //! cursor into the history. [`search`] has the shortcuts for both.
 //!
+//! A version has only a handle to a large value, which is in the [table](super::values).
+//!
 //! Compaction has two steps. [`Mvcc::compact`] is replicated and only moves the lowest readable
 //! revision. [`Mvcc::collect_garbage`] is local and frees the memory a little at a time.
 
 mod defragment;
 mod search;
 
+use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
 use crate::id::{LeaseId, Revision};
 use crate::store::failure::Failure;
 use crate::store::key::Key;
 use crate::store::range::Item;
 use crate::store::stamp::Stamp;
-use crate::store::value::Value;
+use crate::store::value::{self, Handle, Value};
+use crate::store::values::{SMALL_BYTES_MAX, Values};
 use crate::time::ClusterTime;
 use defragment::Defragmenter;
 use search::Subtree;
@@ -36,6 +40,11 @@ pub(super) fn allocated(length: usize) -> usize {
     let block = length + HEADER_BYTES;
     let step = if (1 << 10..512 << 10).contains(&block) { 1 << (block.ilog2() - 2) } else { 1 };
     block.next_multiple_of(step) - HEADER_BYTES
+}
+
+/// What a value of `length` bytes counts for if it is large, and otherwise 0.
+pub(super) fn large_bytes(length: usize) -> usize {
+    if length > SMALL_BYTES_MAX { allocated(length) } else { 0 }
 }
 
 /// A position in the history. A read at a position sees the changes before it.
@@ -74,6 +83,7 @@ impl Position {
 pub(crate) struct Version {
     pub(crate) key: Key,
     /// `None` in a tombstone, whose remaining fields are zero except for `position`.
+    #[serde(with = "value::encoding")]
     pub(crate) value: Option<Value>,
     /// The change that wrote this version. Its revision is the key's `mod_revision`.
     pub(crate) position: Position,
@@ -91,10 +101,16 @@ impl Version {
         self.value.is_some()
     }
 
-    pub(crate) fn item(&self, keys_only: bool) -> Item {
+    /// The handle of its value, if that is in the table.
+    pub(crate) fn handle(&self) -> Option<Handle> {
+        self.value.as_ref()?.handle()
+    }
+
+    /// The version as an item that has `value`.
+    pub(crate) fn item_with(&self, value: Option<Bytes>) -> Item {
         Item {
             key: self.key.to_bytes(),
-            value: self.value.as_ref().filter(|_| !keys_only).map(|it| it.bytes.clone()),
+            value,
             create_revision: self.create_revision,
             mod_revision: self.position.revision,
             version: self.version,
@@ -104,12 +120,27 @@ impl Version {
 
     /// The length of the key and the value in bytes.
     pub(crate) fn data_bytes(&self) -> usize {
-        self.key.as_bytes().len() + self.value.as_ref().map_or(0, |value| value.len())
+        self.key.as_bytes().len() + self.value_bytes()
     }
 
+    pub(crate) fn value_bytes(&self) -> usize {
+        self.value.as_ref().map_or(0, Value::len)
+    }
+
+    /// The [size](Item::size) of its item.
+    pub(crate) fn item_size(&self) -> usize {
+        Item::FIELD_BYTES + self.data_bytes()
+    }
+
+    /// The approximate memory that it would take with its value.
     pub(crate) fn size(&self) -> usize {
-        let value_bytes = self.value.as_ref().map_or(0, |value| value.len());
-        VERSION_OVERHEAD_BYTES + allocated(self.key.as_bytes().len()) + allocated(value_bytes)
+        let key_bytes = self.key.as_bytes().len();
+        VERSION_OVERHEAD_BYTES + allocated(key_bytes) + allocated(self.value_bytes())
+    }
+
+    /// The part of its [size](Version::size) that needs no memory once it is saved.
+    pub(crate) fn large_bytes(&self) -> usize {
+        large_bytes(self.value_bytes())
     }
 }
 
@@ -123,12 +154,19 @@ pub(crate) struct Change {
     pub(crate) time: ClusterTime,
     /// [`Mvcc::freeable_total`] before this change.
     freeable_before: u64,
+    /// [`Mvcc::large_total`] before this change.
+    large_before: u64,
 }
 
 impl Change {
-    /// The key's value before the change, if it had one.
-    pub(crate) fn previous_item(&self) -> Option<Item> {
-        self.previous.as_ref().filter(|old| old.is_live()).map(|old| old.item(false))
+    /// The key's version before the change, if the key existed.
+    pub(crate) fn replaced(&self) -> Option<&Version> {
+        self.previous.as_deref().filter(|old| old.is_live())
+    }
+
+    /// The part of the [garbage](Change::garbage_bytes) that is a large value.
+    fn large_bytes(&self) -> usize {
+        self.replaced().map_or(0, Version::large_bytes)
     }
 
     fn creates_or_deletes(&self) -> bool {
@@ -137,8 +175,7 @@ impl Change {
 
     /// The memory that compacting this change frees.
     pub(crate) fn garbage_bytes(&self) -> usize {
-        let replaced = self.previous.as_ref().filter(|old| old.is_live());
-        self.own_bytes() + replaced.map_or(0, |old| old.size())
+        self.own_bytes() + self.replaced().map_or(0, Version::size)
     }
 
     /// The memory of the history entry and of its tombstone, if it has one.
@@ -175,6 +212,11 @@ pub(crate) struct Mvcc {
     freeable_total: u64,
     /// The bytes of the current revision's entries and tombstones, which no compaction can free.
     newest_bytes: u64,
+    /// The parts of `live_bytes`, `history_bytes` and `freeable_total` that are large values.
+    live_large_bytes: usize,
+    history_large_bytes: usize,
+    large_total: u64,
+    pub(crate) values: Values,
     defragmenter: Defragmenter,
 }
 
@@ -203,6 +245,10 @@ impl Mvcc {
             history_bytes: 0,
             freeable_total: 0,
             newest_bytes: 0,
+            live_large_bytes: 0,
+            history_large_bytes: 0,
+            large_total: 0,
+            values: Values::default(),
             defragmenter: Defragmenter::default(),
         }
     }
@@ -238,6 +284,29 @@ impl Mvcc {
 
     pub(crate) fn history_bytes(&self) -> usize {
         self.history_bytes
+    }
+
+    pub(crate) fn live_large_bytes(&self) -> u64 {
+        self.live_large_bytes as u64
+    }
+
+    pub(crate) fn history_large_bytes(&self) -> u64 {
+        self.history_large_bytes as u64
+    }
+
+    /// The part of [`Mvcc::history_bytes_from`] that is large values.
+    pub(crate) fn history_large_bytes_from(&self, revision: Revision) -> u64 {
+        self.first_change_after(revision).map_or(0, |it| self.large_total - it.large_before)
+    }
+
+    /// All versions in memory, including garbage. Some appear more than once.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = &Version> {
+        let history = self.history.iter().flat_map(|(_, change)| {
+            // Any later version is in the index, or is the previous one of another change.
+            let new = (change.new.position.revision <= self.floor).then_some(&change.new);
+            new.into_iter().chain(&change.previous)
+        });
+        self.index.iter().map(|(_, newest)| newest).chain(history).map(|it| &**it)
     }
 
     pub(crate) fn newest_bytes(&self) -> u64 {
@@ -303,7 +372,7 @@ impl Mvcc {
     ) -> (Key, Option<Arc<Version>>) {
         let position = self.next;
         self.next = position.next();
-        let mut new = None;
+        let (mut new, value) = (None, value.map(|value| self.values.intern(value)));
         let previous = self.index.insert_with(key, |key, previous| {
             let (create_revision, version) = match previous.filter(|old| old.is_live()) {
                 _ if value.is_none() => (Revision(0), 0),
@@ -325,7 +394,8 @@ impl Mvcc {
         previous: Option<Arc<Version>>,
         time: ClusterTime,
     ) -> Option<Arc<Version>> {
-        let change = Change { new, previous, time, freeable_before: self.freeable_total };
+        let (freeable_before, large_before) = (self.freeable_total, self.large_total);
+        let change = Change { new, previous, time, freeable_before, large_before };
         if change.new.position.sub == 0 {
             self.freeable_total += std::mem::take(&mut self.newest_bytes);
         }
@@ -336,11 +406,15 @@ impl Mvcc {
             self.live_bytes -= old.size();
             self.live_data_bytes -= old.data_bytes();
             self.freeable_total += old.size() as u64;
+            self.live_large_bytes -= old.large_bytes();
+            self.history_large_bytes += old.large_bytes();
+            self.large_total += old.large_bytes() as u64;
         }
         if change.new.is_live() {
             self.live_keys += 1;
             self.live_bytes += change.new.size();
             self.live_data_bytes += change.new.data_bytes();
+            self.live_large_bytes += change.new.large_bytes();
         }
         self.history_bytes += change.garbage_bytes();
         if change.is_landmark() {
@@ -407,7 +481,15 @@ impl Mvcc {
         for position in positions {
             let Some(change) = self.history.remove(&position) else { continue };
             self.history_bytes -= change.garbage_bytes();
+            self.history_large_bytes -= change.large_bytes();
             self.defragmenter.on_collected(&change);
+            // Only consecutive versions of a key share a value. One at the floor stays in use.
+            let freed = change.replaced().filter(|old| old.position.revision < self.floor);
+            if let Some(handle) = freed.and_then(Version::handle)
+                && change.new.handle() != Some(handle)
+            {
+                self.values.release(handle.id);
+            }
             if change.is_landmark() {
                 self.landmarks.remove(&(change.new.key.clone(), position));
             }
@@ -431,13 +513,24 @@ impl Mvcc {
         self.next = Position::after(revision);
     }
 
+    /// Moves the large value of a version from a snapshot into the table. Returns `false` if it has
+    /// a handle that refers to no file.
+    fn restore_value(&mut self, version: &mut Arc<Version>) -> bool {
+        let is_valid = version.handle().is_none_or(|handle| self.values.is_saved(handle));
+        let value = &mut Arc::make_mut(version).value;
+        *value = value.take().map(|value| self.values.intern(value));
+        is_valid
+    }
+
     /// Adds a version from a snapshot that precedes the retained history. Returns `false` if it is
     /// invalid; the store must then be discarded.
-    pub(crate) fn restore_base(&mut self, version: Arc<Version>) -> bool {
+    pub(crate) fn restore_base(&mut self, mut version: Arc<Version>) -> bool {
+        self.live_large_bytes += version.large_bytes();
         self.live_keys += 1;
         self.live_bytes += version.size();
         self.live_data_bytes += version.data_bytes();
-        version.is_live()
+        self.restore_value(&mut version)
+            && version.is_live()
             && version.position.revision < self.compacted
             && self.index.insert(version.key.clone(), version).is_none()
     }
@@ -449,6 +542,7 @@ impl Mvcc {
         mut new: Arc<Version>,
         time: ClusterTime,
     ) -> Result<(Key, Option<Arc<Version>>), ()> {
+        let has_value = self.restore_value(&mut new);
         let previous = self.index.insert_with(new.key.clone(), |stored, _| {
             // All versions share one copy of the key, as they did before the snapshot.
             Arc::make_mut(&mut new).key = stored.clone();
@@ -457,7 +551,8 @@ impl Mvcc {
         // etcd can change a key twice in a revision, so an imported history can too.
         let replaces_base =
             previous.as_ref().is_some_and(|old| old.position.revision < self.compacted);
-        let is_valid = (Position::start_of(self.compacted)..self.next).contains(&new.position)
+        let is_valid = has_value
+            && (Position::start_of(self.compacted)..self.next).contains(&new.position)
             && (new.position.revision > self.compacted || !replaces_base)
             && (new.is_live() || new.lease == LeaseId::NONE);
         if is_valid { Ok((new.key.clone(), self.record(new, previous, time))) } else { Err(()) }

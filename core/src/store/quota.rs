@@ -9,7 +9,7 @@
 
 use crate::error::Limit;
 use crate::store::Store;
-use crate::store::capacity::OVERSHOOT_BYTES_MAX;
+use crate::store::capacity::{Bound, OVERSHOOT_BYTES_MAX};
 use crate::store::failure::Failure;
 use crate::store::txn::Op;
 
@@ -27,16 +27,15 @@ impl Store {
         self.mvcc.live_data_bytes() as u64 + (self.len() + self.lease_count()) as u64 * ITEM_BYTES
     }
 
-    /// The limit of which the store uses the larger share. That is the quota if they are equal.
+    /// The limit of which the store uses the largest share. Among equal ones, the quota goes first
+    /// and the memory last.
     pub fn nearest_limit(&self) -> Limit {
-        let Some(quota) = self.quota else { return Limit::Capacity };
-        let product = |a: u64, b: u64| u128::from(a) * u128::from(b);
-        let capacity = self.capacity.unwrap_or(u64::MAX);
-        if product(self.logical_bytes(), capacity) >= product(self.used_bytes(), quota) {
-            Limit::Quota
-        } else {
-            Limit::Capacity
-        }
+        let quota = self.quota.map(|bytes| Bound { limit: Limit::Quota, bytes });
+        let share = |it: &Bound, other: &Bound| {
+            u128::from(self.used_of(it.limit)) * u128::from(other.bytes)
+        };
+        let nearest = self.bounds().chain(quota).max_by(|a, b| share(a, b).cmp(&share(b, a)));
+        nearest.map_or(Limit::Capacity, |bound| bound.limit)
     }
 
     /// Fails if the store has reached its quota.

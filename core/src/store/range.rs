@@ -3,7 +3,9 @@
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::id::{LeaseId, Revision};
-use crate::store::Budget;
+use crate::store::mvcc::Version;
+use crate::store::values::Values;
+use crate::store::{Budget, ReadError};
 use crate::text;
 use serde::{Deserialize, Serialize};
 
@@ -138,9 +140,12 @@ impl Item {
     /// The memory of an item on its way to a client, in addition to its [size](Item::size).
     pub const OVERHEAD_BYTES: usize = 192;
 
+    /// What [`Item::size`] counts apart from the key and the value.
+    pub(crate) const FIELD_BYTES: usize = 48;
+
     /// The approximate size in bytes, in memory or encoded.
     pub fn size(&self) -> usize {
-        48 + self.key.len() + self.value.as_ref().map_or(0, |value| value.len())
+        Self::FIELD_BYTES + self.key.len() + self.value.as_ref().map_or(0, |value| value.len())
     }
 }
 
@@ -274,25 +279,34 @@ impl Page {
         Self { items: Vec::new(), is_cut: false, count: 0, items_max, bytes: 0, bytes_max }
     }
 
-    /// Adds `item`, or returns `false` if the page is full.
+    /// Adds the item of `version`, or returns `false` if the page is full.
     #[inline]
-    pub(super) fn push(&mut self, item: Item, budget: &mut Budget) -> bool {
-        self.bytes += (item.key.len() + item.value.as_ref().map_or(0, |value| value.len())) as u64;
+    pub(super) fn push(
+        &mut self,
+        values: &Values,
+        version: &Version,
+        keys_only: bool,
+        budget: &mut Budget,
+    ) -> Result<bool, ReadError> {
+        let bytes = if keys_only { version.key.as_bytes().len() } else { version.data_bytes() };
+        self.bytes += bytes as u64;
         self.is_cut =
             self.count >= self.items_max || (self.bytes > self.bytes_max && self.count > 0);
         if self.is_cut {
-            return false;
+            return Ok(false);
         }
         self.count += 1;
-        if !budget.keeps(item.size()) {
-            return true;
+        if !budget.keeps(Item::FIELD_BYTES + bytes) {
+            return Ok(true);
         }
+        let item =
+            if keys_only { version.item_with(None) } else { budget.item(values, version)? };
         // Most reads have one item, for which `Vec::push` would allocate four.
         if self.items.is_empty() {
             self.items = vec![item];
         } else {
             self.items.push(item);
         }
-        true
+        Ok(true)
     }
 }

@@ -11,6 +11,7 @@ use crate::store::lease::LeaseInfo;
 use crate::store::mvcc::{Position, Version};
 use crate::store::range::{Item, Page, Range, RangeResult};
 use crate::store::undo::UndoSource;
+use crate::store::values::{DamagedValue, ValueReader};
 use crate::store::{Budget, ReadError, Store};
 
 impl Store {
@@ -35,14 +36,40 @@ impl Store {
     }
 
     /// The current item for `key`.
+    ///
+    /// # Panics
+    ///
+    /// If its value is in a damaged file. Use [`Store::read`] for a store with files on a real
+    /// disk.
     pub fn get(&self, key: &[u8]) -> Option<Item> {
-        self.mvcc.get(key).map(|version| version.item(false))
+        let item = self.item_of(self.mvcc.get(key)?, &mut ValueReader::default());
+        Some(item.expect("the files are intact"))
     }
 
     /// Iterates over the current items in key order.
+    ///
+    /// # Panics
+    ///
+    /// As [`Store::get`] does.
     pub fn items(&self) -> impl Iterator<Item = Item> {
+        self.try_items().map(|item| item.expect("the files are intact"))
+    }
+
+    /// Like [`Store::items`], with an error for each value that is in a damaged file.
+    pub fn try_items(&self) -> impl Iterator<Item = Result<Item, DamagedValue>> {
         let versions = self.mvcc.index().iter().map(|(_, newest)| newest);
-        versions.filter(|newest| newest.is_live()).map(|newest| newest.item(false))
+        let mut reader = ValueReader::default();
+        versions.filter(|newest| newest.is_live()).map(move |it| self.item_of(it, &mut reader))
+    }
+
+    /// The item of `version`. Blocks if its value is cold.
+    pub(super) fn item_of(
+        &self,
+        version: &Version,
+        reader: &mut ValueReader,
+    ) -> Result<Item, DamagedValue> {
+        let value = version.value.as_ref().map(|value| self.mvcc.values.read(value, reader));
+        Ok(version.item_with(value.transpose()?))
     }
 
     pub(crate) fn history(
@@ -59,7 +86,7 @@ impl Store {
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
         let mut stamps = Vec::new();
         let mut add = |version: &Version, budget: &mut Budget| {
-            let fits = page.push(version.item(false), budget);
+            let fits = page.push(&self.mvcc.values, version, false, budget);
             stamps.resize(page.items.len(), version.stamp.clone());
             fits
         };
@@ -76,7 +103,7 @@ impl Store {
             // Older versions may still be in memory, but that differs between nodes.
             let is_oldest = revision <= boundary;
             if revision < before && (version.is_live() || !is_oldest) {
-                (end, has_room) = (end.min(revision), add(version, budget));
+                (end, has_room) = (end.min(revision), add(version, budget)?);
             }
             next = self.mvcc.previous(version).filter(|_| !is_oldest);
         }
@@ -116,10 +143,14 @@ impl Store {
         self.mvcc.check_readable(revision)?;
         let compact_revision = self.compact_revision();
         let (mut hash, mut buffer) = (0, Vec::new());
-        let mut add = |version: &_| {
+        let mut add = |version: &Version, budget: &mut Budget| {
+            let value = version.value.as_ref().map(|it| budget.read(&self.mvcc.values, it));
+            let Version { key, position, create_revision, version, lease, .. } = version;
+            let fields = (key, value.transpose()?, position, create_revision, version, lease);
             buffer.clear();
-            binary::append(version, &mut buffer);
+            binary::append(&fields, &mut buffer);
             hash = crc32(hash, &buffer);
+            Ok::<(), ReadError>(())
         };
         // Values can be large, so the work is proportional to their size.
         budget.spend(self.bytes() >> 8)?;
@@ -128,12 +159,12 @@ impl Store {
             if let Some(version) =
                 self.mvcc.version_at(newest, first, budget)?.filter(|it| it.is_live())
             {
-                add(version);
+                add(version, budget)?;
             }
         }
         let changes = self.mvcc.history().iter_from(&first);
         for (_, change) in changes.take_while(|(position, _)| position.revision <= revision) {
-            add(&change.new);
+            add(&change.new, budget)?;
         }
         Ok(StoreHash {
             revision: self.revision(),

@@ -2,7 +2,6 @@
 //! Also lists the content of a store for another database.
 
 use crate::id::{Incarnation, LeaseId, Revision};
-use crate::store::Store;
 use crate::store::auth::Auth;
 use crate::store::backups::Backups;
 use crate::store::key::Key;
@@ -10,6 +9,8 @@ use crate::store::lease::{TTL_MAX, TTL_MIN};
 use crate::store::mvcc::{Position, Version};
 use crate::store::range::Item;
 use crate::store::stamp::Stamp;
+use crate::store::values::{DamagedValue, ValueReader};
+use crate::store::{Purge, Store};
 use crate::time::ClusterTime;
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ impl Store {
         self.leases.renew_all();
         self.auth.discard_token_key();
         self.alarms.clear();
-        self.backups = Backups::default();
+        (self.backups, self.last_purge) = (Backups::default(), Purge::default());
         self.ancestor = self.ancestor.or((parent != Incarnation::UNKNOWN).then_some(parent));
         Some(self)
     }
@@ -54,8 +55,9 @@ impl Store {
 
     /// Every version and delete that a read or a watch can still see, in the order of writing.
     ///
-    /// Sorts the versions from before the compacted revision, which takes 16 bytes for each.
-    pub fn versions(&self) -> impl Iterator<Item = Item> {
+    /// Sorts the versions from before the compacted revision, which takes 16 bytes for each. A
+    /// version whose value is in a damaged file gives an error.
+    pub fn versions(&self) -> impl Iterator<Item = Result<Item, DamagedValue>> {
         let compacted = self.compact_revision();
         let history = move |from| self.mvcc.history().iter_from(&from).map(|(_, change)| change);
         let base = || {
@@ -68,7 +70,12 @@ impl Store {
         sorted.extend(base().map(|it| (it.position.revision, &**it)));
         sorted.sort_unstable_by_key(|&(revision, it)| (revision, &it.position.sub, &it.key));
         let changes = history(Position::start_of(compacted)).map(|change| &*change.new);
-        sorted.into_iter().map(|(_, it)| it).chain(changes).map(|it| it.item(false))
+        let mut reader = ValueReader::default();
+        sorted
+            .into_iter()
+            .map(|(_, it)| it)
+            .chain(changes)
+            .map(move |it| self.item_of(it, &mut reader))
     }
 
     /// The leases in the order of their IDs, each with its granted time to live in seconds.
@@ -122,6 +129,11 @@ impl Import {
             Arc::new(Version { key, value, position, create_revision, version, lease, stamp });
         self.store.mvcc.restore_revision(mod_revision);
         self.store.restore_change(new, ClusterTime::default())
+    }
+
+    /// The store so far, for [`Store::spill_values`].
+    pub fn store_mut(&mut self) -> &mut Store {
+        &mut self.store
     }
 
     /// Adds a lease with a time to live in seconds.
@@ -180,7 +192,7 @@ mod tests {
     #[test]
     fn import_keeps_revisions_versions_and_leases() {
         let mut store = imported();
-        assert!(store.versions().eq(items()));
+        assert!(store.versions().eq(items().map(Ok)));
         assert_eq!((store.revision(), store.compact_revision()), (Revision(9), Revision(9)));
         for (second, keys) in (1..).zip([3, 2, 2, 2, 1]) {
             apply(&mut store, second, Write::Tick);
@@ -219,8 +231,8 @@ mod tests {
             assert!(history.iter().all(|item| import.add_version(item.clone())));
             let store = import.finish(Auth::default());
             assert_eq!(store.revision().0, compacted.max(5));
-            assert!(store.versions().eq(visible.iter().map(|at| history[*at].clone())));
-            let mut builder = Builder::new(store.header()).unwrap();
+            assert!(store.versions().eq(visible.iter().map(|at| Ok(history[*at].clone()))));
+            let mut builder = Builder::new(store.header(), Default::default()).unwrap();
             let mut parts = store.parts_after(&Cursor::Start).filter_map(|(_, part)| part);
             assert!(parts.all(|part| builder.push(part)), "compacted at {compacted}");
             assert_eq!(builder.finish(), store);

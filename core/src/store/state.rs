@@ -6,7 +6,6 @@
 use crate::binary;
 use crate::checksum::crc32;
 use crate::id::{ClaimId, ClientId, Incarnation, Index, LeaseId, Revision};
-use crate::store::Store;
 use crate::store::alarm::Alarm;
 use crate::store::auth::{Auth, Name};
 use crate::store::backups::Backups;
@@ -16,6 +15,8 @@ use crate::store::lease::{Lease, LeaseClock, Leases};
 use crate::store::mvcc::{Mvcc, Position, Version};
 use crate::store::session::{CachedResponse, Sessions};
 use crate::store::stamp::Stamp;
+use crate::store::values::{DamagedValue, Manifest, ValueDirectory, ValueReader, Values};
+use crate::store::{Purge, Store};
 use crate::time::{ClusterTime, UnixTime};
 use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Serialize, Serializer};
@@ -78,6 +79,10 @@ pub(crate) enum Part {
     OwnedLease(LeaseId, Lease, Name),
     /// The quota in bytes, if there is one. It follows the capacity.
     Quota(u64),
+    /// The limit on the disks in bytes, if there is one. It follows the quota.
+    DiskLimit(u64),
+    /// The latest purge, if there has been one. It follows the limits.
+    Purge(Purge),
 }
 
 /// The store's times, [`Store::backups`] and [`Store::ancestor`].
@@ -106,10 +111,28 @@ impl Part {
         };
         first.into_iter().chain(second)
     }
+
+    fn versions_mut(&mut self) -> impl Iterator<Item = &mut Arc<Version>> {
+        let (first, second) = match self {
+            Self::Key(version) => (Some(version), None),
+            Self::Change { new, base, .. } => (Some(new), base.as_mut()),
+            _ => (None, None),
+        };
+        first.into_iter().chain(second)
+    }
 }
 
 /// A part as a snapshot stores it: followed by the stamps of its versions, if any has one.
 pub(crate) struct Stored(pub(crate) Part);
+
+impl Stored {
+    /// The length of its encoding once its handles are replaced with their values.
+    pub(crate) fn inlined_length(&self) -> usize {
+        self.0.versions().filter_map(Version::handle).fold(binary::length(self), |sum, handle| {
+            sum - binary::length(&handle) + binary::length(&handle.length) + handle.len()
+        })
+    }
+}
 
 impl Serialize for Stored {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -129,6 +152,8 @@ pub(crate) enum Cursor {
     Start,
     Capacity,
     Quota,
+    DiskLimit,
+    Purge,
     Provenance,
     Alarm(Alarm),
     Key(Key),
@@ -142,10 +167,7 @@ pub(crate) enum Cursor {
 
 impl Cursor {
     fn precedes_keys(&self) -> bool {
-        matches!(
-            self,
-            Self::Start | Self::Capacity | Self::Quota | Self::Provenance | Self::Alarm(_)
-        )
+        *self < Self::Key(Key::new(&[]))
     }
 }
 
@@ -177,6 +199,13 @@ impl Store {
         let quota = self.quota.filter(|_| *cursor < Cursor::Quota);
         let limits =
             capacity.into_iter().chain(quota.map(|it| (Cursor::Quota, Some(Part::Quota(it)))));
+        let disk_limit = self.disk_limit.filter(|_| *cursor < Cursor::DiskLimit);
+        let limits =
+            limits.chain(disk_limit.map(|it| (Cursor::DiskLimit, Some(Part::DiskLimit(it)))));
+
+        let has_purge = *cursor < Cursor::Purge && self.last_purge != Purge::default();
+        let limits =
+            limits.chain(has_purge.then_some((Cursor::Purge, Some(Part::Purge(self.last_purge)))));
 
         let provenance = Provenance {
             wall_time: self.wall_time(),
@@ -254,13 +283,18 @@ impl Store {
     /// checksum. All builds that support the current cluster version must compute the same value.
     /// The key for tokens does not count, so a backup has the same hash as its cluster.
     ///
-    /// To detect damage in memory, it recomputes some checksums. Sixteen consecutive
-    /// values of `round` cover all. `round` does not affect the result for an intact store.
+    /// To detect damage in memory, it recomputes some checksums of values there. Sixteen
+    /// consecutive values of `round` cover all. `round` does not affect the result for an intact
+    /// store.
     pub fn state_hash(&self, round: u64) -> u32 {
         let append = |it: &Version, block: &mut Vec<u8>| {
             let value = it.value.as_ref().map(|value| {
-                let is_due = u64::from(value.checksum) % SCRUB_ROUNDS == round % SCRUB_ROUNDS;
-                (value.len(), if is_due { crc32(0, value) } else { value.checksum })
+                let is_due = u64::from(value.checksum()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS;
+                let values = &self.mvcc.values;
+                (
+                    value.len(),
+                    if is_due { values.current_checksum(value) } else { value.checksum() },
+                )
             });
             binary::append(
                 &(&it.key, value, it.position, it.create_revision, it.version, it.lease),
@@ -293,7 +327,8 @@ impl Store {
     /// A high estimate of how long [`Store::state_hash`] takes.
     pub(crate) fn hash_time(&self) -> Duration {
         let versions = (self.mvcc.index().len() + self.mvcc.history().len()) as u64;
-        Duration::from_micros(versions + self.bytes() as u64 / SCRUB_ROUNDS / HASHED_BYTES_PER_US)
+        let bytes = self.index_bytes() + self.cached_bytes();
+        Duration::from_micros(versions + bytes / SCRUB_ROUNDS / HASHED_BYTES_PER_US)
     }
 
     /// Replays a change. Returns `false` if it is invalid; the store must then be discarded.
@@ -302,6 +337,20 @@ impl Store {
         let Ok((key, replaced)) = self.mvcc.restore_change(new, time) else { return false };
         self.leases.move_key(&key, replaced.map_or(LeaseId::NONE, |old| old.lease), lease);
         true
+    }
+
+    /// Replaces the handles in `part` with their values. Blocks if those are cold.
+    pub(crate) fn inline_values(
+        &self,
+        part: &mut Part,
+        reader: &mut ValueReader,
+    ) -> Result<(), DamagedValue> {
+        part.versions_mut().try_for_each(|version| self.mvcc.values.inline(version, reader))
+    }
+
+    /// The files to which the handles in the parts refer.
+    pub(crate) fn manifest(&self) -> Manifest {
+        self.mvcc.values.manifest()
     }
 
     fn parts(&self) -> impl Iterator<Item = Part> {
@@ -332,14 +381,15 @@ pub(crate) struct Builder {
 }
 
 impl Builder {
-    /// Returns `None` if the header is invalid.
-    pub(crate) fn new(header: Header) -> Option<Self> {
+    /// Starts a store with the empty table `values`. Returns `None` if the header is invalid.
+    pub(crate) fn new(header: Header, values: Values) -> Option<Self> {
         let Header { revision, compact_revision, lease_clock, evicted_up_to, settings } = header;
         let is_valid = (1..=i64::MAX as u64).contains(&revision.0) && compact_revision <= revision;
         let mut leases = Leases::default();
         leases.clock = lease_clock;
-        let (mvcc, sessions) =
+        let (mut mvcc, sessions) =
             (Mvcc::restore(revision, compact_revision), Sessions::new(evicted_up_to));
+        mvcc.values = values;
         is_valid.then_some(Self {
             store: Store { mvcc, leases, sessions, settings, ..Store::default() },
             last: Cursor::Start,
@@ -351,6 +401,8 @@ impl Builder {
         let cursor = match &part {
             Part::Capacity(_) => Cursor::Capacity,
             Part::Quota(_) => Cursor::Quota,
+            Part::DiskLimit(_) => Cursor::DiskLimit,
+            Part::Purge(_) => Cursor::Purge,
             Part::Provenance(_) => Cursor::Provenance,
             Part::Alarm(alarm) => Cursor::Alarm(*alarm),
             Part::Key(version) => Cursor::Key(version.key.clone()),
@@ -369,6 +421,14 @@ impl Builder {
             Part::BcryptCost(cost) => self.store.auth.bcrypt_cost.replace(cost).is_none(),
             Part::Capacity(bytes) => self.store.capacity.replace(bytes).is_none(),
             Part::Quota(bytes) => self.store.quota.replace(bytes).is_none(),
+            Part::DiskLimit(bytes) => {
+                self.store.disk_limit = Some(bytes);
+                self.store.capacity.is_some()
+            }
+            Part::Purge(purge) => {
+                self.store.last_purge = purge;
+                purge != Purge::default() && purge.revision <= self.store.compact_revision()
+            }
             Part::Provenance(provenance) => {
                 let Provenance { wall_time, proposed_at, backups, ancestor } = provenance;
                 (self.store.stamps.current.time, self.store.stamps.proposed_at) =
@@ -409,14 +469,13 @@ impl Builder {
 
     /// Adds the next [`Stored`] part. Returns `false` if it is malformed, invalid or out of order.
     pub(crate) fn push_encoded(&mut self, bytes: &[u8]) -> bool {
-        let Ok((mut part, mut stamps)) = postcard::take_from_bytes(bytes) else { return false };
-        let versions = match &mut part {
-            _ if stamps.is_empty() => return self.push(part),
-            Part::Key(version) => [Some(version), None],
-            Part::Change { new, base, .. } => [Some(new), base.as_mut()],
-            _ => return false,
+        let Ok((mut part, mut stamps)) = postcard::take_from_bytes::<Part>(bytes) else {
+            return false;
         };
-        for version in versions.into_iter().flatten() {
+        if stamps.is_empty() {
+            return self.push(part);
+        }
+        for version in part.versions_mut() {
             let Ok(((time, author), rest)) = postcard::take_from_bytes(stamps) else {
                 return false;
             };
@@ -445,6 +504,21 @@ impl Builder {
 
     pub(crate) fn settings(&self) -> Settings {
         self.store.settings
+    }
+
+    /// The store so far.
+    pub(crate) fn store_mut(&mut self) -> &mut Store {
+        &mut self.store
+    }
+
+    /// Admits handles to the files of `manifest`. Returns `false` if that is invalid.
+    pub(crate) fn expect_files(&mut self, manifest: &Manifest) -> bool {
+        self.store.mvcc.values.restore(manifest)
+    }
+
+    /// Opens those files.
+    pub(crate) fn open_files(&mut self, manifest: Manifest, directory: &dyn ValueDirectory) {
+        self.store.mvcc.values.open_files(manifest, directory);
     }
 
     pub(crate) fn finish(self) -> Store {

@@ -326,7 +326,8 @@ fn touch(key: &str) -> Op {
 
 /// Encodes and decodes the state as a snapshot does. Also returns the encoded length.
 fn reload(store: &Store) -> (Store, usize) {
-    let (mut builder, mut length) = (state::Builder::new(store.header()).unwrap(), 0);
+    let (mut builder, mut length) =
+        (state::Builder::new(store.header(), Default::default()).unwrap(), 0);
     for part in store.parts_after(&state::Cursor::Start).filter_map(|(_, part)| part) {
         let bytes = postcard::to_allocvec(&part).unwrap();
         length += bytes.len();
@@ -482,7 +483,7 @@ fn alarms_are_bounded_and_survive_a_snapshot_but_not_a_restore() {
     }
     assert_eq!(it.write(raise(u64::MAX)).err(), Some(Error::Alarm { kind }));
     let (mut copy, mut cursor) =
-        (state::Builder::new(it.store.header()).unwrap(), state::Cursor::Start);
+        (state::Builder::new(it.store.header(), Default::default()).unwrap(), state::Cursor::Start);
     while let Some((next, part)) = it.store.parts_after(&cursor).next() {
         assert!(part.is_none_or(|part| copy.push(part)));
         cursor = next;

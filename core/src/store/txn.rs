@@ -9,14 +9,17 @@
 
 use crate::bytes::Bytes;
 use crate::config::{TXN_OPS_CEILING, TXN_OPS_DEFAULT};
-use crate::error::Error;
+use crate::error::{Error, Limit};
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
+use crate::store::capacity::counted;
 use crate::store::failure::Failure;
 use crate::store::key::Key;
-use crate::store::mvcc::{Position, VERSION_OVERHEAD_BYTES, Version};
+use crate::store::mvcc::{Change, Position, VERSION_OVERHEAD_BYTES, Version, large_bytes};
 use crate::store::range::{Item, KeyRange, Range, RangeResult};
+use crate::store::value::Value;
+use crate::store::values::DamagedValue;
 use crate::text;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -572,7 +575,19 @@ fn collect_writes<'a>(branch: &'a [Op], all: &mut Writes<'a>) -> Result<(), Erro
 }
 
 impl Compare {
-    fn holds_for(&self, store: &Store, version: Option<&Version>) -> bool {
+    /// The value of `version`, if the result depends on its bytes.
+    fn compared_value<'a>(&self, version: &'a Version) -> Option<&'a Value> {
+        let Target::Value(operand) = &self.target else { return None };
+        let needs_order = matches!(self.relation, Relation::Greater | Relation::Less);
+        version.value.as_ref().filter(|value| needs_order || value.len() == operand.len())
+    }
+
+    fn holds_for(
+        &self,
+        store: &Store,
+        version: Option<&Version>,
+        budget: &mut Budget,
+    ) -> Result<bool, ReadError> {
         let number = |field: fn(&Version) -> u64, operand: i64| {
             version.map_or(0, field).cast_signed().cmp(&operand)
         };
@@ -585,23 +600,24 @@ impl Compare {
                 let claim = version.and_then(|version| store.claims.get(&version.key));
                 claim.copied().unwrap_or_default().cmp(operand)
             }
-            Target::Value(operand) => match version.and_then(|key| key.value.as_ref()) {
-                Some(value) => value.bytes.cmp(operand),
-                None => return false,
+            Target::Value(operand) => match version.map(|it| self.compared_value(it)) {
+                Some(Some(value)) => budget.read(&store.mvcc.values, value)?.cmp(operand),
+                Some(None) => return Ok(self.relation == Relation::NotEqual),
+                None => return Ok(false),
             },
         };
-        match self.relation {
+        Ok(match self.relation {
             Relation::Equal => order == Ordering::Equal,
             Relation::NotEqual => order != Ordering::Equal,
             Relation::Greater => order == Ordering::Greater,
             Relation::Less => order == Ordering::Less,
-        }
+        })
     }
 }
 
 /// The branches that a transaction takes, and the operations on them.
 #[derive(Default)]
-struct Plan<'a> {
+pub(super) struct Plan<'a> {
     /// See [`TxnOutcome::path`].
     path: u128,
     txns: u32,
@@ -659,16 +675,24 @@ impl Store {
         let mut succeeded = true;
         for compare in &txn.compare {
             let mut is_empty = true;
-            self.mvcc.scan(&compare.keys, self.mvcc.head(), budget, |version| {
-                is_empty = false;
-                if !compare.holds_for(self, Some(version)) {
-                    succeeded = false;
-                    if plan.txns == 0 {
-                        plan.conflict.get_or_insert(version.position.revision);
+            self.mvcc.scan_while(
+                &compare.keys,
+                self.mvcc.head(),
+                false,
+                budget,
+                |it, budget| {
+                    is_empty = false;
+                    let is_decided = !succeeded && (plan.txns > 0 || plan.conflict.is_some());
+                    if !is_decided && !compare.holds_for(self, Some(it), budget)? {
+                        succeeded = false;
+                        if plan.txns == 0 {
+                            plan.conflict = Some(it.position.revision);
+                        }
                     }
-                }
-            })?;
-            succeeded &= !is_empty || compare.holds_for(self, None);
+                    Ok(!is_decided)
+                },
+            )?;
+            succeeded &= !is_empty || compare.holds_for(self, None, budget)?;
         }
         plan.path |= u128::from(succeeded).unbounded_shl(plan.txns);
         plan.txns += 1;
@@ -685,11 +709,25 @@ impl Store {
         Ok(())
     }
 
+    /// Evaluates the comparisons of a transaction that is to be applied. Blocks if they need a cold
+    /// value.
+    pub(super) fn plan<'a>(&self, txn: &'a Txn) -> Result<Plan<'a>, DamagedValue> {
+        let mut plan = Plan::default();
+        match self.choose_branches(txn, &mut plan, &mut Budget::new(usize::MAX)) {
+            Ok(()) => Ok(plan),
+            Err(ReadError::DamagedValue(damage)) => Err(damage),
+            Err(_) => unreachable!("the budget is unlimited"),
+        }
+    }
+
     /// Executes a transaction's writes. An error leaves the store unchanged.
-    pub(super) fn apply_txn(&mut self, index: Index, txn: &Txn) -> Result<TxnOutcome, Failure> {
-        let (mut plan, mut replaced, unlimited) =
-            (Plan::default(), 0, &mut Budget::new(usize::MAX));
-        self.choose_branches(txn, &mut plan, unlimited).expect("the budget is unlimited");
+    pub(super) fn apply_txn(
+        &mut self,
+        index: Index,
+        txn: &Txn,
+        plan: Plan<'_>,
+    ) -> Result<TxnOutcome, Failure> {
+        let (mut replaced, unlimited) = (0, &mut Budget::new(usize::MAX));
         self.check_plan(&plan)?;
         if let Some(key) = txn.key_to_create() {
             self.claims.remove(&Key::new(key));
@@ -709,7 +747,7 @@ impl Store {
                         put.value.clone().map(Into::into).or_else(|| current?.value.clone());
                     let lease = if put.keep_lease { current.map(|it| it.lease) } else { put.lease };
                     let lease = lease.unwrap_or(LeaseId::NONE);
-                    let value = Some(value.unwrap_or_default());
+                    let value = Some(value.unwrap_or_else(|| Bytes::new().into()));
                     replaced += u64::from(self.write_key(Key::new(&put.key), value, lease));
                 }
                 Op::Delete(delete) => {
@@ -735,7 +773,8 @@ impl Store {
         })
     }
 
-    /// Charges `budget` for the most keys that applying `txn` can visit.
+    /// Charges `budget` for the most keys that applying `txn` can visit, and checks that it may
+    /// read the values that are compared.
     pub(super) fn charge_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<(), ReadError> {
         let charge = |keys: &KeyRange, operand_bytes: usize, budget: &mut Budget| {
             if let KeyRange::Key(key) = keys {
@@ -746,8 +785,18 @@ impl Store {
                 .scan(keys, self.mvcc.head(), budget, |it| bytes += it.size().min(operand_bytes))?;
             budget.spend(1 + bytes / BYTES_PER_UNIT)
         };
-        for Compare { keys, target, .. } in &txn.compare {
+        for compare @ Compare { keys, target, .. } in &txn.compare {
             charge(keys, if let Target::Value(value) = target { value.len() } else { 0 }, budget)?;
+            if let Target::Value(_) = target {
+                // The charge has bounded this scan.
+                let (mvcc, unlimited) = (&self.mvcc, &mut Budget::new(usize::MAX));
+                mvcc.scan_while(keys, mvcc.head(), false, unlimited, |version, _| {
+                    let value = compare.compared_value(version);
+                    value
+                        .map_or(Ok(()), |it| budget.check_readable(&mvcc.values, it))
+                        .map(|()| true)
+                })?;
+            }
         }
         txn.operations().try_for_each(|op| match op {
             Op::Range(_) => budget.spend(1),
@@ -759,14 +808,19 @@ impl Store {
         })
     }
 
-    /// The most memory that the versions of `txn` can take, including the values that it keeps.
-    pub(crate) fn put_bytes(&self, txn: &Txn) -> u64 {
+    /// The most that the versions of `txn` can count for against `limit`, including the values that
+    /// it keeps.
+    pub(crate) fn put_bytes(&self, txn: &Txn, limit: Limit) -> u64 {
         let bytes = |op: &Op| match op {
             Op::Put(Put { key, value: Some(value), .. }) => {
-                (VERSION_OVERHEAD_BYTES + key.len() + value.len()) as u64
+                let bytes = (VERSION_OVERHEAD_BYTES + key.len() + value.len()) as u64;
+                counted(limit, bytes, large_bytes(value.len()).min(value.len()) as u64)
             }
-            Op::Put(put) => self.mvcc.get(&put.key).map_or(0, Version::size) as u64,
-            Op::Txn(nested) => self.put_bytes(nested),
+            Op::Put(put) => {
+                let size = |it: &Version| counted(limit, it.size() as u64, it.large_bytes() as u64);
+                self.mvcc.get(&put.key).map_or(0, size)
+            }
+            Op::Txn(nested) => self.put_bytes(nested, limit),
             Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => 0,
         };
         txn.operations().map(bytes).sum()
@@ -840,7 +894,7 @@ impl Store {
                         let change = self.mvcc.history().get(&replay.position);
                         // A retry with a forged digest can differ from what was executed.
                         let change = change.filter(|it| it.new.key.as_bytes() == &put.key[..]);
-                        previous = change.and_then(|change| change.previous_item());
+                        previous = self.previous_item(change, budget)?;
                     }
                     replay.position = replay.position.next();
                     OpResult::Put { revision: replay.position.last_revision(), previous }
@@ -868,6 +922,17 @@ impl Store {
         })
     }
 
+    /// The item that `change` has replaced, if there is one and the result keeps it.
+    fn previous_item(
+        &self,
+        change: Option<&Change>,
+        budget: &mut Budget,
+    ) -> Result<Option<Item>, ReadError> {
+        let replaced =
+            change.and_then(Change::replaced).filter(|old| budget.keeps(old.item_size()));
+        replaced.map(|old| budget.item(&self.mvcc.values, old)).transpose()
+    }
+
     /// The next changes belong to this delete for as long as they are tombstones within its range:
     /// a later delete of the transaction finds no keys left there.
     fn replay_delete(
@@ -886,7 +951,7 @@ impl Store {
             replay.position = position.next();
             deleted += 1;
             if delete.previous {
-                previous.extend(change.previous_item().filter(|item| budget.keeps(item.size())));
+                previous.extend(self.previous_item(Some(change), budget)?);
             }
         }
         Ok(OpResult::Delete { revision: replay.position.last_revision(), deleted, previous })

@@ -27,7 +27,7 @@ mod tests;
 pub use format::UndoFile;
 pub(super) use read::Reader;
 pub use read::UndoSource;
-pub use write::UndoWrite;
+pub use write::{UndoFailure, UndoWrite};
 
 use crate::blocks::Sealed;
 use crate::bytes::Bytes;
@@ -117,6 +117,8 @@ pub enum Removal {
     Damage,
     /// The node lacks some of the changes after it, for example after a leader's snapshot.
     Gap,
+    /// An administrator has purged the history.
+    Purged,
 }
 
 /// The run of undo files that a node has. Cloning it takes constant time.
@@ -239,6 +241,9 @@ impl UndoHistory {
         is_admitted: bool,
         tasks: &mut Vec<UndoTask>,
     ) {
+        let purged = store.last_purge().revision;
+        self.remove_oldest(Removal::Purged, tasks, |file, _| file.after() < purged);
+        self.skip_to(purged, Removal::Purged, tasks);
         let is_kept = is_admitted && applied > self.settings.since;
         let first = if is_kept { store.mvcc.floor() } else { store.compact_revision() };
         self.skip_to(first, Removal::Gap, tasks);

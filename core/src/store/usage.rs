@@ -4,7 +4,7 @@ use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Limit;
 use crate::id::Revision;
-use crate::store::capacity::KEY_OVERHEAD_BYTES;
+use crate::store::capacity::key_bytes;
 use crate::store::key::Key;
 use crate::store::mvcc::Version;
 use crate::store::quota::ITEM_BYTES;
@@ -114,8 +114,8 @@ impl Store {
         if newest.is_live() {
             (usage.keys, usage.bytes) = (1, newest.data_bytes() as u64);
             usage.quota_bytes = match self.nearest_limit() {
-                Limit::Capacity => newest.size() as u64 + KEY_OVERHEAD_BYTES,
                 Limit::Quota => usage.bytes + ITEM_BYTES,
+                limit => key_bytes(limit, newest.key.as_bytes().len(), newest.value_bytes()),
             };
         }
         let is_recent =

@@ -1,41 +1,119 @@
-//! A stored value with its checksum.
+//! A value as a version holds it: either its bytes, or a handle to them.
 
 use crate::bytes::Bytes;
 use crate::checksum::crc32;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::ops::Deref;
+use serde::{Deserialize, Serialize};
+use std::hash::{Hash, Hasher};
 
-/// A value in the store. State checks hash its checksum, so that they need not read its bytes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Value {
-    pub(super) bytes: Bytes,
-    /// The CRC-32 of the bytes when they were written or loaded.
-    pub(super) checksum: u32,
+/// The number of a value in a node's [table](super::values). Numbers ascend, and are local to the
+/// node, so they are never part of a result or a hash.
+pub(crate) type ValueId = u64;
+
+/// Refers to a value in the table, and says what its bytes must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Handle {
+    pub(crate) id: ValueId,
+    pub(crate) length: u32,
+    /// The CRC-32 of the bytes.
+    pub(crate) checksum: u32,
+}
+
+impl Handle {
+    pub(crate) fn len(self) -> usize {
+        self.length as usize
+    }
+
+    /// Whether `bytes` have the length and the checksum of the value.
+    pub(crate) fn matches(self, bytes: &[u8]) -> bool {
+        bytes.len() == self.len() && crc32(0, bytes) == self.checksum
+    }
+}
+
+/// A value in the store. Equality and hashing use its length and its checksum, so that comparing
+/// two states reads no file. No client's result depends on them.
+#[derive(Clone, Debug)]
+pub(crate) enum Value {
+    /// The checksum is the CRC-32 of the bytes when they were written or loaded.
+    Inline {
+        bytes: Bytes,
+        checksum: u32,
+    },
+    Stored(Handle),
+}
+
+impl Value {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Inline { bytes, .. } => bytes.len(),
+            Self::Stored(handle) => handle.len(),
+        }
+    }
+
+    pub(crate) fn checksum(&self) -> u32 {
+        match *self {
+            Self::Inline { checksum, .. } | Self::Stored(Handle { checksum, .. }) => checksum,
+        }
+    }
+
+    pub(crate) fn handle(&self) -> Option<Handle> {
+        if let Self::Stored(handle) = self { Some(*handle) } else { None }
+    }
 }
 
 impl From<Bytes> for Value {
     fn from(bytes: Bytes) -> Self {
-        Self { checksum: crc32(0, &bytes), bytes }
+        Self::Inline { checksum: crc32(0, &bytes), bytes }
     }
 }
 
-impl Deref for Value {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.bytes
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        (self.len(), self.checksum()) == (other.len(), other.checksum())
     }
 }
 
-/// A snapshot has a checksum of its own, so it stores only the bytes.
-impl Serialize for Value {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.bytes.serialize(serializer)
+impl Eq for Value {}
+
+impl Hash for Value {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.len() as u64, self.checksum()).hash(state);
     }
 }
 
-impl<'de> Deserialize<'de> for Value {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Bytes::deserialize(deserializer).map(Self::from)
+/// The encoding of a version's value. Without a handle, it equals that of an `Option<Bytes>`. Only
+/// a node's own snapshots have handles; everything else [inlines](super::values) them first.
+pub(super) mod encoding {
+    use super::{Bytes, Handle, Value};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    /// Variant order is part of the snapshot format. A snapshot has a checksum of its own, so it
+    /// stores none for inline bytes.
+    #[derive(Serialize, Deserialize)]
+    enum Encoded<B> {
+        Tombstone,
+        Inline(B),
+        Stored(Handle),
+    }
+
+    pub(crate) fn serialize<S: Serializer>(
+        value: &Option<Value>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        let encoded = match value {
+            None => Encoded::Tombstone,
+            Some(Value::Inline { bytes, .. }) => Encoded::Inline(bytes),
+            Some(Value::Stored(handle)) => Encoded::Stored(*handle),
+        };
+        encoded.serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<Value>, D::Error> {
+        Ok(match Encoded::<Bytes>::deserialize(from)? {
+            Encoded::Tombstone => None,
+            Encoded::Inline(bytes) => Some(bytes.into()),
+            Encoded::Stored(handle) => Some(Value::Stored(handle)),
+        })
     }
 }

@@ -15,7 +15,10 @@
 
 mod delivery;
 mod index;
+mod outbox;
 mod search;
+
+pub(crate) use outbox::Fill;
 
 use crate::config::Limits;
 use crate::error::Error;
@@ -27,6 +30,7 @@ use crate::store::mvcc::{Change, Position};
 use crate::store::range::{Item, KeyRange};
 use delivery::LargeRevision;
 use index::RangeIndex;
+use outbox::{Draft, Held};
 use search::Search;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,11 +115,6 @@ pub struct KeyChange {
 }
 
 impl KeyChange {
-    fn of(change: &Change, with_previous: bool) -> Self {
-        let previous = with_previous.then(|| change.previous_item()).flatten();
-        Self { item: change.new.item(false), previous }
-    }
-
     /// The approximate size in bytes, in memory or encoded.
     pub fn size(&self) -> usize {
         self.item.size() + self.previous.as_ref().map_or(0, Item::size)
@@ -237,6 +236,12 @@ pub(crate) struct Watchers {
     awaiting_progress: BTreeSet<Ticket>,
     /// The generation of users and roles against which all watches were last checked.
     auth_generation: u64,
+    /// The streams whose next response waits for a job to read its values.
+    awaiting_fill: FairQueue<Ticket, ()>,
+    /// The number of such jobs.
+    fills: usize,
+    /// The stream of each reservation that is no longer needed.
+    discarded: Vec<Ticket>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -258,6 +263,9 @@ struct Stream {
     starts: BTreeSet<(Revision, WatchId)>,
     /// The store's revision when a progress report was last requested.
     progress_target: Revision,
+    /// Whether a job has some of its responses, and the responses that wait behind those.
+    is_filling: bool,
+    held: Vec<Held>,
 }
 
 #[derive(Clone, Debug)]
@@ -273,7 +281,7 @@ struct Watcher {
     /// The compacted revision when the watch was created. Changes up to it have no previous item.
     compacted_at_start: Revision,
     /// The changes of the next response. It is empty between dispatches.
-    batch: Vec<Arc<KeyChange>>,
+    batch: Vec<Draft>,
 }
 
 impl Watcher {
@@ -301,12 +309,6 @@ impl Watcher {
 }
 
 impl Stream {
-    fn send(&mut self, stream: Ticket, revision: Revision, event: WatchEvent, out: &mut Responses) {
-        // Changes are charged as they are batched.
-        self.unacknowledged_bytes += RESPONSE_OVERHEAD_BYTES;
-        out.push((stream, WatchResponse { revision, event }));
-    }
-
     fn can_send(&self, limits: &Limits) -> bool {
         !self.awaits_memory && self.unacknowledged_bytes < limits.watch_window_bytes
     }
@@ -335,16 +337,15 @@ impl Watchers {
         (self.count > 0).then(|| self.cursor.revision.prev())
     }
 
-    /// The oldest revision that a watch needs and can still get, with the number of the change
-    /// that it needs next. Visits every lagging watch.
-    pub(crate) fn slowest(&self, store: &Store) -> Option<(Revision, u64)> {
+    /// The oldest revision that a watch needs and can still get. Visits every lagging watch.
+    pub(crate) fn slowest(&self, store: &Store) -> Option<Revision> {
         let streams = self.streams.values();
         let lagging = streams.flat_map(|it| it.lagging.iter().filter_map(|id| it.watchers.get(id)));
         let needs = lagging.filter(|watcher| !watcher.is_compacted(store)).map(|watcher| {
-            let Position { revision, sub } = watcher.next;
-            (if watcher.wants_previous(revision) { revision.prev() } else { revision }, sub)
+            let revision = watcher.next.revision;
+            if watcher.wants_previous(revision) { revision.prev() } else { revision }
         });
-        needs.chain(self.pinned_revision().map(|revision| (revision, self.cursor.sub))).min()
+        needs.chain(self.pinned_revision()).min()
     }
 
     /// Handles a request. `available` is the reason, if any, why this node cannot create watches.
@@ -407,6 +408,7 @@ impl Watchers {
                 let Some(stream) = self.streams.remove(&ticket) else { return };
                 self.count -= stream.watchers.len();
                 self.runnable.remove(ticket);
+                self.awaiting_fill.remove(ticket);
                 for (id, watcher) in stream.watchers {
                     self.index.remove(&watcher.watch.keys, (ticket, id));
                 }

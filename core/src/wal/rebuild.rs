@@ -7,8 +7,10 @@
 use crate::config::Limits;
 use crate::id::{Index, Revision};
 use crate::raft::{Entry, Payload};
+use crate::store::Store;
 use crate::store::command::Command;
 use crate::store::undo::{Removal, UndoHistory, UndoWrite};
+use crate::store::values::DamagedValue;
 use crate::wal::record::VERSION;
 use crate::wal::{Replay, ReplayError, Snapshot, Unsupported};
 
@@ -17,24 +19,30 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// If another version has written the command.
-    pub fn apply(&mut self, entry: &Entry) -> Result<(), Unsupported> {
-        self.apply_decoded(entry, command_of(entry)?.as_ref());
-        Ok(())
+    /// Another version has written the command, or it compares a damaged value. The state must then
+    /// be discarded.
+    pub fn apply(&mut self, entry: &Entry) -> Result<(), ReplayError> {
+        self.apply_decoded(entry, command_of(entry)?.as_ref()).map_err(ReplayError::Value)
     }
 
     /// Like [`Snapshot::apply`], with the entry's decoded command.
-    pub(crate) fn apply_decoded(&mut self, entry: &Entry, command: Option<&Command>) {
-        self.advance(entry, command);
+    pub(crate) fn apply_decoded(
+        &mut self,
+        entry: &Entry,
+        command: Option<&Command>,
+    ) -> Result<(), DamagedValue> {
+        self.advance(entry, command)?;
         self.collect_garbage(Revision(u64::MAX));
+        Ok(())
     }
 
-    fn advance(&mut self, entry: &Entry, command: Option<&Command>) {
+    fn advance(&mut self, entry: &Entry, command: Option<&Command>) -> Result<(), DamagedValue> {
         self.meta.advance(entry);
         if let Some(command) = command {
             // The result is for the client. A rejected write leaves the store consistent.
-            let _ = self.store.apply(self.meta.last.index, entry.time, command);
+            let _ = self.store.try_apply(self.meta.last.index, entry.time, command)?;
         }
+        Ok(())
     }
 
     fn collect_garbage(&mut self, pinned: Revision) {
@@ -75,7 +83,7 @@ impl Rebuild {
     ///
     /// # Errors
     ///
-    /// If the segment is corrupt or of another version.
+    /// The segment is corrupt or of another version, or an entry compares a damaged value.
     pub fn push(
         &mut self,
         number: u64,
@@ -85,13 +93,19 @@ impl Rebuild {
         self.replay.push(number, bytes)?;
         for (index, entry) in Vec::from_iter(self.replay.take_committed()) {
             if index == self.state.meta.last.index.next() && index <= self.last {
-                self.state.advance(&entry, command_of(&entry)?.as_ref());
+                let command = command_of(&entry)?;
+                self.state.advance(&entry, command.as_ref()).map_err(ReplayError::Value)?;
                 let pinned = self.save_undo(save);
                 self.state.collect_garbage(pinned);
             }
         }
         while self.state.store.defragment(&Limits::default()) {}
         Ok(())
+    }
+
+    /// The store so far, for [`Store::spill_values`].
+    pub fn store_mut(&mut self) -> &mut Store {
+        &mut self.state.store
     }
 
     /// Returns the oldest revision that must stay in memory.

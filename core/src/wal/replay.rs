@@ -3,6 +3,7 @@
 use crate::id::{EntryId, Index};
 use crate::injected::{Bug, injected};
 use crate::raft::{Entry, HardState, SnapshotMeta};
+use crate::store::values::DamagedValue;
 use crate::wal::Unsupported;
 use crate::wal::index::{LogIndex, Scan};
 use crate::wal::record::{self, ALIGN, Body, Record};
@@ -79,6 +80,8 @@ pub enum ReplayError {
     },
     /// Another version wrote a segment header or a record. Nothing is lost.
     Unsupported(Unsupported),
+    /// An entry compares a value that cannot be read.
+    Value(DamagedValue),
 }
 
 impl From<Unsupported> for ReplayError {
@@ -97,6 +100,7 @@ impl fmt::Display for ReplayError {
             Self::Missing { segment } => write!(f, "log segment {segment} is missing"),
             Self::Gap { index } => write!(f, "log entry {index} is missing"),
             Self::Unsupported(format) => write!(f, "the log has {format}"),
+            Self::Value(damage) => damage.fmt(f),
         }
     }
 }

@@ -4,6 +4,10 @@
 //! logical state), and a checksum. The bytes do not depend on how they are split into
 //! chunks, so [`Encoder`] and [`Decoder`] can stream a large snapshot with bounded work per chunk.
 //! `docs/formats.md` specifies the bytes.
+//!
+//! A *whole* snapshot has all values, and is what other nodes and backups get. A node saves its own
+//! state as a *local* snapshot, which has handles instead of [large values](crate::store::values),
+//! and lists their files in its second part.
 
 mod decoder;
 mod encoder;
@@ -13,15 +17,17 @@ pub use decoder::Decoder;
 pub use encoder::Encoder;
 pub use format_check::FormatCheck;
 
+use crate::binary;
 use crate::raft::SnapshotMeta;
 use crate::store::Store;
-use crate::store::state::Header;
+use crate::store::state::{Cursor, Header, Stored};
 use crate::wal::Snapshot;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const MAGIC: &[u8; 7] = b"RAFTKVS";
 const VERSION: u8 = 4;
+const LOCAL_VERSION: u8 = 5;
 const HEADER_BYTES: usize = MAGIC.len() + 1;
 
 /// A zero length, which terminates the sequence of parts.
@@ -61,11 +67,24 @@ impl fmt::Display for SnapshotError {
 
 impl std::error::Error for SnapshotError {}
 
+/// The length of a whole snapshot in bytes. It visits every version, but reads no value.
+pub fn length(meta: &SnapshotMeta, store: &Store) -> u64 {
+    let first = binary::length(&FirstPart { meta: meta.clone(), header: store.header() });
+    let parts = store.parts_after(&Cursor::Start).filter_map(|(_, part)| part);
+    let lengths = parts.map(|part| Stored(part).inlined_length()).chain([first]);
+    let framing = HEADER_BYTES + NO_MORE_PARTS.len() + size_of::<u32>();
+    lengths.map(|bytes| (LENGTH_BYTES + bytes) as u64).sum::<u64>() + framing as u64
+}
+
 /// Encodes a whole snapshot. The encoding is canonical: equal states give equal bytes.
+///
+/// # Panics
+///
+/// If a value is in a damaged file. Use an [`Encoder`] for a store with files on a real disk.
 pub fn encode(meta: &SnapshotMeta, store: &Store) -> Vec<u8> {
     let snapshot = Snapshot { meta: meta.clone(), store: store.clone() };
-    let (bytes, _) = Encoder::new(snapshot, usize::MAX).chunk(0).expect("offset 0 needs no seek");
-    bytes
+    let chunk = Encoder::new(snapshot, usize::MAX).chunk(0).expect("the files are intact");
+    chunk.expect("offset 0 needs no seek").0
 }
 
 /// The inverse of [`encode`].

@@ -110,6 +110,15 @@ impl Wal {
         Some(ops)
     }
 
+    /// Returns the operations that end the current segment early, and open the next with a record
+    /// that changes nothing. A later snapshot can then retire all that the log has so far.
+    pub fn append_new_segment(&mut self) -> Vec<Op> {
+        let mut ops = Vec::new();
+        self.length = 0;
+        self.append_record(Body::default(), &mut ops);
+        ops
+    }
+
     /// Whether the recorded commit index covers every entry in the log.
     pub fn is_fully_committed(&self) -> bool {
         self.commit.next() >= self.next_index

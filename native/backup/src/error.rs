@@ -2,6 +2,7 @@
 
 #[cfg(feature = "archive")]
 use raft_kv_client::ClientError;
+use raft_kv_core::store::values::DamagedValue;
 use std::fmt;
 
 /// Why an operation on a file or an archive has failed. `Display` prints `what happened; what to
@@ -71,6 +72,12 @@ impl BackupError {
 impl From<ClientError> for BackupError {
     fn from(error: ClientError) -> Self {
         Self { message: error.to_string(), kind: ErrorKind::Cluster(error) }
+    }
+}
+
+impl From<DamagedValue> for BackupError {
+    fn from(damage: DamagedValue) -> Self {
+        ErrorKind::Damaged.because(format!("{damage}; check the disk, and try again"))
     }
 }
 

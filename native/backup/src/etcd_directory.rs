@@ -11,6 +11,7 @@ use crate::file;
 use crate::format::{CHUNK_BYTES, Checksum, consistent_index};
 use crate::progress::Progress;
 use log::Log;
+use raft_kv_core::store::values::DamagedValue;
 use raft_kv_core::wal::snapshot::Encoder;
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
@@ -96,7 +97,8 @@ impl EtcdDirectory {
             members.clear();
         }
         let (backup, _) = file::read(&path, true, &progress).map_err(|it| it.to_string())?;
-        Ok(Self { checksum: checksum(log.cluster, &backup), backup, members, _database: database })
+        let checksum = checksum(log.cluster, &backup).map_err(|it| it.to_string())?;
+        Ok(Self { checksum, backup, members, _database: database })
     }
 }
 
@@ -109,16 +111,16 @@ fn files_in(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-fn checksum(cluster: u64, backup: &Backup) -> Checksum {
+fn checksum(cluster: u64, backup: &Backup) -> Result<Checksum, DamagedValue> {
     let mut hash = Context::new(&SHA256);
     hash.update(&cluster.to_le_bytes());
     let (mut encoder, mut offset) = (Encoder::new(backup.snapshot.clone(), CHUNK_BYTES), 0);
     loop {
-        let Some((chunk, is_last)) = encoder.chunk(offset) else { continue };
+        let Some((chunk, is_last)) = encoder.chunk(offset)? else { continue };
         hash.update(&chunk);
         offset += chunk.len() as u64;
         if is_last {
-            return Checksum(hash.finish().as_ref().try_into().expect("32 bytes"));
+            return Ok(Checksum(hash.finish().as_ref().try_into().expect("32 bytes")));
         }
     }
 }

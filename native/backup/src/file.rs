@@ -4,6 +4,7 @@ use crate::content::Backup;
 use crate::error::{BackupError, ErrorKind};
 use crate::format::{self, Checksum, Format, FormatError};
 use crate::progress::Progress;
+use crate::scratch::Scratch;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -63,7 +64,7 @@ impl PartialBackup {
     /// Writes all of `backup`, then does as [`PartialBackup::finish`].
     ///
     /// # Errors
-    /// As for `append` and `finish`.
+    /// As for `append` and `finish`, or a value cannot be read.
     pub fn save(
         mut self,
         backup: &Backup,
@@ -75,9 +76,10 @@ impl PartialBackup {
         let chunks = format.encode(backup, |bytes| {
             measured += bytes as u64;
             progress.bytes("Measuring", measured, backup.snapshot.store.total_bytes());
-        });
+        })?;
         let total = chunks.remaining_bytes();
-        for (bytes, remaining) in chunks {
+        for chunk in chunks {
+            let (bytes, remaining) = chunk?;
             self.append(&bytes)?;
             progress.bytes("Writing", total - remaining, total);
         }
@@ -112,7 +114,8 @@ impl PartialBackup {
         mut self,
         progress: &Progress,
     ) -> Result<(Backup, Verified), BackupError> {
-        let decoded = format::decode(&mut self.file, false, progress);
+        let decoded =
+            format::decode(&mut self.file, false, Scratch::new(Some(parent(&self.path))), progress);
         let (backup, checksum) = decoded.map_err(|error| read_error(&self.path, &error))?;
         Ok((backup, self.commit(checksum)?))
     }
@@ -149,17 +152,20 @@ pub fn print(backup: &Backup, format: Format) -> Result<(), BackupError> {
         let message = "standard output is a terminal; redirect it, or give a file";
         return Err(ErrorKind::Usage.because(message.to_owned()));
     }
-    let written = format.encode(backup, |_| {}).try_for_each(|(bytes, _)| out.write_all(&bytes));
-    written.and_then(|()| out.flush()).map_err(|error| {
+    let failed = |error| {
         let message =
             format!("cannot write the backup to standard output ({error}); check the reader");
         ErrorKind::Storage.because(message)
-    })
+    };
+    for chunk in format.encode(backup, |_| {})? {
+        out.write_all(&chunk?.0).map_err(failed)?;
+    }
+    out.flush().map_err(failed)
 }
 
 /// Verifies and decodes a backup file of either format. With `allows_no_checksum`, the database
 /// from etcd's data directory is accepted too. Standard input is copied to a temporary file first,
-/// because it is read twice.
+/// because it is read twice. The large values of a large state go to a [`Scratch`] file.
 ///
 /// # Errors
 /// The file is unreadable, damaged, of another version, or not a backup.
@@ -179,7 +185,8 @@ pub fn read(
         } else {
             return Err(FormatError::NotABackup);
         };
-        let (backup, checksum) = format::decode(&mut file, allows_no_checksum, progress)?;
+        let scratch = Scratch::new(Some(parent(path)).filter(|_| !is_standard_stream(path)));
+        let (backup, checksum) = format::decode(&mut file, allows_no_checksum, scratch, progress)?;
         Ok((backup, Verified { bytes: file.metadata()?.len(), checksum }))
     };
     decode().map_err(|error| read_error(path, &error))
@@ -190,9 +197,14 @@ pub fn read(
 /// # Errors
 /// As for [`read`]. No input causes a panic.
 pub fn decode(bytes: &[u8], allows_no_checksum: bool) -> Result<Backup, BackupError> {
-    format::decode(&mut io::Cursor::new(bytes), allows_no_checksum, &Progress::new(false))
-        .map(|(backup, _)| backup)
-        .map_err(|error| read_error(Path::new("input"), &error))
+    format::decode(
+        &mut io::Cursor::new(bytes),
+        allows_no_checksum,
+        Scratch::new(None),
+        &Progress::new(false),
+    )
+    .map(|(backup, _)| backup)
+    .map_err(|error| read_error(Path::new("input"), &error))
 }
 
 /// The directory that holds `path`.

@@ -8,9 +8,13 @@ pub(crate) use etcd::consistent_index;
 
 use crate::content::Backup;
 use crate::progress::Progress;
+use crate::scratch::Scratch;
+use raft_kv_core::store::values::DamagedValue;
 use ring::digest::{Context, SHA256};
+use std::cell::Cell;
 use std::fmt;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::rc::Rc;
 
 /// The part before the checksum is a multiple of this.
 const BLOCK_BYTES: u64 = 512;
@@ -26,6 +30,9 @@ pub type Chunk = (Vec<u8>, u64);
 /// The length of a file without its checksum, and those bytes in pieces of any size.
 type Content<'a> = (u64, Box<dyn Iterator<Item = Vec<u8>> + 'a>);
 
+/// Where an encoder notes a value that it cannot read. Its pieces are then useless.
+type Failure = Rc<Cell<Option<DamagedValue>>>;
+
 /// The format of a backup file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -36,15 +43,24 @@ pub enum Format {
 }
 
 impl Format {
-    /// Encodes the whole state once to measure it, which may take seconds, and passes the length of
-    /// each piece to `on_measured`. The result encodes it again.
-    pub fn encode(self, backup: &Backup, on_measured: impl FnMut(usize)) -> Chunks<'_> {
+    /// Measures the state, and passes the length of each piece to `on_measured`. That visits every
+    /// key, and for etcd's format it reads every value too. The result then encodes the state.
+    ///
+    /// # Errors
+    /// A value cannot be read from its file.
+    pub fn encode(
+        self,
+        backup: &Backup,
+        on_measured: impl FnMut(usize),
+    ) -> Result<Chunks<'_>, DamagedValue> {
+        let failure = Failure::default();
         let (length, pieces) = match self {
-            Self::RaftKv => raft_kv::encode(backup, on_measured),
-            Self::Etcd => etcd::encode(&backup.snapshot, on_measured),
+            Self::RaftKv => raft_kv::encode(backup, &failure, on_measured),
+            Self::Etcd => etcd::encode(&backup.snapshot, &failure, on_measured),
         };
+        failure.get().map_or(Ok(()), Err)?;
         let (remaining_bytes, hash) = (length + CHECKSUM_BYTES as u64, Context::new(&SHA256));
-        Chunks { pieces, piece: Vec::new(), offset: 0, remaining_bytes, hash }
+        Ok(Chunks { pieces, piece: Vec::new(), offset: 0, remaining_bytes, hash, failure })
     }
 
     /// What will not work if etcd restores `backup` from a file of this format.
@@ -98,7 +114,8 @@ impl From<io::Error> for FormatError {
     }
 }
 
-/// The bytes of a backup file, encoded one chunk at a time. The checksum is the last chunk.
+/// The bytes of a backup file, encoded one chunk at a time. The checksum is the last chunk. After
+/// an error, there is no further one.
 pub struct Chunks<'a> {
     pieces: Box<dyn Iterator<Item = Vec<u8>> + 'a>,
     /// The current piece, which has been yielded up to `offset`.
@@ -106,6 +123,7 @@ pub struct Chunks<'a> {
     offset: usize,
     remaining_bytes: u64,
     hash: Context,
+    failure: Failure,
 }
 
 impl Chunks<'_> {
@@ -116,15 +134,20 @@ impl Chunks<'_> {
 }
 
 impl Iterator for Chunks<'_> {
-    type Item = Chunk;
+    type Item = Result<Chunk, DamagedValue>;
 
-    fn next(&mut self) -> Option<Chunk> {
+    fn next(&mut self) -> Option<Self::Item> {
         let content_bytes = self.remaining_bytes.checked_sub(CHECKSUM_BYTES as u64)?;
         let length = content_bytes.min(CHUNK_BYTES as u64) as usize;
         let mut chunk = Vec::with_capacity(length);
         while chunk.len() < length {
             if self.offset == self.piece.len() {
-                self.piece = self.pieces.next().expect("the content has the measured length");
+                let piece = self.pieces.next();
+                if let Some(damage) = self.failure.get() {
+                    self.remaining_bytes = 0;
+                    return Some(Err(damage));
+                }
+                self.piece = piece.expect("the content has the measured length");
                 self.offset = 0;
             }
             let end = self.piece.len().min(self.offset + length - chunk.len());
@@ -136,7 +159,7 @@ impl Iterator for Chunks<'_> {
             chunk.extend_from_slice(self.hash.clone().finish().as_ref());
         }
         self.remaining_bytes -= chunk.len() as u64;
-        Some((chunk, self.remaining_bytes))
+        Some(Ok((chunk, self.remaining_bytes)))
     }
 }
 
@@ -189,19 +212,20 @@ pub(crate) fn verify(
     Ok(Checked { checksum, format, content_bytes })
 }
 
-/// Verifies and decodes a file of either format. Memory use is proportional to its state.
+/// Verifies and decodes a file of either format. Its large values go to `scratch`.
 ///
 /// # Errors
 /// Any `FormatError`. No input causes a panic.
 pub(crate) fn decode(
     file: &mut (impl Read + Seek),
     allows_no_checksum: bool,
+    mut scratch: Scratch,
     progress: &Progress,
 ) -> Result<(Backup, Checksum), FormatError> {
     let checked = verify(file, allows_no_checksum, progress)?;
     let backup = match checked.format {
-        Format::RaftKv => raft_kv::decode(file, progress)?,
-        Format::Etcd => etcd::decode(file, checked.content_bytes, progress)?,
+        Format::RaftKv => raft_kv::decode(file, &mut scratch, progress)?,
+        Format::Etcd => etcd::decode(file, checked.content_bytes, &mut scratch, progress)?,
     };
     Ok((backup, checked.checksum))
 }

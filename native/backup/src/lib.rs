@@ -33,6 +33,7 @@ pub mod file;
 mod format;
 mod progress;
 mod restore;
+mod scratch;
 
 pub use content::{Backup, Source, Summary, Uncommitted};
 pub use error::{BackupError, ErrorKind};
@@ -40,3 +41,4 @@ pub use etcd_directory::{EtcdDirectory, EtcdMember};
 pub use format::{Checksum, Chunk, Chunks, Format};
 pub use progress::{Progress, Size};
 pub use restore::REVISION_BUMP;
+pub use scratch::Scratch;

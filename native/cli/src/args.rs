@@ -3,6 +3,7 @@
 mod etcdctl;
 
 use super::connect::{ConnectArgs, Endpoints};
+use super::purge;
 use super::shared::usage_message;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
@@ -256,6 +257,13 @@ pub(super) enum Command {
         /// The oldest revision that stays readable [default: the current revision]
         #[arg(value_parser = revision)]
         revision: Option<Revision>,
+    },
+    /// Remove all history, and its bytes from the nodes' files
+    #[command(after_help = purge::EXAMPLES)]
+    Purge {
+        /// Do not ask first
+        #[arg(long)]
+        yes: bool,
     },
     /// Save a consistent backup of the cluster, or every change as it happens
     #[command(after_help = backup::EXAMPLES)]

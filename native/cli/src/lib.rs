@@ -36,6 +36,7 @@ mod lock;
 mod member;
 mod output;
 mod output_file;
+mod purge;
 mod restore;
 mod revert;
 pub mod shared;
@@ -179,6 +180,7 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         Command::Revert(args) => revert::run(args, &client, output).await,
         Command::Usage(args) => usage::run(args, &client, output).await,
         Command::Compact { revision } => keys::compact(&client, revision, output).await,
+        Command::Purge { yes } => purge::run(yes, survey().await?, &client, output).await,
         Command::Backup(args) => {
             backup::run(
                 args,

@@ -236,11 +236,13 @@ impl<'a> Restore<'a> {
     }
 
     async fn upload(&mut self, addresses: &[&'a String]) -> Result<(), Obstacle> {
-        let chunks = Format::RaftKv.encode(&self.backup, |_| {});
+        let unreadable = |_| Obstacle::Passing("a temporary file is unreadable".to_owned());
+        let chunks = Format::RaftKv.encode(&self.backup, |_| {}).map_err(unreadable)?;
         let open = |at: &&'a String| Monitor::open(at, None, self.options, NODE_TIMEOUT);
         let mut nodes = try_join_all(addresses.iter().map(open)).await?;
         let (total, mut offset, mut last) = (chunks.remaining_bytes(), 0, Bytes::default());
-        for (chunk, _) in chunks {
+        for chunk in chunks {
+            let (chunk, _) = chunk.map_err(unreadable)?;
             for piece in chunk.chunks(PIECE_BYTES) {
                 last = Bytes::copy_from_slice(piece);
                 let step = RestoreStep::Upload { offset, data: last.clone() };

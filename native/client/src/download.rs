@@ -14,7 +14,7 @@ use raft_kv_net::websocket::{self, Encoding, next_frame_unless_silent};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The least time to wait for more bytes. A node reads its whole store before it sends the first.
+/// The least time to wait for more bytes. A node visits all its keys before it sends the first.
 const CHUNK_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 /// A backup that a node is sending. Dropping it cancels the backup.

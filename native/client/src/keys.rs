@@ -154,4 +154,13 @@ impl Client {
     pub async fn compact(&self, revision: Revision) -> Result<(), ClientError> {
         self.request(Write::Compact { revision }.into()).await.map(drop)
     }
+
+    /// Discards all history, and has every node remove its bytes from its files. Returns the
+    /// revision at which the history now starts. A node's status says when it has finished.
+    ///
+    /// # Errors
+    /// The caller is not an administrator, or an upgrade from 0.3 is not finalized.
+    pub async fn purge(&self) -> Result<Revision, ClientError> {
+        self.call(Write::Purge).await
+    }
 }

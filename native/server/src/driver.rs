@@ -13,6 +13,7 @@ mod loader;
 pub(crate) mod observers;
 mod quota_log;
 pub(crate) mod transcript;
+mod values;
 
 pub use console::Console;
 
@@ -22,6 +23,7 @@ use crate::fatal::Fatal;
 use crate::identity::Identity;
 use crate::inbox::{INBOX_CAPACITY, Inbound, Inbox, Inputs};
 use crate::memory::Memory;
+use crate::memory::steps::Step;
 use crate::metrics::Metrics;
 use crate::net::hosts::AllowedHosts;
 use crate::net::limits::ConnectionLimits;
@@ -48,6 +50,7 @@ use raft_kv_core::replica::{Effects, Input, Job, Replica, UndoInput};
 use raft_kv_core::request::{Reply, Request, Resources};
 use raft_kv_core::store::auth::{AuthChange, AuthInfo, ROOT, Secret};
 use raft_kv_core::store::command::Write;
+use raft_kv_core::store::values::SavedValues;
 use raft_kv_core::store::watch::{KeyChange, WatchRequest};
 use raft_kv_core::telemetry::Collector;
 use raft_kv_core::time::UnixTime;
@@ -62,6 +65,7 @@ use std::thread::JoinHandle;
 use tokio::sync::{SetOnce, watch};
 use tokio::task::yield_now;
 use transcript::Transcript;
+use values::ValueWatch;
 
 /// What the driver shares with the connections.
 #[derive(Debug)]
@@ -76,8 +80,8 @@ pub(crate) struct Shared {
     pub memory: Arc<Memory>,
     pub hosts: Arc<AllowedHosts>,
     pub observers: Observers,
-    /// The encoded length of a change in a watch of the etcd API.
-    pub event_bytes: fn(&KeyChange) -> usize,
+    /// The encoded length of a change in a watch of the etcd API, given its cold bytes.
+    pub event_bytes: fn(&KeyChange, [usize; 2]) -> usize,
 }
 
 /// The node's connections, buffers and free disk space, which the replica does not know.
@@ -110,6 +114,7 @@ pub(crate) struct Driver {
     transcript: Transcript,
     instruments: Instruments,
     quota_log: QuotaLog,
+    values: ValueWatch,
     /// The disk state that the replica was last told about.
     reported: DiskState,
     loader: Loader,
@@ -154,6 +159,7 @@ impl Driver {
             writer,
             console,
             quota_log: QuotaLog::default(),
+            values: ValueWatch::default(),
             reported: DiskState::default(),
             loader: Loader::default(),
             has_quarantined_files,
@@ -167,10 +173,12 @@ impl Driver {
         driver
     }
 
-    /// Loads the state that the replica waits for, in the background.
-    pub(crate) fn load(&mut self, state: StoredState) {
+    /// Loads the state that the replica waits for, if it has one, in the background.
+    pub(crate) fn load(&mut self, state: Option<StoredState>) {
+        let (values, inbox) = (self.writer.values.clone(), self.shared.inbox.clone());
+        let Some(state) = state else { return values.on_loaded(&SavedValues::default()) };
         self.replica.set_skipped(state.skipped);
-        if let Err(error) = self.loader.load(state, self.shared.inbox.clone(), self.fatal.clone()) {
+        if let Err(error) = self.loader.load(state, values, inbox, self.fatal.clone()) {
             self.fatal.set(NodeError::cannot_start(error));
         }
     }
@@ -228,9 +236,18 @@ impl Driver {
             self.execute(effects);
             if self.replica.has_complete_state() {
                 let Shared { settings, budget, .. } = &self.shared;
-                self.quota_log.update(self.replica.store_status(), settings, budget);
+                let status = self.replica.store_status();
+                self.quota_log.update(status, settings, budget);
+                self.values.log(status.values, self.replica.last_damage());
+            }
+            if let Some(damage) = self.replica.needs_refill() {
+                let _ = self.corruption.set(format!("{damage}, and no member has a copy any more"));
             }
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
+            let purge = self.replica.store().last_purge().index;
+            if purge.0 > 0 && purge <= self.replica.raft().log().durable() {
+                self.writer.set_purge(purge);
+            }
             self.writer.old_entries.set_retention(self.replica.log_retention());
             let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
             self.publish_memory();
@@ -288,6 +305,10 @@ impl Driver {
             self.replica.step(now, Input::DiskFull(is_full));
         }
         self.reported = DiskState { durable, is_full };
+        let room = self.values.poll_room(now, self.shared.memory.is_active(Step::Release));
+        for input in self.writer.values.take_reports().into_iter().chain(room) {
+            self.replica.step(now, Input::Values(input));
+        }
         batch.extend(self.fetcher.take_news(&self.writer).map(Inbound::Fetched));
         self.shared.transport.take_inputs(batch);
         inbound.take_ready(batch);
@@ -422,7 +443,7 @@ impl Driver {
         }
         undo.into_iter().for_each(|task| self.writer.undo.push(task));
         if let Some(meta) = load {
-            self.load(StoredState::of(&self.writer.dir, *meta));
+            self.load(Some(StoredState::of(&self.writer.dir, *meta)));
         }
         if let Some(write) = write {
             self.writer.write(write);

@@ -47,6 +47,7 @@ use raft_kv_core::raft::{Configuration, Member};
 use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::store::write_bytes_max;
 use raft_kv_core::telemetry::bundle::NodeSettings;
 use raft_kv_core::wal::{SEGMENT_BYTES, Wal};
@@ -181,7 +182,8 @@ async fn run_incarnation(
     };
     let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = bootstrapped;
     let files = opened.dir.path().to_owned();
-    let capacity_bytes = capacity::own_bytes(plan, options);
+    let own = capacity::Own::measure(plan, options);
+    let capacity_bytes = own.memory_bytes;
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
     let awaits_init =
@@ -193,6 +195,7 @@ async fn run_incarnation(
         start,
         tls: tls.clone(),
         capacity_bytes,
+        disk_bytes: own.disk_bytes,
         startup_members: peers,
         startup_addresses: addresses.clone(),
         awaits_init,
@@ -216,6 +219,10 @@ async fn run_incarnation(
         clock.now(),
         Input::Capacity(options.id, settings.identity.incarnation, capacity_bytes),
     );
+    if let Some(bytes) = own.disk_bytes {
+        replica.step(clock.now(), Input::DiskSize(bytes));
+        replica.step(clock.now(), Input::DiskCapacity(own.available_bytes));
+    }
     replica.step(clock.now(), Input::Quota(options.quota_bytes));
     replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
@@ -254,14 +261,13 @@ async fn run_incarnation(
     threads.undo = driver.open_undo(undo_tasks, state.as_mut())?;
     let undo_files = driver.undo_files.clone();
     tokio::spawn(capacity::measure_disk(
+        own,
         settings.clone(),
         metrics.clone(),
         undo_files,
         inbox.clone(),
     ));
-    if let Some(state) = state {
-        driver.load(state);
-    }
+    driver.load(state);
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
     // so sees their input as one batch.
     let driver = tokio::spawn(driver.run(inbound, disk_state));
@@ -360,11 +366,11 @@ fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
 /// Warns if the flags ask for more memory or file descriptors than the process may use.
 fn warn_if_overcommitted(options: &NodeOptions, api: &Api) {
     let (capacity, clients) = (api.settings.capacity_bytes, api.limits.clients_max());
-    if let Some(quota) = options.quota_bytes.filter(|quota| *quota > capacity) {
+    let disk = api.settings.disk_bytes.unwrap_or(capacity);
+    if let Some(quota) = options.quota_bytes.filter(|quota| *quota > disk) {
         warn!(
-            "this node's memory and disk hold only {capacity} bytes, less than its quota of \
-             {quota}; to reach the quota, it needs 2.5 times as much memory and 4 times as much \
-             disk space"
+            "this node can hold only {disk} bytes, less than its quota of {quota}; to reach the \
+             quota, it needs a disk of 4 times that size"
         );
     }
     let write_bytes = write_bytes_max(Some(capacity));
@@ -413,7 +419,8 @@ const SNAPSHOT_SLOTS: u64 = 4;
 /// same moment. Every threshold stays above half of the default, so that no node takes twice as
 /// many snapshots as another.
 fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
-    let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, .. } = plan.limits();
+    let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, values, .. } =
+        plan.limits();
     let (slot, steps) = (options.id.0 % SNAPSHOT_SLOTS, 2 * SNAPSHOT_SLOTS);
     Limits {
         snapshot_log_bytes: bytes - bytes / steps as usize * slot as usize,
@@ -421,6 +428,10 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
         history_retention: options.history_retention,
         request_bytes_max: options.request_bytes_max,
         txn_ops_max: options.txn_ops_max,
+        values: ValueLimits {
+            cache_bytes: options.cache_bytes.unwrap_or(values.cache_bytes),
+            ..values
+        },
         ..plan.limits()
     }
 }

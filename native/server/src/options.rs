@@ -70,6 +70,9 @@ pub struct NodeOptions {
     /// For how long this node keeps a change in its undo files after the history has lost it,
     /// counted from the change. With zero it keeps none, and removes the files.
     pub undo_retention: Duration,
+    /// The memory for caching large values in bytes, unless it follows the node's memory. The cache
+    /// gives way to the keys.
+    pub cache_bytes: Option<u64>,
     /// The memory from which the node derives its capacity and its limits, if not all that the
     /// process may use. Set it if the node shares the process.
     pub memory_bytes: Option<u64>,
@@ -78,7 +81,7 @@ pub struct NodeOptions {
     /// The limit on the logical size of the store in bytes: its keys and values, and 32 bytes for
     /// each key and lease. The smallest among the voters applies, in addition to the capacity.
     pub quota_bytes: Option<u64>,
-    /// For tests: a capacity in bytes in place of the one that the memory and the disk allow.
+    /// For tests: a single capacity in bytes in place of the limits on memory and disk.
     #[doc(hidden)]
     pub capacity_bytes: Option<u64>,
     /// The limit on client connections, unless it follows the limits on open files and memory.
@@ -189,6 +192,7 @@ impl NodeOptions {
             slow_request_ms: Self::SLOW_REQUEST_MS,
             undo_retention: Duration::from_hours(24),
             quota_bytes: None,
+            cache_bytes: None,
             capacity_bytes: None,
             connections_max: None,
             request_bytes_max: REQUEST_BYTES_DEFAULT,

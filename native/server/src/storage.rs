@@ -7,7 +7,8 @@
 //! on memory and disk space. [`export`] and [`import`] convert between backups and data
 //! directories, and [`replace`] keeps the data that a restore replaces. [`pacing`] bounds the cost
 //! of clones. [`history_file`] keeps the events and samples, and [`undo`] the compacted changes.
-//! [`old_entries`] and [`outgoing`] serve the nodes that lag behind.
+//! [`values`] has the files of large values. [`old_entries`] and [`outgoing`] serve the nodes that
+//! lag behind.
 
 pub(crate) mod bootstrap_marker;
 pub(crate) mod capacity;
@@ -33,4 +34,5 @@ pub(crate) mod spool;
 pub(crate) mod superseded;
 pub(crate) mod undo;
 pub(crate) mod upload;
+pub(crate) mod values;
 pub(crate) mod writer;

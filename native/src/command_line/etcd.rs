@@ -223,6 +223,7 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     options.history_retention = history_retention(settings)?;
     let undo_retention = settings.take_with("undo-retention", super::retention::parse_undo)?;
     override_with(&mut options.undo_retention, undo_retention);
+    options.cache_bytes = settings.take_with("cache-size", super::retention::parse_cache_size)?;
     override_with(&mut options.txn_ops_max, settings.take("max-txn-ops")?);
     override_with(&mut options.request_bytes_max, settings.take("max-request-bytes")?);
     let quota = settings.take::<i64>("quota-backend-bytes")?;

@@ -52,6 +52,11 @@ pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
     }
 }
 
+/// Parses the value of `--cache-size`, which may be 0.
+pub(super) fn parse_cache_size(text: &str) -> Result<u64, &'static str> {
+    if text == "0" { Ok(0) } else { parse_size(text) }
+}
+
 /// Parses the value of `--undo-retention`.
 pub(super) fn parse_undo(text: &str) -> Result<Duration, &'static str> {
     match text {

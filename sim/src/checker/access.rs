@@ -15,7 +15,7 @@ use raft_kv_core::store::auth::{Caller, ROOT};
 use raft_kv_core::store::command::Write;
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Whether `error` rejects the caller, as opposed to a change of users or roles.
 pub(super) fn is_denial(error: &Error) -> bool {
@@ -77,7 +77,10 @@ pub(super) struct WatchAccess {
     /// Kept apart, because a request may name the ID of a running watch.
     created: BTreeMap<(Ticket, WatchId), Requested>,
     /// The streams that have waited for memory in vain. Each such wait may end one watch.
-    pub(super) lacking_memory: BTreeSet<Ticket>,
+    pub(super) lacking_memory: Vec<Ticket>,
+    /// The nodes whose responses are waiting for cold values, each with the entry that it had
+    /// applied when that began, and whether it has been unavailable since.
+    holding: BTreeMap<NodeId, (Index, bool)>,
 }
 
 #[derive(Clone, Debug)]
@@ -116,6 +119,16 @@ impl WatchAccess {
     pub(super) fn on_start(&mut self, node: NodeId) {
         self.requested.retain(|_, watch| watch.node != node);
         self.created.retain(|_, watch| watch.node != node);
+        self.holding.remove(&node);
+    }
+
+    /// Must follow the responses of each step.
+    pub(super) fn on_step(&mut self, view: &View<'_>) {
+        if view.holds_watch_responses {
+            self.holding.entry(view.node).or_insert((view.applied, false)).1 |= view.is_unavailable;
+        } else {
+            self.holding.remove(&view.node);
+        }
     }
 
     pub(super) fn check(
@@ -125,7 +138,11 @@ impl WatchAccess {
         model: &Model,
         sometimes: &mut Sometimes,
     ) -> Check {
-        // A request is judged when the node handles it, and a running watch by the current state.
+        // A request is judged when the node handles it, and a running watch by the state in
+        // which the node has chosen the response.
+        let (chosen_from, was_unavailable) =
+            self.holding.get(&view.node).copied().unwrap_or((view.applied, false));
+        let is_unavailable = view.is_unavailable || was_unavailable;
         let (id, is_running, verdict) = match &response.event {
             WatchEvent::Created { id } => {
                 self.created.extend(self.requested.remove_entry(&(*stream, *id)));
@@ -137,11 +154,12 @@ impl WatchAccess {
             }
             WatchEvent::Changes { id, .. } => (id, true, Ok(())),
             WatchEvent::Ended { error: Error::Overloaded { .. }, .. }
-                if self.lacking_memory.remove(stream) =>
+                if self.lacking_memory.extract_if(.., |it| it == stream).next().is_some() =>
             {
                 return Ok(());
             }
-            WatchEvent::Ended { id, error } if !(error.is_retriable() && view.is_unavailable) => {
+            WatchEvent::Ended { error: Error::Damaged, .. } => return Ok(()),
+            WatchEvent::Ended { id, error } if !(error.is_retriable() && is_unavailable) => {
                 sometimes.hit(Point::WatchRevoked);
                 (id, true, Err(error.clone()))
             }
@@ -151,7 +169,7 @@ impl WatchAccess {
         let Some(Requested { node, caller, keys, earliest }) = watches.get(&(*stream, *id)) else {
             return Ok(());
         };
-        let first = if is_running { view.applied } else { *earliest };
+        let first = if is_running { chosen_from } else { *earliest };
         let is_right = (first.0..=view.applied.0).any(|at| {
             model.state(Index(at)).rules.may_see(caller, keys).map_err(Error::from) == verdict
         });

@@ -107,6 +107,8 @@ impl Reference {
             sometimes.hit(match limit {
                 Limit::Capacity => Point::CapacityExceeded,
                 Limit::Quota => Point::QuotaExceeded,
+                Limit::Memory => Point::MemoryLimitExceeded,
+                Limit::Disk => Point::DiskLimitExceeded,
             });
         }
         sometimes.hit_if(matches!(expected, Err(Error::Alarm { .. })), Point::StoppedByAlarm);

@@ -35,6 +35,8 @@ pub struct View<'a> {
     pub is_loading: bool,
     /// Whether it tells its clients that it is behind or isolated.
     pub is_unavailable: bool,
+    /// Whether responses on its watch streams are waiting for cold values.
+    pub holds_watch_responses: bool,
     /// The configuration it currently uses.
     pub configuration: &'a Configuration,
     /// Its own limits, which decide what it admits from its clients.
@@ -68,6 +70,7 @@ impl<'a> View<'a> {
             is_receiving_snapshot: raft.inspect().is_receiving_snapshot(),
             is_loading: raft.inspect().is_loading(),
             is_unavailable: replica.availability() != Availability::Serving,
+            holds_watch_responses: replica.holds_watch_responses(),
             configuration: raft.configuration(),
             limits: replica.limits(),
             log: raft.log(),

@@ -5,6 +5,7 @@ use crate::checker::{
     ensure,
 };
 use crate::cluster::Sim;
+use crate::disk::with_rot;
 use crate::memory::Memory;
 use crate::network::{Endpoint, Packet};
 use crate::queue::Event;
@@ -37,6 +38,7 @@ impl Sim {
         if self.is_file_damaged() {
             self.nodes[index].disk.damage_retired(&mut self.fetch_random);
         }
+        self.nodes[index].disk.value_limits = self.options.limits_of(self.nodes[index].id).values;
         let node = &self.nodes[index];
         let found = match node.disk.read() {
             Err(error) if node.disk.is_corrupt() => {
@@ -156,8 +158,9 @@ impl Sim {
     }
 
     /// Gives a node its snapshot, at once or after a random delay.
-    fn begin_load(&mut self, index: usize, snapshot: Snapshot) {
+    fn begin_load(&mut self, index: usize, mut snapshot: Snapshot) {
         let (node, load_max) = (&mut self.nodes[index], self.options.load_max);
+        node.disk.spill(&mut snapshot, &mut self.coverage.sometimes);
         self.coverage.sometimes.hit_if(node.loading.is_some(), Point::LoadedObsoleteSnapshot);
         self.queue.cancel(node.loaded.take());
         // An earlier load may finish just before it is cancelled.
@@ -191,6 +194,12 @@ impl Sim {
                         bytes,
                     ),
                 );
+            }
+            // Half of the seeds have disks that hold more than the memory.
+            let is_split = mix(self.options.seed).is_multiple_of(2);
+            let bytes = if is_split { bytes.saturating_add(bytes / 2) } else { bytes };
+            if is_split {
+                replica.step(now, Input::DiskSize(bytes));
             }
             // Nodes with odd IDs are short of disk space, so the capacity changes with the quorum.
             let is_short = node.id.0 % 2 == 1 && !self.is_recovering;
@@ -263,6 +272,7 @@ impl Sim {
             self.checker.is_mid_step = false;
         }
         self.execute_effects(index, Replica::effects_within)?;
+        self.refill_if_needed(index)?;
         self.replace_if_superseded(index)
     }
 
@@ -311,6 +321,7 @@ impl Sim {
             let check = check.and_then(|()| self.check_undo(index, &effects));
             self.tolerate(check)?;
         }
+        self.note_values(index, &effects);
         self.start_undo_tasks(index, &mut effects);
         self.counters.commits = self.checker.committed().0;
         self.coverage.on_step(&self.nodes, id, self.network.has_cuts(), &effects);
@@ -466,8 +477,10 @@ impl Sim {
             self.coverage.sometimes.hit(Point::SyncFailed);
             return self.crash(index);
         }
-        let seq = node.disk.finish_sync(self.now, &mut self.coverage.sometimes);
-        let id = node.id;
+        let (id, rot) = (node.id, self.rot_of(index));
+        let (disk, sometimes) = (&mut self.nodes[index].disk, &mut self.coverage.sometimes);
+        let seq = with_rot(rot, || disk.finish_sync(self.now, sometimes));
+        self.report_save(index);
         self.counters.syncs += 1;
         self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Synced(seq));
         if self.violation.is_none() {

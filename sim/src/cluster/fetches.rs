@@ -2,13 +2,14 @@
 
 use crate::checker::Check;
 use crate::cluster::Sim;
+use crate::disk::with_rot;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::ChunkRequest;
-use raft_kv_core::replica::{Fetch, Fetched, Input, LogRead};
-use raft_kv_core::wal::snapshot;
+use raft_kv_core::replica::{Fetch, Fetched, Input, LogRead, ValueInput};
+use raft_kv_core::wal::snapshot::Encoder;
 use std::time::Duration;
 
 /// While there are faults, one read in 16 takes up to this many election timeouts.
@@ -48,11 +49,21 @@ impl Sim {
 
     /// Writes or deletes a snapshot's file at once, or schedules the end of a read.
     pub(super) fn begin_fetch(&mut self, index: usize, fetch: Fetch) {
-        let node = &mut self.nodes[index];
+        let (rot, node) = (self.rot_of(index), &mut self.nodes[index]);
         match fetch {
-            Fetch::Spool(it) => {
-                node.spools.insert(it.meta.last, snapshot::encode(&it.meta, &it.store).into());
-                node.spooled_at.get_or_insert(it.meta.last.index);
+            Fetch::Spool(snapshot) => {
+                let (last, mut encoder) = (snapshot.meta.last, Encoder::new(*snapshot, usize::MAX));
+                match with_rot(rot, || encoder.chunk(0)) {
+                    Ok(chunk) => {
+                        node.spools.insert(last, chunk.expect("offset 0 needs no seek").0.into());
+                        node.spooled_at.get_or_insert(last.index);
+                    }
+                    Err(damage) => {
+                        node.receive(Input::Values(ValueInput::Damaged(damage)));
+                        node.receive(Input::Fetched(Fetched::SpoolLost(last)));
+                        self.schedule_run(index);
+                    }
+                }
             }
             Fetch::Discard(last) => drop(node.spools.remove(&last)),
             Fetch::Entries(_) | Fetch::Chunk(_) => {

@@ -2,6 +2,7 @@
 
 use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
+use crate::disk::with_rot;
 use crate::queue::Event;
 use crate::undo::UndoDisk;
 use raft_kv_core::id::{Index, NodeId};
@@ -56,10 +57,10 @@ impl Sim {
 
     /// Returns whether there was a task.
     fn execute_undo_task(&mut self, index: usize) -> bool {
-        let node = &mut self.nodes[index];
+        let (rot, node) = (self.rot_of(index), &mut self.nodes[index]);
         let Some((_, undo)) = &mut node.undo else { return false };
         let Some(task) = undo.tasks.pop_front() else { return false };
-        for input in undo.execute(task, &mut self.coverage.sometimes) {
+        for input in with_rot(rot, || undo.execute(task, &mut self.coverage.sometimes)) {
             node.receive(Input::Undo(input));
         }
         if node.waiting() > 0 && !node.is_paused() {
@@ -99,6 +100,7 @@ impl Sim {
         }
         let removed =
             self.checker.compacted_at(history.settings().since.min(replica.applied_index()));
+        let removed = removed.max(replica.store().last_purge().revision);
         undo.excuse(removed);
         undo.note_admission(raft.is_admitted_by(replica.applied_index()), status.compact_revision);
         let removed = removed.max(undo.before_admission.min(status.compact_revision));

@@ -1,11 +1,14 @@
 //! The files of a simulated data directory, and the effect of WAL operations on them.
 
 use crate::disk::pages::Pages;
+use crate::disk::values::ValueFiles;
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::id::EntryId;
-use raft_kv_core::wal::{self, Op, ReplayError, SEGMENT_HEADER_BYTES, Snapshot, snapshot};
+use raft_kv_core::id::{EntryId, Index};
+use raft_kv_core::store::values::SavedValues;
+use raft_kv_core::wal::snapshot::Encoder;
+use raft_kv_core::wal::{self, Op, ReplayError, SEGMENT_HEADER_BYTES, Snapshot};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,6 +27,10 @@ pub(super) struct Files {
     /// The chunks of a leader's snapshot.
     pub(super) received: Vec<Bytes>,
     pub(super) spares: Vec<Pages>,
+    pub(super) values: ValueFiles,
+    /// The files of the running node's latest save, and the same until it is told of them.
+    pub(super) saved: Option<SavedValues>,
+    pub(super) unreported: Option<(Index, SavedValues)>,
 }
 
 /// A snapshot file, which is encoded only when it is read. Most are never read, and an unencoded
@@ -37,7 +44,10 @@ pub(super) enum SnapshotFile {
 impl SnapshotFile {
     pub(super) fn read(&self) -> Vec<u8> {
         match self {
-            Self::Intact(intact) => snapshot::encode(&intact.meta, &intact.store),
+            Self::Intact(intact) => {
+                let chunk = Encoder::local(Snapshot::clone(intact), usize::MAX).chunk(0);
+                chunk.ok().flatten().expect("a local snapshot reads no value").0
+            }
             Self::Encoded(bytes) => bytes.to_vec(),
         }
     }
@@ -93,14 +103,27 @@ impl Files {
         Ok(replay)
     }
 
+    /// Writes the value files for a local snapshot. Every other save has little room for rewrites.
+    pub(super) fn save_values(&mut self, Snapshot { meta, store }: &mut Snapshot) {
+        self.saved.iter().for_each(|files| store.adopt_saved(files.clone()));
+        let is_short = meta.last.index.0 % 2 == 1;
+        let free_bytes = if is_short { store.save_bytes() + 1_000 } else { u64::MAX };
+        store.save_values(&mut self.values, free_bytes).expect("the disk has space");
+    }
+
     pub(super) fn execute(&mut self, op: Op) {
         match op {
-            Op::StoreSnapshot(snapshot) => {
+            Op::StoreSnapshot(mut snapshot) => {
+                self.save_values(&mut snapshot);
+                let files = self.saved.insert(snapshot.store.saved_values().clone());
+                self.values.on_stored(files);
+                self.unreported = Some((snapshot.meta.last.index, files.clone()));
                 self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.into()));
             }
             Op::Receive { offset: 0, bytes } => self.received = vec![bytes],
             Op::Receive { bytes, .. } => self.received.push(bytes),
             Op::StoreReceived(last) => {
+                self.values.on_stored(&SavedValues::default());
                 let chunks = std::mem::take(&mut self.received);
                 let bytes = chunks.iter().map(|chunk| &chunk[..]).collect::<Vec<_>>().concat();
                 self.snapshots.insert(last, SnapshotFile::Encoded(bytes.into()));
@@ -112,6 +135,7 @@ impl Files {
             }
             Op::Retire { segment, snapshot } => {
                 self.snapshots.retain(|name, _| Some(*name) == snapshot);
+                self.values.retire();
                 self.retire(segment, usize::MAX);
             }
         }

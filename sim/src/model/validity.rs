@@ -156,10 +156,14 @@ impl<'a> Review<'a> {
             | Write::RenewAll
             | Write::Configure(_)
             | Write::SetCapacity { .. }
+            | Write::SetLimits { .. }
             | Write::SetQuota { .. } => {
                 self.flaws.push(Flaw::LeaderOnly);
             }
-            Write::Compact { .. } | Write::KeepAlive { .. } | Write::Revoke { .. } => {}
+            Write::Purge
+            | Write::Compact { .. }
+            | Write::KeepAlive { .. }
+            | Write::Revoke { .. } => {}
             Write::Raise(_) | Write::Disarm(_) | Write::RecordBackup(_) => {}
         }
     }

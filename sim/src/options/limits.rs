@@ -2,6 +2,7 @@
 
 use crate::random::{Purpose, Random};
 use raft_kv_core::config::{Limits, Retention};
+use raft_kv_core::store::values::ValueLimits;
 use std::time::Duration;
 
 /// Draws the limits of a run. A seed without store clients leaves those of the store and of the
@@ -56,6 +57,19 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         prefetch_keys_min: vary!(prefetch_keys_min: 0),
         backlog_bytes_min: vary!(backlog_bytes_min: 0, 1 << 10),
         log_bytes_max: vary!(log_bytes_max: 2 << 10, 16 << 10),
+        values: if has_store_clients { values(store) } else { default.values },
+    }
+}
+
+/// Draws how a node stores its values. Most of those in a run have only a few bytes.
+pub(super) fn values(random: &mut Random) -> ValueLimits {
+    let default = ValueLimits::default();
+    ValueLimits {
+        inline_bytes_max: random.pick(&[0, 0, 3, default.inline_bytes_max]),
+        cache_bytes: random.pick(&[0, 0, 1 << 10, default.cache_bytes]),
+        unsaved_bytes_max: random.pick(&[1 << 10, 8 << 10, default.unsaved_bytes_max]),
+        block_bytes: random.pick(&[1, 40, default.block_bytes]),
+        file_bytes: random.pick(&[50, 1 << 10, default.file_bytes]),
     }
 }
 
@@ -80,6 +94,11 @@ pub(super) fn enlarge(limits: Limits, random: &mut Random) -> Limits {
         inline_work_max: random.pick(&[100, 2_048]),
         watch_window_bytes: random.pick(&[64 << 10, 1 << 20]),
         watch_work_max: random.pick(&[500, 16_384]),
+        values: ValueLimits {
+            unsaved_bytes_max: limits.values.unsaved_bytes_max.max(128 << 10),
+            file_bytes: limits.values.file_bytes.max(1 << 10),
+            ..limits.values
+        },
         ..limits
     }
 }

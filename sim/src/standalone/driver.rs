@@ -1,6 +1,7 @@
 //! Drives a replica that is the only voter. Its disk writes and its jobs take no time.
 
 use crate::checker::{Check, CheckFailure, Checker, Property, Report, View, ensure};
+use crate::disk::ValueFiles;
 use crate::options::{FuzzOptions, limits};
 use crate::random::{Random, mix};
 use crate::sometimes::{Point, Sometimes};
@@ -11,13 +12,14 @@ use raft_kv_core::error::Error;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::{Configuration, Durable, HardState, Member};
-use raft_kv_core::replica::{Input, Replica, UndoInput};
+use raft_kv_core::replica::{Input, Replica, UndoInput, ValueInput};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::store::watch::WatchRequest;
 use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{Snapshot, snapshot};
 use std::fmt;
 use std::time::Duration;
@@ -36,6 +38,7 @@ pub(super) struct Driver<'a> {
     pub(super) requests: u64,
     config: Config,
     undo: UndoDisk,
+    values: ValueFiles,
     capacity_bytes: Option<u64>,
     quota_bytes: Option<u64>,
     cluster_version_max: u32,
@@ -78,6 +81,7 @@ impl<'a> Driver<'a> {
             now: Instant(0),
             requests: 0,
             undo: UndoDisk::new(config.seed, incarnation),
+            values: ValueFiles::default(),
             config,
             capacity_bytes: random.chance(300_000).then_some(tight),
             quota_bytes: random.chance(150_000).then_some(tight / 8),
@@ -109,6 +113,11 @@ impl<'a> Driver<'a> {
         }
         if let Some(bytes) = self.capacity_bytes {
             self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, bytes));
+            let is_split = self.config.seed.is_multiple_of(2);
+            let bytes = if is_split { bytes + bytes / 8 } else { bytes };
+            if is_split {
+                self.replica.step(self.now, Input::DiskSize(bytes));
+            }
             self.replica.step(self.now, Input::DiskCapacity(bytes));
         }
         self.replica.step(self.now, Input::Quota(self.quota_bytes));
@@ -125,10 +134,13 @@ impl<'a> Driver<'a> {
     pub(super) fn reload(&mut self) -> Check {
         (self.trace)(format_args!("{}  reload", self.now));
         let Snapshot { meta, store } = self.replica.clone_state().expect("the state is loaded");
-        let loaded = snapshot::decode(&snapshot::encode(&meta, &store)).map_err(|error| {
+        let mut decoder = Decoder::for_node(self.config.limits.values);
+        let decoded = decoder.push(&snapshot::encode(&meta, &store));
+        let mut loaded = decoded.and_then(|()| decoder.finish()).map_err(|error| {
             let facts = format!("the snapshot of entry {} cannot be read: {error}", meta.last);
             CheckFailure { property: Property::Restore, facts }
         })?;
+        loaded.store.spill_values(&mut self.values).expect("the disk has space");
         self.checker.on_snapshot_read(NODE, meta.last.index, &loaded.store)?;
         let summary = |it: &Store| (it.state_hash(0), it.used_bytes(), it.logical_bytes());
         ensure(summary(&store) == summary(&loaded.store), Property::Restore, || {
@@ -231,6 +243,11 @@ impl<'a> Driver<'a> {
             if let Some(write) = effects.write {
                 self.checker.on_sync(NODE, write.seq)?;
                 inputs.push(Input::Persisted(write.seq));
+                if let Some(Snapshot { meta, mut store }) = write.snapshot.map(|it| *it) {
+                    store.save_values(&mut self.values, u64::MAX).expect("the disk has space");
+                    let (last, files) = (meta.last.index, store.saved_values().clone());
+                    inputs.push(Input::Values(ValueInput::Saved { last, files }));
+                }
             }
             inputs.extend((self.replica.deadline() <= self.now).then_some(Input::Wake));
             if inputs.is_empty() {

@@ -97,6 +97,8 @@ impl Cluster {
             &self.addresses.join(","),
             &self.nodes[node].data_dir,
         ));
+        // A quota near the limit on memory, so that large values fill the store as soon as keys do.
+        command.arg(format!("--quota={}MiB", (self.memory_mib.max(256) - 160) * 15 / 32));
         if self.tls.is_some() {
             command.arg("--certs-dir").arg(certificates::directory(&self.dir, node + 1));
         }

@@ -71,6 +71,7 @@ pub fn classify(sim: &Sim, flight: &Flight) -> (MessageKind, Option<bool>, Term)
             | PeerBody::Subscribe
             | PeerBody::Profile(_)
             | PeerBody::Quota(_)
+            | PeerBody::Repair(_)
             | PeerBody::StateCheck(_) => None,
         },
     };

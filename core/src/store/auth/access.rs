@@ -156,6 +156,7 @@ impl Store {
                 batch.ids().iter().try_for_each(|id| user.lease(WRITE, &self.leases, *id))
             }
             Write::Compact { .. }
+            | Write::Purge
             | Write::Tick
             | Write::RenewAll
             | Write::RevokeOwned(_)
@@ -164,6 +165,7 @@ impl Store {
             | Write::RecordBackup(_)
             | Write::Configure(_)
             | Write::SetCapacity { .. }
+            | Write::SetLimits { .. }
             | Write::SetQuota { .. }
             | Write::Auth(_) => Err(AuthError::PermissionDenied),
         }

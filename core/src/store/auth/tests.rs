@@ -170,7 +170,7 @@ fn watch_ends_before_the_first_change_after_a_revocation() {
 fn snapshot_restores_permissions_and_debug_hides_secrets() {
     let mut store = store_with(&[(Access::Write, between("a", "b"))]);
     apply(&mut store, &user("ann"), Some(1), set("a", Condition::Any)).unwrap();
-    let mut builder = Builder::new(store.header()).unwrap();
+    let mut builder = Builder::new(store.header(), Default::default()).unwrap();
     for part in store.parts_after(&Cursor::Start).filter_map(|(_, part)| part) {
         assert!(builder.push_encoded(&postcard::to_allocvec(&Stored(part)).unwrap()));
     }

@@ -141,7 +141,9 @@ impl Store {
             owner: owner.as_deref().cloned(),
             leases,
             quota_bytes: match self.nearest_limit() {
-                Limit::Capacity => leases * self.lease_bytes() + owner_bytes(owner.as_deref()),
+                Limit::Capacity | Limit::Memory | Limit::Disk => {
+                    leases * self.lease_bytes() + owner_bytes(owner.as_deref())
+                }
                 Limit::Quota => leases * ITEM_BYTES,
             },
         });

@@ -11,6 +11,7 @@ use crate::store::budget::BYTES_PER_UNIT;
 use crate::store::claims::Claims;
 use crate::store::key::Key;
 use crate::store::lease::Leases;
+use crate::store::value::Value;
 use std::sync::Arc;
 
 /// The progress of the defragmentation.
@@ -27,11 +28,15 @@ pub(super) struct Defragmenter {
 impl Defragmenter {
     /// Records that the version which `change` replaced has been freed.
     pub(super) fn on_collected(&mut self, change: &Change) {
-        let is_hole =
-            |old: &&Arc<Version>| !change.new.is_live() || old.size() != change.new.size();
-        self.hole_bytes +=
-            change.previous.as_ref().filter(is_hole).map_or(0, |it| it.size() as u64);
+        let is_hole = |old: &usize| !change.new.is_live() || *old != small_bytes(&change.new);
+        let freed = change.previous.as_deref().map(small_bytes).filter(is_hole);
+        self.hole_bytes += freed.unwrap_or(0) as u64;
     }
+}
+
+/// The memory of a version without a large value. The cache replaces those by itself.
+fn small_bytes(version: &Version) -> usize {
+    version.size() - version.large_bytes()
 }
 
 impl Mvcc {
@@ -55,7 +60,7 @@ impl Mvcc {
         let mut work = 0;
         let batch = self.index.iter_after(cursor.as_ref()).map_while(|(key, version)| {
             let has_room = work < work_max;
-            work += 1 + version.size() / BYTES_PER_UNIT;
+            work += 1 + small_bytes(version) / BYTES_PER_UNIT;
             has_room.then(|| Key::new(key.as_bytes()))
         });
         let copies: Vec<Key> = batch.collect();
@@ -78,8 +83,8 @@ impl Mvcc {
                 }
             }
             let mut value = version.value.clone();
-            if let Some(value) = &mut value {
-                value.bytes = Bytes::copy_from_slice(value);
+            if let Some(Value::Inline { bytes, .. }) = &mut value {
+                *bytes = Bytes::copy_from_slice(bytes);
             }
             let stamp = version.stamp.clone();
             *version = Arc::new(Version { key: key.clone(), value, stamp, ..**version });

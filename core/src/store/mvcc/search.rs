@@ -11,6 +11,7 @@ use crate::collections::cow_map::Summary;
 use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
 use crate::store::key::Key;
 use crate::store::range::{KeyRange, Page, Range, RangeResult, SortBy};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -135,24 +136,24 @@ impl Mvcc {
     ) -> Result<(), ReadError> {
         self.scan_while(keys, at, false, budget, |version, _| {
             visit(version);
-            true
+            Ok(true)
         })
     }
 
     /// Like [`Mvcc::scan`], but in either direction, and stops once `visit` returns `false`.
-    fn scan_while<'a>(
+    pub(crate) fn scan_while<'a>(
         &'a self,
         keys: &KeyRange,
         at: Position,
         descending: bool,
         budget: &mut Budget,
-        mut visit: impl FnMut(&'a Arc<Version>, &mut Budget) -> bool,
+        mut visit: impl FnMut(&'a Arc<Version>, &mut Budget) -> Result<bool, ReadError>,
     ) -> Result<(), ReadError> {
         budget.spend_bytes(keys.size())?;
         let may_have_keys = |subtree: &Subtree| subtree.live > 0 || subtree.newest >= at;
         self.walk(keys, descending, may_have_keys, |newest| {
             let version = self.version_at(newest, at, budget)?.filter(|it| it.is_live());
-            Ok(version.is_none_or(|it| visit(it, budget)))
+            version.map_or(Ok(true), |it| visit(it, budget))
         })
     }
 
@@ -209,30 +210,37 @@ impl Mvcc {
                     && range.create_revision.admits(version.create_revision)
                 {
                     if is_key_order {
-                        page.push(version.item(range.keys_only), budget);
+                        page.push(&self.values, version, range.keys_only, budget)?;
                     } else {
                         selected.push(version);
                     }
                 }
-                !page.is_cut
+                Ok(!page.is_cut)
             },
         )?;
         if !is_key_order {
             let compared = selected.iter().filter(|_| range.sort_by == SortBy::Value);
-            let bytes: usize = compared.flat_map(|it| &it.value).map(|value| value.len()).sum();
+            let bytes: usize = compared.map(|it| it.value_bytes()).sum();
             let passes = selected.len().checked_ilog2().unwrap_or(0) as usize;
             budget.spend(passes * (selected.len() / 2 + bytes / BYTES_PER_UNIT))?;
+            if range.sort_by == SortBy::Value {
+                self.sort_by_value(&mut selected, range.descending, budget)?;
+            }
             selected.sort_by(|a, b| {
                 let order = match range.sort_by {
                     SortBy::Key => a.key.cmp(&b.key),
                     SortBy::Version => a.version.cmp(&b.version),
                     SortBy::CreateRevision => a.create_revision.cmp(&b.create_revision),
                     SortBy::ModRevision => a.position.revision.cmp(&b.position.revision),
-                    SortBy::Value => a.value.cmp(&b.value),
+                    SortBy::Value => Ordering::Equal,
                 };
                 if range.descending { order.reverse() } else { order }
             });
-            selected.iter().all(|version| page.push(version.item(range.keys_only), budget));
+            for version in selected {
+                if !page.push(&self.values, version, range.keys_only, budget)? {
+                    break;
+                }
+            }
         }
         let (items, more) = (page.items, page.is_cut);
         if range.skip_count {
@@ -241,6 +249,38 @@ impl Mvcc {
             count = self.count(&range.keys, at, budget)?;
         }
         Ok(RangeResult { revision, items, count, more })
+    }
+
+    /// A stable merge sort that holds two values at a time, so it needs no memory for cold ones.
+    fn sort_by_value(
+        &self,
+        versions: &mut [&Arc<Version>],
+        descending: bool,
+        budget: &mut Budget,
+    ) -> Result<(), ReadError> {
+        if versions.len() < 2 {
+            return Ok(());
+        }
+        let mut copy = versions.to_vec();
+        let (left, right) = copy.split_at_mut(versions.len() / 2);
+        self.sort_by_value(left, descending, budget)?;
+        self.sort_by_value(right, descending, budget)?;
+        let mut runs = [&*left, &*right];
+        let mut first_of = |run: &[&Arc<Version>]| {
+            let value = run.first().and_then(|version| version.value.as_ref());
+            value.map(|value| budget.read(&self.values, value)).transpose()
+        };
+        let mut heads = [first_of(runs[0])?, first_of(runs[1])?];
+        for slot in versions {
+            let side = match &heads {
+                [Some(left), Some(right)] if descending => usize::from(left < right),
+                [Some(left), Some(right)] => usize::from(left > right),
+                [left, _] => usize::from(left.is_none()),
+            };
+            (*slot, runs[side]) = (runs[side][0], &runs[side][1..]);
+            heads[side] = first_of(runs[side])?;
+        }
+        Ok(())
     }
 
     /// Finds the changes to `keys` from `from` on, without reading those to other keys. `from` must

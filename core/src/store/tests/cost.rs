@@ -60,7 +60,7 @@ impl Fixture {
             WatchEvent::Changes { changes, .. } => &changes[..],
             _ => &[],
         });
-        let history = self.store.mvcc.history().iter().map(|(_, change)| change.new.item(false));
+        let history = self.store.changes_after(Revision(0)).map(|change| change.unwrap().item);
         let expected = history.filter(|item| item.mod_revision >= from && keys.contains(&item.key));
         assert!(delivered.map(|change| change.item.clone()).eq(expected), "{keys:?} from {from}");
         work.0
@@ -171,9 +171,10 @@ fn shortcuts_agree_with_the_history_across_compactions_and_restarts() {
 fn a_state_check_reads_a_value_in_one_of_its_rounds() {
     let mut it = Fixture::default();
     let (mut damaged, value) = (it.store.clone(), Value::from(Bytes::from("right")));
+    let checksum = value.checksum();
     damaged.write_key(
         Key::new(b"a"),
-        Some(Value { bytes: "wrong".into(), ..value }),
+        Some(Value::Inline { bytes: "wrong".into(), checksum }),
         LeaseId::NONE,
     );
     it.store.write_key(Key::new(b"a"), Some(value), LeaseId::NONE);

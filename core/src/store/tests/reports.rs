@@ -29,7 +29,7 @@ fn history_has_every_version_and_a_delete_has_no_number() {
 
 #[test]
 fn pages_of_changes_are_bounded_never_empty_and_end_where_the_first_did() {
-    let size = with_puts(&["a"]).store.changes_after(Revision(1)).next().unwrap().size();
+    let size = with_puts(&["a"]).store.changes_after(Revision(1)).next().unwrap().unwrap().size();
     for (list_keys_max, list_bytes_max, expected) in
         [(9, 2 * size, vec![2, 1]), (2, 9 * size, vec![2, 1]), (9, 1, vec![1, 1, 1])]
     {

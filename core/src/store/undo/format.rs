@@ -13,6 +13,7 @@ use crate::id::Revision;
 use crate::store::key::Key;
 use crate::store::mvcc::{Change, Position, Version};
 use crate::store::stamp::Stamp;
+use crate::store::values::{DamagedValue, ValueReader, Values};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
@@ -80,10 +81,19 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn append(change: &Change, block: &mut Vec<u8>) {
-        let previous = change.previous.as_deref().filter(|old| old.is_live());
-        let new = (&change.new, &change.new.stamp);
-        binary::append(&(previous.map(|old| (old, &old.stamp)), new), block);
+    /// Appends the record of `change`. Blocks if it has cold values.
+    pub(super) fn append(
+        change: &Change,
+        values: &Values,
+        reader: &mut ValueReader,
+        block: &mut Vec<u8>,
+    ) -> Result<(), DamagedValue> {
+        let (mut new, mut previous) =
+            (change.new.clone(), change.previous.clone().filter(|old| old.is_live()));
+        previous.iter_mut().chain([&mut new]).try_for_each(|it| values.inline(it, reader))?;
+        let previous = previous.as_ref().map(|old| (old, &old.stamp));
+        binary::append(&(previous, (&new, &new.stamp)), block);
+        Ok(())
     }
 
     /// Decodes the record at the start of `bytes`.

@@ -96,7 +96,7 @@ impl Reader<'_> {
         keys: &KeyRange,
         (mut from, until): (Position, Revision),
         budget: &mut Budget,
-        mut visit: impl FnMut(&Version, Option<&Version>, &mut Budget) -> bool,
+        mut visit: impl FnMut(&Version, Option<&Version>, &mut Budget) -> Result<bool, ReadError>,
     ) -> Result<Option<Position>, ReadError> {
         let until = until.min(self.boundary);
         if from.revision > until || keys.is_empty() {
@@ -111,7 +111,7 @@ impl Reader<'_> {
                 }
                 if keys.contains(row.key.as_bytes()) {
                     let Record { previous, new } = self.record(index, budget)?;
-                    if !visit(&new, previous.as_ref(), budget) {
+                    if !visit(&new, previous.as_ref(), budget)? {
                         return Ok(Some(position));
                     }
                 }
@@ -134,7 +134,7 @@ impl Reader<'_> {
         key: &[u8],
         mut end: Revision,
         budget: &mut Budget,
-        mut visit: impl FnMut(&Version, &mut Budget) -> bool,
+        mut visit: impl FnMut(&Version, &mut Budget) -> Result<bool, ReadError>,
     ) -> Result<Option<Revision>, ReadError> {
         let start = Position::after(self.oldest.0);
         let mut before = Position::after(end.min(self.boundary));
@@ -154,7 +154,7 @@ impl Reader<'_> {
             before = previous.as_ref().map_or(new.position, |old| old.position.next());
             let first = previous.filter(|old| old.position < start);
             for version in [Some(new), first].into_iter().flatten() {
-                if version.position.revision < end && !visit(&version, budget) {
+                if version.position.revision < end && !visit(&version, budget)? {
                     return Ok(None);
                 }
                 end = end.min(version.position.revision);

@@ -13,6 +13,7 @@ use crate::config::Limits;
 use crate::id::Revision;
 use crate::store::Store;
 use crate::store::mvcc::{Change, Position};
+use crate::store::values::{DamagedValue, ValueReader, Values};
 use crate::time::UnixTime;
 use std::fmt;
 
@@ -29,6 +30,7 @@ const ROW_BYTES: usize = 20;
 #[derive(Clone)]
 pub struct UndoWrite {
     changes: CowMap<Position, Change>,
+    values: Values,
     /// The revision before the first new change, and its time.
     after: (Revision, UnixTime),
     last: Revision,
@@ -36,6 +38,21 @@ pub struct UndoWrite {
     merged: Vec<UndoFile>,
     bytes_max: u64,
     settings: UndoSettings,
+}
+
+/// Why an undo file was not written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UndoFailure {
+    /// The disk is full, or the file is larger than all undo files may be together.
+    NoSpace,
+    /// A value of a change cannot be read.
+    Damaged(DamagedValue),
+}
+
+impl From<NoSpace> for UndoFailure {
+    fn from(_: NoSpace) -> Self {
+        Self::NoSpace
+    }
 }
 
 impl UndoHistory {
@@ -76,7 +93,8 @@ impl UndoHistory {
         }
         let merged = self.files[self.files.len() - count..].to_vec();
         let (changes, after) = (store.mvcc.history().clone(), (after, store.time_of(after)));
-        UndoWrite { changes, after, last, merged, bytes_max, settings }
+        let values = store.mvcc.values.clone();
+        UndoWrite { changes, values, after, last, merged, bytes_max, settings }
     }
 }
 
@@ -91,8 +109,12 @@ impl UndoWrite {
     ///
     /// # Errors
     ///
-    /// `sink` has failed, or the file is larger than all undo files may be together.
-    pub fn run(self, directory: &dyn UndoDirectory, sink: Sink<'_>) -> Result<UndoFile, NoSpace> {
+    /// `sink` has failed, the file is too large, or a value is damaged.
+    pub fn run(
+        self,
+        directory: &dyn UndoDirectory,
+        sink: Sink<'_>,
+    ) -> Result<UndoFile, UndoFailure> {
         let (mut writer, mut table) = (BlockWriter::new(sink, self.bytes_max), Vec::new());
         let mut after = None;
         for file in &self.merged {
@@ -116,7 +138,8 @@ impl UndoWrite {
         &self,
         writer: &mut BlockWriter<'_>,
         table: &mut Vec<Group>,
-    ) -> Result<(), NoSpace> {
+    ) -> Result<(), UndoFailure> {
+        let reader = &mut ValueReader::default();
         let changes = self.changes.iter_from(&Position::after(self.after.0));
         let mut changes = changes.take_while(|it| it.0.revision <= self.last).peekable();
         let (mut keys, mut key_bytes, mut records) = (Keys::default(), 0, Vec::new());
@@ -125,7 +148,8 @@ impl UndoWrite {
             let (block, offset) = (keys.blocks.len(), records.len());
             keys.rows.push(Row { key: key.clone(), mark, block, offset });
             key_bytes += ROW_BYTES + key.as_bytes().len();
-            Record::append(change, &mut records);
+            Record::append(change, &self.values, reader, &mut records)
+                .map_err(UndoFailure::Damaged)?;
             let ends_group = key_bytes >= self.settings.block_bytes / 2 || changes.peek().is_none();
             if ends_group || records.len() >= self.settings.block_bytes {
                 keys.blocks.push(writer.write(&records)?);

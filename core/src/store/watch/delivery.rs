@@ -1,16 +1,13 @@
 //! Moves the cursors of synced and lagging watches, and sends what they find.
 
 use super::index::check_work;
-use super::{
-    KeyChange, Responses, Stream, WatchEvent, WatchId, WatcherId, Watchers, report_progress,
-};
+use super::{Draft, Responses, Stream, WatchEvent, WatchId, WatcherId, Watchers, report_progress};
 use crate::config::Limits;
 use crate::fair::{Demand, Holder};
 use crate::id::{Revision, Ticket};
 use crate::store::mvcc::Position;
 use crate::store::range::Item;
 use crate::store::{Accounts, Store};
-use std::sync::Arc;
 
 /// The work of a turn or a response, apart from its changes.
 const FIXED_WORK: usize = 8;
@@ -37,19 +34,19 @@ pub(super) enum LargeRevision {
     Sending,
 }
 
-fn size_of_all(changes: &[Arc<KeyChange>]) -> usize {
-    changes.iter().map(|change| change.size()).sum()
+fn size_of_all(changes: &[Draft]) -> usize {
+    changes.iter().map(Draft::size).sum()
 }
 
 /// Removes the changes from `revision` on, and returns their size.
-fn truncate(changes: &mut Vec<Arc<KeyChange>>, revision: Revision) -> usize {
-    let kept = changes.partition_point(|change| change.item.mod_revision < revision);
+fn truncate(changes: &mut Vec<Draft>, revision: Revision) -> usize {
+    let kept = changes.partition_point(|change| change.revision() < revision);
     changes.drain(kept..).map(|change| change.size()).sum()
 }
 
 impl Stream {
     /// What a response with these changes needs, if it is not going to wait.
-    fn demand(&self, ticket: Ticket, changes: &[Arc<KeyChange>]) -> Demand {
+    fn demand(&self, ticket: Ticket, changes: &[Draft]) -> Demand {
         let bytes = size_of_all(changes) + 2 * (1 + changes.len()) * Item::OVERHEAD_BYTES;
         let (holder, flow) = (Holder::Changes(ticket), self.flow);
         Demand { holder, flow, bytes, revision_bytes: 0, may_wait: false }
@@ -62,7 +59,7 @@ impl Stream {
         mut bytes: usize,
         store: &Store,
         limits: &Limits,
-        encoded_bytes: impl Fn(&KeyChange) -> usize,
+        encoded_bytes: impl Fn(&Draft) -> usize,
     ) {
         let end = Position::after(from.revision);
         let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
@@ -85,14 +82,14 @@ impl Stream {
         end: Position,
         store: &Store,
         limits: &Limits,
-    ) -> Option<(Vec<Arc<KeyChange>>, Position)> {
+    ) -> Option<(Vec<Draft>, Position)> {
         let watcher = self.watchers.get_mut(&self.turn).expect("a lagging watch exists");
         let end = if self.large.is_some() { Position::after(watcher.next.revision) } else { end };
         let (mut changes, mut bytes) = (Vec::new(), 0);
         let (next, work) =
             watcher.find_changes(store, watcher.next..end, limits, |position, change| {
                 bytes += change.size();
-                changes.push(Arc::new(change));
+                changes.push(change);
                 if self.unacknowledged_bytes + bytes >= limits.watch_window_bytes {
                     position
                 } else if self.response_bytes_max.is_some_and(|max| bytes >= max) {
@@ -122,7 +119,9 @@ impl Stream {
         out: &mut Responses,
     ) -> Option<Position> {
         if let Some(LargeRevision::Measuring { next, bytes }) = self.large {
-            self.measure(next, bytes, store, limits, |it| accounts.encoded_bytes(ticket, it));
+            self.measure(next, bytes, store, limits, |it| {
+                accounts.encoded_bytes(ticket, &it.change, it.cold_bytes())
+            });
             return None;
         }
         let (changes, next) = self.collect(end, store, limits)?;
@@ -135,7 +134,7 @@ impl Stream {
             demand.revision_bytes = bytes;
         }
         // A response with several revisions is made smaller instead of waiting.
-        let revision = |change: &Arc<KeyChange>| change.item.mod_revision;
+        let revision = Draft::revision;
         demand.may_wait = changes.first().map(revision) == changes.last().map(revision);
         if !accounts.reserve(demand) {
             (self.response_bytes_max, self.awaits_memory) = (Some(0), demand.may_wait);
@@ -145,8 +144,7 @@ impl Stream {
         self.response_bytes_max = self.response_bytes_max.map(|max| max.max(2 * bytes));
         self.large = partial.then_some(LargeRevision::Sending);
         self.unacknowledged_bytes += bytes;
-        let event = WatchEvent::Changes { id: self.turn, changes, partial };
-        self.send(ticket, store.revision(), event, out);
+        self.send_changes((ticket, self.turn), changes, partial, store, out);
         Some(next)
     }
 
@@ -165,12 +163,14 @@ impl Watchers {
         accounts: &mut dyn Accounts,
         out: &mut Responses,
     ) {
+        self.discarded.drain(..).for_each(|stream| accounts.discard(stream));
         self.end_denied(store, out);
         if self.count > 0 {
             self.advance_cursor(store, limits);
         }
         for id in std::mem::take(&mut self.dirty) {
             self.flush(id, store, limits, accounts, out);
+            self.await_fill(id.0);
         }
         self.catch_up(store, limits, accounts, out);
         // Reports follow the flush, so they never overtake the changes they cover (etcd #15220).
@@ -217,8 +217,9 @@ impl Watchers {
                 work += 1;
                 if is_wanted {
                     let with_previous = watcher.wants_previous(position.revision);
-                    let shared = shared[usize::from(with_previous)]
-                        .get_or_insert_with(|| Arc::new(KeyChange::of(change, with_previous)));
+                    let shared = shared[usize::from(with_previous)].get_or_insert_with(|| {
+                        Draft::of(change, with_previous, &store.mvcc.values)
+                    });
                     stream.unacknowledged_bytes += shared.size();
                     self.dirty.extend(watcher.batch.is_empty().then_some((ticket, id)));
                     watcher.batch.push(shared.clone());
@@ -250,7 +251,7 @@ impl Watchers {
         accounts: &mut dyn Accounts,
         out: &mut Responses,
     ) {
-        let revision = |change: &Arc<KeyChange>| change.item.mod_revision;
+        let revision = Draft::revision;
         let open = Some(self.cursor.revision).filter(|_| self.cursor.sub > 0);
         if open.is_some() && self.streams[&ticket].watchers[&id].batch.last().map(revision) == open
         {
@@ -264,8 +265,7 @@ impl Watchers {
         }
         let watcher = stream.watchers.get_mut(&id).expect("the watch exists");
         let changes = std::mem::take(&mut watcher.batch);
-        let event = WatchEvent::Changes { id, changes, partial: false };
-        stream.send(ticket, store.revision(), event, out);
+        stream.send_changes((ticket, id), changes, false, store, out);
     }
 
     /// Gives lagging watches their turns, fairly between flows and in rotation within a stream.
@@ -282,6 +282,7 @@ impl Watchers {
         {
             work += self.serve_stream(ticket, store, limits, accounts, out).unwrap_or(1);
             accounts.release(ticket);
+            self.await_fill(ticket);
         }
     }
 

@@ -4,9 +4,10 @@
 //! the index for one that gets few. Which applies is not known in advance. A watch therefore starts
 //! with a scan, and may spend on a lookup what it has wasted on the changes of other keys.
 
-use super::{KeyChange, Watcher};
+use super::{Draft, Watcher};
 use crate::config::Limits;
 use crate::store::mvcc::{Change, Position};
+use crate::store::values::Values;
 use crate::store::{Budget, Store};
 use std::ops::Range;
 
@@ -33,7 +34,7 @@ impl Watcher {
         store: &Store,
         positions: Range<Position>,
         limits: &Limits,
-        visit: impl FnMut(Position, KeyChange) -> Position,
+        visit: impl FnMut(Position, Draft) -> Position,
     ) -> (Position, usize) {
         let (history, turn_work) = (store.mvcc.history(), TURN_WORK_MAX.min(limits.watch_work_max));
         let allowed = (4 * self.search.exceeded).max(turn_work / 8).min(limits.watch_work_max);
@@ -49,13 +50,15 @@ impl Watcher {
                     (history.get(&position).expect("the change is above the floor"), work)
                 });
                 let work_max = turn_work.max(budget.spent());
-                let (next, work) = self.visit_all(changes, positions.end, work_max, visit);
+                let (next, work) =
+                    self.visit_all(changes, &store.mvcc.values, positions.end, work_max, visit);
                 return (next, budget.spent() + work);
             }
             self.search.exceeded = allowed.max(1);
         }
         let changes = history.iter_from(&positions.start).map(|(_, it)| (it, it.new.work()));
-        let (next, work) = self.visit_all(changes, positions.end, turn_work, visit);
+        let (next, work) =
+            self.visit_all(changes, &store.mvcc.values, positions.end, turn_work, visit);
         (next, budget.spent() + work)
     }
 
@@ -63,9 +66,10 @@ impl Watcher {
     fn visit_all<'a>(
         &mut self,
         changes: impl Iterator<Item = (&'a Change, usize)>,
+        values: &Values,
         end: Position,
         work_max: usize,
-        mut visit: impl FnMut(Position, KeyChange) -> Position,
+        mut visit: impl FnMut(Position, Draft) -> Position,
     ) -> (Position, usize) {
         let (mut work, mut stop) = (0, end);
         for (change, cost) in changes {
@@ -77,7 +81,7 @@ impl Watcher {
             if !self.watch.keys.contains(change.new.key.as_bytes()) {
                 self.search.wasted += cost;
             } else if self.wants(position, change) {
-                let change = KeyChange::of(change, self.wants_previous(position.revision));
+                let change = Draft::of(change, self.wants_previous(position.revision), values);
                 stop = stop.min(visit(position, change));
                 // A lookup would have to find this change too.
                 self.search.wasted = self.search.wasted.saturating_sub(4 * LOOKUP_STEP_COST);

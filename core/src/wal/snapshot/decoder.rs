@@ -4,10 +4,14 @@ use crate::checksum::crc32;
 use crate::config::REQUEST_BYTES_CEILING;
 use crate::id::{EntryId, Incarnation, NodeId};
 use crate::raft::{Goal, Member, SnapshotMeta};
+use crate::store::Store;
 use crate::store::state::Builder;
+use crate::store::values::{Manifest, MemoryValues, ValueDirectory, ValueLimits, Values};
 use crate::time::ClusterTime;
 use crate::wal::Snapshot;
-use crate::wal::snapshot::{FirstPart, HEADER_BYTES, LENGTH_BYTES, MAGIC, SnapshotError, VERSION};
+use crate::wal::snapshot::{
+    FirstPart, HEADER_BYTES, LENGTH_BYTES, LOCAL_VERSION, MAGIC, SnapshotError, VERSION,
+};
 
 /// The maximum size of a part, which can hold two versions of a key. Without it, one flipped bit in
 /// a length could make the decoder buffer the rest of the input.
@@ -30,6 +34,9 @@ pub struct Decoder {
     is_legacy: bool,
     /// Whether only the first part is decoded.
     skips_data: bool,
+    /// Whether the snapshot may be a local one or, after the header, whether it is.
+    is_local: bool,
+    limits: ValueLimits,
 }
 
 /// The state decoded so far.
@@ -37,6 +44,8 @@ pub struct Decoder {
 struct Decoded {
     meta: SnapshotMeta,
     store: Builder,
+    /// The files of a local snapshot, once its second part is decoded.
+    manifest: Option<Manifest>,
 }
 
 /// What the decoder expects next.
@@ -53,6 +62,18 @@ impl Decoder {
     /// of that version may be applied to the result.
     pub fn for_backup() -> Self {
         Self { is_legacy: true, ..Self::default() }
+    }
+
+    /// A decoder for a snapshot in a node's own directory, which may be a local one. The store gets
+    /// these `limits`. It must end with [`Decoder::finish_in`].
+    pub fn for_node(limits: ValueLimits) -> Self {
+        Self { is_local: true, limits, ..Self::default() }
+    }
+
+    /// The store so far, for [`Store::spill_values`]. `None` before the first part, and for a local
+    /// snapshot, whose large values are in files already.
+    pub fn store_mut(&mut self) -> Option<&mut Store> {
+        self.decoded.as_mut().filter(|_| !self.is_local).map(|decoded| decoded.store.store_mut())
     }
 
     /// A decoder that verifies the metadata and the checksum, and leaves the store empty.
@@ -77,7 +98,8 @@ impl Decoder {
         if self.next == Next::Header {
             let Some(header) = self.rest.first_chunk() else { return Ok(()) };
             self.is_legacy &= header.strip_prefix(MAGIC) == Some(&[LEGACY_VERSION]);
-            if !self.is_legacy {
+            self.is_local &= header.strip_prefix(MAGIC) == Some(&[LOCAL_VERSION]);
+            if !self.is_legacy && !self.is_local {
                 check_header(header)?;
             }
             self.next = Next::Part;
@@ -94,8 +116,15 @@ impl Decoder {
             let is_skipped = self.skips_data && self.decoded.is_some();
             if length == 0 {
                 self.next = Next::Checksum;
-            } else if !is_skipped && !add_part(part, self.is_legacy, &mut self.decoded) {
-                return Err(SnapshotError::Corrupt);
+            } else if !is_skipped {
+                let is_valid = match &mut self.decoded {
+                    Some(decoded) => decoded.push(part, self.is_legacy, self.is_local),
+                    None => {
+                        self.decoded = Decoded::new(part, self.is_legacy, self.limits);
+                        self.decoded.is_some()
+                    }
+                };
+                is_valid.then_some(()).ok_or(SnapshotError::Corrupt)?;
             }
             consumed += LENGTH_BYTES + length;
         }
@@ -112,11 +141,23 @@ impl Decoder {
     ///
     /// If the input is incomplete, has trailing bytes, or fails the checksum.
     pub fn finish(self) -> Result<Snapshot, SnapshotError> {
+        self.finish_in(&MemoryValues::new())
+    }
+
+    /// Like [`Decoder::finish`], and opens the files of a local snapshot in `directory`. Reads no
+    /// value. The result [names](crate::store::values::SavedValues::unreadable) the files that are
+    /// missing or whose end is damaged.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Decoder::finish`].
+    pub fn finish_in(self, directory: &dyn ValueDirectory) -> Result<Snapshot, SnapshotError> {
         match (self.next, self.decoded) {
             (Next::Header, _) => Err(SnapshotError::NotASnapshot),
-            (Next::Checksum, Some(Decoded { meta, store }))
-                if self.rest == self.crc.to_le_bytes() =>
+            (Next::Checksum, Some(Decoded { meta, mut store, manifest }))
+                if self.rest == self.crc.to_le_bytes() && manifest.is_some() == self.is_local =>
             {
+                manifest.into_iter().for_each(|manifest| store.open_files(manifest, directory));
                 Ok(Snapshot { meta, store: store.finish() })
             }
             (Next::Part | Next::Checksum, _) => Err(SnapshotError::Corrupt),
@@ -132,18 +173,29 @@ fn check_header(header: &[u8; HEADER_BYTES]) -> Result<(), SnapshotError> {
     }
 }
 
-/// Adds a part to the decoded state. Returns `false` if it is malformed or out of order.
-fn add_part(part: &[u8], is_legacy: bool, to: &mut Option<Decoded>) -> bool {
-    if let Some(Decoded { store, .. }) = to {
-        return if is_legacy { store.push_legacy(part) } else { store.push_encoded(part) };
+impl Decoded {
+    /// Decodes the first part. Returns `None` if it is malformed.
+    fn new(part: &[u8], is_legacy: bool, limits: ValueLimits) -> Option<Self> {
+        let upgraded = is_legacy.then(|| upgrade_first_part(part).unwrap_or_default());
+        let part = upgraded.as_deref().unwrap_or(part);
+        let Ok((FirstPart { meta, header }, [])) = postcard::take_from_bytes(part) else {
+            return None;
+        };
+        let store = Builder::new(header, Values::new(limits, meta.last.index))?;
+        Some(Self { meta, store, manifest: None })
     }
-    let upgraded = is_legacy.then(|| upgrade_first_part(part).unwrap_or_default());
-    let part = upgraded.as_deref().unwrap_or(part);
-    let Ok((FirstPart { meta, header }, [])) = postcard::take_from_bytes(part) else {
-        return false;
-    };
-    *to = Builder::new(header).map(|store| Decoded { meta, store });
-    to.is_some()
+
+    /// Adds a later part. Returns `false` if it is malformed or out of order.
+    fn push(&mut self, part: &[u8], is_legacy: bool, is_local: bool) -> bool {
+        if is_local && self.manifest.is_none() {
+            let Ok((manifest, [])) = postcard::take_from_bytes(part) else { return false };
+            self.store.expect_files(self.manifest.insert(manifest))
+        } else if is_legacy {
+            self.store.push_legacy(part)
+        } else {
+            self.store.push_encoded(part)
+        }
+    }
 }
 
 /// Inserts the fields that a configuration of [`LEGACY_VERSION`] lacks: no profiles, and 0 as the

@@ -3,8 +3,9 @@
 use crate::binary;
 use crate::checksum::crc32;
 use crate::store::state::{Cursor, Stored};
+use crate::store::values::{DamagedValue, ValueReader};
 use crate::wal::Snapshot;
-use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, MAGIC, NO_MORE_PARTS, VERSION};
+use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, LOCAL_VERSION, MAGIC, NO_MORE_PARTS, VERSION};
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use std::ops::Range;
@@ -24,6 +25,7 @@ pub struct Encoder {
     limit: usize,
     /// The start of each block reached so far. Always includes the first block.
     checkpoints: Vec<Checkpoint>,
+    is_local: bool,
 }
 
 /// A boundary between two parts, from which encoding can resume.
@@ -38,9 +40,17 @@ struct Checkpoint {
 }
 
 impl Encoder {
-    /// Creates an encoder for chunks of at most `limit` bytes. Encodes nothing yet.
+    /// Creates an encoder for a whole snapshot in chunks of at most `limit` bytes. Encodes nothing
+    /// yet.
     pub fn new(snapshot: Snapshot, limit: usize) -> Self {
-        Self { snapshot, limit: limit.max(1), checkpoints: vec![Checkpoint::default()] }
+        let checkpoints = vec![Checkpoint::default()];
+        Self { snapshot, limit: limit.max(1), checkpoints, is_local: false }
+    }
+
+    /// Like [`Encoder::new`], for a local snapshot. It reads no value file. The store must have
+    /// [saved its values](crate::store::Store::save_values), or encoding panics.
+    pub fn local(snapshot: Snapshot, limit: usize) -> Self {
+        Self { is_local: true, ..Self::new(snapshot, limit) }
     }
 
     /// Returns the chunk at `offset` and whether it is the last. Past the end, the chunk is empty.
@@ -49,7 +59,11 @@ impl Encoder {
     /// the limit. If those blocks do not reach `offset`, it returns `None` and the caller should
     /// call again. That happens when a leader resumes a transfer begun by another leader, or when
     /// many keys in a row have no part, and never at offset 0.
-    pub fn chunk(&mut self, offset: u64) -> Option<(Vec<u8>, bool)> {
+    ///
+    /// # Errors
+    ///
+    /// A cold value cannot be read. Reading them blocks.
+    pub fn chunk(&mut self, offset: u64) -> Result<Option<(Vec<u8>, bool)>, DamagedValue> {
         let mut block =
             self.checkpoints.partition_point(|checkpoint| checkpoint.offset <= offset) - 1;
         // A snapshot that has filled one chunk will probably fill the next, so preallocate.
@@ -60,15 +74,16 @@ impl Encoder {
             crc: None,
             bytes: Vec::with_capacity(capacity),
         };
-        let mut buffer = Vec::new();
+        let (mut buffer, reader) = (Vec::new(), &mut ValueReader::default());
         for _ in 0..(self.limit / self.block_bytes()).saturating_add(2) {
             let checkpoint = &self.checkpoints[block];
             block += 1;
             // Checksumming a large value again for each of its chunks would take quadratic time.
             window.crc = (block == self.checkpoints.len()).then_some(checkpoint.crc);
-            let Some(cursor) = self.write_block(checkpoint, &mut buffer, &mut window) else {
+            let Some(cursor) = self.write_block(checkpoint, &mut buffer, reader, &mut window)?
+            else {
                 window.write(&window.crc.expect("no checkpoint follows the end").to_le_bytes());
-                return Some((window.bytes, window.position <= window.range.end));
+                return Ok(Some((window.bytes, window.position <= window.range.end)));
             };
             let offset = window.position;
             self.checkpoints.extend(window.crc.map(|crc| Checkpoint { offset, crc, cursor }));
@@ -76,7 +91,7 @@ impl Encoder {
                 break;
             }
         }
-        (!window.bytes.is_empty()).then_some((window.bytes, false))
+        Ok((!window.bytes.is_empty()).then_some((window.bytes, false)))
     }
 
     fn block_bytes(&self) -> usize {
@@ -89,34 +104,41 @@ impl Encoder {
         &self,
         checkpoint: &Checkpoint,
         buffer: &mut Vec<u8>,
+        reader: &mut ValueReader,
         window: &mut Window,
-    ) -> Option<Cursor> {
+    ) -> Result<Option<Cursor>, DamagedValue> {
         let Snapshot { meta, store } = &self.snapshot;
         buffer.clear();
         if checkpoint.offset == 0 {
             buffer.extend_from_slice(MAGIC);
-            buffer.push(VERSION);
+            buffer.push(if self.is_local { LOCAL_VERSION } else { VERSION });
             append_part(&FirstPart { meta: meta.clone(), header: store.header() }, buffer);
+            if self.is_local {
+                append_part(&store.manifest(), buffer);
+            }
         }
-        for (count, (cursor, part)) in (1..).zip(store.parts_after(&checkpoint.cursor)) {
+        for (count, (cursor, mut part)) in (1..).zip(store.parts_after(&checkpoint.cursor)) {
+            if let Some(part) = part.as_mut().filter(|_| !self.is_local) {
+                store.inline_values(part, reader)?;
+            }
             match part.map(Stored) {
-                Some(part) if part.0.data_bytes() >= self.block_bytes() => {
+                Some(part) if !self.is_local && part.0.data_bytes() >= self.block_bytes() => {
                     buffer.extend((binary::length(&part) as u32).to_le_bytes());
                     window.write(buffer);
                     postcard::serialize_with_flavor(&part, window).expect("encoding is infallible");
-                    return Some(cursor);
+                    return Ok(Some(cursor));
                 }
                 Some(part) => append_part(&part, buffer),
                 None => {}
             }
             if buffer.len() >= self.block_bytes() || count == BLOCK_PARTS {
                 window.write(buffer);
-                return Some(cursor);
+                return Ok(Some(cursor));
             }
         }
         buffer.extend_from_slice(&NO_MORE_PARTS);
         window.write(buffer);
-        None
+        Ok(None)
     }
 }
 

@@ -7,6 +7,7 @@ use crate::archive::name::{Kind, TimelineId};
 use crate::archive::replay::Failure;
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
+use crate::scratch::Scratch;
 use futures_util::StreamExt as _;
 use object_store::PutPayload;
 use raft_kv_client::{BackupChunk, Client};
@@ -52,6 +53,10 @@ impl Spool {
 /// Creates a file without a name, which only this process can read.
 pub(crate) fn new_spool_file() -> Result<File, BackupError> {
     tempfile::tempfile().map_err(spool_error)
+}
+
+pub(crate) fn spill_error(error: io::Error) -> BackupError {
+    ErrorKind::Storage.because(error.to_string())
 }
 
 fn spool_error(error: io::Error) -> BackupError {
@@ -172,11 +177,15 @@ impl Archive {
         progress: &Progress,
     ) -> Result<(BackupHeader, Snapshot), Failure> {
         let (mut loader, mut done) = (Loader::new(Decoder::for_backup()), 0);
+        let mut scratch = Scratch::new(None);
         let mut contents = pin!(self.read_all(full.parts.values()));
         let unsupported = || BackupError::unsupported(&self.bucket.url);
         while let Some((part, content)) = contents.next().await {
             // The checksum has matched, so this is not damage.
             loader.push(&content?).map_err(|_| unsupported())?;
+            if let Some(store) = loader.decoder.store_mut() {
+                scratch.spill(store).map_err(spill_error)?;
+            }
             done += part.bytes;
             progress.bytes("Loading the full backup", done, full.bytes());
         }

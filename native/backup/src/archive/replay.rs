@@ -4,16 +4,19 @@ use crate::archive::Archive;
 use crate::archive::bucket::Listed;
 use crate::archive::catalog::{Chain, Timeline, describe, is_after, nearest};
 use crate::archive::envelope::Unreadable;
+use crate::archive::full::spill_error;
 use crate::content::Backup;
 use crate::error::{BackupError, ErrorKind};
 use crate::format::Checksum;
 use crate::progress::Progress;
 use crate::restore::REVISION_BUMP;
+use crate::scratch::Scratch;
 use futures_util::{Stream, StreamExt as _, stream};
 use raft_kv_core::archive::{BackupHeader, Point, Replay, Segment, Stop};
 use raft_kv_core::id::Revision;
 use raft_kv_core::store::changes::{Moment, StampedChange};
 use raft_kv_core::time::UnixTime;
+use raft_kv_core::wal::ReplayError;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_net::clock::{format_time, wall_time};
 use ring::digest::{SHA256, digest};
@@ -158,7 +161,8 @@ impl Restored {
 }
 
 impl Archive {
-    /// Rebuilds the state at `until`, or the latest one. It needs as much memory as the store.
+    /// Rebuilds the state at `until`, or the latest one. It needs memory for the keys, and a
+    /// [temporary file](Scratch) for the large values.
     ///
     /// # Errors
     /// The archive cannot be read, or lacks that state. It never returns an earlier one instead.
@@ -209,7 +213,7 @@ impl Archive {
     ) -> Result<Vec<String>, BackupError> {
         let (mut timeline, others) = self.existing_catalog(timeline).await?.0.take(since)?;
         let (mut seen, mut is_done, mut absent) = (None, false, Vec::new());
-        let mut next = since;
+        let (mut next, mut damage) = (since, None);
         while !is_done {
             // Each round replays one period, or the rest of one up to a damaged object.
             let later = || timeline.complete_fulls().find(|it| Some(it.point.revision) > seen);
@@ -230,7 +234,9 @@ impl Archive {
                     Some(Moment::Time(time)) => change.stamp.time > time,
                     None => true,
                 };
-                let flow = store.changes_after(last).filter(is_wanted).try_for_each(&mut visit);
+                let changes = store.changes_after(last);
+                let readable = changes.map_while(|it| it.inspect_err(|it| damage = Some(*it)).ok());
+                let flow = readable.filter(is_wanted).try_for_each(&mut visit);
                 is_done = flow.is_break();
                 flow
             };
@@ -242,6 +248,7 @@ impl Archive {
                 }
             }
         }
+        damage.map_or(Ok(()), Err)?;
         if seen.is_none() {
             return Err(not_restorable(&timeline, since));
         }
@@ -258,7 +265,7 @@ impl Archive {
         mut on_state: impl FnMut(&Snapshot) -> ControlFlow<()>,
     ) -> Result<(BackupHeader, Replay), Failure> {
         let (header, snapshot) = self.load(chain.full, progress).await?;
-        let mut replay = Replay::new(snapshot, until);
+        let (mut replay, mut scratch) = (Replay::new(snapshot, until), Scratch::new(None));
         let mut flow = on_state(replay.state());
         let needed =
             chain.segments.iter().take_while(|it| until.is_none_or(|at| !is_after(it.end, at)));
@@ -276,7 +283,10 @@ impl Archive {
             }
             let known = replay.state().meta.last.index.0 - stored.after.0;
             for entry in segment.entries.iter().skip(known as usize) {
-                replay.apply(entry).map_err(|_| unsupported())?;
+                replay.apply(entry).map_err(|error| match error {
+                    ReplayError::Value(damage) => damage.into(),
+                    _ => unsupported(),
+                })?;
                 flow = on_state(replay.state());
                 if flow.is_break() || replay.stop().is_some() {
                     return Ok((header, replay));
@@ -286,6 +296,7 @@ impl Archive {
                 return Err(Failure::of(object, "does not lead to the state that the cluster had"));
             }
             replay.defragment();
+            scratch.spill(replay.store_mut()).map_err(spill_error)?;
             done += object.bytes;
             progress.bytes("Replaying", done, total);
         }

@@ -46,7 +46,7 @@ impl Comparisons {
 
 impl Archive {
     /// Replays every period of all timelines, or of the one of this name, and loads every full
-    /// backup. It needs as much memory as the store.
+    /// backup. It needs as much memory and space as a [restore](Archive::restore).
     ///
     /// # Errors
     /// The archive cannot be read. Damage is a part of the result instead.

@@ -1,13 +1,14 @@
 //! The backup file format: a header, a [snapshot](raft_kv_core::wal::snapshot), padding and a
 //! SHA-256. `docs/formats.md` specifies the bytes.
 
-use super::{BLOCK_BYTES, CHECKSUM_BYTES, CHUNK_BYTES, Content, FormatError, read_chunks};
+use super::{BLOCK_BYTES, CHECKSUM_BYTES, CHUNK_BYTES, Content, Failure, FormatError, read_chunks};
 use crate::content::{Backup, Source};
 use crate::progress::Progress;
+use crate::scratch::Scratch;
 use raft_kv_core::archive::BackupHeader;
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::wal::Snapshot;
-use raft_kv_core::wal::snapshot::{Decoder, Encoder};
+use raft_kv_core::wal::snapshot::{self, Decoder, Encoder};
 use std::io::{self, Read, Seek};
 use std::iter;
 
@@ -21,9 +22,13 @@ const POSITION_MAX: u64 = 1 << 39;
 const TIME_MAX: u64 = u64::MAX / 4;
 
 /// Encodes a backup up to its checksum; see [`Format::encode`](super::Format::encode).
-pub(super) fn encode(backup: &Backup, mut on_measured: impl FnMut(usize)) -> Content<'_> {
-    let lengths = snapshot_chunks(backup).map(|chunk| chunk.len());
-    let snapshot_bytes = lengths.inspect(|it| on_measured(*it)).map(|it| it as u64).sum();
+pub(super) fn encode<'a>(
+    backup: &'a Backup,
+    failure: &Failure,
+    mut on_measured: impl FnMut(usize),
+) -> Content<'a> {
+    let snapshot_bytes = snapshot::length(&backup.snapshot.meta, &backup.snapshot.store);
+    on_measured(snapshot_bytes as usize);
     let header = BackupHeader {
         snapshot_bytes,
         source: backup.source as u64,
@@ -34,14 +39,19 @@ pub(super) fn encode(backup: &Backup, mut on_measured: impl FnMut(usize)) -> Con
     };
     let length = file_bytes(snapshot_bytes) - CHECKSUM_BYTES as u64;
     let padding = vec![0; (length - snapshot_bytes) as usize - HEADER_BYTES];
-    (length, Box::new(iter::once(header.encode()).chain(snapshot_chunks(backup)).chain([padding])))
+    let chunks = snapshot_chunks(backup, failure.clone());
+    (length, Box::new(iter::once(header.encode()).chain(chunks).chain([padding])))
 }
 
-fn snapshot_chunks(backup: &Backup) -> impl Iterator<Item = Vec<u8>> {
+fn snapshot_chunks(backup: &Backup, failure: Failure) -> impl Iterator<Item = Vec<u8>> {
     let (mut encoder, mut next) = (Encoder::new(backup.snapshot.clone(), CHUNK_BYTES), Some(0));
     iter::from_fn(move || {
         let offset = next?;
-        let (chunk, is_last) = encoder.chunk(offset).unwrap_or_default();
+        let (chunk, is_last) = encoder
+            .chunk(offset)
+            .inspect_err(|it| failure.set(Some(*it)))
+            .ok()?
+            .unwrap_or_default();
         next = (!is_last).then_some(offset + chunk.len() as u64);
         Some(chunk)
     })
@@ -64,12 +74,14 @@ pub(super) fn expected_bytes(header: &[u8; HEADER_BYTES], actual: u64) -> Option
 /// Decodes a verified file.
 pub(super) fn decode(
     file: &mut (impl Read + Seek),
+    scratch: &mut Scratch,
     progress: &Progress,
 ) -> Result<Backup, FormatError> {
     let header = BackupHeader::decode(&read_header(file)?).ok_or(FormatError::Unsupported)?;
     let mut decoder = Decoder::for_backup();
     read_chunks(file, header.snapshot_bytes, "Loading", progress, |chunk| {
-        decoder.push(chunk).map_err(|_| FormatError::Unsupported)
+        decoder.push(chunk).map_err(|_| FormatError::Unsupported)?;
+        Ok(decoder.store_mut().map_or(Ok(()), |store| scratch.spill(store))?)
     })?;
     let snapshot = decoder.finish().map_err(|_| FormatError::Unsupported)?;
     Backup::of(header, snapshot).ok_or(FormatError::Unsupported)
@@ -130,11 +142,12 @@ mod tests {
     }
 
     fn encode(backup: Backup) -> Vec<u8> {
-        Format::RaftKv.encode(&backup, drop).flat_map(|(bytes, _)| bytes).collect()
+        Format::RaftKv.encode(&backup, drop).unwrap().flat_map(|chunk| chunk.unwrap().0).collect()
     }
 
     fn read(bytes: &[u8]) -> Result<Backup, FormatError> {
-        decode(&mut io::Cursor::new(bytes), false, &Progress::new(false)).map(|(backup, _)| backup)
+        decode(&mut io::Cursor::new(bytes), false, Scratch::new(None), &Progress::new(false))
+            .map(|(backup, _)| backup)
     }
 
     fn with_new_checksum(bytes: &[u8]) -> Vec<u8> {
@@ -155,7 +168,7 @@ mod tests {
     #[test]
     fn header_matches_the_documented_format() {
         let Snapshot { meta, store } = backup(1).snapshot;
-        let snapshot = raft_kv_core::wal::snapshot::encode(&meta, &store);
+        let snapshot = snapshot::encode(&meta, &store);
         let fields = [snapshot.len() as u64, 1, 1_000, 9, 1, 2].map(u64::to_le_bytes);
         let start = [b"RAFTKVB\x01", fields.as_flattened(), &snapshot].concat();
         assert!(encode(backup(1)).starts_with(&start));

@@ -6,6 +6,7 @@
 use crate::api::Api;
 use crate::background;
 use crate::inbox::{Inbound, Responder};
+use crate::storage::values::damage_in;
 use axum::body::Bytes;
 use futures_util::SinkExt;
 use raft_kv_backup::{Chunk, Format};
@@ -95,8 +96,9 @@ impl BackupStream {
         let clone = clone.await.map_err(|_| Error::Incomplete)?;
         let snapshot = &clone.snapshot;
         snapshot.store.auth().require_root(caller)?;
-        let is_large =
-            snapshot.store.capacity().is_some_and(|it| snapshot.store.total_bytes() > it / 2);
+        let store = &snapshot.store;
+        let is_large = store.capacity().is_some_and(|it| store.unused_bytes() < it / 2)
+            || store.disk_limit().is_some_and(|it| store.total_bytes() > it / 2);
         let permits = if is_large { BACKUPS_MAX as u32 } else { 1 };
         let permit = api.backups.0.clone().try_acquire_many_owned(permits).map_err(|_| BUSY)?;
         let point @ Point { revision, .. } = Point::of(snapshot);
@@ -124,7 +126,8 @@ impl BackupStream {
             };
             if let Err(error) = clone.stream(cluster, format, send) {
                 info!(%revision, "backup abandoned: {error}");
-                let _ = sender.blocking_send(Err(Error::DiskFull));
+                let error = damage_in(&error).map_or(Error::DiskFull, |_| Error::Damaged);
+                let _ = sender.blocking_send(Err(error));
             }
             drop(permit);
         };

@@ -24,6 +24,7 @@ use prometheus_client::registry::Registry;
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Purpose;
 use raft_kv_core::raft::RoleName;
+use raft_kv_core::request::Wait;
 use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::backups::Backups;
@@ -226,6 +227,10 @@ fn consensus(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     });
     let help = "On a leader, the time since a follower's last response.";
     out.gauges("raft_kv_follower_last_contact_seconds", help, contacts)?;
+    let waits = Wait::ALL.into_iter().zip(status.waits.waited_us);
+    let waits = waits.map(|(it, us)| (vec![("reason", it.code().to_owned())], us as f64 / 1e6));
+    let help = "The time for which writes have waited before the log, by reason.";
+    out.counters("raft_kv_write_wait_seconds_total", help, waits)?;
     let alarms = Alarm::ALL.map(|alarm| {
         (vec![("alarm", alarm.code().to_owned())], u64::from(alarm.is_raised(status)))
     });
@@ -233,7 +238,7 @@ fn consensus(out: &mut Output<'_>, status: &Status) -> fmt::Result {
 }
 
 fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Result {
-    let store = &status.store;
+    let (store, values) = (&status.store, status.store.values);
     for (name, help, value) in [
         ("raft_kv_keys", "The number of keys.", status.keys),
         ("raft_kv_store_bytes", "The size of the store, with its history.", store.bytes),
@@ -242,6 +247,16 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
         ("raft_kv_compact_revision", "The oldest readable revision.", store.compact_revision.0),
         ("raft_kv_undo_oldest_revision", "How far back undo reaches.", store.oldest_revision.0),
         ("raft_kv_undo_bytes", "The size of the undo files.", store.undo_bytes),
+        (
+            "raft_kv_store_memory_used_bytes",
+            "What its keys take of memory.",
+            store.memory_used_bytes,
+        ),
+        ("raft_kv_cache_bytes", "The memory of large values.", values.cache_bytes),
+        ("raft_kv_cache_limit_bytes", "The size of the cache.", values.cache_bytes_max),
+        ("raft_kv_unsaved_bytes", "The memory of values not yet in files.", values.unsaved_bytes),
+        ("raft_kv_value_file_bytes", "The size of the value files.", values.file_bytes),
+        ("raft_kv_damaged_value_files", "Value files that await a repair.", values.damaged_files),
         ("raft_kv_leases", "The number of leases.", store.leases),
         ("raft_kv_watches", "The number of watches at this node.", store.watches),
     ] {
@@ -249,6 +264,12 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
     }
     let help = "Times that the capacity forced out history before its retention ended.";
     out.counters("raft_kv_history_evictions_total", help, [(Vec::new(), store.history_evictions)])?;
+    let help = "Values that were read from a file for clients.";
+    out.counters("raft_kv_cache_misses_total", help, [(Vec::new(), values.misses)])?;
+    let help = "Reads that have found a value file damaged.";
+    out.counters("raft_kv_damaged_reads_total", help, [(Vec::new(), values.failed_reads)])?;
+    let memory = store.memory_limit_bytes.map(|bytes| (Vec::new(), bytes as f64));
+    out.gauges("raft_kv_store_memory_limit_bytes", "What the nodes' memory can hold.", memory)?;
     let Backups { single, continuous } = status.backups;
     let ages =
         [("single", single), ("continuous", continuous)].into_iter().filter_map(|(kind, it)| {

@@ -63,6 +63,7 @@ fn describe(request: &Request) -> Option<String> {
         Request::Write { write: Write::Compact { revision }, .. } => {
             format!("compact to revision {revision}")
         }
+        Request::Write { write: Write::Purge, .. } => "purge the history".to_owned(),
         Request::Write { write: Write::Raise(alarm), .. } => format!("raise alarm {alarm}"),
         Request::Write { write: Write::Disarm(alarm), .. } => format!("disarm alarm {alarm}"),
         Request::Write { write: Write::RevokeOwned(it), .. } => {

@@ -26,7 +26,7 @@ const FIELD_NAME_BYTES: usize = 64;
 pub(super) struct Clients {
     budget: Arc<MemoryBudget>,
     inbox: Inbox,
-    event_bytes: fn(&KeyChange) -> usize,
+    event_bytes: fn(&KeyChange, [usize; 2]) -> usize,
     requests: HashMap<Ticket, (Responder, RequestKind, Reservation)>,
     streams: HashMap<Ticket, Stream>,
 }
@@ -194,9 +194,13 @@ impl Accounts for Clients {
         }
     }
 
-    fn encoded_bytes(&self, stream: Ticket, change: &KeyChange) -> usize {
+    fn encoded_bytes(&self, stream: Ticket, change: &KeyChange, cold_bytes: [usize; 2]) -> usize {
         let is_json = self.streams.get(&stream).is_some_and(|it| it.sink.format == Format::Gateway);
-        (self.event_bytes)(change) + if is_json { FIELD_NAME_BYTES } else { 0 }
+        (self.event_bytes)(change, cold_bytes) + if is_json { FIELD_NAME_BYTES } else { 0 }
+    }
+
+    fn discard(&mut self, stream: Ticket) {
+        self.streams.get_mut(&stream).and_then(|stream| stream.charges.pop_back());
     }
 
     fn add_work(&mut self, flow: Flow, units: usize) {

@@ -7,6 +7,7 @@ use crate::background;
 use crate::fatal::Fatal;
 use crate::inbox::{Inbound, Inbox};
 use crate::storage::recovery::StoredState;
+use crate::storage::values::ValueFiles;
 use raft_kv_core::replica::Dropped;
 use std::io;
 use std::sync::Arc;
@@ -42,6 +43,7 @@ impl Loader {
     pub(crate) fn load(
         &mut self,
         state: StoredState,
+        values: Arc<ValueFiles>,
         inbox: Inbox,
         fatal: Fatal,
     ) -> io::Result<()> {
@@ -54,7 +56,7 @@ impl Loader {
                 info!(size_mib, "loading the snapshot; client requests wait until it is loaded");
             }
             let last = state.last();
-            let result = state.read(|| wanted.strong_count() > 0);
+            let result = state.read(&values, inbox.limits().values, || wanted.strong_count() > 0);
             if size_mib > 0 && result.is_ok() {
                 info!("snapshot loaded");
             }

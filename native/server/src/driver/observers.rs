@@ -132,6 +132,7 @@ mod tests {
             txn_limits: Default::default(),
             first_cluster: Default::default(),
             wall_time_lead_seconds: 0,
+            waits: Default::default(),
         };
         let (events, sent) = (Vec::new(), Vec::new());
         StatusReport { at, status, events, sent, omitted: 0, missed: 0 }

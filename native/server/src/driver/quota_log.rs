@@ -28,9 +28,11 @@ impl QuotaLog {
         budget: &MemoryBudget,
     ) {
         let Some(capacity) = store.capacity_bytes else { return };
-        if self.capacity.replace(capacity) != Some(capacity) && capacity < settings.limit_bytes() {
+        let memory = store.memory_limit_bytes.unwrap_or(capacity);
+        let own = settings.capacity_bytes.min(settings.limit_bytes());
+        if self.capacity.replace(memory) != Some(memory) && memory < own {
             info!(
-                "the cluster's capacity is {capacity} bytes, less than this node's; it rises once \
+                "the cluster's capacity is {memory} bytes, less than this node's; it rises once \
                  every member has connected with more memory, and has the disk space"
             );
         }
@@ -48,8 +50,8 @@ impl QuotaLog {
             && self.eviction_throttle.allows()
         {
             warn!(
-                "the capacity of {capacity} bytes has forced out history older than {} s, so paged \
-                 lists and resumed watches may fail as compacted; give every node more memory, or \
+                "the capacity has forced out history older than {} s, so paged lists and resumed \
+                 watches may fail as compacted; give every node more memory or disk space, or \
                  check {}, which has sent this node the most",
                 seconds + 1,
                 budget.largest_sender()

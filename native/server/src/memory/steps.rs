@@ -36,7 +36,7 @@ impl Step {
     /// What the node does, for the warning.
     pub(crate) fn action(self) -> &'static str {
         match self {
-            Self::Release => "returns free memory to the system",
+            Self::Release => "empties its cache, and returns free memory to the system",
             Self::CloseAnonymous => "closes connections without a log-in",
             Self::RefuseWork => "refuses new reads, puts and watches",
             Self::CloseLargest => "closes the connections of the largest consumers",

@@ -7,7 +7,7 @@ use crate::options::NodeOptions;
 use crate::settings::Settings;
 use crate::storage::capacity::DiskSpace;
 use crate::storage::layout;
-use crate::storage::undo::UndoFiles;
+use crate::storage::undo::{self, UndoFiles};
 use raft_kv_core::replica::UndoInput;
 use raft_kv_core::wal::SEGMENT_BYTES;
 use std::sync::Arc;
@@ -22,30 +22,59 @@ const DISK_INTERVAL: Duration = Duration::from_millis(250);
 /// The capacity that even the smallest disk allows, in bytes.
 const DISK_CAPACITY_MIN: u64 = 4 << 20;
 
+/// What is assumed where a file system reports no size: etcd's suggested maximum.
+const UNKNOWN_DISK_CAPACITY: u64 = 8 << 30;
+
 /// The capacity, in whole MiB, for a node that may use `bytes` of its disk. Besides the current
-/// segment and the spares, the disk must hold two snapshots and the log between them.
+/// segment and the spares, the disk must hold value files that are half dead, a snapshot on its
+/// way to or from another node, and the log.
 fn fitting(bytes: u64) -> u64 {
     DISK_CAPACITY_MIN.max((bytes.saturating_sub(4 * SEGMENT_BYTES) / 4) >> 20 << 20)
 }
 
-/// The node's capacity in bytes. It follows the size of the disk and not its free space, because a
-/// voter that starts on a full disk must not lower the capacity of the others.
-pub(super) fn own_bytes(plan: MemoryPlan, options: &NodeOptions) -> u64 {
-    let disk = DiskSpace::measure(&layout::member(&options.data_dir))
-        .map_or(u64::MAX, |disk| fitting(disk.total));
-    options.capacity_bytes.unwrap_or(plan.capacity_bytes().min(disk))
+/// What a node can hold, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Own {
+    /// Its capacity, without large values.
+    pub(super) memory_bytes: u64,
+    /// With them. It follows the size of the disk and not its free space, because a voter that
+    /// starts on a full disk must not lower the limit of the others. `None` in some tests.
+    pub(super) disk_bytes: Option<u64>,
+    /// What the free space allows at the start.
+    pub(super) available_bytes: u64,
+}
+
+impl Own {
+    pub(super) fn measure(plan: MemoryPlan, options: &NodeOptions) -> Self {
+        if let Some(bytes) = options.capacity_bytes {
+            return Self { memory_bytes: bytes, disk_bytes: None, available_bytes: bytes };
+        }
+        let path = layout::member(&options.data_dir);
+        let disk = DiskSpace::measure(&path);
+        let size = disk.map_or(UNKNOWN_DISK_CAPACITY, |disk| fitting(disk.total));
+        let usable = |disk: DiskSpace| {
+            disk.free.saturating_add(disk.own[1]).saturating_add(undo::bytes_in(&path))
+        };
+        let available_bytes = disk.map_or(size, |disk| fitting(usable(disk)).min(size));
+        Self {
+            memory_bytes: plan.capacity_bytes().min(size),
+            disk_bytes: Some(size),
+            available_bytes,
+        }
+    }
 }
 
 /// Measures the space of the data directory forever, and tells the driver of significant changes.
 /// Another thread measures, because a hung disk must not stop the driver.
 pub(super) async fn measure_disk(
+    own: Own,
     settings: Arc<Settings>,
     metrics: Arc<Metrics>,
     undo: Arc<UndoFiles>,
     inbox: Inbox,
 ) {
-    let mut capacity = settings.capacity_bytes;
-    let own = capacity;
+    let (mut capacity, mut is_short) = (own.available_bytes, false);
+    let (memory, own) = (own.memory_bytes, own.disk_bytes.unwrap_or(own.memory_bytes));
     loop {
         let (path, undo_before) = (layout::member(&settings.options.data_dir), undo.bytes());
         let disk = spawn_blocking(move || DiskSpace::measure(&path)).await.ok().flatten();
@@ -59,14 +88,14 @@ pub(super) async fn measure_disk(
             let [low, high] = disk.own.map(|bytes| fitting(free.saturating_add(bytes)).min(own));
             let has_grown = low > capacity && (low == own || low - capacity > capacity / 16);
             if has_grown || high < capacity - capacity / 16 {
-                if capacity == own {
-                    warn!(
-                        "the disk has space for a capacity of only {high} bytes, which applies if \
-                         a majority has no more; free some space, or enlarge the disk"
-                    );
-                }
                 capacity = if has_grown { low } else { high };
                 inbox.send(Inbound::DiskCapacity(capacity)).await;
+            }
+            if !std::mem::replace(&mut is_short, capacity < memory) && is_short {
+                warn!(
+                    "the disk has space for a capacity of only {capacity} bytes, which applies if \
+                     a majority has no more; free some space, or enlarge the disk"
+                );
             }
         }
         sleep(DISK_INTERVAL).await;

@@ -6,6 +6,7 @@ use crate::error::NodeError;
 use crate::net::limits::SLOT_BYTES;
 use raft_kv_core::config::{Limits, REQUEST_BYTES_DEFAULT};
 use raft_kv_core::fair::share_max;
+use raft_kv_core::store::values::ValueLimits;
 
 /// This fraction of the memory is given to nobody. It absorbs wrong estimates, and leaves the
 /// [backstop](super::backstop) time to act.
@@ -39,9 +40,9 @@ fn replication_bytes(bytes_max: usize) -> u64 {
 
 /// The memory that a node divides between the store, the log and its connections.
 ///
-/// The clients get a quarter. Of what the margin and the base leave, 5/7 are the capacity. The rest
-/// is for the log, the history beyond the capacity, and the versions that only a snapshot or a
-/// backup still has.
+/// The clients get a quarter. Of what the margin and the base leave, 5/7 are the capacity,
+/// which the keys share with the cache. The rest is for the log, the history beyond the capacity,
+/// and the versions that only a snapshot or a backup still has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryPlan {
     capacity_bytes: usize,
@@ -106,6 +107,12 @@ impl MemoryPlan {
             snapshot_log_entries: default.snapshot_log_entries.min(entries(log_bytes)),
             log_keep_bytes: default.log_keep_bytes.min(log_bytes_max / 4),
             log_bytes_max,
+            // The unsaved values share their memory with the log, as long as that has them.
+            values: ValueLimits {
+                cache_bytes: default.values.cache_bytes.min(self.capacity_bytes as u64 / 4),
+                unsaved_bytes_max: log_bytes_max as u64,
+                ..default.values
+            },
             write_window_bytes: default.write_window_bytes.min(window_bytes),
             inflight_bytes_max: default.inflight_bytes_max.min(window_bytes),
             requests_max: 2 * self.capacity(None).budget_bytes / REQUEST_BYTES,
@@ -152,11 +159,11 @@ mod tests {
 
     #[test]
     fn limits_are_lowered_only_on_a_small_machine() {
-        let large @ Limits { reply_bytes_max, requests_max, log_bytes_max, .. } =
+        let large @ Limits { reply_bytes_max, requests_max, log_bytes_max, values, .. } =
             MemoryPlan::new(16 << 30).limits();
         assert_eq!(
             large,
-            Limits { reply_bytes_max, requests_max, log_bytes_max, ..Limits::default() }
+            Limits { reply_bytes_max, requests_max, log_bytes_max, values, ..Limits::default() }
         );
         assert_eq!(log_bytes_max, (7_257 << 20) / 8);
         let Limits { snapshot_log_bytes, log_keep_bytes, write_window_bytes, .. } =

@@ -8,9 +8,11 @@
 //! | `segment-<number>.wal` | a log segment |
 //! | `retired-<number>.wal` | a segment that is kept only for followers and archivers that lag |
 //! | `snapshot-<term>-<index>.snap` | a snapshot |
+//! | `values-<number>.val` | large values, see [`values`](super::values) |
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `damaged-<name>` | a file of an earlier incarnation, kept until this one is a voter |
 //! | `raft-kv.history` | events and samples, see [`history_file`](super::history_file) |
+//! | `purged` | which purge is complete |
 //! | `undo/` | compacted changes, see [`undo`](super::undo) |
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
 //!
@@ -234,6 +236,11 @@ impl DataDir {
 /// It cannot be created.
 pub fn create_empty(path: &Path) -> Result<(), NodeError> {
     if path.exists() { Ok(()) } else { DataDir::create(path).map(drop) }
+}
+
+/// The path of a value file among the node's files in `dir`.
+pub(super) fn value_file(dir: &Path, number: u64) -> PathBuf {
+    dir.join(format!("values-{number:016x}.val"))
 }
 
 /// Makes earlier creations, renames and deletions in the directory `path` durable.

@@ -8,14 +8,18 @@ use crate::storage::recovery::{
     unsupported_error,
 };
 use raft_kv_backup::Progress;
-use raft_kv_backup::{Backup, Source};
+use raft_kv_backup::{Backup, Scratch, Source};
+use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{EntryId, NodeId};
 use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_core::wal::{ReplayError, Snapshot};
 use raft_kv_net::clock::format_time;
 use std::cell::Cell;
 use std::mem;
 use std::path::Path;
+
+/// How many lost keys a warning names.
+const NAMED_KEYS_MAX: usize = 100;
 
 /// Returns the node that owns the directory at `path`, and its state with the whole log applied.
 ///
@@ -55,7 +59,7 @@ pub fn read(
         Content::Empty => return Err(no_state()),
         Content::Corrupt { reason, .. } => Err(RecoveryError::Corrupt(reason)),
     };
-    let (Salvaged { identity, mut state, entries, commit }, damage) = match whole {
+    let (Salvaged { identity, mut state, entries, commit }, mut damage) = match whole {
         Ok(whole) => (whole, None),
         Err(RecoveryError::Corrupt(reason)) if salvages => {
             let has_state =
@@ -64,21 +68,29 @@ pub fn read(
             let nothing = || corrupt(path, &format!("{reason}, and nothing can be rescued"));
             (salvaged.ok_or_else(nothing)?, Some(reason))
         }
-        Err(RecoveryError::Corrupt(reason)) => {
-            let mut error = corrupt(path, &reason);
-            error.message += ", or rescue the writes before the damage with export --salvage";
-            return Err(error);
-        }
+        Err(RecoveryError::Corrupt(reason)) => return Err(rescuable(path, &reason)),
         Err(RecoveryError::Unsupported(file, format)) => {
             return Err(unsupported_error(&file, format));
         }
         Err(RecoveryError::Unreadable(file, error)) => return Err(io_error("read", &file, &error)),
     };
-    let total = entries.len() as u64;
+    let (total, mut scratch) = (entries.len() as u64, Scratch::new(None));
     let (mut committed_index, mut committed_revision) =
         (state.meta.last.index, state.store.revision());
     for (done, entry) in (1..).zip(entries) {
-        state.apply(&entry).map_err(|format| unsupported_error(path, format))?;
+        let before = salvages.then(|| state.clone());
+        match (state.apply(&entry), before) {
+            (Ok(()), _) => {}
+            (Err(ReplayError::Unsupported(format)), _) => {
+                return Err(unsupported_error(path, format));
+            }
+            (Err(error), None) => return Err(rescuable(path, &error.to_string())),
+            (Err(error), Some(before)) => {
+                (state, damage) = (before, Some(error.to_string()));
+                break;
+            }
+        }
+        scratch.spill(&mut state.store).map_err(|error| NodeError::other(error.to_string()))?;
         if state.meta.last.index <= commit {
             (committed_index, committed_revision) = (state.meta.last.index, state.store.revision());
         }
@@ -87,7 +99,12 @@ pub fn read(
     if state.meta.last == EntryId::default() {
         return Err(no_state());
     }
-    let warnings = Vec::from_iter(damage.map(|reason| loss(&reason, &state)));
+    let mut warnings = Vec::from_iter(damage.map(|reason| loss(&reason, &state)));
+    if salvages {
+        warnings.extend(state.store.drop_damaged().map(|keys| lost_keys(&keys)));
+    } else if let Err(damage) = state.store.verify_values() {
+        return Err(rescuable(path, &damage.to_string()));
+    }
     let backup = Backup::new(Source::DataDirectory, identity.cluster, state);
     Ok((identity.node, Backup { committed_index, committed_revision, warnings, ..backup }))
 }
@@ -103,6 +120,17 @@ fn loss(reason: &str, state: &Snapshot) -> String {
     )
 }
 
+/// Says what is gone after [`Store::drop_damaged`](raft_kv_core::store::Store::drop_damaged).
+fn lost_keys(keys: &[Bytes]) -> String {
+    let named = keys.iter().take(NAMED_KEYS_MAX).map(|key| format!("\"{}\"", key.escape_ascii()));
+    let more = if keys.len() > NAMED_KEYS_MAX { ", ..." } else { "" };
+    format!(
+        "a value file is damaged, so the whole history and {} keys are lost: [{}{more}]",
+        keys.len(),
+        named.collect::<Vec<_>>().join(", ")
+    )
+}
+
 fn load(snapshot: StoredSnapshot, progress: &Progress) -> Result<Snapshot, RecoveryError> {
     let (done, total) = (Cell::new(0), snapshot.size_mib() << 20);
     snapshot.read(|| {
@@ -110,6 +138,12 @@ fn load(snapshot: StoredSnapshot, progress: &Progress) -> Result<Snapshot, Recov
         done.update(|done| done + READ_CHUNK_BYTES as u64);
         true
     })
+}
+
+fn rescuable(path: &Path, reason: &str) -> NodeError {
+    let mut error = corrupt(path, reason);
+    error.message += ", or rescue the writes before the damage with export --salvage";
+    error
 }
 
 fn corrupt(path: &Path, reason: &str) -> NodeError {

@@ -183,7 +183,9 @@ fn write_snapshot(file: &mut File, snapshot: Snapshot, progress: &Progress) -> i
     let total = snapshot.store.bytes() as u64;
     let (mut encoder, mut offset) = (Encoder::new(snapshot, CHUNK_BYTES), 0);
     loop {
-        let Some((chunk, is_last)) = encoder.chunk(offset) else { continue };
+        let Some((chunk, is_last)) = encoder.chunk(offset).map_err(io::Error::other)? else {
+            continue;
+        };
         file.write_all(&chunk)?;
         offset += chunk.len() as u64;
         progress.bytes("Writing", offset, total);

@@ -19,6 +19,7 @@ pub(super) enum Name {
     Segment(u64),
     Retired(u64),
     Snapshot(EntryId),
+    Values(u64),
     Spare,
     Temporary,
     Quarantined,
@@ -29,7 +30,10 @@ impl Name {
     pub(super) fn of(path: &Path) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         if let Some(name) = name.strip_suffix(".tmp") {
-            let is_own = !matches!(Self::plain(name)?, Self::Segment(_) | Self::Retired(_));
+            let is_own = !matches!(
+                Self::plain(name)?,
+                Self::Segment(_) | Self::Retired(_) | Self::Values(_)
+            );
             is_own.then_some(Self::Temporary)
         } else if let Some(name) = name.strip_prefix(QUARANTINE_PREFIX) {
             let name = name.strip_prefix(QUARANTINE_PREFIX).unwrap_or(name);
@@ -48,6 +52,8 @@ impl Name {
             hex(number).map(Self::Retired)
         } else if let Some(number) = between("spare-", ".wal") {
             hex(number).map(|_| Self::Spare)
+        } else if let Some(number) = between("values-", ".val") {
+            hex(number).map(Self::Values)
         } else if let Some(id) = between("snapshot-", ".snap") {
             let (term, index) = id.split_once('-')?;
             Some(Self::Snapshot(EntryId::new(hex(term)?, hex(index)?)))

@@ -9,6 +9,7 @@ use crate::storage::capacity::free_and_total_bytes;
 use crate::storage::datadir::create_private;
 use crate::storage::pacing::Allowance;
 use crate::storage::preallocate::delete_chunk;
+use crate::storage::values::damage_in;
 use crate::storage::writer::WriterHandle;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::ChunkRequest;
@@ -54,6 +55,7 @@ impl Outgoing {
         let (sender, receiver) = sync_channel(REQUESTS_MAX);
         let (allowance, path) = (writer.pacer.register(&snapshot.store), writer.dir.new_spool());
         let shortages = (writer.shortages.clone(), writer.shortages.load(Ordering::Relaxed));
+        let values = writer.values.clone();
         background::spawn("send", move || {
             let last = snapshot.meta.last;
             let mut transfer =
@@ -61,6 +63,7 @@ impl Outgoing {
             let ended = transfer.run(snapshot, chunk_bytes, allowance);
             if let Err(Stop::Failed(error)) = ended {
                 warn!("a snapshot transfer starts again ({error}); check the disk and its space");
+                values.report_if_damaged(&error);
                 (transfer.report)(Fetched::SpoolLost(last));
             }
             remove(&transfer.path);
@@ -115,11 +118,12 @@ impl<F: Fn(Fetched)> Transfer<F> {
         let spooled = match self.write(&mut encoder, bytes, &allowance) {
             Ok(spooled) => spooled,
             Err(Stop::Discarded) => return Ok(()),
+            Err(Stop::Failed(error)) if damage_in(&error).is_some() => return Err(error.into()),
             Err(Stop::Failed(error)) => {
                 let _ = fs::remove_file(&self.path);
                 while !allowance.is_costly() {
                     self.receive(CLONE_POLL_INTERVAL)?;
-                    self.answer(|offset| Ok(encoder.chunk(offset)))?;
+                    self.answer(|offset| encoder.chunk(offset).map_err(io::Error::other))?;
                 }
                 return Err(error.into());
             }
@@ -143,7 +147,9 @@ impl<F: Fn(Fetched)> Transfer<F> {
         let (mut file, mut chunks, mut end) = (create_private(&self.path)?, Vec::new(), 0);
         loop {
             self.receive(Duration::ZERO)?;
-            let Some((chunk, is_last)) = encoder.chunk(end) else { continue };
+            let Some((chunk, is_last)) = encoder.chunk(end).map_err(io::Error::other)? else {
+                continue;
+            };
             self.check_space(0)?;
             file.write_all(&chunk)?;
             // The file need not be durable, but a large write-back would delay the log's fsyncs.

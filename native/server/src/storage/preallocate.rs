@@ -64,6 +64,8 @@ pub(super) struct Preallocator {
     retry_at: Option<Instant>,
     /// Whether a snapshot is using the space of spares, which must not be taken back meanwhile.
     is_lending: bool,
+    /// No segment with a lower number is recycled.
+    first_recycled: u64,
     /// When a spare was last taken.
     taken_at: Instant,
     tasks: SyncSender<Task>,
@@ -119,6 +121,7 @@ impl Preallocator {
             obsolete: Vec::new(),
             retry_at: None,
             is_lending: false,
+            first_recycled: 0,
             taken_at: Instant::now(),
             tasks,
             done,
@@ -214,6 +217,25 @@ impl Preallocator {
         self.schedule();
     }
 
+    /// Deletes the segments before number `first` instead of recycling them, including those that
+    /// are spares already.
+    pub(super) fn recycle_only_from(&mut self, first: u64) {
+        self.first_recycled = first;
+        self.drop_old_spares();
+        self.schedule();
+    }
+
+    fn drop_old_spares(&mut self) {
+        // The names sort by number.
+        let (old, created) = (self.dir.spare(self.first_recycled), self.created_names());
+        self.obsolete.extend(self.ready.extract_if(.., |it| *it < old && !created.contains(it)));
+    }
+
+    /// Whether segments and snapshots are being renamed.
+    pub(super) fn is_retiring(&self) -> bool {
+        self.retirement.is_some() || matches!(self.running, Some(Task::Retire(_)))
+    }
+
     /// Schedules files for deletion.
     pub(super) fn remove(&mut self, files: Vec<PathBuf>) {
         self.obsolete.extend(files);
@@ -259,6 +281,7 @@ impl Preallocator {
             Ok(TaskOutput { spares, obsolete }) => {
                 self.ready.extend(spares);
                 self.obsolete.extend(obsolete);
+                self.drop_old_spares();
             }
             Err(error) if is_creating && is_full(&error) => {
                 self.retry_at = Some(Instant::now() + DISK_FULL_RETRY);

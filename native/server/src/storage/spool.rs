@@ -2,6 +2,7 @@
 
 use crate::storage::datadir::create_private;
 use crate::storage::pacing::Allowance;
+use crate::storage::values::ValueFiles;
 use crate::storage::writer::WriterHandle;
 use raft_kv_backup::{Backup, Chunk, Format, Source};
 use raft_kv_core::id::ClusterId;
@@ -9,6 +10,7 @@ use raft_kv_core::wal::Snapshot;
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use tracing::warn;
 
 /// The size of the chunks that are read from the temporary file.
@@ -24,6 +26,7 @@ pub struct StateClone {
     pub(crate) snapshot: Snapshot,
     allowance: Allowance,
     spool: PathBuf,
+    values: Arc<ValueFiles>,
 }
 
 /// Removes the temporary file when it is dropped. It has a name so that it counts as the node's
@@ -39,7 +42,7 @@ impl Drop for Spool {
 impl StateClone {
     pub(crate) fn new(snapshot: Snapshot, writer: &WriterHandle) -> Self {
         let allowance = writer.pacer.register(&snapshot.store);
-        Self { snapshot, allowance, spool: writer.dir.new_spool() }
+        Self { snapshot, allowance, spool: writer.dir.new_spool(), values: writer.values.clone() }
     }
 
     /// Passes the backup to `send`, which returns a chunk that the client has not taken within a
@@ -47,24 +50,38 @@ impl StateClone {
     /// directory, so that the client holds neither memory nor the log.
     ///
     /// # Errors
-    /// That of `send`, or of the file.
+    /// That of `send` or of the file, or a value is [damaged](super::values::damage_in).
     pub(crate) fn stream(
         self,
         cluster: ClusterId,
         format: Format,
         send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
     ) -> io::Result<()> {
-        let Self { snapshot, allowance, spool } = self;
-        // The state is encoded twice.
+        let values = self.values.clone();
+        self.encode(cluster, format, send).inspect_err(|error| values.report_if_damaged(error))
+    }
+
+    fn encode(
+        self,
+        cluster: ClusterId,
+        format: Format,
+        send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
+    ) -> io::Result<()> {
+        let Self { snapshot, allowance, spool, .. } = self;
+        // Each byte is measured first, and encoded later.
         let advance = |bytes| _ = allowance.advance(bytes / 2);
         let backup = Backup::new(Source::Cluster, cluster, snapshot);
         if let Some(warning) = format.warning(&backup) {
             warn!("in the snapshot, {warning}");
         }
-        let (mut chunks, mut unsent) = (format.encode(&backup, advance), None);
+        let (mut chunks, mut unsent) =
+            (format.encode(&backup, advance).map_err(io::Error::other)?, None);
         while unsent.is_none() || !allowance.is_costly() {
-            let next = || chunks.next().inspect(|(bytes, _)| advance(bytes.len()));
-            let Some(chunk) = unsent.or_else(next) else { return Ok(()) };
+            if unsent.is_none() {
+                unsent = chunks.next().transpose().map_err(io::Error::other)?;
+                unsent.iter().for_each(|(bytes, _)| advance(bytes.len()));
+            }
+            let Some(chunk) = unsent else { return Ok(()) };
             unsent = send(chunk)?;
         }
         let spool = Spool(spool);
@@ -82,7 +99,8 @@ impl StateClone {
             io::Result::Ok(unsent.is_some())
         };
         let mut written = 0;
-        for (bytes, _) in chunks {
+        for chunk in chunks {
+            let (bytes, _) = chunk.map_err(io::Error::other)?;
             (&file).write_all(&bytes)?;
             advance(bytes.len());
             written += bytes.len();

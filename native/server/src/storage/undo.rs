@@ -13,6 +13,7 @@ use crate::fatal::Fatal;
 use crate::identity::Identity;
 use crate::storage::datadir::{DIRECTORY_MODE, DataDir, create_private, is_full};
 use crate::storage::name::hex;
+use crate::storage::values::damage_in;
 use crate::storage::writer::disk_error;
 use crate::throttle::Throttle;
 use crate::{background, descriptors};
@@ -20,7 +21,7 @@ use raft_kv_core::blocks::{Damaged, NoSpace, Sealed};
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::replica::UndoInput;
 use raft_kv_core::store::undo::{
-    Removal, UndoDirectory, UndoFile, UndoHistory, UndoSettings, UndoTask, UndoWrite,
+    Removal, UndoDirectory, UndoFailure, UndoFile, UndoHistory, UndoSettings, UndoTask, UndoWrite,
 };
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -115,6 +116,12 @@ impl UndoFiles {
     fn sync(&self) -> io::Result<()> {
         descriptors::retry(|| File::open(&self.path))?.sync_all()
     }
+}
+
+/// The total length of the undo files among the node's files in `dir`, before they are opened.
+pub(crate) fn bytes_in(dir: &Path) -> u64 {
+    let entries = fs::read_dir(dir.join(FOLDER)).into_iter().flatten();
+    entries.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len())).sum()
 }
 
 fn revision_in(name: &str) -> Option<Revision> {
@@ -247,9 +254,12 @@ impl UndoWriter {
                     Ok(file) => Ok(UndoInput::Written(Box::new(file))),
                     Err(error) if is_full(&error) => {
                         self.warn(last, Removal::Space);
-                        Ok(UndoInput::Failed(last))
+                        Ok(UndoInput::Failed(last, UndoFailure::NoSpace))
                     }
-                    Err(error) => Err(error),
+                    Err(error) => damage_in(&error).ok_or(error).map(|damage| {
+                        self.warn(last, Removal::Damage);
+                        UndoInput::Failed(last, UndoFailure::Damaged(damage))
+                    }),
                 };
                 (last, input.map(Some))
             }
@@ -285,7 +295,10 @@ impl UndoWriter {
                 if failure.is_some() { Err(NoSpace) } else { Ok(()) }
             };
             let result = write.run(&*self.files, &mut sink);
-            written = Some(result.map_err(|_| failure.unwrap_or(ErrorKind::StorageFull.into()))?);
+            written = Some(result.map_err(|cause| match cause {
+                UndoFailure::Damaged(damage) => io::Error::other(damage),
+                UndoFailure::NoSpace => failure.unwrap_or(ErrorKind::StorageFull.into()),
+            })?);
             Ok(())
         });
         if let Err(error) = stored.and_then(|()| self.files.sync()) {
@@ -315,9 +328,9 @@ impl UndoWriter {
     /// Logs that the history up to revision `last` goes before its time.
     fn warn(&self, last: Revision, reason: Removal) {
         let cause = match reason {
-            Removal::Merged | Removal::Expired => return,
+            Removal::Merged | Removal::Expired | Removal::Purged => return,
             Removal::Space => "it may take only a tenth of the disk, and less if that is short",
-            Removal::Damage => "an undo file is damaged or missing; check the disk",
+            Removal::Damage => "an undo file or a value file is damaged or missing; check the disk",
             Removal::Gap => "a leader's snapshot or a missing file has left a gap after it",
         };
         if self.warnings.allows() {

@@ -5,6 +5,7 @@
 //! node: the state after a failed fsync is unknown, and a retry can falsely succeed. So
 //! does the removal of a file that recovery needs, which is checked after every fsync.
 
+mod purge;
 mod saves;
 
 use crate::descriptors;
@@ -18,8 +19,11 @@ use crate::storage::old_entries::{FoundLog, OldEntries};
 use crate::storage::pacing::{Allowance, Pacer};
 use crate::storage::preallocate::Preallocator;
 use crate::storage::undo::UndoQueue;
+use crate::storage::values::ValueFiles;
+use purge::Purges;
 use raft_kv_core::id::{EntryId, Index, WriteSeq};
 use raft_kv_core::raft::LogSize;
+use raft_kv_core::store::values::SavedValues;
 use raft_kv_core::wal::{Op, Wal, Write};
 use saves::Saves;
 use std::collections::{BTreeMap, VecDeque};
@@ -67,11 +71,13 @@ pub(crate) struct WriterHandle {
     queue: SyncSender<Job>,
     /// The commit index for the next sync marker.
     commit: Arc<AtomicU64>,
+    purge: Arc<AtomicU64>,
     pub(crate) dir: Arc<DataDir>,
     pub(crate) pacer: Arc<Pacer>,
     /// A local snapshot is logged only after the tasks in this queue.
     pub(crate) undo: UndoQueue,
     pub(crate) old_entries: Arc<OldEntries>,
+    pub(crate) values: Arc<ValueFiles>,
     /// Counts the writes that have failed for lack of space.
     pub(super) shortages: Arc<AtomicU64>,
 }
@@ -100,6 +106,11 @@ impl WriterHandle {
     /// Sets the index up to which entries are committed and durable, for the next sync marker.
     pub(crate) fn set_commit(&self, commit: Index) {
         self.commit.store(commit.0, Ordering::Relaxed);
+    }
+
+    /// Sets the index of the latest purge. The node must have applied it, and have it on disk.
+    pub(crate) fn set_purge(&self, index: Index) {
+        self.purge.store(index.0, Ordering::Relaxed);
     }
 
     /// Deletes the quarantined files in the background. Must be called at most once.
@@ -137,15 +148,17 @@ pub(crate) fn start(
     let (report, state) = watch::channel(DiskState::default());
     let (dir, commit) = (Arc::new(dir), Arc::new(AtomicU64::new(0)));
     let open = |number| File::options().write(true).open(dir.segment(number));
-    let retired = log.first_kept..log.first_live;
+    let (retired, salt) = (log.first_kept..log.first_live, log.salt);
     let old_entries = Arc::new(OldEntries::new(Arc::downgrade(&dir), log));
     let handle = WriterHandle {
         queue,
         commit: commit.clone(),
+        purge: Arc::default(),
         dir: dir.clone(),
         pacer: Arc::default(),
         undo,
         old_entries: old_entries.clone(),
+        values: Arc::new(ValueFiles::new(&dir)?),
         shortages: Arc::default(),
     };
     let writer = Writer {
@@ -162,8 +175,11 @@ pub(crate) fn start(
         report,
         fsyncs,
         saves: Saves::default(),
+        purges: Purges::new(handle.purge.clone(), salt),
         pacer: handle.pacer.clone(),
         undo: handle.undo.clone(),
+        values: handle.values.clone(),
+        has_installed: false,
         incoming: None,
         is_marked: false,
         has_unsynced: false,
@@ -197,8 +213,12 @@ struct Writer {
     last_synced: Option<Fingerprint>,
     preallocator: Preallocator,
     saves: Saves,
+    purges: Purges,
     pacer: Arc<Pacer>,
     undo: UndoQueue,
+    values: Arc<ValueFiles>,
+    /// Whether the next fsync makes a leader's snapshot the node's state.
+    has_installed: bool,
     /// The file for the chunks of a leader's snapshot.
     incoming: Option<File>,
     /// Whether the log ends in a sync marker that covers all entries as committed. The marker lets
@@ -271,6 +291,9 @@ impl Writer {
         self.poll_preallocator()?;
         if self.retained_at.elapsed() >= POLL_INTERVAL {
             self.release_retired(self.preallocator.is_full());
+            if self.purges.is_pending() && !is_shutdown {
+                self.poll_purge()?;
+            }
         }
         self.poll_snapshot_save(is_shutdown)?;
         let mut jobs: Vec<Job> = first.into_iter().chain(self.deferred.drain(..)).collect();
@@ -312,11 +335,14 @@ impl Writer {
         self.preallocator.poll().map_err(|error| Failure::new(self.dir.path(), error))
     }
 
-    /// Recycles the retired segments that nobody needs, or for which the disk has no space.
+    /// Deletes the unused value files. Recycles the retired segments that nobody needs, or for
+    /// which the disk has no space.
     fn release_retired(&mut self, is_full: bool) {
         self.retained_at = Instant::now();
+        self.preallocator.remove(self.values.take_unused());
         if !self.retired.is_empty() {
-            let first = self.old_entries.retain(&self.dir, self.retired.clone(), is_full);
+            let keeps_none = is_full || self.purges.forbids(self.retired.start);
+            let first = self.old_entries.retain(&self.dir, self.retired.clone(), keeps_none);
             if std::mem::replace(&mut self.retired.start, first) != first {
                 self.preallocator.retire(self.retired.clone(), self.retired_snapshot);
             }
@@ -336,6 +362,7 @@ impl Writer {
         }
         let must_poll = self.preallocator.needs_polling()
             || !self.saves.is_idle()
+            || self.purges.is_pending()
             || (!self.is_marked && !self.preallocator.is_full());
         match self.jobs.recv_timeout(if must_poll { POLL_INTERVAL } else { IDLE_CHECK_INTERVAL }) {
             Ok(job) => (Some(job), false, false),
@@ -348,6 +375,7 @@ impl Writer {
         if write.installed.is_some() {
             // A local snapshot in progress is older than the leader's, so it is never logged.
             self.saves.abandon()?;
+            self.has_installed = true;
             self.preallocator.end_loan();
         } else if let Some(snapshot) = write.snapshot.take() {
             self.save_in_background(snapshot);
@@ -468,6 +496,9 @@ impl Writer {
             }
         }
         self.wal.on_synced();
+        if std::mem::take(&mut self.has_installed) {
+            self.values.on_logged(SavedValues::default());
+        }
         while self.segments.len() > 1 {
             self.segments.pop_first();
         }

@@ -158,6 +158,11 @@ pub(super) static TABLE: &[Row] = &[
         note: "Only in raft-kv: how long compacted changes stay on disk. The default is 24h",
     },
     Row {
+        flags: "cache-size=",
+        treatment: Applied,
+        note: "Only in raft-kv: the memory for caching values. The default is at most 128MiB",
+    },
+    Row {
         flags: "etcd-version=",
         treatment: Applied,
         note: "Only in raft-kv: the version that the node reports",

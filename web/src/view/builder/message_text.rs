@@ -29,6 +29,7 @@ pub(super) fn name(packet: &Packet) -> &'static str {
         PeerBody::Withdraw { .. } => "Withdrawal",
         PeerBody::Subscribe => "Subscription",
         PeerBody::Quota(_) => "Quota",
+        PeerBody::Repair(_) => "Repair",
         PeerBody::Profile(_) => "Profile",
         PeerBody::StateCheck(_) => "State check",
         PeerBody::Raft(message) => match &message.body {
@@ -69,6 +70,7 @@ pub(super) fn content(packet: &Packet) -> String {
             PeerBody::Withdraw { .. } => "Drop the write that I forwarded.".to_owned(),
             PeerBody::Subscribe => "Notify me of each commit immediately.".to_owned(),
             PeerBody::Profile(_) => "This is my name.".to_owned(),
+            PeerBody::Repair(_) => "A value is damaged.".to_owned(),
             PeerBody::Quota(_) => "Space is short.".to_owned(),
             PeerBody::StateCheck(_) => "Let us compare our state machines.".to_owned(),
         },
@@ -203,6 +205,7 @@ pub(super) fn rule(packet: &Packet) -> &'static str {
             PeerBody::Withdraw { .. } => "A write that was given up must not overtake a later one.",
             PeerBody::Subscribe => "A follower with watchers does not wait for the next heartbeat.",
             PeerBody::Profile(_) => "The configuration tells clients where each member is.",
+            PeerBody::Repair(_) => "A node gets the values that its disk has lost from the others.",
             PeerBody::Quota(_) => "Every member must have room for the whole store.",
             PeerBody::StateCheck(_) => {
                 "Nodes compare hashes of their state. A node that differs from the majority stops."

@@ -5,8 +5,8 @@ use super::{
     SCHEDULED_COMPACTION, User, bucket, revision_key,
 };
 use crate::etcd_messages::{key_value, permission_message};
-use crate::format::Content;
 use crate::format::bbolt::{self, Bucket, Record};
+use crate::format::{Content, Failure};
 use prost::Message as _;
 use raft_kv_core::archive::Lineage;
 use raft_kv_core::id::{Incarnation, LeaseId, Revision};
@@ -18,11 +18,15 @@ use raft_kv_net::password::{BCRYPT_COST_DEFAULT, bcrypt_cost_of, random_bytes};
 use std::iter;
 
 /// Encodes a snapshot up to its checksum; see [`Format::encode`](crate::Format::encode).
-pub(crate) fn encode(snapshot: &Snapshot, on_measured: impl FnMut(usize)) -> Content<'_> {
+pub(crate) fn encode<'a>(
+    snapshot: &'a Snapshot,
+    failure: &Failure,
+    on_measured: impl FnMut(usize),
+) -> Content<'a> {
     let nonce = random_bytes::<32>();
     let Snapshot { meta, store } = snapshot;
     let Lineage { first_cluster, .. } = Lineage::of(&meta.configuration, store);
-    bbolt::write(|| buckets(store, &nonce, first_cluster), on_measured)
+    bbolt::write(|| buckets(store, &nonce, first_cluster, failure.clone()), on_measured)
 }
 
 /// Names the users whose passwords etcd cannot verify, if there are any.
@@ -43,6 +47,7 @@ pub(super) fn buckets<'a>(
     store: &'a Store,
     nonce: &[u8],
     first_cluster: Incarnation,
+    failure: Failure,
 ) -> Vec<Bucket<'a>> {
     let AuthTables { token_key, revision, bcrypt_cost, users, roles } = store.auth().to_tables();
     let auth = [
@@ -52,7 +57,7 @@ pub(super) fn buckets<'a>(
     let extension = Extension { nonce: nonce.into(), bcrypt_cost, first_cluster: first_cluster.0 };
     let meta = meta(store.compact_revision(), &extension);
     vec![
-        (bucket::KEYS, Box::new(changes(store))),
+        (bucket::KEYS, Box::new(changes(store, failure))),
         (bucket::LEASES, Box::new(store.granted_leases().map(lease))),
         (bucket::META, Box::new(meta.into_iter())),
         (bucket::AUTH, Box::new(auth.into_iter())),
@@ -83,8 +88,10 @@ fn meta(compacted: Revision, extension: &Extension) -> Vec<Record> {
     records
 }
 
-fn changes(store: &Store) -> impl Iterator<Item = Record> {
-    let (mut versions, mut last, mut sub) = (store.versions().fuse(), Revision(1), 0);
+fn changes(store: &Store, failure: Failure) -> impl Iterator<Item = Record> {
+    let readable =
+        store.versions().map_while(move |it| it.inspect_err(|it| failure.set(Some(*it))).ok());
+    let (mut versions, mut last, mut sub) = (readable.fuse(), Revision(1), 0);
     iter::from_fn(move || {
         let Some(mut item) = versions.next() else {
             // etcdutl reports and bumps the revision of the last record. If a bump has left the

@@ -11,7 +11,7 @@ use crate::etcd_messages::permission;
 use crate::format::FormatError;
 use crate::format::bbolt::Reader;
 use crate::progress::Progress;
-use crate::{Backup, Source};
+use crate::{Backup, Scratch, Source};
 use hashbrown::HashMap;
 use prost::Message;
 use raft_kv_core::bytes::Bytes;
@@ -40,6 +40,7 @@ const SHOWN_BYTES_MAX: usize = 100;
 pub(crate) fn decode(
     file: impl Read + Seek,
     length: u64,
+    scratch: &mut Scratch,
     progress: &Progress,
 ) -> Result<Backup, FormatError> {
     let mut decoder =
@@ -54,7 +55,7 @@ pub(crate) fn decode(
     })?;
     decoder.alarms()?;
     let auth = decoder.auth(extension)?;
-    let store = decoder.keys_and_leases(compacted)?.finish(auth);
+    let store = decoder.keys_and_leases(compacted, scratch)?.finish(auth);
     let (last, time) = (EntryId::new(1, 1), store.last_command_time());
     let configuration = Configuration { cluster_incarnation, ..Configuration::default() };
     let meta = SnapshotMeta { last, time, configuration };
@@ -108,7 +109,11 @@ impl<F: Read + Seek> Decoder<'_, F> {
         })
     }
 
-    fn keys_and_leases(&mut self, compacted: Revision) -> Result<Import, FormatError> {
+    fn keys_and_leases(
+        &mut self,
+        compacted: Revision,
+        scratch: &mut Scratch,
+    ) -> Result<Import, FormatError> {
         let mut import = Import::new(compacted).ok_or_else(|| invalid(bucket::META))?;
         let (mut largest_bytes, mut largest_key) = (REQUEST_BYTES_DEFAULT, None);
         self.reader.scan(bucket::KEYS, |key, value| {
@@ -124,6 +129,7 @@ impl<F: Read + Seek> Decoder<'_, F> {
             if bytes > largest_bytes {
                 (largest_bytes, largest_key) = (bytes, Some(quote(&item.key)));
             }
+            scratch.spill(import.store_mut())?;
             import.add_version(item).then_some(()).ok_or_else(|| {
                 FormatError::Damaged(format!("its history is broken at revision {revision}"))
             })

@@ -14,11 +14,17 @@ const SNAPSHOTS: [&[u8]; 2] =
     [include_bytes!("fixtures/etcd-3.4.db"), include_bytes!("fixtures/etcd-3.5.db")];
 
 fn read(bytes: &[u8], allows_no_checksum: bool) -> Result<Backup, FormatError> {
-    Ok(format::decode(&mut Cursor::new(bytes), allows_no_checksum, &Progress::new(false))?.0)
+    Ok(format::decode(
+        &mut Cursor::new(bytes),
+        allows_no_checksum,
+        crate::Scratch::new(None),
+        &Progress::new(false),
+    )?
+    .0)
 }
 
 fn write(backup: &Backup, format: Format) -> Vec<u8> {
-    format.encode(backup, drop).flat_map(|(bytes, _)| bytes).collect()
+    format.encode(backup, drop).unwrap().flat_map(|chunk| chunk.unwrap().0).collect()
 }
 
 fn records(file: &[u8], bucket: &str) -> Vec<Record> {
@@ -36,7 +42,7 @@ fn records(file: &[u8], bucket: &str) -> Vec<Record> {
 fn read_with(replaced: &[(&str, Vec<Record>)]) -> Result<Backup, FormatError> {
     let store = Store::default();
     let buckets = || {
-        let mut buckets = export::buckets(&store, &[], Default::default());
+        let mut buckets = export::buckets(&store, &[], Default::default(), Default::default());
         for (name, records) in replaced {
             let bucket = buckets.iter_mut().find(|bucket| bucket.0 == *name).unwrap();
             bucket.1 = Box::new(records.iter().cloned());
@@ -65,6 +71,7 @@ fn real_snapshots_keep_history_leases_and_access() {
         let store = backup.snapshot.store;
         let history = store
             .versions()
+            .map(Result::unwrap)
             .map(|it| format!("{}@{}v{}", it.key.escape_ascii(), it.mod_revision, it.version));
         assert_eq!(
             history.collect::<Vec<_>>().join(" "),

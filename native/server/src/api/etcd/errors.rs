@@ -62,7 +62,9 @@ pub(super) fn status(error: Error) -> Status {
         Error::ResultOmitted { .. } => Status::resource_exhausted(error.to_string()),
         Error::Auth { reason } => auth(reason),
         // Clients retry this code at another endpoint, unlike the `DataLoss` of etcd's alarm.
-        Error::Diverged | Error::Unavailable => Status::unavailable(error.to_string()),
+        Error::Diverged | Error::Unavailable | Error::Damaged => {
+            Status::unavailable(error.to_string())
+        }
         Error::Refused { reason } => refusal(reason),
         Error::Invalid { .. } => Status::invalid_argument(error.to_string()),
         Error::ConditionFailed { .. }

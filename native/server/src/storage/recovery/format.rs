@@ -3,6 +3,7 @@
 use super::listing::Listing;
 use super::read_prefix;
 use crate::error::NodeError;
+use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::wal::snapshot::{Decoder, FormatCheck};
 use raft_kv_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
 use std::fs::File;
@@ -42,7 +43,9 @@ pub(super) fn check_headers(listing: &Listing) -> Result<(), NodeError> {
     }
     for file in &listing.snapshots {
         // Corruption and read errors are reported when the snapshot is loaded.
-        if Decoder::default().push(&read_prefix(file, SNAPSHOT_PREFIX_BYTES)).is_err()
+        if Decoder::for_node(ValueLimits::default())
+            .push(&read_prefix(file, SNAPSHOT_PREFIX_BYTES))
+            .is_err()
             && let Ok(Some(format)) = File::open(file).and_then(|file| unsupported_snapshot(&file))
         {
             return Err(unsupported_error(file, format));

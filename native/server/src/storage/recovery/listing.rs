@@ -15,6 +15,7 @@ pub(super) struct Listing {
     /// The retired segments that precede those, also sorted. Any other counts as temporary.
     pub(super) retired: Vec<(u64, PathBuf)>,
     pub(super) snapshots: Vec<PathBuf>,
+    pub(super) values: Vec<PathBuf>,
     /// Full-length preallocated segments. Shorter ones count as temporary.
     pub(super) spares: Vec<PathBuf>,
     pub(super) temporary: Vec<PathBuf>,
@@ -34,6 +35,7 @@ impl Listing {
                 Name::Segment(number) => listing.segments.push((number, file)),
                 Name::Retired(number) => listing.retired.push((number, file)),
                 Name::Snapshot(_) => listing.snapshots.push(file),
+                Name::Values(_) => listing.values.push(file),
                 Name::Spare if file.metadata()?.len() >= SEGMENT_BYTES => listing.spares.push(file),
                 Name::Spare | Name::Temporary => listing.temporary.push(file),
                 Name::Quarantined => listing.quarantined.push(file),
@@ -49,8 +51,7 @@ impl Listing {
 
     /// Whether there is no node state, current or quarantined.
     pub(super) fn is_empty(&self) -> bool {
-        let Self { identity, segments, snapshots, quarantined, .. } = self;
-        identity.is_none() && segments.is_empty() && snapshots.is_empty() && quarantined.is_empty()
+        self.current_files().next().is_none() && self.quarantined.is_empty()
     }
 
     /// Returns the name prefix under which to quarantine the current files, and the quarantined
@@ -79,7 +80,7 @@ impl Listing {
     pub(super) fn current_files(&self) -> impl Iterator<Item = &PathBuf> {
         // The identity goes first: without it, the remaining files cannot pass as intact.
         let segments = self.segments.iter().map(|(_, file)| file);
-        self.identity.iter().chain(&self.snapshots).chain(segments)
+        self.identity.iter().chain(&self.snapshots).chain(&self.values).chain(segments)
     }
 }
 

@@ -5,8 +5,11 @@
 
 use super::{Inspected, read_identity};
 use crate::identity::Identity;
+use crate::storage::values::Stopped;
+use raft_kv_backup::Scratch;
 use raft_kv_core::id::Index;
 use raft_kv_core::raft::Entry;
+use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{Replay, ReplayError, Replayed, SEGMENT_BYTES, Snapshot};
 use std::fs::File;
@@ -79,14 +82,18 @@ impl Inspected {
 }
 
 fn read_snapshot(path: &Path) -> Option<Snapshot> {
-    let (mut file, mut decoder) = (BufReader::new(File::open(path).ok()?), Decoder::default());
+    let mut file = BufReader::new(File::open(path).ok()?);
+    let mut decoder = Decoder::for_node(ValueLimits::default());
+    let mut files = Stopped { path: path.parent()?, scratch: Scratch::new(None) };
     loop {
         let chunk = file.fill_buf().ok()?;
         let length = chunk.len();
         if length == 0 {
-            return decoder.finish().ok();
+            return decoder.finish_in(&files).ok();
         }
         decoder.push(chunk).ok()?;
+        // Without a temporary file, the values stay in memory.
+        let _ = decoder.store_mut().map(|store| files.scratch.spill(store));
         file.consume(length);
     }
 }

@@ -6,7 +6,11 @@ use crate::descriptors;
 use crate::identity::Identity;
 use crate::storage::datadir::{DataDir, fill_with_zeros};
 use crate::storage::old_entries::FoundLog;
+use crate::storage::values::Stopped;
+use raft_kv_backup::Scratch;
 use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::values::{ValueDirectory, ValueLimits};
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_kv_core::wal::{
     Replay, ReplayError, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot,
@@ -174,13 +178,11 @@ impl StoredSnapshot {
     /// The snapshot's cluster version, if it is higher than `supported`. Only then is the whole
     /// file read, so that corruption is not mistaken for a newer version.
     pub(super) fn cluster_version_above(&self, dir: &DataDir, supported: u32) -> Option<u32> {
-        let mut decoder = Decoder::default();
+        let mut decoder = Decoder::for_node(ValueLimits::default());
         decoder.push(&super::read_prefix(&self.path, READ_CHUNK_BYTES as u64)).ok()?;
         let version = decoder.cluster_version().filter(|version| *version > supported)?;
-        Self::open(dir.snapshot(self.meta.last), &self.meta)
-            .and_then(|whole| whole.read(|| true))
-            .is_ok()
-            .then_some(version)
+        let file = descriptors::retry(|| File::open(dir.snapshot(self.meta.last))).ok()?;
+        unsupported_snapshot(&file).ok()?.map(|_| version)
     }
 
     /// The file size in MiB, rounded down. 0 if the size is unavailable.
@@ -188,13 +190,31 @@ impl StoredSnapshot {
         self.file.metadata().map_or(0, |metadata| metadata.len() >> 20)
     }
 
+    /// Does as `load`, and leaves the snapshot's directory as it is.
+    ///
+    /// # Errors
+    /// Those of `load`.
+    pub fn read(self, proceed: impl Fn() -> bool) -> Result<Snapshot, RecoveryError> {
+        let path = raft_kv_backup::file::parent(&self.path).to_owned();
+        let mut files = Stopped { path: &path, scratch: Scratch::new(None) };
+        let spill = |store: &mut Store, files: &mut Stopped<'_>| files.scratch.spill(store);
+        self.load(ValueLimits::default(), &mut files, spill, proceed)
+    }
+
     /// Reads and decodes the snapshot in chunks, since buffering the whole file would double the
-    /// memory use. Calls `proceed` before each read, and fails if that returns `false`.
+    /// memory use. Calls `proceed` before each read, and fails if that returns `false`. A local
+    /// snapshot gets its values from `files`, and a whole one passes them to `spill`.
     ///
     /// # Errors
     /// The file is unreadable, corrupt or of another version, or is not the snapshot that the log
     /// refers to.
-    pub fn read(self, proceed: impl Fn() -> bool) -> Result<Snapshot, RecoveryError> {
+    pub(super) fn load<D: ValueDirectory>(
+        self,
+        limits: ValueLimits,
+        files: &mut D,
+        mut spill: impl FnMut(&mut Store, &mut D) -> io::Result<()>,
+        proceed: impl Fn() -> bool,
+    ) -> Result<Snapshot, RecoveryError> {
         let invalid =
             |reason: &str| RecoveryError::Corrupt(format!("{}: {reason}", self.path.display()));
         let corrupt = |error: SnapshotError| match unsupported_snapshot(&self.file) {
@@ -202,7 +222,7 @@ impl StoredSnapshot {
             Ok(None) => invalid(&error.to_string()),
             Err(error) => read_error(&self.path, error),
         };
-        let (mut decoder, mut chunk) = (Decoder::default(), vec![0; READ_CHUNK_BYTES]);
+        let (mut decoder, mut chunk) = (Decoder::for_node(limits), vec![0; READ_CHUNK_BYTES]);
         loop {
             if !proceed() {
                 return Err(read_error(&self.path, io::ErrorKind::Interrupted.into()));
@@ -213,8 +233,12 @@ impl StoredSnapshot {
                 break;
             }
             decoder.push(&chunk[..length]).map_err(corrupt)?;
+            if let Some(store) = decoder.store_mut() {
+                spill(store, files)
+                    .map_err(|it| RecoveryError::Unreadable(self.path.clone(), it))?;
+            }
         }
-        let snapshot = decoder.finish().map_err(corrupt)?;
+        let snapshot = decoder.finish_in(files).map_err(corrupt)?;
         let is_expected = snapshot.meta == self.meta;
         is_expected.then_some(snapshot).ok_or_else(|| invalid("snapshot does not match the log"))
     }

@@ -3,15 +3,26 @@
 use super::Opened;
 use super::state::{RecoveryError, StoredSnapshot, read_error, replay_error};
 use crate::descriptors;
-use crate::storage::datadir::DataDir;
+use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::undo::UndoQueue;
+use crate::storage::values::{Session, ValueFiles};
+use crate::throttle::Throttle;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::{LogSize, SnapshotMeta};
+use raft_kv_core::store::Store;
 use raft_kv_core::store::undo::{UndoHistory, UndoTask};
+use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::wal::{Rebuild, Snapshot};
+use std::cell::Cell;
 use std::fs::{self, File};
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::Duration;
+use tracing::warn;
+
+/// The retry interval for a value file that a load cannot write.
+const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// The files from which the state at a committed entry follows.
 #[derive(Debug, Default)]
@@ -74,14 +85,32 @@ impl StoredState {
         (file.map_or(0, |file| file.len()) + self.skipped.bytes as u64) >> 20
     }
 
-    /// Reads the state.
+    /// Reads the state, and as little as possible of its values.
     ///
     /// # Errors
     /// A file is unreadable, corrupt or of another version, or `proceed` has returned `false`.
-    pub(crate) fn read(self, proceed: impl Fn() -> bool) -> Result<Snapshot, RecoveryError> {
-        let saved =
-            self.snapshot.map(|(path, meta)| StoredSnapshot::open(path, &meta)?.read(&proceed));
-        let (saved, (history, queue)) = (saved.transpose()?.unwrap_or_default(), self.undo.unzip());
+    pub(crate) fn read(
+        self,
+        values: &ValueFiles,
+        limits: ValueLimits,
+        proceed: impl Fn() -> bool,
+    ) -> Result<Snapshot, RecoveryError> {
+        let files = &mut values.session(|_| false);
+        let is_disk_full = Cell::new(false);
+        let spill = |store: &mut Store, files: &mut _| spill(store, files, &is_disk_full, &proceed);
+        let saved = self.snapshot.map(|(path, meta)| {
+            StoredSnapshot::open(path, &meta)?.load(limits, files, spill, &proceed)
+        });
+        let (mut saved, (history, queue)) =
+            (saved.transpose()?.unwrap_or_default(), self.undo.unzip());
+        saved.store.set_value_limits(limits);
+        // Other members can send the values of a lost file. A sole one must not seem to be intact.
+        if let Some(damage) = saved.store.saved_values().unreadable().next()
+            && saved.meta.configuration.members.len() == 1
+        {
+            return Err(RecoveryError::Corrupt(damage.to_string()));
+        }
+        values.on_loaded(saved.store.saved_values());
         let mut rebuild = Rebuild::new(self.salt, saved, self.last.index, history);
         let mut save = |write| {
             if let Some(queue) = &queue {
@@ -97,7 +126,40 @@ impl StoredState {
             });
             read.map_err(|error| read_error(path, error))?;
             rebuild.push(*number, &bytes, &mut save).map_err(|error| replay_error(path, error))?;
+            spill(rebuild.store_mut(), files)
+                .map_err(|error| RecoveryError::Unreadable(path.clone(), error))?;
         }
         rebuild.finish().map_err(|error| RecoveryError::Corrupt(error.to_string()))
     }
+}
+
+/// Moves the large values of a store that is being loaded into files. On a full disk they stay in
+/// memory as far as the store's limit allows, so that the node can still serve. Then it waits.
+fn spill(
+    store: &mut Store,
+    files: &mut Session<'_, impl FnMut(usize) -> bool>,
+    is_disk_full: &Cell<bool>,
+    proceed: impl Fn() -> bool,
+) -> io::Result<()> {
+    static THROTTLE: Throttle = Throttle::new();
+    let fits = |store: &Store| store.save_bytes() < store.capacity().unwrap_or(u64::MAX);
+    while !(is_disk_full.get() && fits(store)) && proceed() {
+        is_disk_full.set(store.spill_values(files).is_err());
+        if !is_disk_full.get() {
+            break;
+        }
+        let error = files.take_failure();
+        if !is_full(&error) {
+            return Err(io::Error::other(format!(
+                "its values cannot be written to files: {error}"
+            )));
+        }
+        if !fits(store) {
+            if THROTTLE.allows() {
+                warn!("the disk has no room for the values of the state; free some space");
+            }
+            sleep(DISK_FULL_RETRY);
+        }
+    }
+    Ok(())
 }

@@ -3,18 +3,20 @@
 use super::{Failure, Writer};
 use crate::background;
 use crate::metrics::Fsyncs;
-use crate::storage::capacity::DiskSpace;
+use crate::storage::capacity::{DiskSpace, free_and_total_bytes};
 use crate::storage::datadir::{DataDir, create_private};
-use crate::storage::pacing::{Allowance, Pacer};
-use crate::storage::undo::UndoQueue;
+use crate::storage::name::Name;
+use crate::storage::pacing::Allowance;
+use crate::storage::values::ValueFiles;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
+use raft_kv_core::replica::ValueInput;
+use raft_kv_core::store::values::SavedValues;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
-use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -33,10 +35,12 @@ pub(super) struct Saves {
     waiting: Option<(Box<Snapshot>, Instant)>,
     /// Held while there is either.
     registration: Option<Allowance>,
+    /// The files of the latest save. The waiting snapshot may have been taken before it ended.
+    files: Option<SavedValues>,
 }
 
 /// A failure returns the snapshot for a retry.
-type Running = JoinHandle<Result<SnapshotMeta, (Box<Snapshot>, Failure)>>;
+type Running = JoinHandle<Result<(SnapshotMeta, SavedValues), (Box<Snapshot>, Failure)>>;
 
 impl Saves {
     pub(super) fn is_idle(&self) -> bool {
@@ -49,35 +53,6 @@ impl Saves {
             Some(Ok(Err((_, failure)))) => failure.ignore_if_full(),
             _ => Ok(()),
         }
-    }
-
-    /// Starts to save the waiting snapshot, if its turn has come.
-    fn start(
-        &mut self,
-        dir: &Arc<DataDir>,
-        pacer: &Arc<Pacer>,
-        fsyncs: &Arc<Fsyncs>,
-        undo: &UndoQueue,
-    ) {
-        let is_due = |it: &mut (_, Instant)| self.running.is_none() && it.1 <= Instant::now();
-        let Some((snapshot, _)) = self.waiting.take_if(is_due) else { return };
-        let (dir, allowance) = (dir.clone(), pacer.register(&snapshot.store));
-        let (fsyncs, undo) = (fsyncs.clone(), undo.clone());
-        let save = move || {
-            match store_snapshot(&dir, &snapshot, &allowance, &fsyncs) {
-                Ok(()) => {
-                    let Snapshot { meta, store } = *snapshot;
-                    // The store is large, so it is dropped here, off the critical path.
-                    drop((store, allowance));
-                    // Only the log has the compacted changes, until they are in undo files.
-                    undo.wait();
-                    Ok(meta)
-                }
-                Err(failure) => Err((snapshot, failure)),
-            }
-        };
-        // If no thread can be spawned, the snapshot is skipped, which postpones log compaction.
-        self.running = background::spawn("snapshot", save).ok();
     }
 }
 
@@ -118,11 +93,46 @@ impl Writer {
         self.dir.sync().map_err(failed)
     }
 
+    /// Starts to save the waiting snapshot, if its turn has come.
+    fn start_save(&mut self) {
+        let Saves { running, waiting, files, .. } = &mut self.saves;
+        let is_due = |it: &mut (_, Instant)| running.is_none() && it.1 <= Instant::now();
+        let Some((mut snapshot, _)) = waiting.take_if(is_due) else { return };
+        files.iter().for_each(|files| snapshot.store.adopt_saved(files.clone()));
+        self.live_files.forget(Name::Snapshot(snapshot.meta.last));
+        let (dir, allowance) = (self.dir.clone(), self.pacer.register(&snapshot.store));
+        let (fsyncs, undo, values) = (self.fsyncs.clone(), self.undo.clone(), self.values.clone());
+        let save = move || {
+            match store_snapshot(&dir, &values, &snapshot, &allowance, &fsyncs) {
+                Ok(files) => {
+                    let Snapshot { meta, store } = *snapshot;
+                    // The store is large, so it is dropped here, off the critical path.
+                    drop((store, allowance));
+                    // Only the log has the compacted changes, until they are in undo files.
+                    undo.wait();
+                    Ok((meta, files))
+                }
+                Err(failure) => Err((snapshot, failure)),
+            }
+        };
+        *running = background::spawn("snapshot", save).ok();
+        // If no thread can be spawned, the snapshot is skipped, which postpones log compaction.
+        if running.is_none() {
+            self.report_values(ValueInput::SaveFailed);
+        }
+    }
+
+    /// Passes `input` to the driver, and wakes that.
+    pub(super) fn report_values(&self, input: ValueInput) {
+        self.values.report(input);
+        self.report.send_modify(|_| {});
+    }
+
     /// Saves a local snapshot after the running one. It replaces any other that is waiting.
     pub(super) fn save_in_background(&mut self, snapshot: Box<Snapshot>) {
         self.saves.waiting = Some((snapshot, Instant::now()));
         self.saves.registration = Some(self.pacer.register_waiting());
-        self.saves.start(&self.dir, &self.pacer, &self.fsyncs, &self.undo);
+        self.start_save();
     }
 
     /// Logs a snapshot whose save has finished, and starts the next. On shutdown, waits for the
@@ -131,18 +141,25 @@ impl Writer {
         let ended = self.saves.running.take_if(|it| is_shutdown || it.is_finished());
         match ended.map(|it| it.join().expect("the snapshot thread does not panic")) {
             None => {}
-            Some(Ok(meta)) => {
+            Some(Ok((meta, files))) => {
+                let last = meta.last;
                 let ops = self.wal.append_stored_snapshot(meta);
                 self.execute(ops)?;
                 self.sync()?;
+                self.values.on_logged(files.clone());
+                self.on_save_logged(last, &files)
+                    .map_err(|it| Failure::new(self.dir.path(), it))?;
+                self.saves.files = Some(files.clone());
+                self.report_values(ValueInput::Saved { last: last.index, files });
                 self.preallocator.end_loan();
             }
             Some(Err((failed, failure))) => {
                 failure.ignore_if_full()?;
+                self.report_values(ValueInput::SaveFailed);
                 self.make_space();
                 let snapshot = self.saves.waiting.take().map_or(failed, |(newer, _)| newer);
                 let free = DiskSpace::measure(self.dir.path()).map_or(0, |disk| disk.free);
-                let missing = snapshot.store.retained_bytes().saturating_sub(free);
+                let missing = snapshot.store.save_bytes().saturating_sub(free);
                 let mut retry_at = Instant::now();
                 if !self.preallocator.is_deleting() && !self.preallocator.lend(missing) {
                     self.preallocator.end_loan();
@@ -155,24 +172,32 @@ impl Writer {
             self.saves.registration = None;
         }
         if !is_shutdown {
-            self.saves.start(&self.dir, &self.pacer, &self.fsyncs, &self.undo);
+            self.start_save();
         }
         Ok(())
     }
 }
 
-/// Writes a snapshot in chunks, so that it is never in memory as a whole.
+/// Saves the values, and then writes the snapshot in chunks, so that it is never in memory as a
+/// whole. Returns the files that it lists.
 fn store_snapshot(
     dir: &DataDir,
+    values: &ValueFiles,
     snapshot: &Snapshot,
     allowance: &Allowance,
     fsyncs: &Fsyncs,
-) -> Result<(), Failure> {
-    let path = dir.snapshot(snapshot.meta.last);
+) -> Result<SavedValues, Failure> {
+    let (path, mut snapshot) = (dir.snapshot(snapshot.meta.last), snapshot.clone());
+    let free_bytes = free_and_total_bytes(dir.path()).map_or(u64::MAX, |(free, _)| free);
+    let mut session = values.session(|bytes| allowance.advance(bytes));
+    let saved = snapshot.store.save_values(&mut session, free_bytes);
+    saved.map_err(|_| Failure::new(dir.path(), session.take_failure()))?;
+    let files = snapshot.store.saved_values().clone();
     let stored = dir.store(&path, |file| {
-        let (mut encoder, mut offset) = (Encoder::new(snapshot.clone(), CHUNK_BYTES), 0);
+        let (mut encoder, mut offset) = (Encoder::local(snapshot, CHUNK_BYTES), 0);
         loop {
-            let Some((chunk, is_last)) = encoder.chunk(offset) else { continue };
+            let chunk = encoder.chunk(offset).expect("a local snapshot reads no value");
+            let Some((chunk, is_last)) = chunk else { continue };
             file.write_all(&chunk)?;
             // An early fsync delays no later one of the log, but is of no use while the log waits.
             if !allowance.advance(chunk.len()) || is_last {
@@ -186,5 +211,7 @@ fn store_snapshot(
             }
         }
     });
-    stored.map_err(|error| Failure::new(&path, error))
+    stored.map_err(|error| Failure::new(&path, error))?;
+    values.on_stored(files.clone());
+    Ok(files)
 }

@@ -1,0 +1,113 @@
+//! Keeps the store's table of values in step with its files: saves, the cache and repairs.
+
+use crate::id::{Index, NodeId};
+use crate::replica::jobs::Job;
+use crate::replica::repairs::{Message, RepairMessage, Step};
+use crate::replica::{PeerBody, Replica, ValueInput};
+use crate::store::values::{DamagedValue, Wanted};
+
+impl Replica {
+    pub(super) fn on_value_input(&mut self, input: ValueInput) {
+        match input {
+            ValueInput::Saved { last, files } => {
+                self.values.saving.take_if(|saving| *saving <= last);
+                if files.origin() == self.state.store.saved_values().origin() {
+                    self.state.store.adopt_saved(files);
+                    self.on_new_files();
+                }
+            }
+            ValueInput::SaveFailed => self.values.saving = None,
+            ValueInput::SaveNeeded => self.snapshots.has_stale_files = true,
+            ValueInput::Purged(index) => self.values.purged = index,
+            ValueInput::Damaged(damage) => self.on_damage(damage),
+            ValueInput::CacheRoom(bytes) => self.values.cache_room = Some(bytes),
+        }
+    }
+
+    /// Follows up on the files of a save, or of a state that has been loaded.
+    pub(super) fn on_new_files(&mut self) {
+        let files = self.state.store.saved_values().clone();
+        self.snapshots.on_new_files(&files);
+        files.damage().into_iter().for_each(|damage| self.on_damage(damage));
+    }
+
+    /// Counts a failed read, and starts to repair its file.
+    pub(super) fn on_damage(&mut self, damage: DamagedValue) {
+        self.repairs.failures = (self.repairs.failures.0 + 1, Some(damage));
+        self.state.store.mark_damaged(damage.file);
+    }
+
+    /// Stops applying, because the next entry compares a value that cannot be read.
+    pub(super) fn on_damage_in_entry(&mut self, damage: DamagedValue) {
+        self.on_damage(damage);
+        // A leader that has already failed to get the value leaves the clients to another node.
+        if self.repairs.has_failed_at(&self.state) && self.state.is_leader() {
+            let _ = self.state.raft.transfer(self.state.now, None);
+        }
+        self.repairs.block_apply(&self.state, damage);
+    }
+
+    pub(super) fn exceeds_cache(&self) -> bool {
+        // The result of a job replaces the store, and would undo the eviction.
+        self.state.applying.is_none()
+            && self.state.store.exceeds_cache(self.values.cache_bytes(&self.state))
+    }
+
+    /// Does a bounded part of the work on the cache and the files.
+    pub(super) fn maintain_values(&mut self) {
+        if self.exceeds_cache() {
+            let count_max = self.state.config.limits.inline_work_max.max(1);
+            self.state.store.shrink_cache(self.values.cache_bytes(&self.state), count_max);
+        }
+        self.effects.jobs.extend(self.scrubber.poll(&self.state).map(Job::scrub));
+        match self.repairs.poll(&self.state) {
+            Some(Step::Survey(file)) => {
+                self.effects.jobs.push(Job::survey(self.state.store.clone(), file));
+            }
+            Some(Step::Send(to, message)) => self.send(to, PeerBody::Repair(message)),
+            Some(Step::Complete(file)) => {
+                self.state.store.complete_repair(file);
+                self.snapshots.has_stale_files = true;
+            }
+            None => {}
+        }
+    }
+
+    /// Starts the jobs that read the cold values of watch responses.
+    pub(super) fn start_fills(&mut self) {
+        let jobs_max = self.state.config.limits.query_jobs_max;
+        let fills = std::iter::from_fn(|| self.watchers.start_fill(jobs_max));
+        self.effects.jobs.extend(fills.map(Job::fill));
+    }
+
+    /// Handles the list of the values that a file has lost, from a clone with this `origin`.
+    pub(super) fn on_surveyed(&mut self, origin: Index, file: u64, mut lost: Vec<Wanted>) {
+        let store = &mut self.state.store;
+        let is_current =
+            origin == store.saved_values().origin() && !self.state.raft.inspect().is_loading();
+        lost.retain(|it| is_current && !store.add_copy(file, it.handle, None));
+        self.repairs.on_surveyed(&self.state, file, is_current.then_some(lost));
+    }
+
+    pub(super) fn on_repair_message(
+        &mut self,
+        from: NodeId,
+        RepairMessage(message): RepairMessage,
+    ) {
+        match message {
+            Message::Request(_) if !self.state.has_complete_state() => {}
+            Message::Request(request) => {
+                if let Some(may_refill) = self.repairs.on_request(&self.state, from, &request) {
+                    let (store, limits) = (self.state.store.clone(), &self.state.config.limits);
+                    let bytes_max = limits.snapshot_chunk_bytes;
+                    self.effects.jobs.push(Job::copy(store, from, request, bytes_max, may_refill));
+                }
+            }
+            Message::Copies { number, values, may_refill } => {
+                let store = &mut self.state.store;
+                let add = |file, it: &Wanted, bytes| store.add_copy(file, it.handle, Some(bytes));
+                self.repairs.on_copies((from, number), values, may_refill, add);
+            }
+        }
+    }
+}

@@ -1,0 +1,354 @@
+//! Saves, the cache and repairs, on nodes whose jobs and saves a test can hold up.
+
+use super::*;
+use crate::blocks::{Damaged, NoSpace, Sealed, Sink};
+use crate::bytes::Bytes;
+use crate::request::{Consistency, Wait};
+use crate::store::range::KeyRange;
+use crate::store::txn::{Compare, Op, Put, Relation, Target, Txn};
+use crate::store::undo::MemoryDirectory;
+use crate::store::values::{MemoryValues, SharedFile, ValueDirectory, ValueLimits};
+use crate::store::watch::{Watch, WatchEvent};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+const STEP: Duration = Duration::from_millis(10);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Value files, of which those in `rotten` are unreadable.
+#[derive(Default)]
+struct Disk {
+    files: MemoryValues,
+    rotten: Arc<Mutex<BTreeSet<u64>>>,
+}
+
+struct File(u64, SharedFile, Arc<Mutex<BTreeSet<u64>>>);
+
+impl Sealed for File {
+    fn length(&self) -> u64 {
+        self.1.length()
+    }
+
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+        if self.2.lock().unwrap().contains(&self.0) {
+            Err(Damaged)
+        } else {
+            self.1.read(offset, bytes)
+        }
+    }
+}
+
+impl ValueDirectory for Disk {
+    fn open(&self, number: u64) -> SharedFile {
+        Arc::new(File(number, self.files.open(number), self.rotten.clone()))
+    }
+
+    fn create(
+        &mut self,
+        write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
+    ) -> Result<(u64, SharedFile), NoSpace> {
+        self.files.create(write).map(|(number, _)| (number, self.open(number)))
+    }
+}
+
+/// Nodes without a cache. Each value has a file of its own. Node 0 leads.
+#[derive(Default)]
+struct Cluster {
+    nodes: Vec<(Replica, Disk)>,
+    inputs: Vec<(usize, Input)>,
+    now: Instant,
+    /// The kind of job that does not run, and those jobs.
+    held_kind: &'static str,
+    held_jobs: Vec<(usize, Job)>,
+    holds_saves: bool,
+    held_saves: Vec<(usize, Box<Snapshot>)>,
+    down: Option<usize>,
+    replies: Vec<(Ticket, Response)>,
+    events: Vec<WatchEvent>,
+    last_ticket: Ticket,
+}
+
+fn large(text: &str) -> Bytes {
+    text.repeat(200).into()
+}
+
+fn put(key: &str, text: &str) -> Write {
+    Write::set(key.into(), large(text), Condition::Any)
+}
+
+/// Sets `done` if `key` has the large value of `text`.
+fn compare(key: &str, text: &str) -> Write {
+    let (keys, target) = (KeyRange::Key(key.into()), Target::Value(large(text)));
+    let success = vec![Op::Put(Put::new("done".into(), "yes".into()))];
+    let compare = vec![Compare { keys, relation: Relation::Equal, target }];
+    Write::Txn(Txn { compare, success, failure: Vec::new() })
+}
+
+impl Cluster {
+    /// Returns a cluster in which the keys `a` and `b` are cold, in the files 1 and 2.
+    fn new(size: u64) -> Self {
+        let member = |id| Member {
+            id: NodeId(id),
+            address: format!("a:{id}"),
+            incarnation: Incarnation(id),
+        };
+        let node = |id| {
+            let mut config =
+                Config::new(NodeId(id), Incarnation(id), (1..=size).map(member).collect(), id);
+            config.limits.values = ValueLimits {
+                cache_bytes: 0,
+                unsaved_bytes_max: 2_000,
+                file_bytes: 1,
+                ..ValueLimits::default()
+            };
+            let start = Instant(if id == 1 { 0 } else { 1_000_000 });
+            (Replica::restore(config, Durable::default(), start).unwrap(), Disk::default())
+        };
+        let mut it = Self {
+            nodes: (1..=size).map(node).collect(),
+            now: Instant(1_000_000),
+            ..Self::default()
+        };
+        it.run(SECOND);
+        assert!(it.nodes[0].0.state.is_leader());
+        ["a", "b"].into_iter().for_each(|key| _ = it.call(0, put(key, key)).unwrap());
+        it.run(SECOND);
+        it.inputs.extend((0..it.nodes.len()).map(|node| (node, Input::Snapshot)));
+        it.run(SECOND);
+        assert!(it.nodes.iter().all(|(node, _)| node.store().cached_bytes() == 0));
+        it
+    }
+
+    fn run(&mut self, duration: Duration) {
+        let end = self.now + duration;
+        while self.now < end {
+            self.now = self.now + STEP;
+            for (node, input) in std::mem::take(&mut self.inputs) {
+                if Some(node) != self.down {
+                    self.nodes[node].0.step(self.now, input);
+                }
+            }
+            let down = self.down;
+            (0..self.nodes.len())
+                .filter(|it| Some(*it) != down)
+                .for_each(|it| self.take_effects(it));
+            for (node, job) in self.held_jobs.extract_if(.., |(_, it)| it.kind() != self.held_kind)
+            {
+                self.inputs.push((node, Input::JobDone(job.run(&MemoryDirectory::new()))));
+            }
+            for (node, mut snapshot) in self.held_saves.extract_if(.., |_| !self.holds_saves) {
+                snapshot.store.save_values(&mut self.nodes[node].1, u64::MAX).unwrap();
+                let (last, files) =
+                    (snapshot.meta.last.index, snapshot.store.saved_values().clone());
+                self.inputs.push((node, Input::Values(ValueInput::Saved { last, files })));
+            }
+        }
+    }
+
+    fn take_effects(&mut self, index: usize) {
+        let node = &mut self.nodes[index].0;
+        node.step(self.now, Input::Wake);
+        let Effects { write, send, jobs, reply, watch, .. } = node.effects();
+        if let Some(write) = write {
+            self.inputs.push((index, Input::Persisted(write.seq)));
+            self.held_saves.extend(write.snapshot.map(|snapshot| (index, snapshot)));
+        }
+        self.held_jobs.extend(jobs.into_iter().map(|job| (index, job)));
+        self.inputs.extend(send.into_iter().map(|it| (it.to.0 as usize - 1, Input::Peer(it))));
+        self.replies.extend(reply);
+        self.events.extend(watch.into_iter().map(|(_, response)| response.event));
+    }
+
+    fn submit(&mut self, node: usize, request: impl Into<Request>) -> Ticket {
+        self.last_ticket = self.last_ticket.next();
+        let (ticket, flow, caller) = (self.last_ticket, Flow::default(), Caller::Anonymous);
+        self.inputs.push((node, Input::Call { ticket, flow, caller, request: request.into() }));
+        ticket
+    }
+
+    fn reply(&self, ticket: Ticket) -> Option<Response> {
+        self.replies.iter().find(|it| it.0 == ticket).map(|it| it.1.clone())
+    }
+
+    /// Returns the response, which must take at most a few steps.
+    fn call(&mut self, node: usize, request: impl Into<Request>) -> Response {
+        let ticket = self.submit(node, request);
+        self.run(STEP * 8);
+        self.reply(ticket).expect("the node responds")
+    }
+
+    fn get(&mut self, node: usize, key: &str) -> Result<Option<Bytes>, Error> {
+        let request =
+            Request::Read { read: Read::get(key.into()), consistency: Consistency::Local };
+        let Reply::Range(mut range) = self.call(node, request)? else { panic!("not a range") };
+        Ok(range.items.pop().and_then(|item| item.value))
+    }
+
+    fn watch(&mut self, request: WatchRequest) {
+        let (stream, flow, caller) = (Ticket(1_000), Flow::default(), Caller::Anonymous);
+        self.inputs.push((0, Input::Watch { stream, flow, caller, request }));
+        self.run(STEP * 4);
+    }
+
+    /// Watches all keys with their previous values, and takes the confirmation.
+    fn watch_all(&mut self) {
+        let watch = Watch { previous: true, ..Watch::new(KeyRange::Prefix(Bytes::new())) };
+        self.watch(WatchRequest::Create { id: 1, watch });
+        assert_eq!(std::mem::take(&mut self.events), [WatchEvent::Created { id: 1 }]);
+    }
+
+    fn rot(&mut self, node: usize, file: u64) {
+        self.nodes[node].1.rotten.lock().unwrap().insert(file);
+    }
+
+    fn damaged_files(&self, node: usize) -> u64 {
+        self.nodes[node].0.store_status().values.damaged_files
+    }
+}
+
+#[test]
+fn cold_read_delays_no_write_and_returns_its_value_to_the_cache() {
+    let mut it = Cluster { held_kind: "load", ..Cluster::new(1) };
+    it.nodes[0].0.state.config.limits.values.cache_bytes = 1_000;
+    let ticket = it.submit(0, Read::get("a".into()));
+    it.call(0, set("small")).unwrap();
+    assert_eq!((it.reply(ticket), it.get(0, "small")), (None, Ok(Some("value".into()))));
+    it.held_kind = "";
+    it.run(STEP * 4);
+    assert!(it.reply(ticket).unwrap().is_ok());
+    it.held_kind = "load";
+    assert_eq!(it.get(0, "a"), Ok(Some(large("a"))));
+    assert_eq!(it.nodes[0].0.store_status().values.misses, 1);
+
+    it.inputs.push((0, Input::Values(ValueInput::CacheRoom(0))));
+    it.run(STEP);
+    assert_eq!(it.nodes[0].0.store().cached_bytes(), 0);
+}
+
+#[test]
+fn small_cold_read_does_not_wait_for_a_large_one() {
+    let mut it = Cluster { held_kind: "query", ..Cluster::new(1) };
+    let all = crate::store::range::Range::new(KeyRange::Prefix(Bytes::new()));
+    let list = it.submit(0, Read::Range(all));
+    assert_eq!((it.get(0, "b"), it.reply(list)), (Ok(Some(large("b"))), None));
+}
+
+#[test]
+fn responses_of_a_stream_wait_in_order_behind_a_cold_value_and_delay_no_write() {
+    let mut it = Cluster { held_kind: "fill", ..Cluster::new(1) };
+    it.watch_all();
+    it.call(0, put("a", "x")).unwrap();
+    it.call(0, set("small")).unwrap();
+    it.watch(WatchRequest::Progress { id: None });
+    assert_eq!(it.events, []);
+    it.held_kind = "";
+    it.run(STEP * 4);
+    let [
+        WatchEvent::Changes { changes, .. },
+        WatchEvent::Changes { .. },
+        WatchEvent::Progress { .. },
+    ] = &it.events[..]
+    else {
+        panic!("{:?}", it.events);
+    };
+    assert_eq!(changes[0].previous.as_ref().unwrap().value, Some(large("a")));
+}
+
+#[test]
+fn damaged_value_ends_a_watch_before_any_later_change_or_progress() {
+    let mut it = Cluster { held_kind: "fill", ..Cluster::new(1) };
+    it.watch_all();
+    it.rot(0, 1);
+    it.call(0, put("a", "x")).unwrap();
+    it.call(0, set("small")).unwrap();
+    it.watch(WatchRequest::Progress { id: None });
+    it.held_kind = "";
+    it.run(SECOND);
+    assert_eq!(it.events, [WatchEvent::Ended { id: 1, error: Error::Damaged }]);
+}
+
+#[test]
+fn save_that_ends_while_a_job_applies_is_not_lost() {
+    let mut it = Cluster { held_kind: "apply", holds_saves: true, ..Cluster::new(1) };
+    it.call(0, put("c", "c")).unwrap();
+    it.inputs.push((0, Input::Snapshot));
+    it.submit(0, compare("a", "a"));
+    it.run(STEP * 8);
+    assert_eq!((it.held_jobs.len(), it.held_saves.len()), (1, 1));
+    it.holds_saves = false;
+    it.run(STEP * 4);
+    it.held_kind = "";
+    it.run(STEP * 4);
+    assert_eq!(it.get(0, "done"), Ok(Some("yes".into())));
+    assert_eq!(it.nodes[0].0.store().cached_bytes(), 0);
+}
+
+/// fastetcd #14: a full disk could not even delete.
+#[test]
+fn slow_save_holds_back_only_puts_and_a_failed_one_holds_back_nothing() {
+    let mut it = Cluster { holds_saves: true, ..Cluster::new(1) };
+    (0..6).for_each(|number| _ = it.call(0, put(&format!("key {number}"), "x")).unwrap());
+    let waiting = it.submit(0, put("late", "x"));
+    it.call(0, Write::delete("a".into(), Condition::Any)).unwrap();
+    assert_eq!((it.reply(waiting), it.get(0, "b")), (None, Ok(Some(large("b")))));
+    it.inputs.push((0, Input::Values(ValueInput::SaveFailed)));
+    it.run(STEP * 8);
+    assert!(it.reply(waiting).unwrap().is_ok());
+    assert!(it.nodes[0].0.waits().waited_us[Wait::Save as usize] > 0);
+}
+
+#[test]
+fn follower_stops_applying_at_the_limit_of_unsaved_values() {
+    let mut it = Cluster { holds_saves: true, ..Cluster::new(3) };
+    it.nodes[0].0.state.config.limits.values.unsaved_bytes_max = u64::MAX;
+    (0..10).for_each(|number| _ = it.call(0, put(&format!("key {number}"), "x")).unwrap());
+    assert_eq!(it.nodes[1].0.store().len(), 2 + 7);
+    it.holds_saves = false;
+    it.run(SECOND);
+    assert_eq!(it.nodes[1].0.store().len(), 2 + 10);
+}
+
+#[test]
+fn nodes_repair_each_other_although_all_are_damaged() {
+    let mut it = Cluster::new(3);
+    [(0, 1), (1, 1), (1, 2), (2, 2)].into_iter().for_each(|(node, file)| it.rot(node, file));
+    assert_eq!((it.get(0, "a"), it.get(0, "b")), (Err(Error::Damaged), Ok(Some(large("b")))));
+    // No client reads at the other nodes, so only the scrubber finds their damage.
+    it.run(SECOND * 90);
+    for node in 0..3 {
+        assert_eq!(
+            [it.get(node, "a"), it.get(node, "b")],
+            ["a", "b"].map(|it| Ok(Some(large(it))))
+        );
+        assert_eq!(it.damaged_files(node), 0);
+    }
+}
+
+#[test]
+fn comparison_of_a_lost_value_waits_for_its_copy() {
+    let mut it = Cluster::new(3);
+    it.rot(0, 1);
+    let ticket = it.submit(0, compare("a", "a"));
+    it.run(SECOND);
+    assert!(it.reply(ticket).unwrap().is_ok());
+    assert_eq!(it.get(0, "done"), Ok(Some("yes".into())));
+}
+
+#[test]
+fn node_that_no_copy_can_help_refills_only_once_a_quorum_does_not_need_it() {
+    let mut it = Cluster { held_kind: "survey", ..Cluster::new(3) };
+    it.rot(1, 1);
+    it.call(0, compare("a", "a")).unwrap();
+    it.call(0, put("a", "new")).unwrap();
+    it.call(0, Write::Compact { revision: it.nodes[0].0.store().revision() }).unwrap();
+    it.run(SECOND);
+    it.down = Some(2);
+    it.run(SECOND);
+    it.held_kind = "";
+    it.run(SECOND * 30);
+    assert_eq!((it.nodes[1].0.needs_refill(), it.damaged_files(1)), (None, 1));
+    it.call(0, set("small")).expect("the damaged node still stores the log");
+    it.down = None;
+    it.run(SECOND * 30);
+    assert!(it.nodes[1].0.needs_refill().is_some());
+}

@@ -1,0 +1,420 @@
+use super::*;
+use crate::blocks::{NoSpace, Sink};
+use crate::config::Limits;
+use crate::error::Error;
+use crate::id::{EntryId, Revision};
+use crate::raft::SnapshotMeta;
+use crate::request::Reply;
+use crate::store::command::{Command, Condition, Read, Write};
+use crate::store::range::{KeyRange, Range, SortBy};
+use crate::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
+use crate::store::{Budget, ReadError};
+use crate::time::ClusterTime;
+use crate::wal::Snapshot;
+use crate::wal::snapshot::{self, Decoder, Encoder};
+
+const LIMITS: ValueLimits = ValueLimits {
+    inline_bytes_max: SMALL_BYTES_MAX,
+    cache_bytes: 0,
+    unsaved_bytes_max: 1 << 20,
+    block_bytes: 500,
+    file_bytes: 2_000,
+};
+
+/// A store with its files. Ten values fill a file, and two a block.
+struct Fixture {
+    store: Store,
+    files: MemoryValues,
+    index: Index,
+}
+
+fn key(number: usize) -> Bytes {
+    format!("{number:03}").into()
+}
+
+fn value(number: usize) -> Bytes {
+    format!("<{number:03}>").repeat(40).into()
+}
+
+impl Fixture {
+    /// Has the keys up to `count`, each with the value of its number, in files only.
+    fn cold(count: usize) -> Self {
+        let mut it = Self { store: Store::default(), files: MemoryValues::new(), index: Index(0) };
+        it.store.set_value_limits(LIMITS);
+        (0..count).for_each(|number| it.set(number, number));
+        it.save();
+        it
+    }
+
+    fn write(&mut self, write: Write) {
+        self.index = self.index.next();
+        self.store.apply(self.index, ClusterTime(0), &Command::new(None, write)).1.unwrap();
+    }
+
+    fn set(&mut self, number: usize, of: usize) {
+        self.write(Write::set(key(number), value(of), Condition::Any));
+    }
+
+    fn delete(&mut self, number: usize) {
+        let delete = Delete { keys: KeyRange::Key(key(number)), previous: false };
+        self.write(Write::Txn(Op::Delete(delete).into()));
+    }
+
+    fn compact(&mut self) {
+        self.write(Write::Compact { revision: self.store.revision() });
+        self.collect();
+    }
+
+    fn collect(&mut self) {
+        self.store.collect_garbage(Revision(u64::MAX), usize::MAX);
+    }
+
+    fn save(&mut self) {
+        self.store.save_values(&mut self.files, u64::MAX).unwrap();
+        self.store.shrink_cache(0, usize::MAX);
+    }
+
+    fn numbers(&self) -> Vec<u64> {
+        self.store.saved_values().files().map(|(number, _)| number).collect()
+    }
+
+    fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta { last: EntryId::new(1, self.index.0), ..SnapshotMeta::default() }
+    }
+
+    fn local_snapshot(&self) -> Vec<u8> {
+        let snapshot = Snapshot { meta: self.meta(), store: self.store.clone() };
+        Encoder::local(snapshot, usize::MAX).chunk(0).unwrap().unwrap().0
+    }
+
+    /// Loads the store from its snapshot and from the files as they are now.
+    fn restart(&mut self) {
+        let mut decoder = Decoder::for_node(LIMITS);
+        decoder.push(&self.local_snapshot()).unwrap();
+        self.store = decoder.finish_in(&self.files).unwrap().store;
+    }
+
+    fn flip(&mut self, file: u64, offset: usize) {
+        let mut bytes = self.files[&file].to_vec();
+        bytes[offset] ^= 1;
+        self.files.insert(file, bytes.into());
+    }
+}
+
+fn get(store: &Store, number: usize) -> Result<Option<Bytes>, Error> {
+    let range = Range::new(KeyRange::Key(key(number)));
+    let mut result = Budget::unlimited(|budget| store.read_range(&range, budget))?;
+    Ok(result.items.pop().and_then(|item| item.value))
+}
+
+#[test]
+fn handle_takes_no_more_memory_than_the_bytes_did() {
+    assert_eq!(size_of::<Option<Value>>(), 32);
+}
+
+#[test]
+fn saved_values_leave_the_memory_and_change_neither_hash_nor_snapshot() {
+    let (cold, mut warm) = (Fixture::cold(25), Fixture::cold(0));
+    (0..25).for_each(|number| warm.set(number, number));
+    assert_eq!((cold.store.cached_bytes(), cold.numbers()), (0, vec![1, 2, 3]));
+    assert!(warm.store.unsaved_bytes() > 25 * 200);
+    assert_eq!(cold.store.state_hash(0), warm.store.state_hash(0));
+    let whole = |it: &Fixture| snapshot::encode(&it.meta(), &it.store);
+    assert_eq!(whole(&cold), whole(&warm));
+    assert!(cold.local_snapshot().len() < whole(&cold).len() / 4);
+}
+
+#[test]
+fn length_of_a_whole_snapshot_is_known_without_its_values() {
+    let mut it = Fixture::cold(25);
+    it.compact();
+    it.set(3, 4);
+    it.delete(5);
+    it.save();
+    let whole = snapshot::encode(&it.meta(), &it.store);
+    it.files.clear();
+    it.restart();
+    assert_eq!(snapshot::length(&it.meta(), &it.store), whole.len() as u64);
+}
+
+#[test]
+fn only_a_nodes_own_decoder_accepts_a_local_snapshot_or_a_handle() {
+    let mut bytes = Fixture::cold(3).local_snapshot();
+    assert_eq!(snapshot::decode(&bytes), Err(snapshot::SnapshotError::Version(5)));
+    assert!(Decoder::verifying().push(&bytes).is_err());
+    // Without the list of files, it claims to be a whole snapshot.
+    let length_at =
+        |at: usize| 4 + u32::from_le_bytes(*bytes[at..].first_chunk().unwrap()) as usize;
+    let manifest = 8 + length_at(8)..8 + length_at(8) + length_at(8 + length_at(8));
+    bytes.drain(manifest);
+    bytes[7] = 4;
+    assert_eq!(Decoder::default().push(&bytes), Err(snapshot::SnapshotError::Corrupt));
+}
+
+#[test]
+fn save_writes_only_what_is_new_and_still_in_use() {
+    let mut it = Fixture::cold(20);
+    (100..105).for_each(|of| it.set(0, of));
+    it.compact();
+    it.save();
+    assert_eq!((it.numbers(), it.store.saved_values().value_bytes()), (vec![1, 2, 3], 21 * 200));
+}
+
+/// Badger #767: the space of deleted values did not return.
+#[test]
+fn mostly_dead_files_are_rewritten_and_dead_ones_dropped() {
+    let mut it = Fixture::cold(30);
+    (0..10).chain(12..20).chain([25]).for_each(|number| it.delete(number));
+    it.save();
+    assert_eq!(it.numbers(), [1, 2, 3], "the history still has the values");
+    it.compact();
+    it.save();
+    assert_eq!((it.numbers(), it.store.saved_values().value_bytes()), (vec![4, 3], 12 * 200));
+    it.restart();
+    assert_eq!(
+        [10, 12, 29].map(|at| get(&it.store, at).unwrap()),
+        [Some(value(10)), None, Some(value(29))]
+    );
+}
+
+#[test]
+fn rewrite_is_bounded_and_gives_way_on_a_short_disk() {
+    let mut it = Fixture::cold(200);
+    (0..200).filter(|number| number % 10 > 1).for_each(|number| it.delete(number));
+    it.compact();
+    let mut short = it.store.clone();
+    short.save_values(&mut it.files, short.save_bytes()).unwrap();
+    assert_eq!(short.saved_values().files().count(), 20);
+    assert!(!short.saved_values().needs_save(), "another save would have no more room");
+    it.save();
+    assert!(it.store.saved_values().needs_save());
+    it.save();
+    assert_eq!((it.numbers().len(), it.store.saved_values().needs_save()), (4, false));
+}
+
+#[test]
+fn small_files_are_joined() {
+    let mut it = Fixture::cold(0);
+    for number in 0..100 {
+        it.set(number, number);
+        it.save();
+    }
+    assert!(it.numbers().len() < 25, "{:?}", it.numbers());
+    assert!((0..100).all(|number| get(&it.store, number) == Ok(Some(value(number)))));
+}
+
+/// Titan #212: a reader lost its file to the collector.
+#[test]
+fn clone_reads_a_file_that_a_later_save_has_dropped() {
+    let mut it = Fixture::cold(5);
+    let clone = it.store.clone();
+    (0..5).for_each(|number| it.delete(number));
+    it.compact();
+    it.save();
+    it.files.clear();
+    assert_eq!((it.numbers(), get(&clone, 3)), (Vec::new(), Ok(Some(value(3)))));
+}
+
+/// Badger #2143: the collector revived a key that was deleted while it ran.
+#[test]
+fn late_save_and_late_read_revive_no_deleted_key() {
+    let mut it = Fixture::cold(10);
+    (1..10).for_each(|number| it.delete(number));
+    it.compact();
+    let (mut clone, mut budget) = (it.store.clone(), Budget::new(usize::MAX));
+    clone.read_range(&Range::new(KeyRange::Key(key(0))), &mut budget).unwrap();
+    it.delete(0);
+    it.compact();
+    clone.save_values(&mut it.files, u64::MAX).unwrap();
+    it.store.adopt_saved(clone.saved_values().clone());
+    it.store.recall(Index(0), budget.take_loaded());
+    assert_eq!((it.numbers(), get(&it.store, 0)), (vec![2], Ok(None)));
+}
+
+#[test]
+fn files_and_values_from_before_a_load_are_ignored() {
+    let (old, mut it) = (Fixture::cold(5), Fixture::cold(0));
+    (0..5).for_each(|number| it.set(number, 100 + number));
+    it.store = snapshot::decode(&snapshot::encode(&it.meta(), &it.store)).unwrap().store;
+    it.store.adopt_saved(old.store.saved_values().clone());
+    assert_eq!(it.numbers(), [0; 0]);
+    it.save();
+    it.store.recall(Index(0), vec![(0, value(0))]);
+    assert_eq!(get(&it.store, 0), Ok(Some(value(100))));
+}
+
+#[test]
+fn value_that_a_put_has_kept_outlives_its_first_version() {
+    let mut it = Fixture::cold(0);
+    it.set(0, 7);
+    let keep = Put { value: None, ..Put::new(key(0), Bytes::new()) };
+    it.write(Write::Txn(Op::Put(keep).into()));
+    it.set(1, 1);
+    it.compact();
+    assert_eq!(it.store.unsaved_bytes(), 2 * memory_of(200));
+    it.save();
+    assert_eq!(get(&it.store, 0), Ok(Some(value(7))));
+}
+
+#[test]
+fn failed_save_leaves_the_values_in_memory() {
+    struct Full;
+    impl ValueDirectory for Full {
+        fn open(&self, _: u64) -> SharedFile {
+            unreachable!("a save opens no file")
+        }
+        fn create(
+            &mut self,
+            _: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
+        ) -> Result<(u64, SharedFile), NoSpace> {
+            Err(NoSpace)
+        }
+    }
+    let mut it = Fixture::cold(2);
+    it.set(2, 2);
+    assert_eq!(it.store.save_values(&mut Full, 0), Err(NoSpace));
+    it.store.shrink_cache(0, usize::MAX);
+    assert_eq!(it.store.cached_bytes(), memory_of(200));
+    assert!((0..3).all(|number| get(&it.store, number) == Ok(Some(value(number)))));
+}
+
+/// redb #1334: damage led to a panic instead of an error.
+#[test]
+fn any_flipped_bit_gives_the_right_value_or_an_error_and_a_scrub_finds_it() {
+    for offset in 0..Fixture::cold(6).files[&1].len() {
+        let mut it = Fixture::cold(6);
+        it.flip(1, offset);
+        it.restart();
+        let results = Vec::from_iter((0..6).map(|number| (number, get(&it.store, number))));
+        let is_right = |(number, result): &(usize, _)| *result == Ok(Some(value(*number)));
+        assert!(results.iter().all(|it| is_right(it) || it.1 == Err(Error::Damaged)));
+        let lost = results.iter().filter(|it| !is_right(it)).count();
+        assert_eq!(it.store.lost_values(1).len(), lost);
+        assert!(lost == 2 || it.store.saved_values().unreadable().count() == 1, "byte {offset}");
+        assert_eq!(
+            it.store.scrub_from((0, 0), 1 << 20).unwrap().run(),
+            Err(DamagedValue { file: 1 })
+        );
+    }
+}
+
+#[test]
+fn file_of_another_node_is_damage() {
+    let (mut it, mut other) = (Fixture::cold(4), Fixture::cold(0));
+    (0..4).for_each(|number| other.set(number, 4 + number));
+    other.save();
+    it.files = other.files;
+    it.restart();
+    assert!((0..4).all(|number| get(&it.store, number) == Err(Error::Damaged)));
+}
+
+#[test]
+fn save_keeps_a_damaged_file_until_it_has_copies_of_the_lost_values() {
+    let (mut it, intact) = (Fixture::cold(10), Fixture::cold(10));
+    (2..10).for_each(|number| it.delete(number));
+    it.compact();
+    it.flip(1, 0);
+    it.restart();
+    it.save();
+    assert_eq!(
+        (it.numbers(), it.store.saved_values().damage()),
+        (vec![1], Some(DamagedValue { file: 1 }))
+    );
+
+    assert!(it.store.mark_damaged(1));
+    for Wanted { name, handle } in it.store.lost_values(1) {
+        assert!(!it.store.add_copy(1, handle, Some(value(9))));
+        let copy = intact.store.named_value(&name, &mut ValueReader::default()).unwrap();
+        assert!(it.store.add_copy(1, handle, copy));
+    }
+    it.store.complete_repair(1);
+    it.save();
+    assert_eq!((it.numbers().contains(&1), it.store.damaged_files().count()), (false, 0));
+    it.restart();
+    assert_eq!(get(&it.store, 1), Ok(Some(value(1))));
+}
+
+#[test]
+fn rescue_drops_only_the_keys_whose_value_is_lost() {
+    let mut it = Fixture::cold(6);
+    assert_eq!(it.store.drop_damaged(), None);
+    it.flip(1, 0);
+    it.restart();
+    assert_eq!(it.store.drop_damaged(), Some(vec![key(0), key(1)]));
+    let rescued = snapshot::decode(&snapshot::encode(&it.meta(), &it.store)).unwrap().store;
+    assert!(rescued.items().map(|item| item.value).eq((2..6).map(|it| Some(value(it)))));
+}
+
+#[test]
+fn purge_rewrites_every_file_with_a_dead_value_once_the_history_is_collected() {
+    let mut it = Fixture::cold(30);
+    it.delete(15);
+    it.write(Write::Purge);
+    it.save();
+    assert_eq!((it.numbers(), it.store.saved_values().purged()), (vec![1, 2, 3], Index(0)));
+    it.collect();
+    it.save();
+    assert_eq!((it.numbers(), it.store.saved_values().purged()), (vec![1, 4, 3], it.index));
+    let holds = |number: &u64| it.files[number].windows(5).any(|bytes| bytes == b"<015>");
+    assert!(holds(&2) && !it.numbers().iter().any(holds));
+}
+
+#[test]
+fn main_loop_reads_no_file_and_needs_none_for_keys_or_a_comparison_of_another_length() {
+    let store = Fixture::cold(3).store;
+    let read = |read| store.read(&read, &Limits::default(), &mut Budget::in_memory(100)).map(drop);
+    let all = Range::new(KeyRange::Prefix(Bytes::new()));
+    assert_eq!(read(Read::Range(all.clone())), Err(ReadError::Cold));
+    assert_eq!(read(Read::Range(Range { keys_only: true, ..all })), Ok(()));
+    let charge = |operand: Bytes| {
+        let (keys, relation) = (KeyRange::Key(key(1)), Relation::Equal);
+        let compare = vec![Compare { keys, relation, target: Target::Value(operand) }];
+        let write = Write::Txn(Txn { compare, ..Txn::default() });
+        store.charge(&write, ClusterTime(0), &mut Budget::in_memory(100))
+    };
+    assert_eq!([charge(value(2)), charge("short".into())], [Err(ReadError::Cold), Ok(())]);
+}
+
+#[test]
+fn result_is_only_measured_once_its_cold_values_exceed_the_allowance() {
+    let (store, mut budget) = (Fixture::cold(20).store, Budget::new(usize::MAX));
+    budget.limit_result(usize::MAX, 1_000);
+    store.read_range(&Range::new(KeyRange::Prefix(Bytes::new())), &mut budget).unwrap();
+    assert_eq!((budget.cold_reads().0, budget.items()), (5, 20));
+    assert!(budget.shortfall() > Some(20 * 200));
+}
+
+#[test]
+fn sort_by_cold_values_keeps_only_the_result_in_memory() {
+    let mut it = Fixture::cold(0);
+    (0..30).for_each(|number| it.set(number, number * 7 % 10));
+    it.save();
+    let range = Range {
+        sort_by: SortBy::Value,
+        descending: true,
+        limit: Some(4),
+        ..Range::new(KeyRange::Prefix(Bytes::new()))
+    };
+    let mut budget = Budget::new(usize::MAX);
+    let Ok(Reply::Range(result)) =
+        it.store.read(&Read::Range(range), &Limits::default(), &mut budget)
+    else {
+        panic!("the read fails");
+    };
+    assert!(result.items.iter().map(|item| item.key.clone()).eq([7, 17, 27, 4].map(key)));
+    assert_eq!(budget.take_loaded().len(), 4);
+}
+
+#[test]
+fn load_spills_its_values_and_asks_for_a_save() {
+    let (source, mut files) = (Fixture::cold(100), MemoryValues::new());
+    let mut decoder = Decoder::for_node(LIMITS);
+    for chunk in snapshot::encode(&source.meta(), &source.store).chunks(1_000) {
+        decoder.push(chunk).unwrap();
+        let store = decoder.store_mut().unwrap();
+        store.spill_values(&mut files).unwrap();
+        assert!(store.cached_bytes() <= 2 * LIMITS.file_bytes);
+    }
+    let loaded = decoder.finish().unwrap().store;
+    assert!(loaded.items().eq(source.store.items()) && loaded.saved_values().needs_save());
+}

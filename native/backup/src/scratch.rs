@@ -1,0 +1,102 @@
+//! Keeps the large values of a state in a temporary file, so that a command needs memory only for
+//! the keys.
+
+use raft_kv_core::blocks::{Damaged, NoSpace, Sealed, Sink};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::store::Store;
+use raft_kv_core::store::values::{SharedFile, ValueDirectory};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Numbers are unique in the process, and above any of a data directory, because one store may get
+/// files from several places.
+static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1 << 63);
+
+/// A temporary file for [`Store::spill_values`]. It has no name, so only this process can read it,
+/// and its space returns when the last clone of the store is dropped, even after a crash.
+#[derive(Debug)]
+pub struct Scratch {
+    /// Where the file may be created, the best place last.
+    places: Vec<PathBuf>,
+    /// The file and its length, once it is needed.
+    file: Option<(Arc<File>, u64)>,
+    failure: Option<io::Error>,
+}
+
+impl Scratch {
+    /// Uses the directory that `TMPDIR` names. Without that, it uses the first that is writable of
+    /// `near`, `/var/tmp` and `/tmp`. The last is often in memory, which would defeat the purpose.
+    pub fn new(near: Option<&Path>) -> Self {
+        let usual = [Path::new("/tmp"), Path::new("/var/tmp")].into_iter().chain(near);
+        let places = match std::env::var_os("TMPDIR").filter(|it| !it.is_empty()) {
+            Some(chosen) => vec![chosen.into()],
+            None => usual.map(Path::to_owned).collect(),
+        };
+        Self { places, file: None, failure: None }
+    }
+
+    /// Moves the large values of `store` to the file, if they take much memory. They stay in memory
+    /// if no directory is writable.
+    ///
+    /// # Errors
+    /// The file cannot be written. The error says what to do.
+    pub fn spill(&mut self, store: &mut Store) -> io::Result<()> {
+        if self.file.is_some() || !self.places.is_empty() {
+            let _ = store.spill_values(self);
+        }
+        self.failure.take().map_or(Ok(()), |error| {
+            let advice = "set TMPDIR to a directory with room for them";
+            Err(io::Error::other(format!(
+                "cannot keep the values in a temporary file: {error}; {advice}"
+            )))
+        })
+    }
+}
+
+impl ValueDirectory for Scratch {
+    fn open(&self, _: u64) -> SharedFile {
+        Arc::new(Bytes::new())
+    }
+
+    fn create(
+        &mut self,
+        write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
+    ) -> Result<(u64, SharedFile), NoSpace> {
+        while self.file.is_none() {
+            let place = self.places.pop().ok_or(NoSpace)?;
+            self.file = tempfile::tempfile_in(place).ok().map(|file| (Arc::new(file), 0));
+        }
+        let (file, end) = self.file.as_mut().ok_or(NoSpace)?;
+        let start = *end;
+        write(&mut |block| {
+            self.failure = file.write_all_at(block, *end).err();
+            *end += block.len() as u64;
+            if self.failure.is_some() { Err(NoSpace) } else { Ok(()) }
+        })?;
+        let part = Part { file: file.clone(), start, length: *end - start };
+        Ok((NEXT_NUMBER.fetch_add(1, Ordering::Relaxed), Arc::new(part)))
+    }
+}
+
+/// A value file within the temporary file.
+struct Part {
+    file: Arc<File>,
+    start: u64,
+    length: u64,
+}
+
+impl Sealed for Part {
+    fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+        let mut buffer = vec![0; bytes];
+        self.file.read_exact_at(&mut buffer, self.start + offset).map_err(|_| Damaged)?;
+        Ok(buffer)
+    }
+}

@@ -1,0 +1,52 @@
+//! Shrinks the cache while memory is short, and logs damaged value files.
+
+use crate::throttle::Throttle;
+use raft_kv_core::replica::ValueInput;
+use raft_kv_core::request::ValueStatus;
+use raft_kv_core::store::values::DamagedValue;
+use raft_kv_core::time::Instant;
+use std::time::Duration;
+use tracing::{info, warn};
+
+/// For how long the cache stays empty after a shortage. Otherwise it would cause the next one.
+const SHORTAGE_PAUSE: Duration = Duration::from_secs(10);
+
+/// What the driver has last told the replica and the operator about the values.
+#[derive(Debug, Default)]
+pub(super) struct ValueWatch {
+    is_empty_until: Option<Instant>,
+    failed_reads: u64,
+    has_damaged_files: bool,
+    throttle: Throttle,
+}
+
+impl ValueWatch {
+    /// The input for the replica, if the room for the cache has changed.
+    pub(super) fn poll_room(&mut self, now: Instant, is_short: bool) -> Option<ValueInput> {
+        if is_short {
+            let begins = self.is_empty_until.replace(now + SHORTAGE_PAUSE).is_none();
+            return begins.then_some(ValueInput::CacheRoom(0));
+        }
+        self.is_empty_until.take_if(|until| now >= *until).map(|_| ValueInput::CacheRoom(u64::MAX))
+    }
+
+    /// Logs new damage, and the end of its repair.
+    pub(super) fn log(&mut self, status: ValueStatus, last: Option<DamagedValue>) {
+        if let Some(damage) = last
+            && status.failed_reads > self.failed_reads
+            && self.throttle.allows()
+        {
+            self.failed_reads = status.failed_reads;
+            warn!(
+                failed_reads = status.failed_reads,
+                "{damage}; reads of its lost values fail on this node until another member has \
+                 sent copies; check the disk"
+            );
+        }
+        let had_damaged_files =
+            std::mem::replace(&mut self.has_damaged_files, status.damaged_files > 0);
+        if had_damaged_files && !self.has_damaged_files {
+            info!("no value file is damaged any more");
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Large values in files: more of them than memory, their damage, and the purge.
+
+use crate::auth::{PASSWORD, cli, enable, ok};
+use crate::backup::{offline, text};
+use crate::files::{contents, files, flip_a_bit};
+use crate::fsync::Tracer;
+use crate::harness::{Cluster, CommandOutput, Node, WAIT_TIMEOUT, binary, cli_command, wait_until};
+use crate::limits::{start_with_memory, with_memory};
+use crate::load::{block_on, set};
+use crate::monitoring::metric;
+use raft_kv_client::Client;
+use std::fs;
+use std::process::Command;
+
+/// It has no repetition, so compression leaves it readable.
+const SECRET: &str = "Zq7hW3xK9mB2vT5r";
+
+/// A value that is long enough for a value file.
+fn large(text: &str) -> String {
+    format!("{text:.<200}")
+}
+
+/// Has every node write its values to a file, which a purge does at once.
+fn save(cluster: &Cluster) {
+    ok(cluster, "purge --yes");
+}
+
+fn without_a_cache(size: usize) -> Cluster {
+    let mut cluster = Cluster::with_size(size, 0);
+    cluster.add_flags(["--cache-size", "0"]);
+    (1..=size as u64).for_each(|id| cluster.start_node(id));
+    cluster.wait_until_ready();
+    cluster
+}
+
+/// Reads `key` from one node. Returns the HTTP status and the body.
+fn get_at(cluster: &Cluster, id: u64, key: &str) -> (u16, String) {
+    let (status, _, body) =
+        crate::http::call(cluster.address(id), &format!("GET /v1/kv/{key}"), "", b"");
+    (status, body)
+}
+
+fn has_secret(cluster: &Cluster, id: u64) -> bool {
+    let mut grep = Command::new("grep");
+    grep.args(["-rqsF", SECRET]).arg(cluster.data_dir(id)).status().unwrap().success()
+}
+
+/// Puts the secret into a value file beside a live value, into an undo file and into the log.
+fn leak(cluster: &Cluster) {
+    ok(cluster, &format!("set kept {}", large("kept")));
+    ok(cluster, &format!("set leaked {}", large(SECRET)));
+    save(cluster);
+    ok(cluster, &format!("set leaked {SECRET}"));
+    ok(cluster, "delete leaked");
+    ok(cluster, "compact");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux enforces the limit on memory")]
+fn data_beyond_the_memory_survives_a_crash_a_backup_and_a_restore() {
+    const MEMORY_KIB: u64 = 256 << 10;
+    const KEYS: usize = 280;
+    let value = |number: usize| format!("{number:08}").repeat(128 << 10);
+    let mut cluster = Cluster::with_size(1, 0);
+    start_with_memory(&mut cluster, 1, MEMORY_KIB);
+    let client = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
+    block_on(async {
+        for number in 0..KEYS {
+            set(&client, &number.to_string(), &value(number)).await.unwrap();
+        }
+    });
+    cluster.kill(1);
+    start_with_memory(&mut cluster, 1, MEMORY_KIB);
+    let backup = cluster.dir().join("backup");
+    ok(&cluster, &format!("backup {}", text(&backup)));
+
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    let mut restore = Command::new(binary("raft-kv"));
+    restore.args(["restore", text(&backup), "--id=1", "--cluster", &cluster.list(), "--data-dir"]);
+    let restored =
+        CommandOutput::run(&mut with_memory(restore.arg(cluster.data_dir(1)), MEMORY_KIB));
+    assert_eq!(restored.code, 0, "{restored:?}");
+    start_with_memory(&mut cluster, 1, MEMORY_KIB);
+    for number in (0..KEYS).step_by(31) {
+        assert!(ok(&cluster, &format!("get {number}")).trim() == value(number), "key {number}");
+    }
+    assert!(metric(&cluster, 1, "raft_kv_cache_misses_total") > Some(0.0));
+
+    ok(&cluster, "delete  --prefix");
+    ok(&cluster, "set small 1");
+    ok(&cluster, "compact");
+    wait_until("the space returns", || files(&cluster.data_dir(1), "values-").is_empty());
+}
+
+#[test]
+fn nodes_repair_a_damaged_file_and_a_missing_one_from_each_other() {
+    let cluster = without_a_cache(3);
+    ok(&cluster, &format!("set key {}", large("value")));
+    save(&cluster);
+    let value_files = |id| files(&cluster.data_dir(id), "values-");
+    let before = [1, 2].map(|id| value_files(id).remove(0));
+    flip_a_bit(&before[0]);
+    fs::remove_file(&before[1]).unwrap();
+    for (id, damaged) in (1..).zip(before) {
+        wait_until("the node serves the value from a new file", || {
+            let (status, body) = get_at(&cluster, id, "key");
+            assert!(status == 503 || body.contains(&large("value")), "{status} {body}");
+            status == 200 && matches!(&value_files(id)[..], [file] if *file != damaged)
+        });
+        cluster.diagnostics(id).wait_for("a warning", |it| it.contains("is damaged or missing"));
+        assert!(metric(&cluster, id, "raft_kv_damaged_reads_total") > Some(0.0));
+    }
+}
+
+#[test]
+fn sole_member_serves_its_other_keys_and_an_export_names_the_lost_one() {
+    let mut cluster = without_a_cache(1);
+    for key in ["lost", "kept"] {
+        ok(&cluster, &format!("set {key} {}", large(key)));
+        save(&cluster);
+    }
+    let (dir, backup) = (cluster.data_dir(1), cluster.dir().join("backup"));
+    let file = &files(&dir, "values-")[0];
+    let mut bytes = fs::read(file).unwrap();
+    bytes[5] ^= 1;
+    fs::write(file, bytes).unwrap();
+    assert_eq!(["lost", "kept"].map(|key| get_at(&cluster, 1, key).0), [503, 200]);
+    assert!(cli(&cluster, "doctor").stdout.contains("node 1 has damage in 1 of its value files"));
+
+    cluster.terminate(1);
+    let (before, export) = (contents(&dir), ["export", "--data-dir", text(&dir), text(&backup)]);
+    assert!(offline(&export).stderr.contains("export --salvage"));
+    let rescued = offline(&[&export[..], &["--salvage"]].concat());
+    assert!(rescued.code == 0 && rescued.stderr.contains(r#"["lost"]"#), "{rescued:?}");
+    assert!(contents(&dir) == before, "reading has changed the directory");
+}
+
+#[test]
+fn purge_needs_root_and_a_confirmation_and_names_the_node_that_it_has_not_reached() {
+    let mut cluster = Cluster::start();
+    enable(&mut cluster);
+    leak(&cluster);
+    assert!(cli(&cluster, "purge").stderr.contains("not confirmed"));
+    assert_eq!(cli(&cluster, &format!("purge --yes --user ann:{PASSWORD}")).code, 7);
+    assert!(ok(&cluster, "history leaked").contains(SECRET));
+
+    cluster.kill(3);
+    let purge = cli(&cluster, "purge --yes");
+    assert!(purge.code == 1 && purge.stderr.contains("the files of node 3;"), "{purge:?}");
+    assert_eq!([1, 2, 3].map(|id| has_secret(&cluster, id)), [false, false, true]);
+    cluster.start_node(3);
+    wait_until("the node has finished by itself", || !has_secret(&cluster, 3));
+    assert_eq!(cli(&cluster, "history leaked").code, 3);
+    assert!(ok(&cluster, "get kept").starts_with(&large("kept")));
+}
+
+/// strace counts the calls of each thread, so these stop the new segment, the value file, the
+/// snapshot, and the removal of the old files.
+#[test]
+fn purge_is_finished_after_a_crash_at_any_of_its_steps() {
+    let mut cluster = without_a_cache(1);
+    for (call, count) in [("fsync", 1), ("fsync", 2), ("fsync", 3), ("fsync", 4), ("unlink", 2)] {
+        leak(&cluster);
+        let fault = format!("{call}:signal=KILL:when={count}");
+        let Some(tracer) = Tracer::attach(&cluster, 1, &fault) else { return };
+        let purge = Node::spawn(cli_command().envs(cluster.environment()).args(["purge", "--yes"]));
+        wait_until("the node is killed", || {
+            std::net::TcpStream::connect(cluster.address(1)).is_err()
+        });
+        drop((purge, tracer));
+        cluster.kill(1);
+        cluster.start_node(1);
+        assert_eq!(ok(&cluster, "get kept").trim(), large("kept"), "{fault}");
+        // The crash may have come before the purge was logged.
+        if cli(&cluster, "history leaked").code == 3 {
+            wait_until("the secret is gone", || !has_secret(&cluster, 1));
+            wait_until("one value file is left", || {
+                files(&cluster.data_dir(1), "values-").len() == 1
+            });
+        }
+    }
+}
