@@ -29,7 +29,7 @@ x-environment: &environment
 x-node: &node
   <<: *image
   restart: unless-stopped
-  # The capacity of the store follows this limit.
+  # This limits the number of keys. The size of the volume limits the values.
   mem_limit: 2g
   memswap_limit: 2g
   ulimits:

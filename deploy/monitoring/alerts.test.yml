@@ -199,7 +199,7 @@ tests:
           - exp_labels: {severity: warning, job: raft-kv}
             exp_annotations:
               summary: The capacity of raft-kv forces out recent history
-              description: Paged lists and resumed watches may fail. Give every node more memory.
+              description: Paged lists and resumed watches may fail. Add memory or disk space.
 
   - interval: 1m
     input_series:
@@ -408,3 +408,34 @@ tests:
             exp_annotations:
               summary: db1 has refused work for lack of memory
               description: Find the cause with raft-cli top, or add memory.
+
+  # db1 cannot repair its file. db2 has repaired one between two scrapes.
+  - interval: 1m
+    input_series:
+      - series: raft_kv_damaged_value_files{instance="db1"}
+        values: 0 0 0 1x20
+      - series: raft_kv_damaged_reads_total{instance="db2"}
+        values: 0 0 0 1x20
+    alert_rule_test:
+      - {alertname: RaftKvValuesDamaged, eval_time: 2m, exp_alerts: []}
+      - alertname: RaftKvValuesDamaged
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: db1}
+            exp_annotations:
+              summary: db1 has found a damaged value file
+              description: >-
+                Check its disk, and start any member that is down so that it can send copies.
+          - exp_labels: {severity: critical, instance: db2}
+            exp_annotations:
+              summary: db2 has found a damaged value file
+              description: >-
+                Check its disk, and start any member that is down so that it can send copies.
+      - alertname: RaftKvValuesDamaged
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: db1}
+            exp_annotations:
+              summary: db1 has found a damaged value file
+              description: >-
+                Check its disk, and start any member that is down so that it can send copies.

@@ -99,6 +99,15 @@ groups:
           summary: "{{ $labels.instance }} reports {{ $labels.alarm }}"
           description: Free some space, or check the device.
 
+      - alert: RaftKvValuesDamaged
+        # A repair can end between two scrapes, and the disk is suspect all the same.
+        expr: raft_kv_damaged_value_files > 0 or increase(raft_kv_damaged_reads_total[10m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has found a damaged value file"
+          description: Check its disk, and start any member that is down so that it can send copies.
+
       - alert: RaftKvQuotaExceeded
         expr: max by (job) (raft_kv_alarm{alarm="quota"}) == 1
         labels:
@@ -123,7 +132,7 @@ groups:
           severity: warning
         annotations:
           summary: "The capacity of {{ $labels.job }} forces out recent history"
-          description: Paged lists and resumed watches may fail. Give every node more memory.
+          description: Paged lists and resumed watches may fail. Add memory or disk space.
 
       - alert: RaftKvSlowFsync
         expr: histogram_quantile(0.99, rate(raft_kv_fsync_duration_seconds_bucket[5m])) > 0.25

@@ -22,8 +22,8 @@ bootstrap: true
 # "[::]:8001" and, with monitoring, `metrics-listen` to "[::]:8002".
 settings: {}
 
-# The capacity is about 40 % of the memory limit. A CPU limit would make a leader miss
-# heartbeats.
+# The keys and the cache of values get about 40 % of the memory limit; see "Size a node" in
+# docs/operations.md. A CPU limit would make a leader miss heartbeats.
 resources:
   requests:
     cpu: 500m
@@ -32,7 +32,7 @@ resources:
     memory: 2Gi
 
 storage:
-  # At least four times the capacity. Kubernetes does not let these two change.
+  # At least four times the data and its history. Kubernetes does not let these two change.
   size: 10Gi
   className: ""
 
