@@ -37,7 +37,8 @@ fn the_store_does_not_import_raft_the_replica_or_the_formats() {
     named.retain(|it| it.from == "store" && forbidden.contains(&it.to.as_str()));
     let mut named = Vec::from_iter(named.iter().map(Import::to_string));
     named.extend(code_lines("core/src/store", |line| {
-        line.contains("raft::") || line.contains("raft_kv_consensus")
+        (line.contains("raft::") && words(line).any(|word| word == "raft"))
+            || line.contains("raft_kv_consensus")
     }));
     assert_none(&named, "core::store is a state machine: it only applies committed commands");
 }

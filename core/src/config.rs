@@ -4,7 +4,6 @@ pub use crate::raft::Extensions;
 
 use crate::id::{Incarnation, NodeId, Term};
 use crate::raft::{self, Member};
-use crate::store::values::ValueLimits;
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -349,6 +348,39 @@ impl Default for Limits {
             history_retention: Retention::default(),
             backlog_bytes_min: 4 << 20,
             values: ValueLimits::default(),
+        }
+    }
+}
+
+/// A longer value is *large*: it needs no memory once it is saved. The capacity
+/// relies on this, so changing it needs a new cluster version.
+pub const SMALL_BYTES_MAX: usize = 128;
+
+/// How a node divides its values between memory and files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueLimits {
+    /// A value of up to this many bytes stays with its key. At most [`SMALL_BYTES_MAX`].
+    pub inline_bytes_max: usize,
+    /// The memory for large values in bytes. Unsaved values count, and may exceed it.
+    pub cache_bytes: u64,
+    /// The memory for unsaved values in bytes. A save is due at half of it. At three quarters a
+    /// leader holds back puts, and at the limit a node applies no entry until the save has ended.
+    pub unsaved_bytes_max: u64,
+    /// A block ends once its values have this many bytes. Larger blocks compress better, and make
+    /// reading one value slower.
+    pub block_bytes: usize,
+    /// A file ends once its values have this many bytes.
+    pub file_bytes: u64,
+}
+
+impl Default for ValueLimits {
+    fn default() -> Self {
+        Self {
+            inline_bytes_max: SMALL_BYTES_MAX,
+            cache_bytes: 128 << 20,
+            unsaved_bytes_max: 256 << 20,
+            block_bytes: 32 << 10,
+            file_bytes: 32 << 20,
         }
     }
 }

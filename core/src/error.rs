@@ -114,8 +114,8 @@ pub enum Error {
     LeaseExists,
     /// The transaction could put a key twice, or put and delete it. It was not executed.
     DuplicateKey,
-    /// The transaction has too many operations, nested transactions or overlapping ranges. It was
-    /// not executed.
+    /// The transaction has too many operations, nested transactions or overlapping ranges, or
+    /// compares too many large values. It was not executed.
     TooManyOperations,
     /// The transaction was executed, but its result is too large for a response.
     ResultOmitted {
@@ -376,7 +376,7 @@ impl fmt::Display for Error {
                 f,
                 "too many operations: a transaction may have --max-txn-ops (128 by default), \
                  including those of enclosing transactions, and 16 range comparisons or deletes \
-                 over the same key; split it"
+                 over the same key, and may compare 64 MiB of values; split it"
             ),
             Self::ResultOmitted { revision, succeeded } => write!(
                 f,

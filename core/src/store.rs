@@ -252,9 +252,10 @@ impl Store {
         if let Err(failure) = self.check_alarms(write) {
             return Ok(Err(failure));
         }
-        let plan = if let Write::Txn(txn) = write { self.plan(txn)? } else { Plan::default() };
+        let plan = if let Write::Txn(txn) = write { self.plan(txn)? } else { Ok(Plan::default()) };
         let before = self.total_bytes();
-        Ok(self.execute_write(index, write, plan).inspect(|_| self.fit_history(before)))
+        let result = plan.and_then(|plan| self.execute_write(index, write, plan));
+        Ok(result.inspect(|_| self.fit_history(before)))
     }
 
     fn execute_write(

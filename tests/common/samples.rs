@@ -321,6 +321,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("disk quota".to_owned(), PeerBody::Quota(QuotaMessage::Disk(8192))));
     let space = QuotaMessage::Space { size: 8192, available: 4096 };
     bodies.push(("disk space".to_owned(), PeerBody::Quota(space)));
+    bodies.push(("disk refusal".to_owned(), PeerBody::Quota(QuotaMessage::RefusedDisk(8192))));
     bodies.push(("own quota".to_owned(), PeerBody::Quota(QuotaMessage::Quota(Some(8192)))));
     bodies.push(("quota refusal".to_owned(), PeerBody::Quota(QuotaMessage::Refused(8192))));
     let check = StateCheckId { index: Index(901), time: ClusterTime(7) };

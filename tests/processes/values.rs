@@ -114,6 +114,28 @@ fn nodes_repair_a_damaged_file_and_a_missing_one_from_each_other() {
 }
 
 #[test]
+fn node_whose_log_compares_a_lost_value_keeps_its_data_and_its_vote() {
+    let mut cluster = without_a_cache(3);
+    ok(&cluster, &format!("set key {}", large("old")));
+    save(&cluster);
+    cluster.terminate(3);
+    ok(&cluster, &format!("set key new --if-value {}", large("old")));
+    // A starting node replays all but the last 8 MiB of its log before the replica gets the state.
+    let client = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
+    block_on(async {
+        for _ in 0..10 {
+            set(&client, "filler", &"x".repeat(1 << 20)).await.unwrap();
+        }
+    });
+    cluster.kill(1);
+    fs::remove_file(&files(&cluster.data_dir(1), "values-")[0]).unwrap();
+    cluster.start_node(1);
+    cluster.diagnostics(1).wait_for("the repair", |line| line.contains("starting again to repair"));
+    ok(&cluster, "set quorum kept");
+    wait_until("the node has applied its log", || get_at(&cluster, 1, "key").1.contains("new"));
+}
+
+#[test]
 fn sole_member_serves_its_other_keys_and_an_export_names_the_lost_one() {
     let mut cluster = without_a_cache(1);
     for key in ["lost", "kept"] {
@@ -128,7 +150,10 @@ fn sole_member_serves_its_other_keys_and_an_export_names_the_lost_one() {
     assert_eq!(["lost", "kept"].map(|key| get_at(&cluster, 1, key).0), [503, 200]);
     assert!(cli(&cluster, "doctor").stdout.contains("node 1 has damage in 1 of its value files"));
 
-    cluster.terminate(1);
+    let compare = ["set", "lost", "new", "--if-value", &large("lost")];
+    let _blocked = Node::spawn(cli_command().envs(cluster.environment()).args(compare));
+    let (code, _, diagnostics) = cluster.wait_for_exit(1);
+    assert!(code == 1 && diagnostics.concat().contains("export --salvage"), "{diagnostics:?}");
     let (before, export) = (contents(&dir), ["export", "--data-dir", text(&dir), text(&backup)]);
     assert!(offline(&export).stderr.contains("export --salvage"));
     let rescued = offline(&[&export[..], &["--salvage"]].concat());

@@ -113,8 +113,11 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "capacity" => {
                 let (id, bytes) = (args.node()?, parse(args.word("a number of bytes")?)?);
                 cluster.set_capacity(id, bytes)?;
+                let now = cluster.testbed.now;
+                if let Some(bytes) = args.named("size")? {
+                    cluster.replica(id)?.step(now, Input::DiskSize(bytes));
+                }
                 if let Some(bytes) = args.named("disk")? {
-                    let now = cluster.testbed.now;
                     cluster.replica(id)?.step(now, Input::DiskCapacity(bytes));
                 }
             }

@@ -225,7 +225,10 @@ fn quota(state: &ClusterState) -> Finding {
 /// Whether writes have recently waited so long that a node has refused them, and why.
 fn writes(state: &ClusterState) -> Finding {
     let problems = state.statuses().filter_map(|Status { node, waits, .. }| {
-        let (cause, advice) = waits.refused_for?.explain();
+        // The finding about a faulty member names the cause of slow commits better.
+        let has_fault = state.members.iter().any(|member| member.fault.is_some());
+        let reason = waits.refused_for.filter(|it| *it != Wait::Congestion || !has_fault)?;
+        let (cause, advice) = reason.explain();
         let found = format!("node {node} has refused writes in the last minute, because {cause}");
         Some(Level::Warn.because("Writes wait too long", found, advice))
     });

@@ -50,6 +50,8 @@ pub enum QuotaMessage {
         /// At present.
         available: u64,
     },
+    /// The leader refuses a learner whose disk cannot hold this many bytes, which the keys take.
+    RefusedDisk(u64),
 }
 
 /// What a node knows about the limits of all nodes, including itself. All are in bytes.
@@ -167,11 +169,14 @@ impl Quotas {
                     report.quota = Some((bytes, state.now + REPORT_VALIDITY));
                 }
             }
-            QuotaMessage::Refused(capacity) => {
-                // The message may be meant for an earlier start with less memory.
-                let own = self.reports.get(&state.config.id);
+            QuotaMessage::Refused(capacity) | QuotaMessage::RefusedDisk(capacity) => {
+                // The message may be meant for an earlier start with less memory or disk space.
+                let own = self.reports.get(&state.config.id).and_then(|own| match message {
+                    QuotaMessage::RefusedDisk(_) => own.disk_size,
+                    _ => Some(own.bytes),
+                });
                 if state.raft.leader() == Some(from)
-                    && own.is_some_and(|own| is_too_small(own.bytes, capacity))
+                    && own.is_some_and(|own| is_too_small(own, capacity))
                 {
                     self.refused = Some(capacity);
                 }
@@ -187,9 +192,14 @@ impl Quotas {
             && state.is_current_leader()
             && let Some((bytes, capacity)) =
                 self.reported_capacity(state, node).zip(state.store.capacity())
-            && is_too_small(bytes, capacity)
         {
-            return Some(QuotaMessage::Refused(capacity));
+            if is_too_small(bytes, capacity) {
+                return Some(QuotaMessage::Refused(capacity));
+            }
+            // As a voter, it would lower the limit on the disks until the store is full.
+            let used = state.store.disk_limit()?.min(state.store.used_bytes());
+            let disk = self.reports.get(&node)?.disk_size?;
+            return is_too_small(disk, used).then_some(QuotaMessage::RefusedDisk(used));
         }
         None
     }

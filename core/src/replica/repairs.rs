@@ -106,7 +106,7 @@ struct Search {
     members: Vec<NodeId>,
     /// When the request that is under way times out.
     timeout_at: Option<Instant>,
-    /// Whether the leader has permitted a new start, and has lacked a value.
+    /// Whether the leader has permitted a new start and has lacked a value, or the node is alone.
     may_refill: bool,
 }
 
@@ -226,7 +226,7 @@ impl Repairs {
         let mut members = Vec::from_iter(others.filter(|id| *id != state.config.id));
         // The leader goes first, because it is known to be up.
         members.sort_by_key(|id| Some(*id) == state.raft.leader());
-        let (missing, timeout_at, may_refill) = (Vec::new(), None, false);
+        let (missing, timeout_at, may_refill) = (Vec::new(), None, members.is_empty());
         self.search =
             wanted.map(|wanted| Search { file, wanted, missing, members, timeout_at, may_refill });
     }

@@ -157,6 +157,7 @@ impl Replica {
 
     /// The damage that keeps this node from applying entries, if no member has a copy of the value,
     /// and a quorum does not need this node. The driver should then start it again without data.
+    /// A sole member reports it too. Its driver must stop, and keep the data for a rescue.
     pub fn needs_refill(&self) -> Option<DamagedValue> {
         self.repairs.must_refill
     }

@@ -3,6 +3,7 @@
 mod admission;
 mod excerpt;
 mod undo;
+mod value_files;
 mod values;
 
 use super::*;

@@ -19,6 +19,7 @@ pub(crate) enum Failure {
     Alarm(AlarmKind),
     QuotaExceeded { quota: u64 },
     LimitExceeded { limit: Limit, bytes: u64 },
+    TooManyComparisons,
 }
 
 impl From<Failure> for Error {
@@ -34,6 +35,7 @@ impl From<Failure> for Error {
                 Self::QuotaExceeded { quota: capacity, limit: Limit::Capacity }
             }
             Failure::LimitExceeded { limit, bytes } => Self::QuotaExceeded { quota: bytes, limit },
+            Failure::TooManyComparisons => Self::TooManyOperations,
             Failure::Auth(reason) => Self::Auth { reason },
             Failure::Alarm(kind) => Self::Alarm { kind },
         }

@@ -8,12 +8,13 @@
 //! The other nodes never evaluate the reads, and sessions and peer messages carry no values.
 
 use crate::bytes::Bytes;
-use crate::config::{TXN_OPS_CEILING, TXN_OPS_DEFAULT};
+use crate::config::{REQUEST_BYTES_CEILING, SMALL_BYTES_MAX, TXN_OPS_CEILING, TXN_OPS_DEFAULT};
 use crate::error::{Error, Limit};
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
 use crate::store::capacity::counted;
+use crate::store::command::OWNERS_VERSION;
 use crate::store::failure::Failure;
 use crate::store::key::Key;
 use crate::store::mvcc::{Change, Position, VERSION_OVERHEAD_BYTES, Version, large_bytes};
@@ -48,6 +49,11 @@ pub const ELEMENTS_MAX: usize = 3 * TXN_OPS_CEILING;
 /// The ranges of one transaction may take the [work](Budget) of [`OVERLAP_MAX`] scans of the store,
 /// and this much more. That bounds how long a job keeps its thread and its clone of the store.
 const EXTRA_WORK_MAX: usize = 1 << 21;
+
+/// The most bytes of large values that one transaction may compare, and the least that each counts
+/// for. They may have to be read from files, and no node applies a later entry meanwhile.
+const COMPARED_BYTES_MAX: usize = REQUEST_BYTES_CEILING;
+const COMPARED_BYTES_MIN: usize = 4 << 10;
 
 /// What a request's cost depends on, apart from its size. Both branches count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -623,6 +629,8 @@ pub(super) struct Plan<'a> {
     txns: u32,
     /// See [`Receipt::conflict`].
     conflict: Option<Revision>,
+    /// What the comparisons so far count for against [`COMPARED_BYTES_MAX`].
+    compared_bytes: usize,
     /// Only nested transactions need a copy.
     operations: Cow<'a, [Op]>,
 }
@@ -683,6 +691,7 @@ impl Store {
                 |it, budget| {
                     is_empty = false;
                     let is_decided = !succeeded && (plan.txns > 0 || plan.conflict.is_some());
+                    self.count_compared(compare.compared_value(it).filter(|_| !is_decided), plan)?;
                     if !is_decided && !compare.holds_for(self, Some(it), budget)? {
                         succeeded = false;
                         if plan.txns == 0 {
@@ -709,12 +718,27 @@ impl Store {
         Ok(())
     }
 
+    /// Counts a value that a comparison is about to read, whether it is cold or not.
+    fn count_compared(&self, value: Option<&Value>, plan: &mut Plan<'_>) -> Result<(), Failure> {
+        let large = value.map(Value::len).filter(|bytes| *bytes > SMALL_BYTES_MAX);
+        let counted = large.filter(|_| self.settings.cluster_version >= OWNERS_VERSION);
+        plan.compared_bytes += counted.map_or(0, |bytes| bytes.max(COMPARED_BYTES_MIN));
+        if plan.compared_bytes > COMPARED_BYTES_MAX {
+            Err(Failure::TooManyComparisons)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Evaluates the comparisons of a transaction that is to be applied. Blocks if they need a cold
     /// value.
-    pub(super) fn plan<'a>(&self, txn: &'a Txn) -> Result<Plan<'a>, DamagedValue> {
+    pub(super) fn plan<'a>(&self, txn: &'a Txn) -> Result<Result<Plan<'a>, Failure>, DamagedValue> {
         let mut plan = Plan::default();
         match self.choose_branches(txn, &mut plan, &mut Budget::new(usize::MAX)) {
-            Ok(()) => Ok(plan),
+            Ok(()) => Ok(Ok(plan)),
+            Err(ReadError::Failed(Error::TooManyOperations)) => {
+                Ok(Err(Failure::TooManyComparisons))
+            }
             Err(ReadError::DamagedValue(damage)) => Err(damage),
             Err(_) => unreachable!("the budget is unlimited"),
         }

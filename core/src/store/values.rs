@@ -17,9 +17,7 @@ mod file;
 mod repair;
 mod save;
 
-#[cfg(test)]
-mod tests;
-
+pub use crate::config::{SMALL_BYTES_MAX, ValueLimits};
 pub(crate) use file::{FileEntry, ValueReader};
 pub use file::{MemoryValues, SharedFile, ValueDirectory};
 pub(crate) use repair::{Scrub, ValueName, Wanted};
@@ -38,41 +36,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// A longer value is *large*: it needs no memory once it is saved. The [capacity](super::capacity)
-/// relies on this, so changing it needs a new cluster version.
-pub const SMALL_BYTES_MAX: usize = 128;
-
 /// The memory of a value in the table apart from its bytes: its slot, and the allocation's header.
 const SLOT_BYTES: u64 = 96;
-
-/// How a node divides its values between memory and files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ValueLimits {
-    /// A value of up to this many bytes stays with its key. At most [`SMALL_BYTES_MAX`].
-    pub inline_bytes_max: usize,
-    /// The memory for large values in bytes. Unsaved values count, and may exceed it.
-    pub cache_bytes: u64,
-    /// The memory for unsaved values in bytes. A save is due at half of it. At three quarters a
-    /// leader holds back puts, and at the limit a node applies no entry until the save has ended.
-    pub unsaved_bytes_max: u64,
-    /// A block ends once its values have this many bytes. Larger blocks compress better, and make
-    /// reading one value slower.
-    pub block_bytes: usize,
-    /// A file ends once its values have this many bytes.
-    pub file_bytes: u64,
-}
-
-impl Default for ValueLimits {
-    fn default() -> Self {
-        Self {
-            inline_bytes_max: SMALL_BYTES_MAX,
-            cache_bytes: 128 << 20,
-            unsaved_bytes_max: 256 << 20,
-            block_bytes: 32 << 10,
-            file_bytes: 32 << 20,
-        }
-    }
-}
 
 /// A value cannot be read, because its file does not have what was written to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,7 +160,7 @@ pub(crate) struct Values {
 }
 
 /// The memory of a resident value of `length` bytes.
-fn memory_of(length: usize) -> u64 {
+pub(crate) fn memory_of(length: usize) -> u64 {
     SLOT_BYTES + allocated(length) as u64
 }
 

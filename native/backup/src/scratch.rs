@@ -29,9 +29,10 @@ pub struct Scratch {
 
 impl Scratch {
     /// Uses the directory that `TMPDIR` names. Without that, it uses the first that is writable of
-    /// `near`, `/var/tmp` and `/tmp`. The last is often in memory, which would defeat the purpose.
+    /// `near`, `/var/tmp`, the working directory and `/tmp`. The last is often in memory, which
+    /// would defeat the purpose.
     pub fn new(near: Option<&Path>) -> Self {
-        let usual = [Path::new("/tmp"), Path::new("/var/tmp")].into_iter().chain(near);
+        let usual = ["/tmp", ".", "/var/tmp"].map(Path::new).into_iter().chain(near);
         let places = match std::env::var_os("TMPDIR").filter(|it| !it.is_empty()) {
             Some(chosen) => vec![chosen.into()],
             None => usual.map(Path::to_owned).collect(),
@@ -39,20 +40,17 @@ impl Scratch {
         Self { places, file: None, failure: None }
     }
 
-    /// Moves the large values of `store` to the file, if they take much memory. They stay in memory
-    /// if no directory is writable.
+    /// Moves the large values of `store` to the file, if they take much memory.
     ///
     /// # Errors
     /// The file cannot be written. The error says what to do.
     pub fn spill(&mut self, store: &mut Store) -> io::Result<()> {
-        if self.file.is_some() || !self.places.is_empty() {
-            let _ = store.spill_values(self);
-        }
-        self.failure.take().map_or(Ok(()), |error| {
+        store.spill_values(self).map_err(|NoSpace| {
+            let error = self.failure.take().unwrap_or(io::ErrorKind::NotFound.into());
             let advice = "set TMPDIR to a directory with room for them";
-            Err(io::Error::other(format!(
+            io::Error::other(format!(
                 "cannot keep the values in a temporary file: {error}; {advice}"
-            )))
+            ))
         })
     }
 }
@@ -68,7 +66,10 @@ impl ValueDirectory for Scratch {
     ) -> Result<(u64, SharedFile), NoSpace> {
         while self.file.is_none() {
             let place = self.places.pop().ok_or(NoSpace)?;
-            self.file = tempfile::tempfile_in(place).ok().map(|file| (Arc::new(file), 0));
+            match tempfile::tempfile_in(place) {
+                Ok(file) => self.file = Some((Arc::new(file), 0)),
+                Err(error) => self.failure = Some(error),
+            }
         }
         let (file, end) = self.file.as_mut().ok_or(NoSpace)?;
         let start = *end;

@@ -29,8 +29,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What no node can remove.
-const UNREACHED: &str = "backups, archives, and copies of a data directory, including its \
-    damaged-* files and before-restore-* folders, are not changed";
+const UNREACHED: &str = "backups, archives, removed members, and copies of a data directory, \
+    including its damaged-* files and its folders before-restore-* and member/etcd, are not \
+    changed";
 
 pub(super) async fn run(
     is_confirmed: bool,
@@ -42,8 +43,9 @@ pub(super) async fn run(
         confirm()?;
     }
     let revision = client.purge().await?;
-    // Whichever node has answered knows that the purge is committed.
-    let Status { commit_index, configuration, backups, .. } = client.call(Request::Status).await?;
+    // Unlike a status, this read is linearizable, so the index is at least that of the purge.
+    let commit_index = client.log(None).await?.head.index;
+    let Status { configuration, backups, .. } = client.call(Request::Status).await?;
     let mut waiting = Vec::from_iter(configuration.members.keys().copied());
     let (mut unreached, mut said_at) = (Vec::new(), Instant::now());
     let (mut seen, mut changed_at) = (Vec::new(), Instant::now());

@@ -50,7 +50,7 @@ use raft_kv_core::replica::{Effects, Input, Job, Replica, UndoInput};
 use raft_kv_core::request::{Reply, Request, Resources};
 use raft_kv_core::store::auth::{AuthChange, AuthInfo, ROOT, Secret};
 use raft_kv_core::store::command::Write;
-use raft_kv_core::store::values::SavedValues;
+use raft_kv_core::store::values::{DamagedValue, SavedValues};
 use raft_kv_core::store::watch::{KeyChange, WatchRequest};
 use raft_kv_core::telemetry::Collector;
 use raft_kv_core::time::UnixTime;
@@ -105,6 +105,8 @@ pub(crate) struct Driver {
     fatal: Fatal,
     /// Set, with the reason, if the stored state turns out to be corrupt.
     pub(crate) corruption: Arc<SetOnce<String>>,
+    /// Set if the log cannot be replayed before a damaged value is repaired.
+    pub(crate) replay_damage: Arc<SetOnce<DamagedValue>>,
     replica: Replica,
     clock: Clock,
     writer: WriterHandle,
@@ -154,6 +156,7 @@ impl Driver {
             shared,
             fatal,
             corruption: Arc::default(),
+            replay_damage: Arc::default(),
             replica,
             clock,
             writer,
@@ -176,7 +179,8 @@ impl Driver {
     /// Loads the state that the replica waits for, if it has one, in the background.
     pub(crate) fn load(&mut self, state: Option<StoredState>) {
         let (values, inbox) = (self.writer.values.clone(), self.shared.inbox.clone());
-        let Some(state) = state else { return values.on_loaded(&SavedValues::default()) };
+        let Some(mut state) = state else { return values.on_loaded(&SavedValues::default()) };
+        state.is_sole_member = self.is_sole_member();
         self.replica.set_skipped(state.skipped);
         if let Err(error) = self.loader.load(state, values, inbox, self.fatal.clone()) {
             self.fatal.set(NodeError::cannot_start(error));
@@ -240,9 +244,7 @@ impl Driver {
                 self.quota_log.update(status, settings, budget);
                 self.values.log(status.values, self.replica.last_damage());
             }
-            if let Some(damage) = self.replica.needs_refill() {
-                let _ = self.corruption.set(format!("{damage}, and no member has a copy any more"));
-            }
+            self.stop_if_a_lost_value_blocks();
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
             let purge = self.replica.store().last_purge().index;
             if purge.0 > 0 && purge <= self.replica.raft().log().durable() {
@@ -353,6 +355,7 @@ impl Driver {
                 {
                     match error {
                         RecoveryError::Corrupt(reason) => drop(self.corruption.set(reason)),
+                        RecoveryError::Value(damage) => drop(self.replay_damage.set(damage)),
                         RecoveryError::Unsupported(file, format) => {
                             self.fatal.set(unsupported_error(&file, format));
                         }
@@ -491,15 +494,39 @@ impl Driver {
         }
     }
 
+    fn is_sole_member(&self) -> bool {
+        self.replica.raft().configuration().members.len() == 1
+    }
+
+    /// Refills or stops the node, if the next entry compares a value that no member has.
+    fn stop_if_a_lost_value_blocks(&self) {
+        match self.replica.needs_refill() {
+            Some(damage) if self.is_sole_member() => self.fatal.set(NodeError::other(format!(
+                "{damage}, and a logged write compares a value in it; restore a backup, or rescue \
+                 the other keys with raft-kv export --salvage"
+            ))),
+            Some(damage) => {
+                let _ = self.corruption.set(format!("{damage}, and no member has a copy any more"));
+            }
+            None => {}
+        }
+    }
+
     /// Stops the node if the leader has refused it for the cluster's capacity.
     fn stop_if_too_small(&self) {
         if let Some(capacity) = self.replica.refused_for_capacity() {
-            let own = self.shared.settings.capacity_bytes;
-            self.fatal.set(NodeError::other(format!(
-                "this node is too small to join: its capacity is {own} bytes, and the cluster's is \
-                 {capacity}; give it more memory or disk space, or first restart a voter with as \
-                 little memory"
-            )));
+            let Settings { capacity_bytes: own, disk_bytes, .. } = *self.shared.settings;
+            let reason = match disk_bytes.filter(|disk| *disk < capacity) {
+                Some(disk) => format!(
+                    "its disk can hold {disk} bytes, and the cluster needs {capacity}; give it a \
+                     disk of four times that size"
+                ),
+                None => format!(
+                    "its capacity is {own} bytes, and the cluster's is {capacity}; give it more \
+                     memory, or first restart a voter with as little"
+                ),
+            };
+            self.fatal.set(NodeError::other(format!("this node is too small to join: {reason}")));
         }
     }
 

@@ -70,6 +70,9 @@ enum Exit {
     Stopped,
     /// The data directory is stale or corrupt, so the node restarts as a new incarnation.
     DataLoss(DataLoss),
+    /// An entry in the log compares a damaged value. The node restarts with its data, and leaves
+    /// the whole log to the replica, which can get a copy from another member.
+    ReplayDamage,
     /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
     Init,
     /// `raft-cli restore` has uploaded a backup, so the node restores it and restarts.
@@ -93,12 +96,12 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
     let mut listener = Listener::bind(&options.ports)?;
     let certificates = secure(options, &listener, control)?;
     let tls = &certificates.as_ref().map(|it| it.tls.clone()).unwrap_or_default();
-    let mut data_loss = None;
+    let mut previous = None;
     loop {
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(NodeError::cannot_start)?;
-        let (mut threads, loss) = (Threads::default(), data_loss.as_ref());
-        let run = run_incarnation(options, &mut listener, tls, clock, control, loss, &mut threads);
+        let (mut threads, last) = (Threads::default(), previous.as_ref());
+        let run = run_incarnation(options, &mut listener, tls, clock, control, last, &mut threads);
         let exit = control.fatal.catch_panic(|| runtime.block_on(run)).unwrap_or(Ok(Exit::Stopped));
         if matches!(exit, Ok(Exit::Stopped) | Err(_)) {
             // Clients must fail over even if a failed disk keeps the writer from exiting.
@@ -118,17 +121,15 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         let _ = threads.writer.map(JoinHandle::join);
         let _ = threads.undo.map(JoinHandle::join);
         control.fatal.check()?;
-        data_loss = match exit? {
-            Exit::DataLoss(loss) => Some(loss),
-            Exit::Init => None,
+        match previous.insert(exit?) {
+            Exit::DataLoss(_) | Exit::ReplayDamage | Exit::Init => {}
             Exit::Restore(order) => {
-                if let Err(error) = upload::restore(options, &order) {
+                if let Err(error) = upload::restore(options, order) {
                     warn!("cannot restore the uploaded backup: {error}");
                 }
-                None
             }
             Exit::Stopped => return Ok(()),
-        };
+        }
     }
 }
 
@@ -158,7 +159,7 @@ fn data_ports(options: &NodeOptions) -> impl Iterator<Item = &Port> {
 
 /// Runs one incarnation, from bootstrap to shutdown.
 ///
-/// `data_loss` is set if the previous incarnation in this process ended with [`Exit::DataLoss`].
+/// `previous` is how the last run in this process has ended, if there was one.
 /// The caller must join `threads`.
 async fn run_incarnation(
     options: &NodeOptions,
@@ -166,9 +167,10 @@ async fn run_incarnation(
     tls: &Tls,
     clock: Clock,
     control: &Control,
-    data_loss: Option<&DataLoss>,
+    previous: Option<&Exit>,
     threads: &mut Threads,
 ) -> Result<Exit, NodeError> {
+    let data_loss = if let Some(Exit::DataLoss(loss)) = previous { Some(loss) } else { None };
     let memory = options.memory_bytes.unwrap_or_else(|| memory_bytes(options.request_bytes_max));
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
@@ -205,7 +207,10 @@ async fn run_incarnation(
     let api = Arc::new(Api::new(settings, inbox, metrics, capacity, control.hooks.page, clock));
     let Api { settings, view, inbox, metrics, transport, .. } = &*api;
     let has_quarantined_files = opened.has_quarantined_files;
-    let mut state = opened.take_state(inbox.limits().log_keep_bytes);
+    let mut state = opened.take_state(match previous {
+        Some(Exit::ReplayDamage) => usize::MAX,
+        _ => inbox.limits().log_keep_bytes,
+    });
     let (mut replica, writer, disk_state, thread, undo_tasks) = restore(
         options,
         inbox.limits().clone(),
@@ -257,7 +262,7 @@ async fn run_incarnation(
     let (shared, fatal) = (api.for_driver(), control.fatal.clone());
     let mut driver =
         Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
-    let corruption = driver.corruption.clone();
+    let (corruption, replay_damage) = (driver.corruption.clone(), driver.replay_damage.clone());
     threads.undo = driver.open_undo(undo_tasks, state.as_mut())?;
     let undo_files = driver.undo_files.clone();
     tokio::spawn(capacity::measure_disk(
@@ -290,6 +295,10 @@ async fn run_incarnation(
         }
         reason = corruption.wait() => {
             return Ok(Exit::DataLoss(DataLoss { reason: reason.clone(), restored: None }));
+        }
+        damage = replay_damage.wait() => {
+            warn!("{damage}, and the log compares a value in it; starting again to repair it");
+            return Ok(Exit::ReplayDamage);
         }
         cluster = restored::dialed_by(settings, transport, inbox) => {
             let reason = restored::REASON.to_owned();

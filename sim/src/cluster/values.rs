@@ -55,7 +55,8 @@ impl Sim {
     /// too many. The node then waits until its disk heals.
     pub(super) fn refill_if_needed(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
-        match node.replica().and_then(Replica::needs_refill) {
+        let has_peers = |it: &&Replica| it.raft().configuration().members.len() > 1;
+        match node.replica().filter(has_peers).and_then(Replica::needs_refill) {
             Some(damage) if self.atlas().may_lose(index, Loss::Detected) => {
                 self.crash(index)?;
                 self.start_new_incarnation(index, &damage.to_string())

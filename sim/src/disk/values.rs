@@ -80,7 +80,7 @@ impl Sealed for File {
         let mut read = self.bytes.read(offset, bytes)?;
         let range = (self.number, offset)..(self.number, offset + bytes as u64);
         ROT.with_borrow(|rot| {
-            rot.range(range).for_each(|(_, at)| read[(at - offset) as usize] ^= 1)
+            rot.range(range).for_each(|(_, at)| read[(at - offset) as usize] ^= 1);
         });
         Ok(read)
     }

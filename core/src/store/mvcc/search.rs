@@ -8,6 +8,7 @@
 
 use super::{Change, Mvcc, Position, Version};
 use crate::collections::cow_map::Summary;
+use crate::error::Error;
 use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
 use crate::store::key::Key;
 use crate::store::range::{KeyRange, Page, Range, RangeResult, SortBy};
@@ -15,6 +16,9 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+
+/// The most bytes that a range may sort by value. Each pass of the sort reads the cold ones again.
+const SORTED_BYTES_MAX: usize = 1 << 30;
 
 /// The most versions of a key from one landmark to the next.
 const LANDMARK_INTERVAL: u64 = 8;
@@ -221,6 +225,7 @@ impl Mvcc {
         if !is_key_order {
             let compared = selected.iter().filter(|_| range.sort_by == SortBy::Value);
             let bytes: usize = compared.map(|it| it.value_bytes()).sum();
+            Error::check_size(SORTED_BYTES_MAX, bytes).map_err(ReadError::Failed)?;
             let passes = selected.len().checked_ilog2().unwrap_or(0) as usize;
             budget.spend(passes * (selected.len() / 2 + bytes / BYTES_PER_UNIT))?;
             if range.sort_by == SortBy::Value {

@@ -46,7 +46,8 @@ impl Store {
         // Until the purged history is collected, its values count as live.
         let Purge { index, revision } = self.last_purge;
         let purge = if self.has_garbage(revision) { Index(0) } else { index };
-        let saved = self.mvcc.values.save(&self.live_values(), purge, directory, spare_bytes)?;
+        let (live, urgent_bytes) = (self.live_values(), 2 * self.index_bytes());
+        let saved = self.mvcc.values.save(&live, purge, directory, spare_bytes, urgent_bytes)?;
         self.adopt_saved(saved);
         Ok(())
     }
@@ -89,12 +90,15 @@ impl Store {
 }
 
 impl Values {
+    /// Rewrites at most `spare_bytes`. Urgent files may take `urgent_bytes` of those, so that the
+    /// snapshots of a long purge write less than its rewrites do.
     fn save(
         &self,
         live: &[Handle],
         purge: Index,
         directory: &mut dyn ValueDirectory,
         spare_bytes: u64,
+        urgent_bytes: u64,
     ) -> Result<SavedValues, NoSpace> {
         let (old, new) = live.split_at(live.partition_point(|it| it.id < self.saved.until));
         let new_files = self.write_unsaved(new, directory)?;
@@ -106,11 +110,12 @@ impl Values {
         let mut files: Vec<Vec<ValueFile>> =
             self.saved.files.iter().enumerate().map(kept).collect();
         // Each rewritten byte frees at least one, so this keeps up with any rate of writes.
-        let bytes_max = (2 * total_bytes(new).max(self.limits.file_bytes)).min(spare_bytes);
+        let usual_bytes = 2 * total_bytes(new).max(self.limits.file_bytes);
         let (mut bytes, mut needs_save, mut damage) = (0, false, None);
         for group in self.groups_to_rewrite(old, purge) {
             let group_bytes = total_bytes(group.live);
-            if bytes + group_bytes > if bytes == 0 { spare_bytes } else { bytes_max } {
+            let bytes_max = usual_bytes.max(if group.is_urgent { urgent_bytes } else { 0 });
+            if bytes + group_bytes > bytes_max.max(group_bytes).min(spare_bytes) {
                 needs_save = bytes > 0;
                 break;
             }

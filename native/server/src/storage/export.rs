@@ -69,6 +69,7 @@ pub fn read(
             (salvaged.ok_or_else(nothing)?, Some(reason))
         }
         Err(RecoveryError::Corrupt(reason)) => return Err(rescuable(path, &reason)),
+        Err(RecoveryError::Value(damage)) => return Err(rescuable(path, &damage.to_string())),
         Err(RecoveryError::Unsupported(file, format)) => {
             return Err(unsupported_error(&file, format));
         }

@@ -5,17 +5,17 @@
 //! each chunk from the clone instead, and gives up once writes have made the clone costly.
 
 use crate::background;
-use crate::storage::capacity::free_and_total_bytes;
 use crate::storage::datadir::create_private;
 use crate::storage::pacing::Allowance;
 use crate::storage::preallocate::delete_chunk;
+use crate::storage::spool::check_room;
 use crate::storage::values::damage_in;
 use crate::storage::writer::WriterHandle;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::ChunkRequest;
 use raft_kv_core::replica::Fetched;
+use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
-use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -33,9 +33,6 @@ const REQUESTS_MAX: usize = 64;
 /// How often the thread checks that its clone does not hold up the log, or its file fill the disk.
 const CLONE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The file gives way if the disk has less free space than this, in bytes.
-const FREE_BYTES_MIN: u64 = SEGMENT_BYTES;
 
 /// A snapshot that followers are receiving. Dropping this deletes its file.
 #[derive(Debug)]
@@ -169,12 +166,7 @@ impl<F: Fn(Fetched)> Transfer<F> {
         if self.shortages.0.load(Ordering::Relaxed) > self.shortages.1 {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        match self.path.parent().and_then(free_and_total_bytes) {
-            Some((free, _)) if free < bytes.saturating_add(FREE_BYTES_MIN) => {
-                Err(io::ErrorKind::StorageFull.into())
-            }
-            _ => Ok(()),
-        }
+        check_room(&self.path, bytes)
     }
 
     /// Takes the new requests. If none is waiting, waits for one up to `timeout`.

@@ -366,6 +366,7 @@ impl Content {
                 match RecoveredState::read(dir, listing, identity) {
                     Ok(recovered) => Ok(Self::Intact(Box::new(recovered))),
                     Err(RecoveryError::Corrupt(reason)) => Ok(Self::Corrupt { owner, reason }),
+                    Err(RecoveryError::Value(_)) => unreachable!("no entry has been applied"),
                     Err(RecoveryError::Unsupported(file, format)) => {
                         Err(unsupported_error(&file, format))
                     }

@@ -1,15 +1,16 @@
 //! Encodes a backup of a running node, for a client that may read slowly.
 
+use crate::storage::capacity::free_and_total_bytes;
 use crate::storage::datadir::create_private;
 use crate::storage::pacing::Allowance;
 use crate::storage::values::ValueFiles;
 use crate::storage::writer::WriterHandle;
 use raft_kv_backup::{Backup, Chunk, Format, Source};
 use raft_kv_core::id::ClusterId;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tracing::warn;
 
@@ -36,6 +37,16 @@ struct Spool(PathBuf);
 impl Drop for Spool {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// Fails unless the temporary `file` can grow by `bytes`, and leave room for a segment of the log.
+pub(super) fn check_room(file: &Path, bytes: u64) -> io::Result<()> {
+    match file.parent().and_then(free_and_total_bytes) {
+        Some((free, _)) if free < bytes.saturating_add(SEGMENT_BYTES) => {
+            Err(io::ErrorKind::StorageFull.into())
+        }
+        _ => Ok(()),
     }
 }
 
@@ -100,7 +111,8 @@ impl StateClone {
         };
         let mut written = 0;
         for chunk in chunks {
-            let (bytes, _) = chunk.map_err(io::Error::other)?;
+            let (bytes, remaining) = chunk.map_err(io::Error::other)?;
+            check_room(&spool.0, remaining)?;
             (&file).write_all(&bytes)?;
             advance(bytes.len());
             written += bytes.len();

@@ -364,7 +364,13 @@ impl Writer {
             || !self.saves.is_idle()
             || self.purges.is_pending()
             || (!self.is_marked && !self.preallocator.is_full());
-        match self.jobs.recv_timeout(if must_poll { POLL_INTERVAL } else { IDLE_CHECK_INTERVAL }) {
+        let timeout = match must_poll {
+            // Each poll deletes one chunk, and a purge may leave gigabytes to delete.
+            true if self.is_marked && self.preallocator.is_deleting() => POLL_INTERVAL / 10,
+            true => POLL_INTERVAL,
+            false => IDLE_CHECK_INTERVAL,
+        };
+        match self.jobs.recv_timeout(timeout) {
             Ok(job) => (Some(job), false, false),
             Err(RecvTimeoutError::Timeout) => (None, false, true),
             Err(RecvTimeoutError::Disconnected) => (None, true, false),

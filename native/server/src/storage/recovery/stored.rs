@@ -11,7 +11,7 @@ use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::{LogSize, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::undo::{UndoHistory, UndoTask};
-use raft_kv_core::store::values::ValueLimits;
+use raft_kv_core::store::values::{SavedValues, ValueLimits};
 use raft_kv_core::wal::{Rebuild, Snapshot};
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -36,6 +36,8 @@ pub(crate) struct StoredState {
     salt: u32,
     /// The undo history at startup, and where to write the changes that it lacks.
     pub(crate) undo: Option<(UndoHistory, UndoQueue)>,
+    /// Whether the latest configuration has no member from which to get a lost value.
+    pub(crate) is_sole_member: bool,
 }
 
 impl Opened {
@@ -98,15 +100,23 @@ impl StoredState {
         let files = &mut values.session(|_| false);
         let is_disk_full = Cell::new(false);
         let spill = |store: &mut Store, files: &mut _| spill(store, files, &is_disk_full, &proceed);
+        let spill_whole = |store: &mut Store, files: &mut _| {
+            // A whole snapshot lists no file, so any there are from an interrupted load of it, and
+            // this one may need their space.
+            if store.unsaved_bytes() > 0 {
+                values.on_loaded(&SavedValues::default());
+            }
+            spill(store, files)
+        };
         let saved = self.snapshot.map(|(path, meta)| {
-            StoredSnapshot::open(path, &meta)?.load(limits, files, spill, &proceed)
+            StoredSnapshot::open(path, &meta)?.load(limits, files, spill_whole, &proceed)
         });
         let (mut saved, (history, queue)) =
             (saved.transpose()?.unwrap_or_default(), self.undo.unzip());
         saved.store.set_value_limits(limits);
         // Other members can send the values of a lost file. A sole one must not seem to be intact.
         if let Some(damage) = saved.store.saved_values().unreadable().next()
-            && saved.meta.configuration.members.len() == 1
+            && self.is_sole_member
         {
             return Err(RecoveryError::Corrupt(damage.to_string()));
         }

@@ -1,14 +1,21 @@
-use super::*;
+//! The store's value files together with the snapshots that list them.
+
 use crate::blocks::{NoSpace, Sink};
+use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;
-use crate::id::{EntryId, Revision};
+use crate::id::{EntryId, Index, Revision};
 use crate::raft::SnapshotMeta;
 use crate::request::Reply;
-use crate::store::command::{Command, Condition, Read, Write};
+use crate::store::command::{Command, Condition, OWNERS_VERSION, Read, Settings, Write};
 use crate::store::range::{KeyRange, Range, SortBy};
 use crate::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
-use crate::store::{Budget, ReadError};
+use crate::store::value::Value;
+use crate::store::values::{
+    DamagedValue, MemoryValues, SMALL_BYTES_MAX, SharedFile, ValueDirectory, ValueLimits,
+    ValueReader, Wanted, memory_of,
+};
+use crate::store::{Budget, ReadError, Store};
 use crate::time::ClusterTime;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{self, Decoder, Encoder};
@@ -417,4 +424,28 @@ fn load_spills_its_values_and_asks_for_a_save() {
     }
     let loaded = decoder.finish().unwrap().store;
     assert!(loaded.items().eq(source.store.items()) && loaded.saved_values().needs_save());
+}
+
+#[test]
+fn comparisons_and_sorts_read_a_bounded_amount_of_large_values() {
+    let mut it = Fixture::cold(0);
+    let large = Bytes::from(vec![1; 16 << 20]);
+    (0..65).for_each(|number| it.write(Write::set(key(number), large.clone(), Condition::Any)));
+    let compare = |store: &Store, count| {
+        let keys = KeyRange::Between { start: key(0), end: key(count) };
+        let (relation, target) = (Relation::Greater, Target::Value(Bytes::new()));
+        let txn = Txn { compare: vec![Compare { keys, relation, target }], ..Txn::default() };
+        store.clone().apply(Index(99), ClusterTime(0), &Command::new(None, Write::Txn(txn))).1.err()
+    };
+    assert_eq!(compare(&it.store, 5), None, "an entry of raft-kv 0.3 keeps its result");
+    it.write(Write::Configure(Settings { cluster_version: OWNERS_VERSION, sessions_max: 1 }));
+    assert_eq!(
+        [4, 5].map(|count| compare(&it.store, count)),
+        [None, Some(Error::TooManyOperations)]
+    );
+
+    let all = Range::new(KeyRange::Prefix(Bytes::new()));
+    let range = Range { sort_by: SortBy::Value, limit: Some(1), ..all };
+    let sorted = Budget::unlimited(|budget| it.store.read_range(&range, budget));
+    assert_eq!(sorted.err(), Some(Error::TooLarge { limit: 1 << 30, actual: 65 << 24 }));
 }
