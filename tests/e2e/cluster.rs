@@ -14,6 +14,7 @@ pub(crate) const MAIN: &[Scenario] = scenarios![
     past_failover_is_explained_live_and_from_a_bundle,
     console_works_over_tls_through_one_port,
     outage_of_all_nodes_is_explained_and_has_a_link,
+    empty_node_advises_the_restore_of_its_archive,
 ];
 
 const DEGRADED: &str = "Degraded: cannot lose another node";
@@ -205,6 +206,17 @@ fn outage_of_all_nodes_is_explained_and_has_a_link(page: &Page) {
         browser.wait_for_paint();
         browser.text("#replay-caption").contains("stops without a shutdown")
     });
+    leave(page);
+}
+
+fn empty_node_advises_the_restore_of_its_archive(page: &Page) {
+    let mut cluster = Cluster::prepare();
+    cluster.add_flags(["--archive", "s3://backups/db"]);
+    cluster.start_node(1);
+    wait_until("the node responds", || cluster.cli(["status"]).code == 0);
+    open(page, &cluster, 1, "");
+    wait_for_health(page, "No cluster", "danger");
+    page.browser.wait_for_text("#health", "raft-cli restore s3://backups/db", TIMEOUT);
     leave(page);
 }
 

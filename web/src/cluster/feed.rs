@@ -12,7 +12,7 @@ use crate::browser::dom;
 use raft_kv_core::health::{Failure, Health, Observer, capitalize};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::telemetry::bundle::ClockOffset;
+use raft_kv_core::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_core::wire::Frame;
 use std::rc::Rc;
@@ -45,6 +45,8 @@ pub(super) struct Feed {
     pub(super) traffic: Traffic,
     /// Asks any node for the members, while none of them reports.
     discovery: Option<Connection>,
+    /// The node that the discovery has asked for its diagnostics, and when.
+    discovery_poll: Option<(NodeId, Instant)>,
     endpoints: Vec<Endpoint>,
     on_event: Rc<dyn Fn(FeedEvent)>,
     advanced_ms: f64,
@@ -105,6 +107,7 @@ impl Feed {
             logs: LogSampler::default(),
             traffic: Traffic::default(),
             discovery: None,
+            discovery_poll: None,
             endpoints: Vec::new(),
             on_event,
             advanced_ms: dom::now_ms(),
@@ -142,9 +145,7 @@ impl Feed {
             }
             (Channel::Queries, Event::Opened { .. }, _) => endpoint.poll(&self.history),
             (_, Event::Frame(Frame::Diagnostics(diagnostics)), Poll::SentAt(sent_at)) => {
-                let round_trip = UnixTime(sent_at.0)..UnixTime(received_at.0);
-                let clock = ClockOffset::measure(diagnostics.now, round_trip);
-                self.observer.set_diagnostics(node, Some((*diagnostics, clock)));
+                self.set_diagnostics(node, *diagnostics, sent_at);
             }
             (_, Event::Frame(Frame::History(update)), Poll::SentAt(sent_at)) => {
                 let is_first = self.history.cursor(node).is_none();
@@ -182,10 +183,26 @@ impl Feed {
         match event {
             Event::Opened { .. } => self.ask_for_members(),
             Event::Frame(Frame::Response { response: Ok(Reply::Status(status)), .. }) => {
+                // A node without a cluster gets no endpoint, but its settings name the archive.
+                if status.configuration.members.is_empty() {
+                    self.discovery_poll = Some((status.node, wall_time()));
+                    self.discovery.iter().for_each(|it| it.send(&Frame::GetDiagnostics));
+                }
                 self.observer.add(*status);
+            }
+            Event::Frame(Frame::Diagnostics(diagnostics)) => {
+                if let Some((node, sent_at)) = self.discovery_poll.take() {
+                    self.set_diagnostics(node, *diagnostics, sent_at);
+                }
             }
             Event::Frame(_) | Event::Closed { .. } => {}
         }
+    }
+
+    fn set_diagnostics(&mut self, node: NodeId, diagnostics: Diagnostics, sent_at: Instant) {
+        let round_trip = UnixTime(sent_at.0)..UnixTime((wall_time() + CLOCK_RESOLUTION).0);
+        let clock = ClockOffset::measure(diagnostics.now, round_trip);
+        self.observer.set_diagnostics(node, Some((diagnostics, clock)));
     }
 
     fn ask_for_members(&self) {
