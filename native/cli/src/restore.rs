@@ -163,15 +163,22 @@ impl<'a> Restore<'a> {
     /// Repeats attempts until the restored cluster has a leader.
     async fn finish(&mut self, addresses: &'a [String], output: &Output) -> Result<(), CliError> {
         let mut last_problem = String::new();
+        // With etcd's flags, the ID also depends on a token. A waiting node's ID includes that.
+        let mut waiting_cluster = None;
         loop {
             let contacts = join_all(addresses.iter().map(|at| contact(at, self.options))).await;
+            let waiting = contacts.iter().flatten().find(|(_, status)| is_empty(status));
+            waiting_cluster = waiting_cluster.or(waiting.map(|(node, _)| node.welcome.cluster));
             let (mut has_leader, mut restored) = (false, 0);
             for (Monitor { welcome, .. }, status) in contacts.iter().flatten() {
                 if is_empty(status) {
                     continue;
                 }
                 let members = status.configuration.members.values().map(|it| &it.address);
-                if welcome.cluster != ClusterId::of(&Vec::from_iter(members)).restored(self.seed) {
+                let is_origin = |it: ClusterId| it.restored(self.seed) == welcome.cluster;
+                if !is_origin(ClusterId::of(&Vec::from_iter(members)))
+                    && !waiting_cluster.is_some_and(is_origin)
+                {
                     return Err(has_other_data(status));
                 }
                 has_leader |= status.leader.is_some() && has_formed(status);

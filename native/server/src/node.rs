@@ -72,7 +72,8 @@ enum Exit {
     /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
     Init,
     /// `raft-cli restore` has uploaded a backup, so the node restores it and restarts.
-    Restore(RestoreOrder),
+    /// The options have the id and the members that the incarnation has resolved.
+    Restore(RestoreOrder, Box<NodeOptions>),
 }
 
 /// The threads of an incarnation. They are joined outside its runtime, because that blocks.
@@ -120,8 +121,8 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         data_loss = match exit? {
             Exit::DataLoss(loss) => Some(loss),
             Exit::Init => None,
-            Exit::Restore(order) => {
-                if let Err(error) = upload::restore(options, &order) {
+            Exit::Restore(order, resolved) => {
+                if let Err(error) = upload::restore(&resolved, &order) {
                     warn!("cannot restore the uploaded backup: {error}");
                 }
                 None
@@ -295,7 +296,9 @@ async fn run_incarnation(
             return Err(error);
         }
         () = init::requested(settings, view, is_marked) => return Ok(Exit::Init),
-        order = api.restore_order.wait() => return Ok(Exit::Restore(order.clone())),
+        order = api.restore_order.wait() => {
+            return Ok(Exit::Restore(order.clone(), Box::new(options.clone())));
+        }
         never = systemd::report(inbox), if notifies_systemd => match never {},
         _ = control.fatal.wait() => return Ok(Exit::Stopped),
     }

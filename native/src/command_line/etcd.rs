@@ -228,6 +228,7 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     let quota = settings.take::<i64>("quota-backend-bytes")?;
     options.quota_bytes = quota.filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
     options.archive = settings.take("archive")?;
+    options.no_bootstrap = options.archive.is_some();
     override_with(&mut options.etcd_version, settings.take("etcd-version")?);
     let progress = settings.duration("watch-progress-notify-interval")?;
     override_with(&mut options.watch_progress_interval, progress.map(|it| it.max(millis(100))));

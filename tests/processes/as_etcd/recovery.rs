@@ -3,7 +3,7 @@
 use super::Members;
 use crate::backup::{cli, maintenance, offline, parse, text};
 use crate::files::{contents, flip_a_bit};
-use crate::harness::{CommandOutput, wait_until};
+use crate::harness::{Cluster, CommandOutput, wait_until};
 use crate::load::block_on;
 use raft_kv_etcd_api::etcdserverpb::SnapshotRequest;
 use serde_json::json;
@@ -166,4 +166,27 @@ fn forced_cluster_shuts_out_the_old_members_and_is_forced_only_once() {
     members.cluster.start_as(2, forced(&members));
     members.wait_until_ready();
     assert_eq!(count(&members), 2);
+}
+
+#[test]
+fn empty_members_with_an_archive_wait_and_one_command_restores_them() {
+    let source = Cluster::start_with_size(1, 0);
+    let url = format!("file://{}/archive", source.dir().display());
+    parse(&cli(&source, &["set", "key", "value"]));
+    parse(&cli(&source, &["backup", &url]));
+    let (mut members, all) = (Members::prepare(3), [1, 2, 3]);
+    members.cluster.use_tls();
+    for number in all {
+        let client_url = format!("https://{}", members.cluster.address(number));
+        let mut command = members.command(number, &all, "new");
+        command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
+        command.args(["--cert-file=node.crt", "--key-file=node.key", "--trusted-ca-file=ca.crt"]);
+        command.args(["--client-cert-auth", "--archive", &url]);
+        command.current_dir(members.cluster.certs_dir());
+        members.cluster.start_as(number, command);
+        let is_advice = |line: &str| line.contains("raft-cli restore");
+        members.cluster.diagnostics(number).wait_for("the advice", is_advice);
+    }
+    assert_eq!(parse(&cli(&members.cluster, &["restore", &url]))["restored"], true);
+    assert_eq!(members.cluster.cli(["get", "key"]).stdout, "value\n");
 }

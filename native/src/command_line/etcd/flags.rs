@@ -165,7 +165,7 @@ pub(super) static TABLE: &[Row] = &[
     Row {
         flags: "archive=",
         treatment: Applied,
-        note: "Only in raft-kv: the URL of the archive, so that a missing backup is reported",
+        note: "Only in raft-kv: the archive's URL. Empty members then wait for a restore or init",
     },
     Row {
         flags: "pre-vote strict-reconfig-check socket-reuse-address",
