@@ -64,6 +64,28 @@ pub(crate) fn enable(cluster: &mut Cluster) {
 }
 
 #[test]
+fn turning_authentication_off_lets_a_grpc_watch_resume() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    enable(&mut cluster);
+    block_on(async {
+        let endpoint = Channel::from_shared(format!("http://{}", cluster.address(1))).unwrap();
+        let channel = endpoint.connect().await.unwrap();
+        let login = pb::AuthenticateRequest { name: "ann".into(), password: PASSWORD.into() };
+        let login = pb::auth_client::AuthClient::new(channel.clone()).authenticate(login).await;
+        let create = pb::WatchCreateRequest { key: "ann/key".into(), ..Default::default() };
+        let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let mut request = tonic::Request::new(stream::iter([create]));
+        request.metadata_mut().insert("token", login.unwrap().into_inner().token.parse().unwrap());
+        let watch = pb::watch_client::WatchClient::new(channel).watch(request).await;
+        let mut responses = watch.unwrap().into_inner();
+        assert!(!crate::etcd::next(&mut responses).await.unwrap().canceled);
+        ok(&cluster, "auth disable");
+        let end = crate::etcd::next(&mut responses).await.unwrap_err();
+        assert_eq!(end.code(), tonic::Code::Unavailable);
+    });
+}
+
+#[test]
 fn authentication_stays_off_while_root_could_not_log_in() {
     let cluster = Cluster::start_with_size(1, 0);
     ok(&cluster, "user add root --no-password");

@@ -235,6 +235,12 @@ impl Session {
             WatchEvent::Ended { error, .. } if error.is_retriable() => {
                 return Err(Status::unavailable(error.to_string()));
             }
+            // Turning authentication off ends all log-ins, and a reopened stream needs none.
+            WatchEvent::Ended { error: Error::Auth { .. }, .. }
+                if !self.backend.api.auth.users().is_enabled() =>
+            {
+                return Err(Status::unavailable("authentication was turned off; watch again"));
+            }
             WatchEvent::Rejected { error, .. } => return self.on_rejected(error).await,
             WatchEvent::Created { id } => {
                 if let Some(Pending::Create { state, .. }) = self.pending.take() {
