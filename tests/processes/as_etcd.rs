@@ -130,8 +130,10 @@ fn member_that_was_added_later_is_refilled_under_the_flags_of_a_new_cluster() {
     let learner = json!({ "peerURLs": [members.peer_url(2)], "isLearner": true });
     members.call(1, "add", &learner).unwrap();
     let mut rebuilt = members.command(2, &[1, 2], "new");
-    let rebuilt = CommandOutput::run(rebuilt.arg("--initial-cluster-token=other"));
-    assert!(rebuilt.code == 9 && rebuilt.stderr.contains("wrong cluster"), "{rebuilt:?}");
+    rebuilt.arg("--initial-cluster-token=other");
+    members.cluster.start_as(2, rebuilt);
+    members.cluster.diagnostics(2).wait_for("the wait", |line| line.contains("another cluster"));
+    members.cluster.kill(2);
     members.start(2, &[1, 2], "new");
     let get = ["--cluster", members.cluster.address(2), "get", "key"];
     wait_until("the member serves", || members.cluster.cli(get).stdout == "value\n");

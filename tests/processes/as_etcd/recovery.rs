@@ -190,3 +190,21 @@ fn empty_members_with_an_archive_wait_and_one_command_restores_them() {
     assert_eq!(parse(&cli(&members.cluster, &["restore", &url]))["restored"], true);
     assert_eq!(members.cluster.cli(["get", "key"]).stdout, "value\n");
 }
+
+#[test]
+fn cluster_is_rebuilt_in_place_one_member_at_a_time() {
+    let (mut members, all) = (Members::prepare(2), [1, 2]);
+    all.into_iter().for_each(|number| members.start(number, &all, "new"));
+    members.wait_until_ready();
+    let rebuild = |members: &mut Members, number| {
+        members.cluster.kill(number);
+        fs::remove_dir_all(members.cluster.data_dir(number)).unwrap();
+        let mut command = members.command(number, &all, "new");
+        command.arg("--initial-cluster-token=other");
+        members.cluster.start_as(number, command);
+    };
+    rebuild(&mut members, 1);
+    members.cluster.diagnostics(1).wait_for("the wait", |line| line.contains("another cluster"));
+    rebuild(&mut members, 2);
+    members.wait_until_ready();
+}

@@ -34,6 +34,7 @@ use raft_kv_core::raft::{Configuration, Member};
 use raft_kv_core::wire::{Hello, VERSION, Welcome};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
+use tracing::warn;
 
 /// The timeout for each `--join` address when discovering the cluster.
 pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,6 +42,9 @@ pub(super) const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before probing again if a peer reports that this node's id is in use. The previous
 /// process may have been killed a moment ago.
 const PROBE_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The delay before probing again while the peers belong to another cluster.
+const OTHER_CLUSTER_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The result of a successful bootstrap.
 #[derive(Debug)]
@@ -106,6 +110,7 @@ pub(crate) async fn bootstrap(
     inspected.check_commands()?;
     let labels = Labels::new(&options.profile.name, options.cluster_token.as_deref());
     let labels = labels.check(&options.data_dir, &inspected)?;
+    let is_by_address = matches!(options.mode, BootstrapMode::ByAddress(_));
     let options = &by_address::resolve(options, connect, &inspected).await?;
     let expected_cluster = match &options.mode {
         BootstrapMode::Cluster(addresses) => Some(cluster_at(options, addresses, &inspected)),
@@ -181,7 +186,16 @@ pub(crate) async fn bootstrap(
             // One welcome is enough: another cluster may have taken over a dead member's address.
             && !is_welcome
         {
-            return Err(NodeError::identity(foreign.to_string()));
+            if !is_by_address || !matches!(foreign, Error::ClusterMismatch { .. }) {
+                return Err(NodeError::identity(foreign.to_string()));
+            }
+            // As in etcd, a cluster can be rebuilt in place, one member at a time.
+            warn!(
+                "waiting until no member of another cluster answers at the addresses of \
+                 --initial-cluster; to join that cluster instead, give its \
+                 --initial-cluster-token and --initial-cluster-state=existing"
+            );
+            sleep(OTHER_CLUSTER_RETRY_DELAY).await;
         } else {
             break (identity, start);
         }
