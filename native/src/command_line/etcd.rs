@@ -125,6 +125,7 @@ fn translate(
 ) -> Result<(NodeOptions, Logging, Vec<AutoCertificate>), String> {
     let mut options = member(&mut settings)?;
     let certificates = security::apply(&mut settings, &mut options)?;
+    merge_schemes(&mut options.ports);
     tune(&mut settings, &mut options)?;
     let format = settings.take_with("log-format", |text| match text {
         "json" => Ok(LogFormat::Json),
@@ -210,6 +211,15 @@ fn ports(settings: &mut Settings) -> Result<Vec<Port>, String> {
         }
     }
     Ok(ports)
+}
+
+/// As in etcd, an address that is listed with both `http` and `https` is one port for both.
+fn merge_schemes(ports: &mut Vec<Port>) {
+    let listed = ports.clone();
+    ports.retain_mut(|port| {
+        port.offers_tls = listed.contains(&Port { is_plain: !port.is_plain, ..port.clone() });
+        port.is_plain || !port.offers_tls
+    });
 }
 
 /// Sets the timeouts and the limits.

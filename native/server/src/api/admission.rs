@@ -26,7 +26,7 @@ impl Entrance {
         let tls = match port.traffic {
             // While a cluster moves to TLS, the members that have moved dial plain ports with it.
             Traffic::Peers => tls.peers.clone(),
-            _ => tls.clients.clone().filter(|_| !port.is_plain),
+            _ => tls.clients.clone().filter(|_| !port.is_plain || port.offers_tls),
         };
         Self { traffic: port.traffic, requires_tls: tls.is_some() && !port.is_plain, tls }
     }

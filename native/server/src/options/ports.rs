@@ -11,6 +11,8 @@ pub struct Port {
     pub traffic: Traffic,
     /// Whether the port does without TLS even if the node has certificates.
     pub is_plain: bool,
+    /// Whether a plain port for clients also accepts TLS.
+    pub offers_tls: bool,
     /// Whether `0.0.0.0` includes IPv6, as it does in Go.
     pub is_dual_stack: bool,
     /// Whether `address` is instead the path of a Unix socket. Peers cannot use one.
@@ -20,7 +22,14 @@ pub struct Port {
 impl Port {
     /// A port that uses TLS if the node has certificates.
     pub fn new(address: String, traffic: Traffic) -> Self {
-        Self { address, traffic, is_plain: false, is_dual_stack: false, is_unix: false }
+        Self {
+            address,
+            traffic,
+            is_plain: false,
+            offers_tls: false,
+            is_dual_stack: false,
+            is_unix: false,
+        }
     }
 }
 

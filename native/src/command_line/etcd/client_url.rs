@@ -18,7 +18,14 @@ impl ClientUrl {
     /// The port that listens at this URL.
     pub(super) fn port(self, traffic: Traffic) -> Port {
         let Self { has_tls, is_unix, address } = self;
-        Port { address, traffic, is_plain: !has_tls, is_dual_stack: true, is_unix }
+        Port {
+            address,
+            traffic,
+            is_plain: !has_tls,
+            offers_tls: false,
+            is_dual_stack: true,
+            is_unix,
+        }
     }
 }
 

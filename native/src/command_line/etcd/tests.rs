@@ -76,6 +76,15 @@ fn a_ca_requires_certificates_but_only_the_flag_makes_them_users() {
 }
 
 #[test]
+fn an_address_with_both_schemes_is_one_port() {
+    let line = format!("etcd {HTTPS} --listen-client-urls=https://a:1,http://a:1,https://a:2");
+    let (options, notices) = run(&line).unwrap();
+    let ports: Vec<_> = options.ports.iter().map(|it| (it.is_plain, it.offers_tls)).collect();
+    assert_eq!(ports, [(true, true), (false, false), (true, false)]);
+    assert!(notices.concat().contains("http://a:1 uses no TLS"), "{notices:?}");
+}
+
+#[test]
 fn a_port_for_http_has_no_data_without_the_gateway() {
     let options = options("etcd --listen-client-http-urls=http://a:1 --enable-grpc-gateway=false");
     let traffic: Vec<Traffic> = options.ports.iter().map(|port| port.traffic).collect();
