@@ -50,7 +50,9 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
     take_snapshot(&cluster);
     cluster.terminate(3);
     let file = files(&cluster.data_dir(3), "snapshot-").pop().unwrap();
-    let Snapshot { meta, mut store } = snapshot::decode(&fs::read(&file).unwrap()).unwrap();
+    let mut decoder = snapshot::Decoder::for_node(Default::default());
+    decoder.push(&fs::read(&file).unwrap()).unwrap();
+    let Snapshot { meta, mut store } = decoder.finish().unwrap();
     let write = Write::set("key".into(), "forged".into(), Condition::Any);
     store.apply(Index(1), ClusterTime(0), &Command::new(None, write)).1.unwrap();
     fs::write(&file, snapshot::encode(&meta, &store)).unwrap();

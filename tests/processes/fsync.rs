@@ -242,6 +242,11 @@ impl Tracer {
         Self::start(cluster, id, &options, Path::new("/dev/null"))
     }
 
+    /// Ends the tracer of a node that has been killed. It may never manage to detach from that.
+    pub(crate) fn kill(mut self) {
+        let _ = self.0.kill();
+    }
+
     fn start(cluster: &Cluster, id: u64, options: &[&str], output: &Path) -> Option<Self> {
         let pid = cluster.node(id).pid().as_raw_nonzero();
         let mut strace = Command::new("strace");

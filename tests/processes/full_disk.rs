@@ -4,6 +4,8 @@ use crate::harness::{Cluster, Node, WAIT_TIMEOUT, cli_command, skipped, wait_unt
 use crate::load::{Load, block_on, set};
 use raft_kv_client::{Client, ClientError};
 use raft_kv_core::error::Error;
+use rand_core::{Rng as _, SeedableRng as _};
+use rand_pcg::Pcg32;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,11 +16,17 @@ const DISK_BYTES: &str = "size=128m";
 
 const VALUE_BYTES: usize = 1 << 19;
 
+/// A value that takes its full length in a value file.
+fn incompressible() -> String {
+    let mut random = Pcg32::seed_from_u64(1);
+    (0..VALUE_BYTES).map(|_| char::from(b'0' + (random.next_u32() % 64) as u8)).collect()
+}
+
 /// Writes large values until one is rejected for lack of space. Returns how many were written.
 fn fill_store(cluster: &Cluster) -> usize {
     block_on(async {
         let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
-        let value = "x".repeat(VALUE_BYTES);
+        let value = incompressible();
         for number in 0..1_000 {
             match set(&client, &format!("key-{number}"), &value).await {
                 Ok(_) => {}
@@ -109,7 +117,7 @@ fn leader_with_full_disk_transfers_leadership_and_catches_up_later() {
     let load = Load::start(cluster.addresses());
     block_on(async {
         let client = Client::new(cluster.addresses().to_vec(), WAIT_TIMEOUT);
-        let value = "x".repeat(VALUE_BYTES);
+        let value = incompressible();
         let is_full = |line: &String| line.contains("] Disk full: ");
         let mut number = 0;
         while !cluster.lines(1).all().iter().any(is_full) {

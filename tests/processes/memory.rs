@@ -91,6 +91,8 @@ fn backstop_sheds_in_steps_keeps_control_requests_and_ends_by_itself() {
 fn revision_beyond_the_largest_charge_is_streamed_and_such_json_is_refused() {
     const KEYS: usize = 24;
     let mut cluster = Cluster::with_size(1, 0);
+    // All values stay in memory, so that the compaction has something to return.
+    cluster.add_flags(["--cache-size", "32MiB"]);
     start_with_memory(&mut cluster, 1, 256 << 10);
     cluster.wait_until_ready();
     block_on(async {

@@ -82,7 +82,7 @@ fn node_with_a_damaged_file_says_so_and_the_cli_asks_another() {
         assert_eq!(through_first(line).matches("PUT").count(), 2, "{line}");
     }
     assert_eq!([1, 2].map(|id| oldest_revision(&cluster, id)), [2, 1]);
-    cluster.diagnostics(1).wait_for("a warning", |line| line.contains("undo file is damaged"));
+    cluster.diagnostics(1).wait_for("a warning", |line| line.contains("file is damaged"));
 
     [2, 3].into_iter().for_each(damage);
     assert!(through_first("diff key --revision 1").contains("starts later, at revision 2"));

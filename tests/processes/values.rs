@@ -87,7 +87,7 @@ fn data_beyond_the_memory_survives_a_crash_a_backup_and_a_restore() {
     }
     assert!(metric(&cluster, 1, "raft_kv_cache_misses_total") > Some(0.0));
 
-    ok(&cluster, "delete  --prefix");
+    ok(&cluster, "delete --all");
     ok(&cluster, "set small 1");
     ok(&cluster, "compact");
     wait_until("the space returns", || files(&cluster.data_dir(1), "values-").is_empty());
@@ -193,7 +193,8 @@ fn purge_is_finished_after_a_crash_at_any_of_its_steps() {
         wait_until("the node is killed", || {
             std::net::TcpStream::connect(cluster.address(1)).is_err()
         });
-        drop((purge, tracer));
+        drop(purge);
+        tracer.kill();
         cluster.kill(1);
         cluster.start_node(1);
         assert_eq!(ok(&cluster, "get kept").trim(), large("kept"), "{fault}");

@@ -328,7 +328,8 @@ fn touch(key: &str) -> Op {
 fn reload(store: &Store) -> (Store, usize) {
     let (mut builder, mut length) =
         (state::Builder::new(store.header(), Default::default()).unwrap(), 0);
-    for part in store.parts_after(&state::Cursor::Start).filter_map(|(_, part)| part) {
+    for mut part in store.parts_after(&state::Cursor::Start).filter_map(|(_, part)| part) {
+        store.inline_values(&mut part, &mut Default::default()).unwrap();
         let bytes = postcard::to_allocvec(&part).unwrap();
         length += bytes.len();
         assert!(builder.push(postcard::from_bytes(&bytes).unwrap()));

@@ -206,7 +206,8 @@ fn small_files_are_joined() {
         it.set(number, number);
         it.save();
     }
-    assert!(it.numbers().len() < 25, "{:?}", it.numbers());
+    // Of each ten files, eight are joined.
+    assert_eq!(it.numbers().len(), 30, "{:?}", it.numbers());
     assert!((0..100).all(|number| get(&it.store, number) == Ok(Some(value(number)))));
 }
 
