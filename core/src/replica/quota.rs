@@ -3,9 +3,9 @@
 //! Every member holds the whole store, so the leader proposes the smallest of the voters'
 //! capacities. A learner never lowers it, and is refused if its own is smaller.
 //!
-//! That is the limit on memory. The one on the disks follows the smallest disk, and the free space
-//! that a quorum has. The store therefore fills up before the disks do, and can still log deletes.
-//! One full disk stops only its own node.
+//! That is the limit on memory. The one on the disks follows the smallest disk of a running voter,
+//! and the free space that a quorum has. The store therefore fills up before the disks do, and can
+//! still log deletes. One full disk stops only its own node.
 //!
 //! The quota is the smallest that any running voter was given. A follower reports its own for as
 //! long as that differs from the store's, so one that reports nothing has the present quota.
@@ -258,7 +258,9 @@ impl Quotas {
             disk.filter(|(_, until)| state.now < *until).map_or(assumed, |(bytes, _)| bytes)
         };
         let configuration = state.raft.configuration();
-        let smallest = configuration.all_voters().map(|it| size(it).unwrap_or(assumed)).min()?;
+        // A voter that is gone must not keep the limit low once the others have more space.
+        let running = configuration.all_voters().filter(|it| state.raft.inspect().is_up(*it));
+        let smallest = running.map(|it| size(it).unwrap_or(assumed)).min()?;
         let bytes = configuration.quorum_value(available)?.min(smallest);
         let is_near = |it: &u64| it.abs_diff(bytes) <= it / DISK_TOLERANCE_DIVISOR;
         current.filter(is_near).or(Some(bytes))
