@@ -270,6 +270,10 @@ pub struct Limits {
     /// The log on disk and the compacted history are each bounded by a fraction of the capacity,
     /// but may always take this many bytes.
     pub backlog_bytes_min: u64,
+    /// A leader paces puts as if the history had room for at least this many bytes.
+    pub paced_bytes_min: u64,
+    /// The least pause before each pass of the scrubber over the value files.
+    pub scrub_pause_min: Duration,
     /// How values are divided between memory and files.
     pub values: ValueLimits,
 }
@@ -347,6 +351,8 @@ impl Default for Limits {
             watch_work_max: 16_384,
             history_retention: Retention::default(),
             backlog_bytes_min: 4 << 20,
+            paced_bytes_min: 2 << 20,
+            scrub_pause_min: Duration::from_secs(60),
             values: ValueLimits::default(),
         }
     }

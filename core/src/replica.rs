@@ -473,6 +473,7 @@ impl Replica {
         self.poll_calls();
         self.effects.fetches.extend(self.spools.release(&self.state));
         if !has_store {
+            self.report_limits();
             self.start_fills();
             return self.urgent_effects();
         }

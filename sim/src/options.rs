@@ -609,6 +609,8 @@ impl Options {
             limits.txn_ops_max += random.pick(&[0, 20]);
             let ValueLimits { inline_bytes_max, cache_bytes, .. } = limits::values(random);
             limits.values = ValueLimits { inline_bytes_max, cache_bytes, ..limits.values };
+            limits.paced_bytes_min = random.pick(&[1 << 10, limits.paced_bytes_min]);
+            limits.scrub_pause_min = random.pick(&[Duration::from_secs(2), limits.scrub_pause_min]);
         }
         limits
     }

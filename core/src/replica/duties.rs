@@ -25,6 +25,13 @@ impl Replica {
         }
     }
 
+    /// Tells the leader about this node's disk and quota, if that is due.
+    pub(super) fn report_limits(&mut self) {
+        for report in self.quotas.poll_reports(&self.state).into_iter().flatten() {
+            self.send_to_leader(PeerBody::Quota(report));
+        }
+    }
+
     /// Makes the node's own proposals and reports. A part repeats a proposal that Raft refuses.
     pub(super) fn maintain(&mut self) {
         if let Some(write) = self.ticks.poll(&self.state, self.tracker.leaderless_for(&self.state))
@@ -32,9 +39,7 @@ impl Replica {
         {
             self.ticks.on_proposed(id, self.state.now);
         }
-        for report in self.quotas.poll_reports(&self.state).into_iter().flatten() {
-            self.send_to_leader(PeerBody::Quota(report));
-        }
+        self.report_limits();
         match self.publisher.poll(&self.state) {
             Some(profile) if self.state.is_leader() => {
                 let (node, incarnation) = (self.state.config.id, self.state.config.incarnation);

@@ -138,7 +138,9 @@ impl Quotas {
             let space = own.disk_size.map(|size| QuotaMessage::Space { size, available });
             Some(space.unwrap_or(QuotaMessage::Disk(available)))
         });
-        let quota = (self.own_quota != state.store.quota()).then_some(self.own_quota);
+        // A node that is loading does not know the store's quota.
+        let may_differ = state.raft.inspect().is_loading() && !self.reports.is_empty();
+        let quota = (may_differ || self.own_quota != state.store.quota()).then_some(self.own_quota);
         let reports = [disk, quota.map(QuotaMessage::Quota)];
         let (term, now) = (state.raft.term(), state.now);
         let is_due = reports != [None; 2]
@@ -247,20 +249,20 @@ impl Quotas {
     }
 
     /// What the limit on the disks should be, if this node knows its own disk. A voter that has not
-    /// reported counts as one that allows the present limit.
+    /// reported counts as one whose free space allows the present limit.
     fn disk_limit(&self, state: &State) -> Option<u64> {
         let (own, current) = (self.reports.get(&state.config.id)?, state.store.disk_limit());
         let own_size = own.disk_size?;
         let assumed = current.unwrap_or(own.disk.map_or(own_size, |(bytes, _)| bytes));
-        let size = |node| self.reports.get(&node).and_then(|report| report.disk_size);
-        let available = |node| {
-            let disk = self.reports.get(&node).and_then(|report| report.disk);
-            disk.filter(|(_, until)| state.now < *until).map_or(assumed, |(bytes, _)| bytes)
+        let reported = |node| {
+            let Report { disk_size, disk, .. } = self.reports.get(&node)?;
+            disk_size.zip(disk.filter(|(_, until)| state.now < *until).map(|(bytes, _)| bytes))
         };
+        let available = |node| reported(node).map_or(assumed, |(_, available)| available);
         let configuration = state.raft.configuration();
         // A voter that is gone must not keep the limit low once the others have more space.
-        let running = configuration.all_voters().filter(|it| state.raft.inspect().is_up(*it));
-        let smallest = running.map(|it| size(it).unwrap_or(assumed)).min()?;
+        let sizes = configuration.all_voters().filter_map(reported).map(|(size, _)| size);
+        let smallest = sizes.min().unwrap_or(assumed);
         let bytes = configuration.quorum_value(available)?.min(smallest);
         let is_near = |it: &u64| it.abs_diff(bytes) <= it / DISK_TOLERANCE_DIVISOR;
         current.filter(is_near).or(Some(bytes))

@@ -14,12 +14,9 @@ const STEP_BLOCKS: u64 = 64;
 /// The time between two steps.
 const STEP_PAUSE: Duration = Duration::from_millis(250);
 
-/// The pause between two passes is this many times as long as a pass, within these bounds.
+/// The pause between two passes is this many times as long as a pass, up to the maximum.
 const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// The least pause between two passes, in election timeouts: a minute by default.
-const PAUSE_TIMEOUTS_MIN: u32 = 200;
 
 /// The progress of the scrubbing.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +39,7 @@ impl Scrubber {
         let bytes = STEP_BLOCKS * state.config.limits.values.block_bytes.max(1) as u64;
         let Some(step) = self.due_at.and_then(|_| state.store.scrub_from(self.cursor, bytes))
         else {
-            let least = state.config.timing.election_timeout_min * PAUSE_TIMEOUTS_MIN;
+            let least = state.config.limits.scrub_pause_min;
             let pause = (STEP_PAUSE * PAUSE_FACTOR).saturating_mul(self.steps).min(PAUSE_MAX);
             *self = Self { due_at: Some(state.now + pause.max(least)), ..Self::default() };
             return None;

@@ -44,9 +44,6 @@ const SLOWDOWN_MAX: usize = 8;
 /// The least time in which one tenant may replace the whole history.
 const TURNOVER: Duration = Duration::from_secs(1);
 
-/// Pacing assumes a history of at least this many bytes.
-const HISTORY_BYTES_MIN: u64 = 2 << 20;
-
 /// For how long the status reports that a write has expired.
 const REFUSAL_MEMORY: Duration = Duration::from_secs(60);
 
@@ -309,7 +306,7 @@ fn cost_of(state: &State, write: &Write) -> usize {
 fn turnover_of(state: &State, write: &Write) -> (usize, Duration) {
     let Write::Txn(txn) = write else { return (0, Duration::ZERO) };
     let share = |(bytes, room): (u64, u64)| {
-        let (room, turnover) = (room.max(HISTORY_BYTES_MIN), micros(TURNOVER));
+        let (room, turnover) = (room.max(state.config.limits.paced_bytes_min), micros(TURNOVER));
         let bytes = bytes.min(room);
         (bytes as usize, Duration::from_micros(turnover.saturating_mul(bytes) / room))
     };

@@ -58,6 +58,8 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         backlog_bytes_min: vary!(backlog_bytes_min: 0, 1 << 10),
         log_bytes_max: vary!(log_bytes_max: 2 << 10, 16 << 10),
         values: if has_store_clients { values(store) } else { default.values },
+        paced_bytes_min: default.paced_bytes_min,
+        scrub_pause_min: default.scrub_pause_min,
     }
 }
 
