@@ -33,6 +33,24 @@ app.kubernetes.io/component: {{ last . }}
 {{- list .Release.Revision .Values .Chart.Version .Chart.AppVersion | toJson | sha256sum | trunc 8 -}}
 {{- end -}}
 
+{{/* The nodes restart when this changes. */}}
+{{- define "raft-kv.podHash" -}}
+{{- include "raft-kv.nodePod" . | fromYaml | toJson | sha256sum | trunc 16 -}}
+{{- end -}}
+
+{{/* Which of the first nodes are ready, in JSON. Takes the same list as the addresses. */}}
+{{- define "raft-kv.readyIds" -}}
+{{- $root := first . -}}
+{{- $ready := list -}}
+{{- range $id := seq (int (last .)) | splitList " " -}}
+{{- $pod := print (include "raft-kv.name" $root) "-" $id -}}
+{{- range lookup "v1" "Pod" $root.Release.Namespace $pod | dig "status" "conditions" list -}}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = append $ready $id }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- toJson $ready -}}
+{{- end -}}
+
 {{/* What all pods have in common. */}}
 {{- define "raft-kv.pod" -}}
 automountServiceAccountToken: false

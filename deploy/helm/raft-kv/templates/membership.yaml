@@ -1,4 +1,4 @@
-{{/* A Job that runs raft-cli as root, with a dict of root, component, suffix, command and hook. */}}
+{{/* A Job that runs raft-cli as root, with a dict of root, component, suffix, commands and hook. */}}
 {{- define "raft-kv.job" }}
 ---
 apiVersion: batch/v1
@@ -22,17 +22,19 @@ spec:
       restartPolicy: {{ if .hook }}Never{{ else }}OnFailure{{ end }}
       terminationGracePeriodSeconds: 1
       containers:
-        - name: {{ .component }}
-          {{- include "raft-kv.container" .root | nindent 10 }}
-          command: {{ concat (list "raft-cli" "--certs-dir=/etc/raft-kv/root") .command | toJson }}
-          {{- if eq .component "init" }}
-          env: {{- include "raft-kv.permitEnv" (list .root "init") | nindent 12 }}
+        {{- range $index, $command := .commands }}
+        - name: {{ $.component }}{{ if $index }}-{{ add1 $index }}{{ end }}
+          {{- include "raft-kv.container" $.root | nindent 10 }}
+          command: {{ concat (list "raft-cli" "--certs-dir=/etc/raft-kv/root") $command | toJson }}
+          {{- if eq $.component "init" }}
+          env: {{- include "raft-kv.permitEnv" (list $.root "init") | nindent 12 }}
           {{- end }}
           resources:
             requests: {cpu: 10m, memory: 32Mi}
             limits: {memory: 128Mi}
           volumeMounts:
             - {name: root, mountPath: /etc/raft-kv/root, readOnly: true}
+        {{- end }}
       volumes: {{- include "raft-kv.rootVolume" .root | nindent 8 }}
 {{- end }}
 
@@ -48,20 +50,36 @@ spec:
 {{- end }}
 {{- end }}
 {{- if and .Values.bootstrap $isNew }}
-{{- $command := list (print "--cluster=" $all) "--timeout=10m" "$(SUBCOMMAND)" }}
+{{- $command := list (print "--cluster=" $all) "--timeout=10m" "$(SUBCOMMAND)" "--empty" }}
 {{- template "raft-kv.permit" list . "init" }}
-{{- template "raft-kv.job" dict "root" . "component" "init" "suffix" .Release.Revision "command" $command }}
+{{- template "raft-kv.job" dict "root" . "component" "init" "suffix" .Release.Revision "commands" (list $command) }}
 {{- end }}
 
 {{- $set := list "member" "set" $all }}
 {{- $cluster := print "--cluster=" (include "raft-kv.addresses" (list . 3)) }}
 {{- $command := concat (list $cluster "--timeout=10m") $set }}
-{{- template "raft-kv.job" dict "root" . "component" "members" "suffix" (include "raft-kv.hash" .) "command" $command }}
+{{- template "raft-kv.job" dict "root" . "component" "members" "suffix" (include "raft-kv.hash" .) "commands" (list $command) }}
 
-{{- /* Members are removed before their pods are. If that is unsafe, the upgrade changes nothing. */}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 }}
-{{- if gt (int $running) (int .Values.replicas) }}
-{{- $command := concat (list $cluster "--timeout=30s") $set }}
-{{- template "raft-kv.job" dict "root" . "component" "shrink" "suffix" (int .Values.replicas) "command" $command "hook" "pre-upgrade" }}
+{{- /*
+A removed node fails its clients' calls until it notices, whereas a stopping node finishes them. So
+if the remaining nodes are all ready and need no restart, the hook only confirms that each serves.
+They are a majority, and the Job above removes the others as their pods stop. Otherwise the hook
+removes the members first. If it fails, the upgrade changes nothing.
+*/}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if gt (dig "spec" "replicas" 0 $live | int) (int .Values.replicas) }}
+{{- $commands := list (concat (list $cluster "--timeout=30s") $set) }}
+{{- $ready := include "raft-kv.readyIds" (list . .Values.replicas) | fromJsonArray }}
+{{- $hash := dig "metadata" "annotations" "raft-kv/pod" "" $live }}
+{{- $isUpdated := eq (dig "status" "updatedReplicas" 0 $live | int) (int $live.spec.replicas) }}
+{{- $needsNoRestart := and $isUpdated (eq $hash (include "raft-kv.podHash" .)) }}
+{{- if and $needsNoRestart (eq (len $ready) (int .Values.replicas)) }}
+{{- $commands = list }}
+{{- range splitList "," $all }}
+{{- $read := list (print "--cluster=" .) "list" "--limit=1" "--keys-only" "health/" }}
+{{- $commands = append $commands $read }}
+{{- end }}
+{{- end }}
+{{- template "raft-kv.job" dict "root" . "component" "shrink" "suffix" (int .Values.replicas) "commands" $commands "hook" "pre-upgrade" }}
 {{- end }}
 {{- end }}

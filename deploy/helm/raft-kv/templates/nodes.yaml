@@ -23,6 +23,7 @@ spec:
         - name: RAFT_KV_CERTS_DIR
           value: /etc/raft-kv/certs
         {{- $defaults := .Values.monitoring.enabled | ternary (dict "metrics-listen" "0.0.0.0:8002") dict }}
+        {{- with .Values.archiver.url }}{{ $_ := set $defaults "archive" . }}{{ end }}
         {{- range $flag, $value := merge dict .Values.settings $defaults }}
         - name: RAFT_KV_{{ $flag | upper | replace "-" "_" }}
           value: {{ kindIs "float64" $value | ternary (toJson $value) $value | quote }}
@@ -71,7 +72,7 @@ spec:
 {{- $name := include "raft-kv.name" . }}
 {{- $labels := include "raft-kv.labels" (list . "node") }}
 {{- $pod := include "raft-kv.nodePod" . }}
-{{- $hash := $pod | fromYaml | toJson | sha256sum | trunc 16 }}
+{{- $hash := include "raft-kv.podHash" . }}
 
 {{- /* Refuses a rolling restart that would stop the cluster. */}}
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
@@ -81,13 +82,8 @@ spec:
 {{- fail "nodes with different CAs cannot connect; make this change with maintenance=true, and then set that to false" }}
 {{- end }}
 {{- /* Kubernetes restarts the last pod first, whatever the state of the others. */}}
-{{- $ready := list }}
-{{- range $index := until $count }}
-{{- range lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name (add1 $index)) | dig "status" "conditions" list }}
-{{- if and (eq .type "Ready") (eq .status "True") }}{{ $ready = append $ready (add1 $index | int) }}{{ end }}
-{{- end }}
-{{- end }}
-{{- if and (has $count $ready) (eq (len $ready) (div $count 2 | add1 | int)) }}
+{{- $ready := include "raft-kv.readyIds" (list . $count) | fromJsonArray }}
+{{- if and (has (toString $count) $ready) (eq (len $ready) (div $count 2 | add1 | int)) }}
 {{- fail (printf "only the pods %v are ready, so a restart would lose the quorum; repair the others, or accept an outage with: kubectl annotate statefulset %s raft-kv/pod-" $ready $name) }}
 {{- end }}
 {{- end }}
