@@ -139,6 +139,27 @@ class Migration:
     def check_watchers_notice_a_write_that_the_move_to_the_store_lost(self):
         self.migrate_carelessly(self.kind, "lost-on-etcd")
 
+    def check_kubernetes_documented_backup_and_restore_work(self):
+        """The steps of "Operating etcd clusters for Kubernetes", for three members."""
+        objects = {path: self.api.items(path) for path in BOTH}
+        self.shell("""etcdctl snapshot save snapshot.db
+            etcdutl --write-out=table snapshot status snapshot.db""", 1)
+        for path in BOTH:
+            self.api.call("DELETE", path)
+        kill(self.api.server)
+        self.plane.stop(*MACHINES)
+        for n in MACHINES:
+            self.shell("""rm -r "$DATA"
+                etcdutl --data-dir "$DATA" snapshot restore snapshot.db --name "$NAME" \\
+                    --initial-cluster "$MEMBERS" --initial-advertise-peer-urls "$PEER_URL" """, n)
+        self.plane.start(*MACHINES)
+        self.plane.assert_voters(*MACHINES)
+        self.plane.start_apiserver()
+        for path in BOTH:
+            assert self.api.items(path) == objects[path], f"{path} differs"
+            self.assert_new_watch_sees_a_write(path, "restored")
+        self.assert_access()
+
     def check_watchers_notice_a_write_that_the_move_back_lost(self):
         self.migrate_carelessly("etcd", "lost-on-store")
 
