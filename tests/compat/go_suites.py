@@ -1,16 +1,19 @@
 #!/usr/bin/env python3
-"""Runs Kubernetes' storage tests and etcd's integration tests on child processes of either store.
+"""Runs Kubernetes' storage tests and etcd's integration and end-to-end tests on either store.
 
 GO_PACKAGES   the unpacked Debian packages (default: target/tools/go-packages, which
               `cargo xtask compat go-etcd` creates); the compiled tests are kept there too
+ETCDUTL       for the end-to-end tests, which also need ETCD, ETCDCTL, curl, iproute2, and either
+              root or unprivileged user namespaces
 See stores.py for the other variables. go/expected.toml lists the tests that do not pass.
 """
-import argparse, collections, json, os, queue, re, shutil, signal, subprocess, sys, tempfile, time, tomllib
+import argparse, collections, json, os, queue, re, shlex, shutil, signal, subprocess, sys, tempfile
+import time, tomllib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
-from stores import PORTS, as_etcd, output
+from stores import PORTS, as_etcd, output, program
 
 ADAPTER = Path(__file__).resolve().parent / "go"
 ROOT = Path(os.environ.get("GO_PACKAGES", ADAPTER.parents[2] / "target/tools/go-packages")).resolve()
@@ -26,7 +29,14 @@ SUITES = {
     "etcd/lease": f"{ETCD}/clientv3/lease",
     "etcd/naming": f"{ETCD}/clientv3/naming",
     "etcd/recipes": f"{ETCD}/clientv3/experimental/recipes",
+    "e2e": "go.etcd.io/etcd/tests/e2e",
 }
+# The end-to-end tests have fixed ports, and their children leave the process group. Each test
+# therefore gets a network and a PID namespace.
+ISOLATED = ["unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child",
+            "sh", "-ec", 'ip link set lo up; "$@"; exit', "sh"]
+# One of these is in the function that most of the end-to-end tests call.
+DEBIAN_SKIP = re.compile(r'^\tt\.Skip\("Debian-.*$', re.M)
 # A function as gofmt prints it. The groups are the receiver's type and the name.
 FUNCTION = re.compile(r"^func (?:\(\w+ \*?(\w+)\) )?(\w+)\((?:.*\}$|(?s:.*?)^\}$)", re.M)
 # An import. The groups are the alias, and the last part of the path that is not a version.
@@ -55,6 +65,10 @@ def write_overlay():
             if (edited := without_functions(source.replace(old, new), names)) != source:
                 files[path] = BUILD / "overlay" / path.name
                 files[path].write_text(edited)
+    for path in (SOURCES / SUITES["e2e"]).glob("*_test.go"):
+        if DEBIAN_SKIP.search(source := path.read_text()):
+            files[path] = BUILD / "overlay" / f"e2e-{path.name}"
+            files[path].write_text(DEBIAN_SKIP.sub("", source))
     (BUILD / "overlay.json").write_text(json.dumps({"Replace": {str(k): str(v) for k, v in files.items()}}))
     return BUILD / "overlay.json"
 
@@ -76,10 +90,20 @@ def build(suites):
             for name in output(binary(suite), "-test.list=^(Test|Example)").split()]
 
 
+def entries(kind):
+    return tomllib.loads((ADAPTER / "expected.toml").read_text())[kind]
+
+
+def excluded_subtests(test):
+    """The value of Go's flag -test.skip."""
+    return "|".join(f"./{pattern}" for entry in entries("subtests") if entry["test"] == test
+                    for pattern in entry["excluded"])
+
+
 def expectations(store, suites, tests):
     """{test: outcome} for the entries of expected.toml that apply to the store."""
     expected = {}
-    for entry in tomllib.loads((ADAPTER / "expected.toml").read_text())["entry"]:
+    for entry in entries("entry"):
         assert entry["reason"] and re.fullmatch("(pass or )?(fail|skip)|excluded", entry["outcome"]), entry
         for pattern in entry["tests"]:
             found, suite = [test for test in tests if fnmatchcase(test, pattern)], pattern.rpartition("/")[0]
@@ -103,19 +127,44 @@ class Runner:
     def log(self, test, suffix):
         return self.logs / f"{test.replace('/', '-')}.{suffix}"
 
+    def lay_out(self, root):
+        """Creates what the end-to-end tests need of etcd's repository. Returns their directory."""
+        programs, tests = root / "bin", root / "tests"
+        programs.mkdir()
+        (tests / "e2e").mkdir(parents=True)
+        (tests / "fixtures").symlink_to((SOURCES / ETCD).with_name("fixtures"))
+        for name in "etcdctl", "etcdutl":
+            (programs / name).symlink_to(program(name.upper(), name))
+        # The proxies are clients, so they are always etcd's. The store's log goes to the test.
+        (programs / "etcd").write_text(f"""#!/bin/sh
+            case $1 in gateway | grpc-proxy) exec {shlex.quote(program("ETCD", "etcd"))} "$@"; esac
+            echo "$@" >> "${{STORE_LOG:-/dev/null}}"
+            exec {shlex.quote(str(self.store))} "$@" """)
+        (programs / "etcd").chmod(0o755)
+        return tests / "e2e"
+
     def run(self, test):
         """Returns "pass", "fail" or "skip"."""
         (suite, _, name), ports = test.rpartition("/"), self.ports.get()
         with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as data, open(self.log(test, "log"), "a+") as log:
             env = {"STORE": self.store, "STORE_LOG": self.log(test, "store.log"), "PORTS": ports, "TMPDIR": data}
             start = log.tell()
-            child = subprocess.Popen([binary(suite), "-test.v", f"-test.run=^{name}$", f"-test.timeout={self.timeout}s"],
-                                     cwd=SOURCES / SUITES[suite], env=env, stdout=log, stderr=log, process_group=0)
+            argv = [binary(suite), "-test.v", f"-test.run=^{name}$",
+                    f"-test.skip={excluded_subtests(test)}", f"-test.timeout={self.timeout}s"]
+            cwd = SOURCES / SUITES[suite]
+            if suite == "e2e":
+                argv, cwd = ISOLATED + argv, self.lay_out(Path(data))
+                env |= {"PATH": os.environ["PATH"], "EXPECT_DEBUG": "1"}
+            child = subprocess.Popen(argv, cwd=cwd, env=env, stdout=log, stderr=log,
+                                     process_group=0)
             self.children.add(child)
             child.wait()
             self.kill(child)
         self.ports.put(ports)
-        has_passed = f"--- PASS: {name} ".encode() in self.log(test, "log").read_bytes()[start:]
+        text = self.log(test, "log").read_bytes()[start:].decode(errors="replace")
+        # Go reports a pass for a test whose subtests have all skipped themselves.
+        subtests = set(re.findall(rf"--- (\w+): {name}/", text))
+        has_passed = f"--- PASS: {name} " in text and subtests != {"SKIP"}
         return "fail" if child.returncode else "pass" if has_passed else "skip"
 
     def kill(self, *children):
