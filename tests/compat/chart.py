@@ -1,33 +1,64 @@
 #!/usr/bin/env python3
-"""The Helm chart of the release archive: its README's commands, on a real API server with real controllers.
+"""The Helm chart and the image of the release: the README's commands, under a real kubelet.
 
-Programs: HELM, KUBECTL, KUBE_APISERVER, KUBE_CONTROLLER_MANAGER, PROMTOOL, MINIO, AGE_KEYGEN and OPENSSL, or
-on PATH. See also stores.py, containers.py and kubelet.py. No scheduler and no real kubelet runs.
+Programs: HELM, KUBECTL, KUBE_APISERVER, PROMTOOL, MINIO, AGE_KEYGEN and OPENSSL, or on PATH, and
+requirements.txt. See also stores.py, containers.py, kubelet.py and sandbox.py.
 """
-import datetime, json, os, re, subprocess
+import base64, collections, contextlib, datetime, itertools, json, os, re, ssl, subprocess
+import threading
+import grpc, sandbox
+from aetcd.rpc import KVStub, PutRequest
 from archive import BUCKET, Minio
-from containers import BRIDGE, SECONDS, Container, Image, Network, assert_no_cluster, directory, isolate, unpack
-from kubelet import Kubelet
+from containers import SECONDS, assert_no_cluster, directory, unpack
+from kubelet import ADDRESS, Worker
 from kubernetes import Kubernetes
-from stores import fetch, main, output, program, same, until
+from stores import Store, fetch, main, output, program, same, until
 
 NAMESPACE, CHART = "store", "deploy/helm/raft-kv"
-CONTROLLERS = "statefulset,job,deployment,replicaset,disruption,garbagecollector,pvc-protection"
+CORE = f"/api/v1/namespaces/{NAMESPACE}"
+# The changes to values.yaml with which five nodes fit one small worker.
+ONE_WORKER = {"antiAffinity: required": "antiAffinity: preferred",
+              "cpu: 500m\n    memory: 2Gi": "cpu: 100m\n    memory: 256Mi"}
+# The Service picks a node for each connection. With this many, every node very likely has one.
+CONNECTIONS = 25
+
+
+class Pod:
+    """A running pod, as it was when this was created."""
+
+    def __init__(self, cluster, name):
+        self.cluster, self.path = cluster, f"{CORE}/pods/{name}"
+        self.object = cluster.call("GET", self.path)
+        status = self.object["status"]
+        same(status["phase"], "Running")
+        self.ip, self.restarts = status["podIP"], status["containerStatuses"][0]["restartCount"]
+
+    def get(self, path):
+        status, body = fetch(f"https://{self.ip}:8001{path}", tls=ssl._create_unverified_context())
+        return status, json.loads(body)
+
+    def log(self):
+        return self.cluster.call("GET", f"{self.path}/log")
 
 
 class Chart:
-    def __init__(self, run, store):
-        self.run, self.cluster, self.network, self.image = run, Kubernetes(run, store), Network(run), Image(run)
-        self.release, self.minio = unpack("*-linux-*.tar.gz", run.dir), Minio(run, BRIDGE)
+    def __init__(self, run, kind):
+        store = Store(run, kind, size=1)
+        store.start(0)
+        self.run, self.cluster = run, Kubernetes(run, store)
+        self.worker = Worker(self.cluster, NAMESPACE)
+        self.release, self.minio = unpack("*-linux-*.tar.gz", run.dir), Minio(run, ADDRESS)
+        values = self.release / CHART / "values.yaml"
+        for old, new in ONE_WORKER.items():
+            assert old in values.read_text(), f"values.yaml no longer has {old!r}"
+            values.write_text(values.read_text().replace(old, new))
         self.readme = (self.release / CHART / "README.md").read_text()
         self.functions = "\n".join(re.findall(r"^\w+\(\) \{.*\}$", self.readme, re.M))
         bin = directory(run.dir / "bin")
         for name, variable in ("helm", "HELM"), ("age-keygen", "AGE_KEYGEN"):
             (bin / name).symlink_to(program(variable, name))
         (bin / "kubectl").write_text(f"""#!/bin/sh
-            [ "$1" = exec ] || exec {program("KUBECTL", "kubectl")} --warnings-as-errors "$@"
-            [ "$2" = -i ] && shift
-            pod=${{2#pod/}}; shift 3; cat | sh {run.dir}/exec-$pod "$@" """)
+            exec {program("KUBECTL", "kubectl")} --warnings-as-errors "$@" """)
         (bin / "kubectl").chmod(0o755)
         self.env = {"PATH": f"{bin}:{self.release}/bin:{os.environ['PATH']}", "HOME": str(run.dir), "image": "raft-kv",
                     "KUBECONFIG": str(run.dir / "kubeconfig"), **self.minio.env}
@@ -48,7 +79,7 @@ class Chart:
         return json.loads(self.sh(f"kubectl get --output=json {' '.join(args)}"))
 
     def node(self, id):
-        return until(f"pod {id}", lambda: self.kubelet.container(f"raft-kv-{id}"), SECONDS)
+        return until(f"pod {id}", lambda: Pod(self.cluster, f"raft-kv-{id}"), SECONDS)
 
     def assert_healthy(self, voters, color):
         """Checks the membership, and every node's own copy of the data."""
@@ -57,18 +88,71 @@ class Chart:
             same((members["voters"], members["learners"]), (list(range(1, voters + 1)), {}))
             for id in range(1, voters + 1):
                 same(self.node(id).get("/readyz")[0], 200)
-                same(self.node(id).exec("raft-cli", "--cluster=localhost:8001", "get", "--local", "app/color"), color)
-            return True
+                cli = f"kubectl exec raft-kv-{id} -- raft-cli --cluster=localhost:8001"
+                same(self.sh(f"{cli} get --local app/color"), color)
+            return self.get("statefulset/raft-kv")["status"]["readyReplicas"] == voters
         until(f"{voters} healthy nodes", is_healthy, SECONDS)
 
     def lose(self, *ids, volumes):
         """Loses the machines of these pods, which return with new addresses."""
-        with self.kubelet.lock:
-            for uid, (name, container) in list(self.kubelet.pods.items()):
-                if name in [f"raft-kv-{id}" for id in ids]:
-                    del self.kubelet.pods[uid]
-                    container.destroy()
-                    self.sh((f"kubectl delete pvc data-{name}; " if volumes else "") + f"kubectl delete pod {name}")
+        for id in ids:
+            self.worker.freeze(self.node(id).object)
+            if volumes:
+                self.sh(f"kubectl delete pvc data-raft-kv-{id} --wait=false")
+        self.sh("kubectl delete pod --grace-period=1 " + " ".join(f"raft-kv-{id}" for id in ids))
+
+    @contextlib.contextmanager
+    def down(self, *ids):
+        """Loses the machines of these pods until the block ends. Their volumes survive."""
+        volumes = [self.get(f"pvc/data-raft-kv-{id}")["spec"]["volumeName"] for id in ids]
+        self.worker.set_detached(volumes, True)
+        try:
+            self.lose(*ids, volumes=False)
+            yield
+        finally:
+            self.worker.set_detached(volumes, False)
+
+    def certificates(self, user):
+        """Writes the files of a user's Secret into a directory, and returns that."""
+        folder = directory(self.run.dir / f"certs-{user}")
+        for name, data in self.get(f"secret/raft-kv-user-{user}")["data"].items():
+            (folder / name).touch(0o600)
+            (folder / name).write_bytes(base64.b64decode(data))
+        return folder
+
+    def without_a_failed_put(self, script):
+        """Runs a script beside 50 puts a second through the client Service. None is retried."""
+        folder, calls, done = self.certificates("app"), [], threading.Event()
+        tls = grpc.ssl_channel_credentials(
+            *((folder / name).read_bytes() for name in ("ca.crt", "tls.key", "tls.crt")))
+        unshared = [("grpc.use_local_subchannel_pool", 1)]
+        channels = [grpc.secure_channel("raft-kv-client:8001", tls, unshared)
+                    for _ in range(CONNECTIONS)]
+
+        def write():
+            stubs, put = itertools.cycle(map(KVStub, channels)), PutRequest(key=b"app/load")
+            while not done.wait(0.02):
+                # Like etcdctl, a call waits for its connection, and has 5 seconds.
+                calls.append(next(stubs).Put.future(put, timeout=5, wait_for_ready=True))
+
+        def await_a_put_on_each_connection():
+            count = len(calls) + CONNECTIONS
+            until("the writer", lambda: len(calls) > count)
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            await_a_put_on_each_connection()
+            self.sh(script)
+            await_a_put_on_each_connection()
+        finally:
+            done.set()
+            writer.join()
+            errors = collections.Counter(call.details() for call in calls if call.exception())
+            for channel in channels:
+                channel.close()
+        assert not errors, f"{errors.total()} of {len(calls)} puts failed: {dict(errors)}"
+        return f"{len(calls)} puts"
 
     def check_helm_lint_passes_and_bad_values_are_refused(self):
         for values in "replicas=5", "maintenance=true", "restore.url=s3://a/b,restore.revision=1000000000007", \
@@ -79,17 +163,12 @@ class Chart:
             assert reason in self.fails(f"helm template --kube-version 1.34.0 {CHART} --set {values}"), values
 
     def check_api_server_enforces_restricted_pod_security(self):
-        self.cluster.start(compaction="5m")
-        self.cluster.write_kubeconfig()
         self.sh(f"""kubectl create namespace {NAMESPACE}
             kubectl config set-context --current --namespace {NAMESPACE}
             kubectl label namespace {NAMESPACE} pod-security.kubernetes.io/{{enforce,warn}}=restricted""")
         apply = f"helm template {CHART} | sed 's/Escalation: false/Escalation: %s/' | kubectl apply --dry-run=server -f -"
         self.sh(apply % "false")
         assert "PodSecurity" in self.fails(apply % "true")
-        self.run.spawn("controllers", program("KUBE_CONTROLLER_MANAGER", "kube-controller-manager"), "--kubeconfig=kubeconfig",
-                       "--secure-port=0", f"--controllers={CONTROLLERS}", "--leader-elect=false", "--flex-volume-plugin-dir=plugins")
-        self.kubelet = Kubelet(self.cluster, NAMESPACE, self.network, self.image)
 
     def check_upgrade_repairs_an_installation_with_a_wrong_image(self):
         self.sh(f"""helm install raft-kv {CHART} --set image.tag=wrong,replicas=4
@@ -109,52 +188,55 @@ class Chart:
     def check_installation_creates_a_cluster_without_exec(self):
         self.sh(self.block("Install"))
         self.assert_healthy(3, "blue")
-        same(self.kubelet.restarts, 0)
+        same([self.node(id).restarts for id in (1, 2, 3)], [0, 0, 0])
 
     def check_users_work_in_the_pods_and_through_the_client_service(self):
         self.sh(self.block("Install", 1))
         self.sh("cli backup - > users.backup; raft-kv inspect users.backup")
-        app = Container(self.network, "app", "10001:10001", self.image.env,
-                        [*self.image.mounts, (self.run.dir / "secret-raft-kv-user-app", "/certs", True)])
         for suffix in "", f".{NAMESPACE}", f".{NAMESPACE}.svc", f".{NAMESPACE}.svc.cluster.local":
-            self.network.names[f"raft-kv-client{suffix}"] = self.node(2).ip
-            cli = ["raft-cli", f"--cluster=raft-kv-client{suffix}:8001", "--certs-dir=/certs"]
-            same(app.exec(*cli, "get", "app/color"), "blue")
-        assert not app.passes(*cli, "set", "other", "1")
+            cli = (f"raft-cli --cluster=raft-kv-client{suffix}:8001 "
+                   f"--certs-dir={self.certificates('app')}")
+            same(self.sh(f"{cli} get app/color"), "blue")
+        assert "permission" in self.fails(f"{cli} set other 1")
 
     def check_new_settings_restart_the_pods_at_new_addresses(self):
         before = self.node(1).ip
-        self.sh(self.block("Change the settings"))
+        self.without_a_failed_put(self.block("Change the settings"))
         assert self.node(1).ip != before
         self.assert_healthy(3, "blue")
-        assert "512" in self.sh("cli doctor | grep quota")
+        assert f'"quota_bytes":{512 << 20}' in self.sh("cli --json status")
 
-    def check_cluster_grows_and_shrinks_without_a_restart(self):
+    def check_cluster_grows_and_shrinks_without_a_restart_or_a_failed_put(self):
         grow, shrink = self.block("Grow and shrink").splitlines()
         before = self.node(1).ip
-        self.sh(grow)
+        self.without_a_failed_put(grow)
         self.assert_healthy(5, "blue")
-        self.sh(f"cli transfer 5 || true; {shrink}")
+        puts = self.without_a_failed_put(f"""cli transfer 5 || true
+            {shrink}
+            kubectl wait --for delete pod/raft-kv-4 pod/raft-kv-5""")
         self.assert_healthy(3, "blue")
         self.sh(grow)
         self.assert_healthy(5, "blue")
-        same(self.node(1).ip, before)
+        same((self.node(1).ip, self.node(1).restarts), (before, 0))
+        return f"{puts} while it shrank"
 
     def check_shrinking_is_refused_if_it_would_lose_the_quorum(self):
-        self.kubelet.held = {"raft-kv-2", "raft-kv-3"}
-        self.lose(2, 3, volumes=False)
-        assert "pre-upgrade" in self.fails("upgrade --set replicas=3")
-        same(self.get("statefulset/raft-kv")["spec"]["replicas"], 5)
-        self.sh("cli set app/color green")
-        self.kubelet.held = set()
+        with self.down(2, 3):
+            assert "pre-upgrade" in self.fails("upgrade --set replicas=3")
+            same(self.get("statefulset/raft-kv")["spec"]["replicas"], 5)
+            self.sh("cli set app/color green")
         self.assert_healthy(5, "green")
-        self.sh("upgrade --set replicas=3")
+
+    def check_members_are_removed_first_while_a_remaining_node_is_down(self):
+        with self.down(2):
+            self.sh(f"""helm upgrade raft-kv {CHART} --reuse-values --set replicas=3
+                kubectl wait --for delete pod/raft-kv-4 pod/raft-kv-5
+                cli set app/color green""")
+        self.assert_healthy(3, "green")
 
     def check_restart_is_refused_if_it_would_lose_the_quorum(self):
-        self.kubelet.held = {"raft-kv-1"}
-        self.lose(1, volumes=False)
-        assert "would lose the quorum" in self.fails("upgrade --set image.tag=wrong")
-        self.kubelet.held = set()
+        with self.down(1):
+            assert "would lose the quorum" in self.fails("upgrade --set image.tag=wrong")
         self.assert_healthy(3, "green")
         assert "different CAs" in self.fails("upgrade --set tls.nodeSecret=a,tls.rootSecret=b")
 
@@ -165,7 +247,7 @@ class Chart:
     def check_certificates_are_renewed_without_a_restart(self):
         self.sh(self.block("Renew certificates"))
         for id in 1, 2, 3:
-            until("a reload", lambda: "reloaded the certificates" in self.node(id).log())
+            until("a reload", lambda: "reloaded the certificates" in self.node(id).log(), SECONDS)
         self.assert_healthy(3, "green")
 
     def check_nodes_survive_the_loss_of_all_machines_and_of_one_volume(self):
@@ -207,17 +289,16 @@ class Chart:
         self.sh("cli set app/color purple")
         self.assert_healthy(3, "purple")
         # The only node with data is down, so it cannot warn the others.
-        self.kubelet.held = {"raft-kv-3"}
-        self.lose(3, volumes=False)
-        self.lose(1, 2, volumes=True)
-        self.sh(f"helm upgrade raft-kv {CHART} --reuse-values")
-        assert not [job for job in self.get("jobs")["items"] if "init" in job["metadata"]["name"]]
-        # Neither does the Job of a new installation, with or without that node.
-        self.sh(f"""helm get values raft-kv --output yaml > values.yaml
-            helm template raft-kv {CHART} --values values.yaml |
-                kubectl apply --server-side --force-conflicts --selector 'app.kubernetes.io/component in (init, permit)' -f -""")
-        assert_no_cluster([self.node(1), self.node(2)])
-        self.kubelet.held = set()
+        with self.down(3):
+            self.lose(1, 2, volumes=True)
+            self.sh(f"helm upgrade raft-kv {CHART} --reuse-values")
+            assert not [it for it in self.get("jobs")["items"] if "init" in it["metadata"]["name"]]
+            # Neither does the Job of a new installation, with or without that node.
+            self.sh(f"""helm get values raft-kv --output yaml > values.yaml
+                helm template raft-kv {CHART} --values values.yaml |
+                    kubectl apply --server-side --force-conflicts -f - \\
+                        --selector 'app.kubernetes.io/component in (init, permit)'""")
+            assert_no_cluster([self.node(1), self.node(2)])
         self.sh("kubectl wait --for condition=complete --timeout 120s job/raft-kv-init-1; kubectl delete job/raft-kv-init-1")
         assert_no_cluster([self.node(1), self.node(2)])
 
@@ -235,6 +316,23 @@ class Chart:
             upgrade --set restore.url=""")
         self.assert_healthy(4, "orange")
 
+    def check_doctor_names_the_restore_that_follows_the_loss_of_all_volumes(self):
+        self.sh(f"""upgrade --set archiver.url=s3://{BUCKET}/db \\
+            --set "archiver.recipients={{$(age-keygen -y backup.key)}}" """)
+        until("the archiver", lambda: "the archive has" in self.sh("cli doctor"), SECONDS)
+        moment = self.archived("orange")
+        self.lose(1, 2, 3, 4, volumes=True)
+        assert_no_cluster([self.node(id) for id in (1, 2, 3, 4)])
+        advice = f"raft-cli restore s3://{BUCKET}/db"
+        until("the advice", lambda: advice in self.fails("cli doctor"), SECONDS)
+        nodes = ",".join(f"raft-kv-{id}.raft-kv.{NAMESPACE}.svc:8001" for id in (1, 2, 3))
+        self.sh(f"{advice} --identity backup.key --time {moment} --timeout 1m; upgrade",
+                RAFT_CLUSTER=nodes, RAFT_CERTS_DIR=str(self.certificates("root")))
+        self.assert_healthy(4, "orange")
+        assert "app" in self.sh("cli user list")
+        self.archived("orange")
+        self.sh("cli set app/color orange")
+
     def check_monitoring_objects_select_the_metrics_port(self):
         for kind in "PodMonitor", "PrometheusRule":
             schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
@@ -250,7 +348,7 @@ class Chart:
         for pod in pods:
             (port,) = [it["containerPort"] for it in pod["spec"]["containers"][0]["ports"]
                        if it["name"] == monitor["podMetricsEndpoints"][0]["port"]]
-            assert b"raft_kv_ready 1" in fetch(f"http://{self.kubelet.container(pod['metadata']['name']).ip}:{port}/metrics")[1]
+            assert b"raft_kv_ready 1" in fetch(f"http://{pod['status']['podIP']}:{port}/metrics")[1]
         (self.run.dir / "rules.json").write_text(json.dumps(self.get("prometheusrule/raft-kv")["spec"]))
         assert json.loads(self.get("configmap/raft-kv-dashboard")["data"]["raft-kv.json"])["panels"]
         return output(program("PROMTOOL", "promtool"), "check", "rules", self.run.dir / "rules.json").splitlines()[-1].strip()
@@ -272,7 +370,7 @@ class Chart:
 
 if __name__ == "__main__":
     if os.geteuid() == 0:
-        isolate()
-        main(Chart, seconds=1800)
+        sandbox.enter()
+        main(Chart, seconds=3600, starts_store=False)
     else:
-        print("SKIPPED: the checks of the chart need root, for network namespaces")
+        print("SKIPPED: the checks of the chart need root, for namespaces and cgroups")

@@ -1,135 +1,137 @@
-"""A stand-in for the kubelet, cluster DNS and a volume provisioner, which runs pods with containers.py.
+"""A real Kubernetes with one worker, inside sandbox.py. It has the released image, and no registry.
 
-It knows what the chart uses: one container per pod, variables, Secrets, claims, emptyDir, and a readiness
-probe. It reports each pod's status, so that the real controllers and `helm --wait` can act on it.
+Programs: KUBELET, KUBE_PROXY, KUBE_SCHEDULER, KUBE_CONTROLLER_MANAGER and COREDNS, or on PATH; nft
+and a C compiler. CONTAINER_PACKAGES names the directory with Debian's containerd, runc and CNI
+plugins (default: /).
 """
-import base64, contextlib, datetime, os, re, shlex, subprocess, threading, time, traceback
-from containers import Container, directory
+import hashlib, json, os, socket
+from pathlib import Path
+from containers import SECONDS, artifact, directory
+from stores import output, program, until
+
+ADDRESS, POD_NETWORK, WORKER = "10.99.0.1", "10.98.0.0/16", "worker"
+PAUSE_IMAGE = "localhost/pause:1"
+# Nothing provisions volumes, and none is used twice.
+VOLUMES = 40
+PACKAGES = Path(os.environ.get("CONTAINER_PACKAGES", "/")).resolve()
 
 
-class Kubelet:
-    def __init__(self, cluster, namespace, network, image):
-        self.cluster, self.namespace, self.network, self.image, self.run = cluster, namespace, network, image, network.run
-        self.api, self.lock = f"/api/v1/namespaces/{namespace}", threading.Lock()
-        self.pods = {}  # by UID: (name, container)
-        self.held = set()  # the names of pods that must not start, as if their worker were down
-        self.restarts, self.is_stopped = 0, False
-        self.run.cleanup.callback(self.stop)
-        threading.Thread(target=self.loop, daemon=True).start()
+class Worker:
+    def __init__(self, cluster, namespace):
+        """Starts everything, including the API server. Names resolve as in a pod of `namespace`."""
+        self.cluster, self.run = cluster, cluster.run
+        socket.sethostname(WORKER)
+        for command in ("link add eth0 type bridge", f"address add {ADDRESS}/24 dev eth0",
+                        "link set eth0 up", "route add default dev eth0"):
+            output("ip", *command.split())
+        search = f"{namespace}.svc.cluster.local svc.cluster.local cluster.local"
+        Path("/etc/resolv.conf").write_text(
+            f"nameserver {ADDRESS}\nsearch {search}\noptions ndots:5\n")
+        cluster.start("5m", "1h", flags=["--kubelet-preferred-address-types=InternalIP"])
+        cluster.write_kubeconfig()
+        self.start_containerd()
+        self.start_kubelet()
+        self.start_services()
+        until("a ready worker", self.is_ready, SECONDS)
+        for number in range(VOLUMES):
+            self.create_volume(f"disk-{number}")
 
-    def stop(self):
-        with self.lock:
-            self.is_stopped = True
+    def write(self, name, content):
+        (self.run.dir / name).write_text(content if type(content) is str else json.dumps(content))
+        return self.run.dir / name
 
-    def container(self, name):
-        with self.lock:
-            (container,) = [container for pod, container in self.pods.values() if pod == name]
-            return container
+    def start(self, name, *flags):
+        path = program(name.upper().replace("-", "_"), name)
+        self.run.spawn(name, path, "--kubeconfig=kubeconfig", *flags)
 
-    def loop(self):
-        while not self.is_stopped:
-            with self.lock:
-                try:
-                    if not self.is_stopped:
-                        self.sync()
-                except Exception:
-                    with open(self.run.dir / "kubelet.log", "a") as log:
-                        traceback.print_exc(file=log)
-            time.sleep(0.5)
+    def ctr(self, *args):
+        return output(PACKAGES / "usr/bin/ctr", "--namespace=k8s.io", *args, timeout=SECONDS)
 
-    def sync(self):
-        pods, self.claims, self.secrets = (
-            {it["metadata"]["name"]: it for it in self.cluster.items(f"{self.api}/{kind}")}
-            for kind in ("pods", "persistentvolumeclaims", "secrets"))
-        for name, claim in self.claims.items():
-            if claim["status"]["phase"] != "Bound":
-                self.cluster.call("PATCH", f"{self.api}/persistentvolumeclaims/{name}/status", {"status": {"phase": "Bound"}})
-        live = {pod["metadata"]["uid"]: pod for pod in pods.values() if "deletionTimestamp" not in pod["metadata"]}
-        for uid in self.pods.keys() - live.keys():
-            _, container = self.pods.pop(uid)
-            container.process.terminate()
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                container.process.wait(30)
-            container.destroy()
-        for name, secret in self.secrets.items():
-            self.write_secret(name, secret)
-        for uid, pod in live.items():
-            if uid in self.pods:
-                self.report(pod, self.pods[uid][1])
-            elif pod["metadata"]["name"] not in self.held and self.can_start(pod):
-                self.pods[uid] = pod["metadata"]["name"], self.start(pod)
+    def start_containerd(self):
+        networks = directory(self.run.dir / "cni")
+        ipam = {"type": "host-local", "subnet": POD_NETWORK, "routes": [{"dst": "0.0.0.0/0"}]}
+        self.write("cni/pods.conf",
+                   {"cniVersion": "1.0.0", "name": "pods", "type": "ptp", "ipam": ipam})
+        config = self.write("containerd.toml", f"""
+            version = 2
+            [plugins."io.containerd.grpc.v1.cri"]
+            sandbox_image = "{PAUSE_IMAGE}"
+            cni = {{ bin_dir = "{PACKAGES}/usr/lib/cni", conf_dir = "{networks}" }}
+            # A user namespace lacks the privileges for these.
+            disable_apparmor = true
+            disable_hugetlb_controller = true
+            restrict_oom_score_adj = true
+        """)
+        path = f"{PACKAGES}/usr/bin:{PACKAGES}/usr/sbin:{os.environ['PATH']}"
+        self.run.spawn("containerd", PACKAGES / "usr/bin/containerd", "--config", config,
+                       env={"PATH": path})
+        until("containerd", lambda: self.ctr("version"), SECONDS)
+        for image in self.build_pause_image(), artifact("*-image-*.tar"):
+            self.ctr("images", "import", image)
 
-    def write_secret(self, name, secret):
-        folder = directory(self.run.dir / f"secret-{name}")
-        for key, data in secret.get("data", {}).items():
-            content, file = base64.b64decode(data), folder / key
-            if not file.exists() or file.read_bytes() != content:
-                (folder / "new").write_bytes(content)
-                os.chown(folder / "new", 0, 10001)
-                (folder / "new").chmod(0o440)
-                (folder / "new").rename(file)
+    def build_pause_image(self):
+        """The image of the idle process that holds a pod's namespaces."""
+        folder = directory(self.run.dir / "pause")
+        source = self.write("pause.c", "#include <unistd.h>\nint main(void) { pause(); }\n")
+        output("cc", "-static", "-o", folder / "pause", source)
+        output("tar", "-cf", "layer.tar", "--remove-files", "pause", cwd=folder)
+        digest = hashlib.sha256((folder / "layer.tar").read_bytes()).hexdigest()
+        system, architecture = self.cluster.call("GET", "/version")["platform"].split("/")
+        self.write("pause/config.json", {
+            "os": system, "architecture": architecture, "config": {"Entrypoint": ["/pause"]},
+            "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}"]}})
+        self.write("pause/manifest.json",
+                   [{"Config": "config.json", "RepoTags": [PAUSE_IMAGE], "Layers": ["layer.tar"]}])
+        output("tar", "-cf", "../pause.tar", *os.listdir(folder), cwd=folder)
+        return self.run.dir / "pause.tar"
 
-    def can_start(self, pod):
-        """Whether the image is the released one, and all volumes exist."""
-        spec = pod["spec"]
-        claims = [self.claims.get(it["persistentVolumeClaim"]["claimName"])
-                  for it in spec["volumes"] if "persistentVolumeClaim" in it]
-        return (any(tag.endswith("/" + spec["containers"][0]["image"]) for tag in self.image.tags)
-                and all(claim and "deletionTimestamp" not in claim["metadata"] for claim in claims)
-                and all(it["secret"]["secretName"] in self.secrets for it in spec["volumes"] if "secret" in it))
+    def start_kubelet(self):
+        config = self.write("kubelet.json", {
+            "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
+            "clusterDNS": [ADDRESS], "clusterDomain": "cluster.local", "resolvConf": "",
+            "volumePluginDir": str(self.run.dir / "plugins"),
+            # How soon a pod sees a changed Secret.
+            "syncFrequency": "10s",
+            # Nothing outside the sandbox can reach its port.
+            "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
+            "authorization": {"mode": "AlwaysAllow"},
+            "featureGates": {"KubeletInUserNamespace": True}, "makeIPTablesUtilChains": False,
+            # The machine's swap, cgroup version and free space must not matter.
+            "failSwapOn": False, "failCgroupV1": False, "localStorageCapacityIsolation": False,
+            "imageGCHighThresholdPercent": 100, "evictionHard": {"memory.available": "0%"},
+        })
+        self.start("kubelet", f"--config={config}", f"--node-ip={ADDRESS}")
 
-    def start(self, pod):
-        metadata, spec = pod["metadata"], pod["spec"]
-        (container,), security, env, volumes = spec["containers"], spec["securityContext"], dict(self.image.env), {}
+    def start_services(self):
+        alone = "--leader-elect=false", "--secure-port=0"
+        self.start("kube-scheduler", *alone)
+        self.start("kube-controller-manager", *alone, "--flex-volume-plugin-dir=plugins")
+        # With 0, it leaves the kernel's settings as they are.
+        settings = "max-per-core", "tcp-timeout-established", "tcp-timeout-close-wait"
+        self.start("kube-proxy", "--proxy-mode=nftables",
+                   *(f"--conntrack-{it}=0" for it in settings))
+        self.write("Corefile", ". {\n kubernetes cluster.local {\n kubeconfig kubeconfig it\n}\n}")
+        self.run.spawn("coredns", program("COREDNS", "coredns"))
 
-        def expand(text):
-            return re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], text)
-        for source in container.get("envFrom", []):
-            data = self.secrets[source["secretRef"]["name"]]["data"]
-            env.update({name: base64.b64decode(value).decode() for name, value in data.items()})
-        for variable in container.get("env", []):
-            match variable:
-                case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
-                    value = metadata["labels"][re.fullmatch(r"metadata.labels\['(.*)'\]", path)[1]]
-                case {"valueFrom": {"configMapKeyRef": {"name": name, "key": key}}}:
-                    value = self.cluster.call("GET", f"{self.api}/configmaps/{name}")["data"][key]
-                case _:
-                    value = expand(variable["value"])
-            env[variable["name"]] = value
-        for volume in spec["volumes"]:
-            if "secret" in volume:
-                path = self.run.dir / f"secret-{volume['secret']['secretName']}"
-            else:
-                owner = metadata if "emptyDir" in volume else self.claims[volume["persistentVolumeClaim"]["claimName"]]["metadata"]
-                path = directory(self.run.dir / f"volume-{owner['uid']}", f"0:{security['fsGroup']}", 0o2775)
-            volumes[volume["name"]] = path
-        mounts = [(volumes[it["name"]], it["mountPath"], it.get("readOnly", False)) for it in container["volumeMounts"]]
-        started = Container(self.network, metadata["name"], f"{security['runAsUser']}:{security['runAsGroup']}", env,
-                            self.image.mounts + mounts, self.image.config["WorkingDir"])
-        started.argv = [expand(it) for it in container["command"]]
-        # `kubectl exec` runs this file.
-        (self.run.dir / f"exec-{metadata['name']}").write_text(f'exec {shlex.join(started.prefix)} "$@"')
-        return started.start(*started.argv)
+    def is_ready(self):
+        conditions = self.cluster.call("GET", f"/api/v1/nodes/{WORKER}")["status"]["conditions"]
+        return any((it["type"], it["status"]) == ("Ready", "True") for it in conditions)
 
-    def report(self, pod, container):
-        spec, code = pod["spec"], container.process.poll()
-        # A name appears only after its pod has started, and keeps its old address until then.
-        if "subdomain" in spec:
-            self.network.names[f"{spec['hostname']}.{spec['subdomain']}.{self.namespace}.svc"] = container.ip
-        if code is not None and (spec["restartPolicy"] == "Always" or code and spec["restartPolicy"] == "OnFailure"):
-            self.restarts += 1
-            container.start(*container.argv)
-            return
-        phase, is_ready = "Running" if code is None else "Failed" if code else "Succeeded", code is None
-        if is_ready and (probe := spec["containers"][0].get("readinessProbe")):
-            (port,) = [it["containerPort"] for it in spec["containers"][0]["ports"] if it["name"] == probe["httpGet"]["port"]]
-            try:
-                is_ready = container.get(probe["httpGet"]["path"], port)[0] == 200
-            except OSError:
-                is_ready = False
-        was_ready = [it["status"] for it in pod["status"].get("conditions", []) if it["type"] == "Ready"]
-        if (pod["status"]["phase"], was_ready) != (phase, [str(is_ready)]):
-            now = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-            conditions = [{"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}]
-            self.cluster.call("PATCH", f"{self.api}/pods/{pod['metadata']['name']}/status",
-                              {"status": {"phase": phase, "conditions": conditions}}, want=[200, 404])
+    def create_volume(self, name):
+        is_attached = {"key": f"detached-{name}", "operator": "DoesNotExist"}
+        terms = [{"matchExpressions": [is_attached]}]
+        self.cluster.call("POST", "/api/v1/persistentvolumes", {
+            "metadata": {"name": name},
+            "spec": {"capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce"],
+                     "local": {"path": str(directory(self.run.dir / name))},
+                     "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}}})
+
+    def set_detached(self, volumes, is_detached):
+        """No new pod can be scheduled with a detached volume, as if its machine were down."""
+        labels = {f"detached-{name}": "true" if is_detached else None for name in volumes}
+        self.cluster.call("PATCH", f"/api/v1/nodes/{WORKER}", {"metadata": {"labels": labels}})
+
+    def freeze(self, pod):
+        """Stops a pod's processes, so that they cannot shut down in good order."""
+        for container in pod["status"]["containerStatuses"]:
+            self.ctr("tasks", "kill", "--signal=SIGSTOP", container["containerID"].split("//")[1])

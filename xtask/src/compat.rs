@@ -22,11 +22,12 @@ first step that fails.
                revert and a restore under kube-apiserver
   go-storage   Kubernetes' own tests of its storage layer and watch cache
   go-etcd      etcd's own integration tests
+  go-e2e       etcd's own end-to-end tests, which start the node as `etcd`
   patroni      two PostgreSQL servers under Patroni
   examples     the Python examples
   deploy       builds the artifacts of `cargo xtask dist`, installs and runs
                each, with the systemd units and the Compose file; needs root
-  chart        the Helm chart and the image under kube-apiserver; needs root
+  chart        the Helm chart and the image under a real kubelet; needs root
   monitoring   Prometheus, with the dashboard and alerts of deploy/monitoring,
                and with etcd's metrics
 
@@ -39,7 +40,11 @@ installed if possible, or the step says what to install.
   DEBIAN_MIRROR,            where Debian unstable is, and the keys that sign it
   DEBIAN_KEYRING            (default: those of the system)
   KUBE_APISERVER,           installed into target/tools with micromamba
-  KUBE_CONTROLLER_MANAGER
+  KUBE_CONTROLLER_MANAGER,
+  KUBE_SCHEDULER, KUBELET,
+  KUBE_PROXY, COREDNS
+  CONTAINER_PACKAGES        containerd, runc and the CNI plugins; unpacked
+                            into target/tools from apt
   KUBECTL, KUBEADM, HELM,   kubectl, kubeadm, helm and docker-compose, likewise
   COMPOSE
   MINIO, AGE, AGE_KEYGEN,   minio, age, age-keygen and zstd, likewise
@@ -68,7 +73,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 13] = [
+    let steps: [Step<&dyn Fn() -> Result>; 14] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "etcdctl", run: &etcdctl },
         Step { name: "kubernetes", run: &kubernetes },
@@ -77,6 +82,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         Step { name: "archive", run: &archive },
         Step { name: "go-storage", run: &|| go_suites("kubernetes/*") },
         Step { name: "go-etcd", run: &|| go_suites("etcd/*") },
+        Step { name: "go-e2e", run: &go_e2e },
         Step { name: "patroni", run: &patroni },
         Step { name: "examples", run: &examples },
         Step { name: "deploy", run: &deploy },
@@ -141,6 +147,17 @@ fn go_suites(pattern: &str) -> Result {
     consumer("go_suites.py", &[pattern], [("GO_PACKAGES", tools::go_packages()?)])
 }
 
+fn go_e2e() -> Result {
+    tools::fault_injection()?;
+    let programs = [
+        ("GO_PACKAGES", tools::go_packages()?),
+        ("ETCD", tools::etcd()?),
+        ("ETCDCTL", tools::etcdctl()?),
+        ("ETCDUTL", tools::etcdutl()?),
+    ];
+    consumer("go_suites.py", &["e2e/*"], programs)
+}
+
 fn patroni() -> Result {
     let program = |variable, name| match tools::find(variable, name)? {
         Some(found) => Ok(found),
@@ -166,7 +183,7 @@ fn deploy() -> Result {
         ("COMPOSE", tools::from_conda("COMPOSE", "docker-compose", "docker-compose")?),
         ("ETCDCTL", tools::etcdctl()?),
     ];
-    with_artifacts("deploy.py", programs)
+    with_artifacts(&tools::python()?, "deploy.py", programs)
 }
 
 fn chart() -> Result {
@@ -178,17 +195,27 @@ fn chart() -> Result {
             "KUBE_CONTROLLER_MANAGER",
             tools::kubernetes("KUBE_CONTROLLER_MANAGER", "kube-controller-manager")?,
         ),
+        ("KUBE_SCHEDULER", tools::kubernetes("KUBE_SCHEDULER", "kube-scheduler")?),
+        ("KUBE_PROXY", tools::kubernetes("KUBE_PROXY", "kube-proxy")?),
+        ("KUBELET", tools::kubernetes("KUBELET", "kubelet")?),
+        ("COREDNS", tools::from_conda("COREDNS", "coredns", "coredns")?),
+        ("CONTAINER_PACKAGES", tools::container_packages()?),
         ("KUBECTL", tools::from_conda("KUBECTL", "kubectl", "kubernetes-client")?),
         ("PROMTOOL", tools::prometheus("PROMTOOL", "promtool")?),
     ];
-    with_artifacts("chart.py", programs)
+    tools::nftables()?;
+    with_artifacts(&tools::python_with("tests/compat/requirements.txt")?, "chart.py", programs)
 }
 
 /// Builds the release's artifacts, and runs a script that installs them.
-fn with_artifacts<const N: usize>(name: &str, programs: [(&str, PathBuf); N]) -> Result {
+fn with_artifacts<const N: usize>(
+    python: &Path,
+    name: &str,
+    programs: [(&str, PathBuf); N],
+) -> Result {
     tools::fault_injection()?;
     dist::run(&[])?;
-    let mut command = script_on(&tools::python()?, name)?;
+    let mut command = script_on(python, name)?;
     command.args(["--store", "raft-kv"]).envs(programs).env("ARTIFACTS", dist::output_dir()?);
     command.env("MINIO", tools::minio()?);
     run::run(command.env("AGE_KEYGEN", tools::age("AGE_KEYGEN", "age-keygen")?))

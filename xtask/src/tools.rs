@@ -249,6 +249,23 @@ pub(crate) fn go_packages() -> Result<PathBuf> {
     Ok(dir)
 }
 
+/// Returns a directory with the files of containerd, runc and the CNI plugins.
+pub(crate) fn container_packages() -> Result<PathBuf> {
+    if let Some(dir) = env::var_os("CONTAINER_PACKAGES") {
+        return Ok(dir.into());
+    }
+    let dir = run::target_dir()?.join("tools/container-packages");
+    if !dir.exists() {
+        Release::SYSTEM.unpack(&["containerd", "runc", "containernetworking-plugins"], &dir)?;
+    }
+    Ok(dir)
+}
+
+/// nft, with which kube-proxy routes to a Service.
+pub(crate) fn nftables() -> Result {
+    if on_path(Path::new("nft")).is_some() { Ok(()) } else { apt_install(&["nftables"]) }
+}
+
 /// Finds a program of Prometheus, or unpacks its Debian package into target/tools.
 pub(crate) fn prometheus(variable: &str, name: &str) -> Result<PathBuf> {
     if let Some(found) = find(variable, name)? {
