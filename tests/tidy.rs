@@ -16,7 +16,7 @@ const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "nod
 
 #[test]
 fn parts_of_the_replica_cannot_change_it() {
-    let wiring = "apply duties memory requests responses snapshots status tests";
+    let wiring = "apply duties files memory requests responses snapshots status tests";
     let mut found = code_lines("core/src/replica", |line| {
         words(line).any(|word| word == "Replica")
             || ["State", "Raft", "Store", "Effects"].iter().any(|name| {
@@ -37,7 +37,8 @@ fn the_store_does_not_import_raft_the_replica_or_the_formats() {
     named.retain(|it| it.from == "store" && forbidden.contains(&it.to.as_str()));
     let mut named = Vec::from_iter(named.iter().map(Import::to_string));
     named.extend(code_lines("core/src/store", |line| {
-        line.contains("raft::") || line.contains("raft_kv_consensus")
+        (line.contains("raft::") && words(line).any(|word| word == "raft"))
+            || line.contains("raft_kv_consensus")
     }));
     assert_none(&named, "core::store is a state machine: it only applies committed commands");
 }

@@ -114,8 +114,8 @@ pub enum Error {
     LeaseExists,
     /// The transaction could put a key twice, or put and delete it. It was not executed.
     DuplicateKey,
-    /// The transaction has too many operations, nested transactions or overlapping ranges. It was
-    /// not executed.
+    /// The transaction has too many operations, nested transactions or overlapping ranges, or
+    /// compares too many large values. It was not executed.
     TooManyOperations,
     /// The transaction was executed, but its result is too large for a response.
     ResultOmitted {
@@ -149,6 +149,9 @@ pub enum Error {
         /// The kind of that alarm.
         kind: AlarmKind,
     },
+    /// The node cannot read a value from its disk. The request was not executed, and another node
+    /// may have an intact copy.
+    Damaged,
 }
 
 impl From<AuthError> for Error {
@@ -227,6 +230,7 @@ impl Error {
             Self::Diverged => "diverged",
             Self::Unavailable => "unavailable",
             Self::Alarm { .. } => "alarm",
+            Self::Damaged => "damaged",
         }
     }
 
@@ -241,6 +245,7 @@ impl Error {
                 | Self::Incomplete
                 | Self::Diverged
                 | Self::Unavailable
+                | Self::Damaged
         )
     }
 
@@ -338,6 +343,10 @@ impl fmt::Display for Error {
                 "this node is behind the cluster, cut off from its leader or removed; use another \
                  node, and run raft-cli doctor"
             ),
+            Self::Damaged => write!(
+                f,
+                "a value is damaged on this node's disk; use another node, and run raft-cli doctor"
+            ),
             Self::Diverged => write!(
                 f,
                 "this node has stopped, because its state differs from the majority's; use another \
@@ -367,7 +376,7 @@ impl fmt::Display for Error {
                 f,
                 "too many operations: a transaction may have --max-txn-ops (128 by default), \
                  including those of enclosing transactions, and 16 range comparisons or deletes \
-                 over the same key; split it"
+                 over the same key, and may compare 64 MiB of values; split it"
             ),
             Self::ResultOmitted { revision, succeeded } => write!(
                 f,

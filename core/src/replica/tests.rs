@@ -3,6 +3,8 @@
 mod admission;
 mod excerpt;
 mod undo;
+mod value_files;
+mod values;
 
 use super::*;
 use crate::config::Limits;

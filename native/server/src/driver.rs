@@ -13,6 +13,7 @@ mod loader;
 pub(crate) mod observers;
 mod quota_log;
 pub(crate) mod transcript;
+mod values;
 
 pub use console::Console;
 
@@ -22,6 +23,7 @@ use crate::fatal::Fatal;
 use crate::identity::Identity;
 use crate::inbox::{INBOX_CAPACITY, Inbound, Inbox, Inputs};
 use crate::memory::Memory;
+use crate::memory::steps::Step;
 use crate::metrics::Metrics;
 use crate::net::hosts::AllowedHosts;
 use crate::net::limits::ConnectionLimits;
@@ -48,6 +50,7 @@ use raft_kv_core::replica::{Effects, Input, Job, Replica, UndoInput};
 use raft_kv_core::request::{Reply, Request, Resources};
 use raft_kv_core::store::auth::{AuthChange, AuthInfo, ROOT, Secret};
 use raft_kv_core::store::command::Write;
+use raft_kv_core::store::values::{DamagedValue, SavedValues};
 use raft_kv_core::store::watch::{KeyChange, WatchRequest};
 use raft_kv_core::telemetry::Collector;
 use raft_kv_core::time::UnixTime;
@@ -62,6 +65,7 @@ use std::thread::JoinHandle;
 use tokio::sync::{SetOnce, watch};
 use tokio::task::yield_now;
 use transcript::Transcript;
+use values::ValueWatch;
 
 /// What the driver shares with the connections.
 #[derive(Debug)]
@@ -76,8 +80,8 @@ pub(crate) struct Shared {
     pub memory: Arc<Memory>,
     pub hosts: Arc<AllowedHosts>,
     pub observers: Observers,
-    /// The encoded length of a change in a watch of the etcd API.
-    pub event_bytes: fn(&KeyChange) -> usize,
+    /// The encoded length of a change in a watch of the etcd API, given its cold bytes.
+    pub event_bytes: fn(&KeyChange, [usize; 2]) -> usize,
 }
 
 /// The node's connections, buffers and free disk space, which the replica does not know.
@@ -101,6 +105,8 @@ pub(crate) struct Driver {
     fatal: Fatal,
     /// Set, with the reason, if the stored state turns out to be corrupt.
     pub(crate) corruption: Arc<SetOnce<String>>,
+    /// Set if the log cannot be replayed before a damaged value is repaired.
+    pub(crate) replay_damage: Arc<SetOnce<DamagedValue>>,
     replica: Replica,
     clock: Clock,
     writer: WriterHandle,
@@ -110,6 +116,7 @@ pub(crate) struct Driver {
     transcript: Transcript,
     instruments: Instruments,
     quota_log: QuotaLog,
+    values: ValueWatch,
     /// The disk state that the replica was last told about.
     reported: DiskState,
     loader: Loader,
@@ -149,11 +156,13 @@ impl Driver {
             shared,
             fatal,
             corruption: Arc::default(),
+            replay_damage: Arc::default(),
             replica,
             clock,
             writer,
             console,
             quota_log: QuotaLog::default(),
+            values: ValueWatch::default(),
             reported: DiskState::default(),
             loader: Loader::default(),
             has_quarantined_files,
@@ -167,10 +176,13 @@ impl Driver {
         driver
     }
 
-    /// Loads the state that the replica waits for, in the background.
-    pub(crate) fn load(&mut self, state: StoredState) {
+    /// Loads the state that the replica waits for, if it has one, in the background.
+    pub(crate) fn load(&mut self, state: Option<StoredState>) {
+        let (values, inbox) = (self.writer.values.clone(), self.shared.inbox.clone());
+        let Some(mut state) = state else { return values.on_loaded(&SavedValues::default()) };
+        state.is_sole_member = self.is_sole_member();
         self.replica.set_skipped(state.skipped);
-        if let Err(error) = self.loader.load(state, self.shared.inbox.clone(), self.fatal.clone()) {
+        if let Err(error) = self.loader.load(state, values, inbox, self.fatal.clone()) {
             self.fatal.set(NodeError::cannot_start(error));
         }
     }
@@ -228,9 +240,16 @@ impl Driver {
             self.execute(effects);
             if self.replica.has_complete_state() {
                 let Shared { settings, budget, .. } = &self.shared;
-                self.quota_log.update(self.replica.store_status(), settings, budget);
+                let status = self.replica.store_status();
+                self.quota_log.update(status, settings, budget);
+                self.values.log(status.values, self.replica.last_damage());
             }
+            self.stop_if_a_lost_value_blocks();
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
+            let purge = self.replica.store().last_purge().index;
+            if purge.0 > 0 && purge <= self.replica.raft().log().durable() {
+                self.writer.set_purge(purge);
+            }
             self.writer.old_entries.set_retention(self.replica.log_retention());
             let is_busy = self.replica.defragment(self.writer.pacer.has_clones());
             self.publish_memory();
@@ -288,6 +307,10 @@ impl Driver {
             self.replica.step(now, Input::DiskFull(is_full));
         }
         self.reported = DiskState { durable, is_full };
+        let room = self.values.poll_room(now, self.shared.memory.is_active(Step::Release));
+        for input in self.writer.values.take_reports().into_iter().chain(room) {
+            self.replica.step(now, Input::Values(input));
+        }
         batch.extend(self.fetcher.take_news(&self.writer).map(Inbound::Fetched));
         self.shared.transport.take_inputs(batch);
         inbound.take_ready(batch);
@@ -332,6 +355,7 @@ impl Driver {
                 {
                     match error {
                         RecoveryError::Corrupt(reason) => drop(self.corruption.set(reason)),
+                        RecoveryError::Value(damage) => drop(self.replay_damage.set(damage)),
                         RecoveryError::Unsupported(file, format) => {
                             self.fatal.set(unsupported_error(&file, format));
                         }
@@ -422,7 +446,7 @@ impl Driver {
         }
         undo.into_iter().for_each(|task| self.writer.undo.push(task));
         if let Some(meta) = load {
-            self.load(StoredState::of(&self.writer.dir, *meta));
+            self.load(Some(StoredState::of(&self.writer.dir, *meta)));
         }
         if let Some(write) = write {
             self.writer.write(write);
@@ -470,15 +494,39 @@ impl Driver {
         }
     }
 
+    fn is_sole_member(&self) -> bool {
+        self.replica.raft().configuration().members.len() == 1
+    }
+
+    /// Refills or stops the node, if the next entry compares a value that no member has.
+    fn stop_if_a_lost_value_blocks(&self) {
+        match self.replica.needs_refill() {
+            Some(damage) if self.is_sole_member() => self.fatal.set(NodeError::other(format!(
+                "{damage}, and a logged write compares a value in it; restore a backup, or rescue \
+                 the other keys with raft-kv export --salvage"
+            ))),
+            Some(damage) => {
+                let _ = self.corruption.set(format!("{damage}, and no member has a copy any more"));
+            }
+            None => {}
+        }
+    }
+
     /// Stops the node if the leader has refused it for the cluster's capacity.
     fn stop_if_too_small(&self) {
         if let Some(capacity) = self.replica.refused_for_capacity() {
-            let own = self.shared.settings.capacity_bytes;
-            self.fatal.set(NodeError::other(format!(
-                "this node is too small to join: its capacity is {own} bytes, and the cluster's is \
-                 {capacity}; give it more memory or disk space, or first restart a voter with as \
-                 little memory"
-            )));
+            let Settings { capacity_bytes: own, disk_bytes, .. } = *self.shared.settings;
+            let reason = match disk_bytes.filter(|disk| *disk < capacity) {
+                Some(disk) => format!(
+                    "its disk can hold {disk} bytes, and the cluster needs {capacity}; give it a \
+                     disk of four times that size"
+                ),
+                None => format!(
+                    "its capacity is {own} bytes, and the cluster's is {capacity}; give it more \
+                     memory, or first restart a voter with as little"
+                ),
+            };
+            self.fatal.set(NodeError::other(format!("this node is too small to join: {reason}")));
         }
     }
 

@@ -47,6 +47,7 @@ use raft_kv_core::raft::{Configuration, Member};
 use raft_kv_core::replica::{Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::Caller;
+use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::store::write_bytes_max;
 use raft_kv_core::telemetry::bundle::NodeSettings;
 use raft_kv_core::wal::{SEGMENT_BYTES, Wal};
@@ -69,6 +70,9 @@ enum Exit {
     Stopped,
     /// The data directory is stale or corrupt, so the node restarts as a new incarnation.
     DataLoss(DataLoss),
+    /// An entry in the log compares a damaged value. The node restarts with its data, and leaves
+    /// the whole log to the replica, which can get a copy from another member.
+    ReplayDamage,
     /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
     Init,
     /// `raft-cli restore` has uploaded a backup, so the node restores it and restarts.
@@ -93,12 +97,12 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
     let mut listener = Listener::bind(&options.ports)?;
     let certificates = secure(options, &listener, control)?;
     let tls = &certificates.as_ref().map(|it| it.tls.clone()).unwrap_or_default();
-    let mut data_loss = None;
+    let mut previous = None;
     loop {
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(NodeError::cannot_start)?;
-        let (mut threads, loss) = (Threads::default(), data_loss.as_ref());
-        let run = run_incarnation(options, &mut listener, tls, clock, control, loss, &mut threads);
+        let (mut threads, last) = (Threads::default(), previous.as_ref());
+        let run = run_incarnation(options, &mut listener, tls, clock, control, last, &mut threads);
         let exit = control.fatal.catch_panic(|| runtime.block_on(run)).unwrap_or(Ok(Exit::Stopped));
         if matches!(exit, Ok(Exit::Stopped) | Err(_)) {
             // Clients must fail over even if a failed disk keeps the writer from exiting.
@@ -118,17 +122,15 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         let _ = threads.writer.map(JoinHandle::join);
         let _ = threads.undo.map(JoinHandle::join);
         control.fatal.check()?;
-        data_loss = match exit? {
-            Exit::DataLoss(loss) => Some(loss),
-            Exit::Init => None,
+        match previous.insert(exit?) {
+            Exit::DataLoss(_) | Exit::ReplayDamage | Exit::Init => {}
             Exit::Restore(order, resolved) => {
-                if let Err(error) = upload::restore(&resolved, &order) {
+                if let Err(error) = upload::restore(resolved, order) {
                     warn!("cannot restore the uploaded backup: {error}");
                 }
-                None
             }
             Exit::Stopped => return Ok(()),
-        };
+        }
     }
 }
 
@@ -158,7 +160,7 @@ fn data_ports(options: &NodeOptions) -> impl Iterator<Item = &Port> {
 
 /// Runs one incarnation, from bootstrap to shutdown.
 ///
-/// `data_loss` is set if the previous incarnation in this process ended with [`Exit::DataLoss`].
+/// `previous` is how the last run in this process has ended, if there was one.
 /// The caller must join `threads`.
 async fn run_incarnation(
     options: &NodeOptions,
@@ -166,9 +168,10 @@ async fn run_incarnation(
     tls: &Tls,
     clock: Clock,
     control: &Control,
-    data_loss: Option<&DataLoss>,
+    previous: Option<&Exit>,
     threads: &mut Threads,
 ) -> Result<Exit, NodeError> {
+    let data_loss = if let Some(Exit::DataLoss(loss)) = previous { Some(loss) } else { None };
     let memory = options.memory_bytes.unwrap_or_else(|| memory_bytes(options.request_bytes_max));
     let plan = MemoryPlan::for_requests(memory, options.request_bytes_max, options.txn_ops_max)?;
     let console = &control.hooks.console;
@@ -182,7 +185,8 @@ async fn run_incarnation(
     };
     let Bootstrapped { ref options, mut opened, start, peers, addresses, warning } = bootstrapped;
     let files = opened.dir.path().to_owned();
-    let capacity_bytes = capacity::own_bytes(plan, options);
+    let own = capacity::Own::measure(plan, options);
+    let capacity_bytes = own.memory_bytes;
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
     let awaits_init =
@@ -194,6 +198,7 @@ async fn run_incarnation(
         start,
         tls: tls.clone(),
         capacity_bytes,
+        disk_bytes: own.disk_bytes,
         startup_members: peers,
         startup_addresses: addresses.clone(),
         awaits_init,
@@ -203,7 +208,10 @@ async fn run_incarnation(
     let api = Arc::new(Api::new(settings, inbox, metrics, capacity, control.hooks.page, clock));
     let Api { settings, view, inbox, metrics, transport, .. } = &*api;
     let has_quarantined_files = opened.has_quarantined_files;
-    let mut state = opened.take_state(inbox.limits().log_keep_bytes);
+    let mut state = opened.take_state(match previous {
+        Some(Exit::ReplayDamage) => usize::MAX,
+        _ => inbox.limits().log_keep_bytes,
+    });
     let (mut replica, writer, disk_state, thread, undo_tasks) = restore(
         options,
         inbox.limits().clone(),
@@ -217,6 +225,10 @@ async fn run_incarnation(
         clock.now(),
         Input::Capacity(options.id, settings.identity.incarnation, capacity_bytes),
     );
+    if let Some(bytes) = own.disk_bytes {
+        replica.step(clock.now(), Input::DiskSize(bytes));
+        replica.step(clock.now(), Input::DiskCapacity(own.available_bytes));
+    }
     replica.step(clock.now(), Input::Quota(options.quota_bytes));
     replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
@@ -251,18 +263,17 @@ async fn run_incarnation(
     let (shared, fatal) = (api.for_driver(), control.fatal.clone());
     let mut driver =
         Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
-    let corruption = driver.corruption.clone();
+    let (corruption, replay_damage) = (driver.corruption.clone(), driver.replay_damage.clone());
     threads.undo = driver.open_undo(undo_tasks, state.as_mut())?;
     let undo_files = driver.undo_files.clone();
     tokio::spawn(capacity::measure_disk(
+        own,
         settings.clone(),
         metrics.clone(),
         undo_files,
         inbox.clone(),
     ));
-    if let Some(state) = state {
-        driver.load(state);
-    }
+    driver.load(state);
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
     // so sees their input as one batch.
     let driver = tokio::spawn(driver.run(inbound, disk_state));
@@ -285,6 +296,10 @@ async fn run_incarnation(
         }
         reason = corruption.wait() => {
             return Ok(Exit::DataLoss(DataLoss { reason: reason.clone(), restored: None }));
+        }
+        damage = replay_damage.wait() => {
+            warn!("{damage}, and the log compares a value in it; starting again to repair it");
+            return Ok(Exit::ReplayDamage);
         }
         cluster = restored::dialed_by(settings, transport, inbox) => {
             let reason = restored::REASON.to_owned();
@@ -363,11 +378,11 @@ fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
 /// Warns if the flags ask for more memory or file descriptors than the process may use.
 fn warn_if_overcommitted(options: &NodeOptions, api: &Api) {
     let (capacity, clients) = (api.settings.capacity_bytes, api.limits.clients_max());
-    if let Some(quota) = options.quota_bytes.filter(|quota| *quota > capacity) {
+    let disk = api.settings.disk_bytes.unwrap_or(capacity);
+    if let Some(quota) = options.quota_bytes.filter(|quota| *quota > disk) {
         warn!(
-            "this node's memory and disk hold only {capacity} bytes, less than its quota of \
-             {quota}; to reach the quota, it needs 2.5 times as much memory and 4 times as much \
-             disk space"
+            "this node can hold only {disk} bytes, less than its quota of {quota}; to reach the \
+             quota, it needs a disk of 4 times that size"
         );
     }
     let write_bytes = write_bytes_max(Some(capacity));
@@ -416,7 +431,8 @@ const SNAPSHOT_SLOTS: u64 = 4;
 /// same moment. Every threshold stays above half of the default, so that no node takes twice as
 /// many snapshots as another.
 fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
-    let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, .. } = plan.limits();
+    let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, values, .. } =
+        plan.limits();
     let (slot, steps) = (options.id.0 % SNAPSHOT_SLOTS, 2 * SNAPSHOT_SLOTS);
     Limits {
         snapshot_log_bytes: bytes - bytes / steps as usize * slot as usize,
@@ -424,6 +440,10 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
         history_retention: options.history_retention,
         request_bytes_max: options.request_bytes_max,
         txn_ops_max: options.txn_ops_max,
+        values: ValueLimits {
+            cache_bytes: options.cache_bytes.unwrap_or(values.cache_bytes),
+            ..values
+        },
         ..plan.limits()
     }
 }

@@ -5,16 +5,17 @@
 //! each chunk from the clone instead, and gives up once writes have made the clone costly.
 
 use crate::background;
-use crate::storage::capacity::free_and_total_bytes;
 use crate::storage::datadir::create_private;
 use crate::storage::pacing::Allowance;
 use crate::storage::preallocate::delete_chunk;
+use crate::storage::spool::check_room;
+use crate::storage::values::damage_in;
 use crate::storage::writer::WriterHandle;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::ChunkRequest;
 use raft_kv_core::replica::Fetched;
+use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
-use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -32,9 +33,6 @@ const REQUESTS_MAX: usize = 64;
 /// How often the thread checks that its clone does not hold up the log, or its file fill the disk.
 const CLONE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The file gives way if the disk has less free space than this, in bytes.
-const FREE_BYTES_MIN: u64 = SEGMENT_BYTES;
 
 /// A snapshot that followers are receiving. Dropping this deletes its file.
 #[derive(Debug)]
@@ -54,6 +52,7 @@ impl Outgoing {
         let (sender, receiver) = sync_channel(REQUESTS_MAX);
         let (allowance, path) = (writer.pacer.register(&snapshot.store), writer.dir.new_spool());
         let shortages = (writer.shortages.clone(), writer.shortages.load(Ordering::Relaxed));
+        let values = writer.values.clone();
         background::spawn("send", move || {
             let last = snapshot.meta.last;
             let mut transfer =
@@ -61,6 +60,7 @@ impl Outgoing {
             let ended = transfer.run(snapshot, chunk_bytes, allowance);
             if let Err(Stop::Failed(error)) = ended {
                 warn!("a snapshot transfer starts again ({error}); check the disk and its space");
+                values.report_if_damaged(&error);
                 (transfer.report)(Fetched::SpoolLost(last));
             }
             remove(&transfer.path);
@@ -115,11 +115,12 @@ impl<F: Fn(Fetched)> Transfer<F> {
         let spooled = match self.write(&mut encoder, bytes, &allowance) {
             Ok(spooled) => spooled,
             Err(Stop::Discarded) => return Ok(()),
+            Err(Stop::Failed(error)) if damage_in(&error).is_some() => return Err(error.into()),
             Err(Stop::Failed(error)) => {
                 let _ = fs::remove_file(&self.path);
                 while !allowance.is_costly() {
                     self.receive(CLONE_POLL_INTERVAL)?;
-                    self.answer(|offset| Ok(encoder.chunk(offset)))?;
+                    self.answer(|offset| encoder.chunk(offset).map_err(io::Error::other))?;
                 }
                 return Err(error.into());
             }
@@ -143,7 +144,9 @@ impl<F: Fn(Fetched)> Transfer<F> {
         let (mut file, mut chunks, mut end) = (create_private(&self.path)?, Vec::new(), 0);
         loop {
             self.receive(Duration::ZERO)?;
-            let Some((chunk, is_last)) = encoder.chunk(end) else { continue };
+            let Some((chunk, is_last)) = encoder.chunk(end).map_err(io::Error::other)? else {
+                continue;
+            };
             self.check_space(0)?;
             file.write_all(&chunk)?;
             // The file need not be durable, but a large write-back would delay the log's fsyncs.
@@ -163,12 +166,7 @@ impl<F: Fn(Fetched)> Transfer<F> {
         if self.shortages.0.load(Ordering::Relaxed) > self.shortages.1 {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        match self.path.parent().and_then(free_and_total_bytes) {
-            Some((free, _)) if free < bytes.saturating_add(FREE_BYTES_MIN) => {
-                Err(io::ErrorKind::StorageFull.into())
-            }
-            _ => Ok(()),
-        }
+        check_room(&self.path, bytes)
     }
 
     /// Takes the new requests. If none is waiting, waits for one up to `timeout`.
