@@ -7,6 +7,7 @@
 pub mod bundle;
 mod clients;
 pub mod history;
+pub mod mass_delete;
 
 pub use clients::ClientUsage;
 

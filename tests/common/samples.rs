@@ -44,6 +44,7 @@ use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettin
 use raft_kv_core::telemetry::history::{
     Alarm, Cursor, HistoryEvent, Latency, NodeHistory, Recent, Record, Sample,
 };
+use raft_kv_core::telemetry::mass_delete::MassDelete;
 use raft_kv_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
 use raft_kv_core::wire::{
@@ -583,6 +584,8 @@ const BACKUP: BackupRecord = BackupRecord {
     is_continuous: true,
 };
 
+const MASS_DELETE: MassDelete = MassDelete { since: Revision(600), before: 301, lost: 300 };
+
 fn changes(since: Moment) -> ChangeQuery {
     let query = ChangeQuery::new(KeyRange::Prefix("n".into()), Some(since));
     ChangeQuery { skip: 2, until: Some(Revision(701)), previous: true, ..query }
@@ -809,6 +812,8 @@ fn node_history() -> NodeHistory {
         HistoryEvent::CommitsResumed { term, paused_ms: 430 },
         HistoryEvent::Stalled { duration_ms: 900 },
         HistoryEvent::Stopped { is_clean: true },
+        HistoryEvent::MassDelete(MASS_DELETE),
+        HistoryEvent::Restored,
     ];
     let alarms = Alarm::ALL.map(|alarm| HistoryEvent::Alarm { alarm, is_raised: true });
     let record = |(event, id)| Record { id, at, last_at: now, count: 3, event };
@@ -867,6 +872,9 @@ fn diagnostics() -> Diagnostics {
         requests: 40,
         failed_requests: 2,
         recent: Recent {
+            crashes: 4,
+            mass_delete: Some((POINT.time, MASS_DELETE)),
+            restored_at: Some(POINT.time),
             fsync: Some(Latency { count: 9, p50_us: 512, p99_us: 2_048 }),
             failovers: vec![Term(4)],
         },

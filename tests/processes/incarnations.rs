@@ -278,7 +278,7 @@ fn corruption_on_a_majority_stops_the_cluster_and_is_reported() {
     // Start the intact node first, so that the others learn at once that a cluster existed.
     [3, 1, 2].into_iter().for_each(|id| cluster.start_node(id));
     let line =
-        cluster.diagnostics(3).wait_for("the lost quorum", |line| line.starts_with("error: "));
+        cluster.diagnostics(3).wait_for("the lost quorum", |line| line.contains("Z error: "));
     assert!(line.contains("nodes 1 and 2 lost their data"), "{line}");
     assert!(line.contains("; "), "{line}");
     let set = cluster.cli(["--timeout", "1", "set", "name", "Alice"]);

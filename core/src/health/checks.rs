@@ -7,7 +7,7 @@ use crate::request::Wait;
 use crate::request::{StateCheckResult, Status};
 use crate::store::backups::{BackupRecord, Backups};
 use crate::telemetry::bundle::Diagnostics;
-use crate::telemetry::history::{FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, Latency};
+use crate::telemetry::history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, Latency};
 use crate::text::size;
 use crate::time::UnixTime;
 use std::cmp::Reverse;
@@ -44,6 +44,7 @@ pub(super) fn run(state: &ClusterState, now: UnixTime) -> Vec<(&'static str, Fin
         ("disk", Some(of_each(disk(state)))),
         ("network", if_diagnosed(network(state))),
         ("elections", if_diagnosed(elections(state))),
+        ("incidents", if_diagnosed(incidents(state))),
         ("timeouts", if_diagnosed(timeouts(state))),
         ("versions", if_diagnosed(versions(state))),
         ("writes", Some(of_each(writes(state)))),
@@ -92,8 +93,15 @@ fn disk(state: &ClusterState) -> Finding {
         );
         if p99_us > timeout / 2 && count >= FSYNC_SAMPLES_MIN {
             let level = if p50_us > timeout { Level::Fail } else { Level::Warn };
-            let advice = "writes wait that long, so give the data directory a faster disk or one \
-                          of its own";
+            // The median spans a minute or more, so it says little about a disk that has just
+            // become slow.
+            let found = format!(
+                "fsync on node {node} takes up to {}, with an election timeout of {}",
+                ms(p99_us),
+                ms(timeout)
+            );
+            let advice = "writes wait that long whenever their majority needs this node, so give \
+                          its data directory a faster disk or one of its own";
             problems.push(level.because(&format!("Slow disk on node {node}"), &found, advice));
         }
         slowest = slowest.max(Some((p99_us, found)));
@@ -119,9 +127,39 @@ fn elections(state: &ClusterState) -> Finding {
     Level::Warn.because("The leader keeps failing", found, advice)
 }
 
+/// What has happened lately, and may not show in the present state.
+fn incidents(state: &ClusterState) -> Finding {
+    let (mut problems, mut restored) = (Vec::new(), None);
+    for (node, Diagnostics { now, recent, .. }) in state.diagnostics() {
+        if recent.crashes >= CRASH_LOOP_MIN {
+            let (count, minutes) = (recent.crashes, FAILOVER_WINDOW.as_secs() / 60);
+            problems.push(Level::Warn.because(
+                &format!("Node {node} keeps crashing"),
+                format!("node {node} has crashed {count} times in the last {minutes} minutes"),
+                "read its log, and look for a lack of memory or a failing liveness probe",
+            ));
+        }
+        if let Some((at, delete)) = recent.mass_delete {
+            let found = format!("{delete}, {} ago", span(*now - at));
+            let advice = format!("if that was a mistake, find it with {}", delete.command());
+            problems.push(Level::Advice.because("", found, &advice));
+        }
+        restored = restored.max(recent.restored_at.map(|at| *now - at));
+    }
+    problems.extend(restored.map(|age| {
+        let found = format!("the cluster was restored from a backup {} ago", span(age));
+        Level::Advice.because("", found, "repeat any writes that came after that backup")
+    }));
+    // A crash loop must not hide the others.
+    problems.sort_by_key(|finding| Reverse(finding.level));
+    let level = problems.first().map_or(Level::Ok, |finding| finding.level);
+    let problems = problems.into_iter().map(|finding| Finding { level, ..finding });
+    worst(problems, "no crash loop, mass delete or restore lately")
+}
+
 /// The connections between the nodes, and their round trips against the election timeout.
 fn network(state: &ClusterState) -> Finding {
-    let (mut problems, mut slowest) = (Vec::new(), None);
+    let (mut problems, mut slowest, mut slow) = (Vec::new(), None, Vec::new());
     for (node, diagnostics) in state.diagnostics() {
         let timeout = diagnostics.settings.election_timeout_ms.saturating_mul(1_000);
         // A node that is down is another check's finding.
@@ -141,14 +179,25 @@ fn network(state: &ClusterState) -> Finding {
             );
             if round_trip > timeout / 5 {
                 let level = if round_trip > timeout / 2 { Level::Fail } else { Level::Warn };
-                let advice = format!(
-                    "check the network and the CPU load, or set --election-timeout to {}",
-                    round_trip.div_ceil(100)
-                );
-                problems.push(level.because("Slow network", &found, &advice));
+                slow.push((level, round_trip, found.clone(), [node, peer.node]));
             }
             slowest = slowest.max(Some((round_trip, found)));
         }
+    }
+    if let Some((level, round_trip, found, ends)) = slow.iter().max() {
+        // A node that is short of CPU is slow on all of its connections.
+        let shared = ends.iter().filter(|end| slow.iter().all(|(.., ends)| ends.contains(end)));
+        let (title, advice) = match Vec::from_iter(shared)[..] {
+            [&node] => {
+                let is_leader = state.leader == Some(node);
+                let transfer = if is_leader { "run raft-cli transfer, and " } else { "" };
+                let advice = format!("{transfer}check the CPU load and the network of node {node}");
+                (format!("Node {node} responds slowly"), advice)
+            }
+            _ => ("Slow network".to_owned(), "check the network and the CPU load".to_owned()),
+        };
+        let advice = format!("{advice}, or set --election-timeout to {}", round_trip.div_ceil(100));
+        problems.push(level.because(&title, found, &advice));
     }
     let summary = slowest.map(|(_, found)| format!("at worst, {found}"));
     worst(problems, summary.as_deref().unwrap_or("no round trip has been measured"))
@@ -388,12 +437,7 @@ fn backup(state: &ClusterState, now: UnixTime) -> Finding {
     let Backups { single, continuous } = state.reference.backups;
     let age = |record: &BackupRecord| now - record.time;
     let describe = |what: &str, record: BackupRecord| {
-        let age = match age(&record).as_secs() {
-            seconds @ ..120 => format!("{seconds} s"),
-            seconds @ 120..7_200 => format!("{} min", seconds / 60),
-            seconds => format!("{} h", seconds / 3_600),
-        };
-        format!("{what} has revision {}, and is {age} old", record.revision)
+        format!("{what} has revision {}, and is {} old", record.revision, span(age(&record)))
     };
     let is_recent = |record: &BackupRecord| age(record) <= BACKUP_AGE_MAX;
     if let (Some(url), None) = (state.archive, continuous) {
@@ -456,6 +500,14 @@ fn clocks(state: &ClusterState) -> Finding {
             "a clock was ahead, so select recent moments by --revision and not by --time",
         ),
         _ => Finding::ok("no two clocks were found more than 1 s apart"),
+    }
+}
+
+fn span(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
     }
 }
 

@@ -7,6 +7,7 @@ use crate::telemetry::bundle::{
     CertificateStatus, ClockOffset, Diagnostics, NodeReport, NodeSettings, PeerStatus,
 };
 use crate::telemetry::history::Latency;
+use crate::telemetry::mass_delete::MassDelete;
 use std::time::Duration;
 
 const DAY_US: u64 = 86_400_000_000;
@@ -245,4 +246,32 @@ fn slow_response_is_not_taken_for_clock_skew() {
     };
     assert_eq!(offset(1_000), "warn clocks");
     assert_eq!(offset(2_500_000), "");
+}
+
+#[test]
+fn only_a_crash_loop_among_the_incidents_changes_the_verdict() {
+    let mut nodes = cluster(3);
+    let recent = &mut nodes[0].diagnostics.as_mut().unwrap().recent;
+    let delete = MassDelete { since: Default::default(), before: 301, lost: 300 };
+    (recent.mass_delete, recent.restored_at, recent.crashes) = (Some((NOW, delete)), Some(NOW), 1);
+    let (health, _) = judge(&nodes);
+    assert_eq!((&*health.title, &*names(&health)), ("Healthy", "advice incidents"));
+    nodes[2].diagnostics.as_mut().unwrap().recent.crashes = 6;
+    let (health, _) = judge(&nodes);
+    assert_eq!(health.title, "Node 3 keeps crashing");
+    for words in ["crashed 6 times", "300 of 301 keys", "restored from a backup"] {
+        assert!(health.detail.contains(words), "{health:?}");
+    }
+}
+
+#[test]
+fn leader_that_is_slow_for_all_followers_is_named_with_one_remedy() {
+    let mut nodes = cluster(3);
+    for (node, round_trip_us) in nodes[1..].iter_mut().zip([Some(170_000), Some(190_000)]) {
+        let leader = PeerStatus { node: NodeId(1), is_up: true, round_trip_us };
+        node.diagnostics.as_mut().unwrap().peers = vec![leader];
+    }
+    let (Health { title, detail, .. }, _) = judge(&nodes);
+    assert_eq!(title, "Node 1 responds slowly");
+    assert_eq!(["transfer", "--election-timeout"].map(|it| detail.matches(it).count()), [1, 1]);
 }

@@ -5,6 +5,7 @@
 use crate::id::{Index, NodeId, Term};
 use crate::raft::{DiskHealth, Event, NotReady};
 use crate::request::Status;
+use crate::telemetry::mass_delete::MassDelete;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -12,6 +13,12 @@ use std::time::Duration;
 
 /// How far back [`Recent::failovers`] reaches.
 pub const FAILOVER_WINDOW: Duration = Duration::from_mins(15);
+
+/// This many crashes of one node within [`FAILOVER_WINDOW`] are a crash loop.
+pub const CRASH_LOOP_MIN: u64 = 4;
+
+/// How far back [`Recent::mass_delete`] and [`Recent::restored_at`] reach.
+pub const INCIDENT_WINDOW: Duration = Duration::from_hours(24);
 
 /// A disk is slow only if this many samples say so. One slow fsync is no fault.
 pub const FSYNC_SAMPLES_MIN: u64 = 3;
@@ -117,6 +124,11 @@ pub enum HistoryEvent {
         /// next process has recorded this at the time of its last sign of work.
         is_clean: bool,
     },
+    /// The store has lost many keys. Only a leader records this, because a follower may apply the
+    /// deletes much later.
+    MassDelete(MassDelete),
+    /// The node starts a new cluster from a backup.
+    Restored,
 }
 
 /// The part of a node's history by which its health is judged.
@@ -127,6 +139,15 @@ pub struct Recent {
     pub fsync: Option<Latency>,
     /// The terms whose leaders the node has lost, and seen replaced, within [`FAILOVER_WINDOW`].
     pub failovers: Vec<Term>,
+    /// How often it has stopped without a shutdown within that time.
+    #[serde(default)]
+    pub crashes: u64,
+    /// The largest mass delete within [`INCIDENT_WINDOW`], and its time.
+    #[serde(default)]
+    pub mass_delete: Option<(UnixTime, MassDelete)>,
+    /// When it was restored, if that was within the same time.
+    #[serde(default)]
+    pub restored_at: Option<UnixTime>,
 }
 
 /// A condition of a node that needs an operator. Variant order is part of the wire format.
@@ -231,6 +252,8 @@ impl fmt::Display for HistoryEvent {
             Self::Stalled { duration_ms } => write!(f, "has not run for {duration_ms} ms"),
             Self::Stopped { is_clean: true } => f.write_str("is shut down"),
             Self::Stopped { is_clean: false } => f.write_str("stops without a shutdown"),
+            Self::MassDelete(delete) => write!(f, "sees that {delete}"),
+            Self::Restored => f.write_str("is restored from a backup"),
             Self::Alarm { alarm, is_raised } => {
                 let verb = if *is_raised { "raises" } else { "clears" };
                 write!(f, "{verb} the {} alarm", alarm.code())

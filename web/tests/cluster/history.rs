@@ -4,6 +4,7 @@ use crate::support::{NOW, failover_events, follows, node_history, past_of, recor
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
 use raft_kv_core::raft::{Configuration, Event, Member, StepDownReason};
 use raft_kv_core::telemetry::history::{HistoryEvent, NodeHistory, Sample};
+use raft_kv_core::telemetry::mass_delete::MassDelete;
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_web::cluster::model::history::History;
 use raft_web::cluster::model::incidents::Kind;
@@ -259,4 +260,29 @@ fn node_that_is_still_down_counts_towards_an_outage() {
     history.add(NodeId(1), node_history(0, &[(10_000, stopped), (20_000, started)]), NOW..=NOW);
     history.add(NodeId(2), node_history(0, &[(1_000, follows(1, 1)), (5_000, lost)]), NOW..=NOW);
     assert_eq!(past_of(&history).incidents[0].title, "Nodes 1 and 3 were out of reach for 10 s");
+}
+
+#[test]
+fn a_restore_a_crash_loop_and_a_mass_delete_are_incidents_and_init_is_none() {
+    let started = |term| HistoryEvent::Started { version: "1".into(), term: Term(term) };
+    let stopped = |is_clean| HistoryEvent::Stopped { is_clean };
+    let delete = MassDelete { since: Default::default(), before: 301, lost: 300 };
+    for first in [Kind::Election, Kind::Restore] {
+        let mut history = History::default();
+        for node in 1..=3 {
+            let mut events = vec![started(0), stopped(true), started(0)];
+            events.extend((first == Kind::Restore).then_some(HistoryEvent::Restored));
+            if node == 1 {
+                let elected = HistoryEvent::Raft(Event::BecameLeader { term: Term(1) });
+                events.extend([elected, HistoryEvent::MassDelete(delete)]);
+            } else {
+                events.push(follows(1, 1));
+            }
+            events.extend((0..4).filter(|_| node == 3).flat_map(|_| [stopped(false), started(1)]));
+            let events = Vec::from_iter((1_000..).step_by(1_000).zip(events));
+            history.add(NodeId(node), node_history(0, &events), NOW..=NOW);
+        }
+        let kinds = Vec::from_iter(past_of(&history).incidents.iter().map(|it| it.kind));
+        assert_eq!(kinds, [first, Kind::MassDelete, Kind::CrashLoop]);
+    }
 }

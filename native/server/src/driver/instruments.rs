@@ -3,18 +3,21 @@
 use crate::metrics::Metrics;
 use crate::metrics::histogram::Counts;
 use crate::metrics::requests::Outcome;
+use crate::throttle::Throttle;
 use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, NodeId, Term};
+use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
 use raft_kv_core::raft::{Event, Raft, RoleName};
 use raft_kv_core::request::{Request, Response, Status};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::telemetry::history::{Alarm, HistoryEvent, Sample};
+use raft_kv_core::telemetry::mass_delete::MassDeletes;
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_net::clock::wall_time;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tracing::{info, warn};
 
 /// How often peers and alarms are polled. It is below the default election timeout, so that a lost
 /// connection is recorded before the election that it causes.
@@ -56,6 +59,9 @@ pub(super) struct Instruments {
     second: Interval,
     minute: Interval,
     alarms: [bool; Alarm::ALL.len()],
+    mass_deletes: MassDeletes,
+    stall_warnings: Throttle,
+    fsync_warnings: Throttle,
     /// A leader's uncommitted batches: the index before each, its last index, and when it was
     /// appended. The replica bounds the uncommitted entries.
     uncommitted: VecDeque<(Index, Index, Instant)>,
@@ -92,6 +98,11 @@ impl Instruments {
     ) -> Self {
         let (wall, version) = (wall_time(), metrics.settings.version.clone());
         metrics.history.add_event(wall, HistoryEvent::Started { version, term: raft.term() });
+        // Only a restore makes a snapshot before the cluster's first leader has named it.
+        let is_new = raft.configuration().cluster_incarnation == Incarnation::UNKNOWN;
+        if is_new && raft.snapshot_last().index > Index(0) {
+            metrics.history.add_event(wall, HistoryEvent::Restored);
+        }
         Self {
             election_timeout,
             next_poll: now,
@@ -100,6 +111,9 @@ impl Instruments {
             second: Interval::start(SECOND_US, wall, now, [0; 3], &metrics),
             minute: Interval::start(60 * SECOND_US, wall, now, [0; 3], &metrics),
             alarms: Default::default(),
+            mass_deletes: MassDeletes::default(),
+            stall_warnings: Throttle::new(),
+            fsync_warnings: Throttle::new(),
             uncommitted: VecDeque::new(),
             last_index: raft.log().last_index(),
             leader_term: None,
@@ -231,6 +245,16 @@ impl Instruments {
         let late = now - self.next_poll;
         if late >= self.election_timeout {
             self.record(HistoryEvent::Stalled { duration_ms: late.as_millis() as u64 });
+            if self.stall_warnings.allows() {
+                let ms = late.as_millis();
+                warn!("this node has not run for {ms} ms; check its CPU limit, load and swapping");
+            }
+        }
+        if status.role != RoleName::Leader || !status.not_ready.is_empty() {
+            self.mass_deletes = MassDeletes::default();
+        } else if let Some(it) = self.mass_deletes.sample(now, status.store.revision, status.keys) {
+            info!("{it}; if that was a mistake, find it with {}", it.command());
+            self.record(HistoryEvent::MassDelete(it));
         }
         let wall = wall_time();
         self.next_poll = now + Duration::from_micros(POLL_INTERVAL_US - wall.0 % POLL_INTERVAL_US);
@@ -243,10 +267,22 @@ impl Instruments {
             let is_raised = alarm.is_raised(status);
             if std::mem::replace(was_raised, is_raised) != is_raised {
                 history.add_event(wall, HistoryEvent::Alarm { alarm, is_raised });
+                match (alarm, is_raised) {
+                    (Alarm::DiskHung, true) => {
+                        warn!("the disk completes no write; check the device")
+                    }
+                    (Alarm::DiskHung, false) => info!("the disk completes writes again"),
+                    _ => {}
+                }
             }
         }
         if let Some(sample) = self.second.end(wall, now, self.served, &self.metrics, status) {
             history.add_second(sample);
+            let slowest = Duration::from_micros(sample.fsync.unwrap_or_default().p99_us);
+            if slowest >= self.election_timeout && self.fsync_warnings.allows() {
+                let ms = slowest.as_millis();
+                warn!("an fsync has taken about {ms} ms; give the data directory a faster disk");
+            }
         }
         if let Some(sample) = self.minute.end(wall, now, self.served, &self.metrics, status) {
             history.add_minute(sample);

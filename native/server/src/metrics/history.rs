@@ -7,8 +7,8 @@
 use raft_kv_core::id::Term;
 use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::history::{
-    Cursor, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, HistoryEvent, Latency, NodeHistory, Recent, Record,
-    Sample,
+    Cursor, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, HistoryEvent, INCIDENT_WINDOW, Latency,
+    NodeHistory, Recent, Record, Sample,
 };
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;
@@ -138,7 +138,23 @@ impl SharedHistory {
     /// Summarizes the minutes before `now`.
     pub fn recent(&self, now: UnixTime) -> Recent {
         let buffers = self.lock();
-        Recent { fsync: buffers.recent_fsyncs(now), failovers: buffers.recent_failovers(now) }
+        let (fsync, failovers) = (buffers.recent_fsyncs(now), buffers.recent_failovers(now));
+        let mut recent = Recent { fsync, failovers, ..Recent::default() };
+        for Stored { record: Record { at, event, .. }, .. } in &buffers.records {
+            match *event {
+                _ if now - *at > INCIDENT_WINDOW => {}
+                HistoryEvent::Stopped { is_clean: false } => {
+                    recent.crashes += u64::from(now - *at <= FAILOVER_WINDOW);
+                }
+                HistoryEvent::MassDelete(delete) => {
+                    let both = recent.mass_delete.into_iter().chain([(*at, delete)]);
+                    recent.mass_delete = both.max_by_key(|(_, delete)| delete.lost);
+                }
+                HistoryEvent::Restored => recent.restored_at = Some(*at),
+                _ => {}
+            }
+        }
+        recent
     }
 
     /// Returns what is new or has changed since `cursor`, or everything if there is none.
@@ -364,7 +380,11 @@ mod tests {
             history.add_second(Sample { at: second(at), fsync, ..Sample::default() });
         }
         let fsync = Some(Latency { count: 5, p50_us: 3, p99_us: 3 });
-        assert_eq!(history.recent(second(start + 9)), Recent { fsync, failovers: vec![Term(2)] });
+        for is_clean in [false, true] {
+            history.add_event(second(start), HistoryEvent::Stopped { is_clean });
+        }
+        let expected = Recent { fsync, failovers: vec![Term(2)], crashes: 1, ..Recent::default() };
+        assert_eq!(history.recent(second(start + 9)), expected);
         assert_eq!(history.recent(second(start + 1_000)), Recent::default());
     }
 }

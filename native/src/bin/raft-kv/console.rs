@@ -4,7 +4,8 @@
 //! blocks the node. If the thread falls behind, lines are dropped.
 //!
 //! A diagnostic is one line, `level: message field=value`. `RUST_LOG` selects levels and modules,
-//! for example `warn` or `raft_kv_server::transport=debug`. The default level is `info`.
+//! for example `warn` or `raft_kv_server::transport=debug`. The default level is `info`. Unless it
+//! goes to a terminal, the line starts with the time in UTC.
 //!
 //! With [`LogFormat::Json`], all output is on standard error, as one object per line with
 //! `timestamp`, `level`, `message`, `target` and the event's fields. The transcript's lines have
@@ -12,7 +13,7 @@
 
 use raft_kv::{LogFormat, Logging};
 use serde_json::json;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
@@ -74,8 +75,10 @@ impl Console {
             Ok(filter) => (filter, None),
             Err(error) => (Targets::new().with_default(Level::INFO), Some(error)),
         };
-        tracing::subscriber::set_global_default(console.subscriber(filter))
-            .map_err(io::Error::other)?;
+        tracing::subscriber::set_global_default(
+            console.subscriber(filter, !io::stderr().is_terminal()),
+        )
+        .map_err(io::Error::other)?;
         if let Some(error) = error {
             warn!("ignoring RUST_LOG={directives}: {error}");
         }
@@ -104,12 +107,14 @@ impl Console {
         let _ = self.queue.try_send(output);
     }
 
-    fn subscriber(&self, filter: Targets) -> impl Subscriber + use<> {
+    fn subscriber(&self, filter: Targets, has_time: bool) -> impl Subscriber + use<> {
         let layer = |console: Self| {
             tracing_subscriber::fmt::layer().with_writer(move || DiagnosticWriter(console.clone()))
         };
         let layer = match self.format {
-            LogFormat::Text => layer(self.clone()).event_format(DiagnosticFormat).boxed(),
+            LogFormat::Text => {
+                layer(self.clone()).event_format(DiagnosticFormat { has_time }).boxed()
+            }
             LogFormat::Json => layer(self.clone()).json().flatten_event(true).boxed(),
         };
         tracing_subscriber::registry().with(filter.with_target(TRANSCRIPT, Level::INFO)).with(layer)
@@ -152,7 +157,9 @@ fn parse_filter(directives: &str) -> Result<Targets, ParseError> {
 }
 
 /// Formats an event as `level: message field=value`, in the style of the fatal `error: ` line.
-struct DiagnosticFormat;
+struct DiagnosticFormat {
+    has_time: bool,
+}
 
 impl<S, N> FormatEvent<S, N> for DiagnosticFormat
 where
@@ -165,6 +172,10 @@ where
         mut writer: format::Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
+        if self.has_time {
+            SystemTime.format_time(&mut writer)?;
+            write!(writer, " ")?;
+        }
         write!(writer, "{}: ", event.metadata().level().as_str().to_ascii_lowercase())?;
         context.format_fields(writer.by_ref(), event)?;
         writeln!(writer)
@@ -209,7 +220,7 @@ mod tests {
     fn diagnostics(directives: &str, log: impl FnOnce()) -> Vec<String> {
         let (queue, outputs) = sync_channel(QUEUED_LINES_MAX);
         let subscriber = Console { queue, format: LogFormat::Text }
-            .subscriber(parse_filter(directives).unwrap());
+            .subscriber(parse_filter(directives).unwrap(), false);
         tracing::subscriber::with_default(subscriber, log);
         let text = |output| match output {
             Output::Stderr(line) => String::from_utf8(line).unwrap(),

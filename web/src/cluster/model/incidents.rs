@@ -1,4 +1,4 @@
-//! The elections and outages of a cluster's past, each with its cause and its effect on writes.
+//! The incidents of a cluster's past, each with its cause and its effect on writes.
 
 use super::elections::Election;
 use super::events::ClusterEvent;
@@ -6,9 +6,9 @@ use super::history::History;
 use super::window::Window;
 use super::{format, load};
 use raft_kv_core::health::{capitalize, list_nodes};
-use raft_kv_core::id::NodeId;
+use raft_kv_core::id::{NodeId, Term};
 use raft_kv_core::raft::Event;
-use raft_kv_core::telemetry::history::HistoryEvent;
+use raft_kv_core::telemetry::history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, HistoryEvent};
 use raft_kv_core::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,7 +22,7 @@ const EVENT_BEFORE: Duration = Duration::from_mins(10);
 /// The most outages that are described. They are the latest.
 const OUTAGES_MAX: usize = 200;
 
-/// Something that has kept a cluster from serving.
+/// Something that has kept a cluster from serving, or has put its data at risk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incident {
     /// What it was.
@@ -50,6 +50,12 @@ pub enum Kind {
     Failover,
     /// A majority of the voters was not running. It includes the election that followed.
     Outage,
+    /// A node crashed again and again.
+    CrashLoop,
+    /// The store lost many of its keys.
+    MassDelete,
+    /// The cluster started from a backup. It includes the election that followed.
+    Restore,
 }
 
 impl Kind {
@@ -59,6 +65,9 @@ impl Kind {
             Self::Election => "election",
             Self::Failover => "failover",
             Self::Outage => "outage",
+            Self::CrashLoop => "crash loop",
+            Self::MassDelete => "mass delete",
+            Self::Restore => "restore",
         }
     }
 }
@@ -90,6 +99,9 @@ pub fn find(
         let election = elections.iter().position(ends_it).map(|index| elections.remove(index));
         incidents.push(outage.describe(election, events, history));
     }
+    incidents.extend(restores(events, &mut elections));
+    incidents.extend(crash_loops(events));
+    incidents.extend(events.iter().filter_map(mass_delete));
     incidents.extend(elections.into_iter().map(|election| Incident {
         kind: if election.old_leader.is_some() { Kind::Failover } else { Kind::Election },
         started_at: election.started_at,
@@ -103,6 +115,57 @@ pub fn find(
     incidents
 }
 
+impl Incident {
+    /// An incident that is listed under its end, and has not paused writes by itself.
+    fn new(kind: Kind, [started_at, at]: [Instant; 2], title: String, reason: String) -> Self {
+        Self { kind, started_at, at, ended_at: at, title, reason, pause: None }
+    }
+}
+
+fn mass_delete(event: &ClusterEvent) -> Option<Incident> {
+    let HistoryEvent::MassDelete(delete) = event.event else { return None };
+    let reason = format!(
+        "To see who did it, or to undo it, open Keys and choose Deletes, or run {}.",
+        delete.command()
+    );
+    Some(Incident::new(Kind::MassDelete, [event.at; 2], delete.to_string(), reason))
+}
+
+/// A loop lasts until its node has run for [`FAILOVER_WINDOW`].
+fn crash_loops(events: &[ClusterEvent]) -> Vec<Incident> {
+    let crashes = events.iter().filter(|it| it.event == HistoryEvent::Stopped { is_clean: false });
+    let mut crashes = Vec::from_iter(crashes.map(|event| (event.node, event.at)));
+    crashes.sort_unstable();
+    let runs = crashes.chunk_by(|one, next| one.0 == next.0 && next.1 - one.1 < FAILOVER_WINDOW);
+    let loops = runs.filter(|run| run.len() as u64 >= CRASH_LOOP_MIN).map(|run| {
+        let ((node, first), (_, last)) = (run[0], run[run.len() - 1]);
+        let length = format::duration(last - first);
+        let title = format!("Node {node} crashed {} times in {length}", run.len());
+        let reason = "It stopped without a shutdown each time. Its log may name the cause.";
+        Incident::new(Kind::CrashLoop, [first, last], title, reason.to_owned())
+    });
+    loops.collect()
+}
+
+/// Each node records a restore. One that then finds a leader has only joined it late.
+fn restores(events: &[ClusterEvent], elections: &mut Vec<Election>) -> Vec<Incident> {
+    let (mut restores, mut restored) = (Vec::new(), BTreeMap::new());
+    for event in events {
+        if event.event == HistoryEvent::Restored {
+            restored.insert(event.node, event.at);
+        } else if event.leadership().is_some()
+            && let Some(from) = restored.remove(&event.node)
+            && let Some(index) = elections.iter().position(|it| (from..=event.at).contains(&it.at))
+        {
+            let title = "The cluster was restored from a backup".to_owned();
+            let reason = "It has none of the writes that came after that backup.".to_owned();
+            let times = [from, elections.remove(index).ended_at];
+            restores.push(Incident::new(Kind::Restore, times, title, reason));
+        }
+    }
+    restores
+}
+
 fn outages<'a>(
     events: &'a [ClusterEvent],
     history: &History,
@@ -112,11 +175,16 @@ fn outages<'a>(
     let (mut voters, mut changed_at) = (first_voters(events, voters), Instant(0));
     // A new cluster that waits for its members has no outage.
     let first_leader = events.iter().position(|event| event.leadership().is_some());
+    let mut waiting = BTreeSet::new();
     for (index, event) in events.iter().enumerate() {
         let down_before = down.len();
         // Any event shows that its node runs, even if the record of the start is lost.
         down.remove(&event.node);
         match &event.event {
+            // `init` and a restore restart nodes that have never been in a cluster.
+            HistoryEvent::Started { term: Term(0), .. } => _ = waiting.insert(event.node),
+            _ if event.leadership().is_some() => _ = waiting.remove(&event.node),
+            HistoryEvent::Stopped { .. } if waiting.contains(&event.node) => {}
             HistoryEvent::Stopped { .. } => _ = down.insert(event.node, (index, event)),
             // Without a node's own history, the others' view of it stands in.
             HistoryEvent::PeerLost { node }
