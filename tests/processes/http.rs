@@ -189,6 +189,7 @@ fn prefix_is_listed_in_pages_at_one_revision_and_deleted_at_once() {
     let second = call_json(address, "GET /v1/kv//?prefix&after=/b&revision=5", "");
     assert_eq!((&second["items"][0]["value"], &second["next"]), (&json!("/c%ff"), &Value::Null));
     assert_eq!(call(address, "GET /v1/kv//a?revision=5", "", "").2, "/a");
+    assert!(call(address, "DELETE /v1/kv/?prefix", "", "").2.contains("add &all"));
     assert_eq!(call_json(address, "GET /v1/kv/?prefix", "")["items"][0]["key"], "0");
 }
 

@@ -138,7 +138,7 @@ fn websocket_watcher_that_reads_late_gets_every_change_in_bounded_frames() {
         };
         assert_eq!(next_event().await, WatchEvent::Created { id: 7 });
         fill(address, 12);
-        call_json(address, "DELETE /v1/kv/?prefix", "");
+        call_json(address, "DELETE /v1/kv/?prefix&all", "");
         let (mut revisions, mut is_partial) = (Vec::new(), false);
         while revisions.len() < 24 || is_partial {
             let WatchEvent::Changes { changes, partial, .. } = next_event().await else { panic!() };

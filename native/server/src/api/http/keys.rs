@@ -184,8 +184,11 @@ async fn put(
 async fn delete_prefix(
     store: Store<'_>,
     prefix: Bytes,
-    query: Query,
+    mut query: Query,
 ) -> Result<HttpResponse, Error> {
+    if !query.flag("all")? && prefix.is_empty() {
+        return Err(invalid("an empty prefix matches every key; to delete them, add &all"));
+    }
     query.finish()?;
     let delete = Op::Delete(Delete { keys: KeyRange::Prefix(prefix), previous: false });
     let TxnResult { revision, receipt, .. } =
