@@ -66,15 +66,16 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("sim", "core check"),
         // The checker of traces must share no logic with the Raft that it can check.
         ("sim/check", ""),
+        ("display", "core"),
         ("etcd-api", ""),
         ("native/net", "core"),
         // Only its doctest uses the server.
         ("native/client", "core net server"),
         ("native/backup", "core etcd-api net client"),
         ("native/server", "core etcd-api net client backup"),
-        ("native/cli", "core etcd-api net client backup"),
+        ("native/cli", "core display etcd-api net client backup"),
         ("native", "core net client backup server cli"),
-        ("web", "core sim check testbed"),
+        ("web", "core display sim check testbed"),
         ("tests", "core etcd-api sim net client backup server cli launcher site testbed"),
         ("tests/testbed", "core"),
         ("tests/launcher", ""),

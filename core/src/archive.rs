@@ -11,11 +11,12 @@ pub use header::BackupHeader;
 use crate::binary;
 use crate::checksum::crc32;
 use crate::config::Limits;
+use crate::error::Error;
 use crate::id::{Incarnation, Index, Revision, Term};
 use crate::raft::{Configuration, Entry, Payload};
-use crate::store::Store;
-use crate::store::changes::Moment;
+use crate::store::changes::{ChangePage, ChangeQuery, Moment};
 use crate::store::command::{Command, Write};
+use crate::store::{Budget, Store};
 use crate::time::{ClusterTime, UnixTime};
 use crate::wal::{ReplayError, Snapshot, command_of};
 use serde::{Deserialize, Serialize};
@@ -165,6 +166,8 @@ pub struct Replay {
     revision_max: Revision,
     time_max: UnixTime,
     stop: Option<Stop>,
+    /// The revision before the last entry. That entry may have compacted its own changes.
+    pinned: Revision,
 }
 
 /// The first entry beyond the moment of a [`Replay`].
@@ -184,7 +187,7 @@ impl Replay {
             Some(Moment::Revision(revision)) => (revision, UnixTime(u64::MAX)),
             Some(Moment::Time(time)) => (Revision(u64::MAX), time),
         };
-        Self { state, revision_max, time_max, stop: None }
+        Self { state, revision_max, time_max, stop: None, pinned: Revision(u64::MAX) }
     }
 
     /// Applies the entry after the current state, unless the replay has [stopped](Replay::stop) or
@@ -200,7 +203,9 @@ impl Replay {
         let command = command_of(entry)?;
         self.stop = command.as_ref().and_then(|command| self.stop_at(entry.time, command));
         if self.stop.is_none() {
-            self.state.apply_decoded(entry, command.as_ref()).map_err(ReplayError::Value)?;
+            self.pinned = self.state.store.revision();
+            self.state.advance(entry, command.as_ref()).map_err(ReplayError::Value)?;
+            self.state.collect_garbage(self.pinned);
         }
         Ok(())
     }
@@ -227,6 +232,21 @@ impl Replay {
         is_beyond.then_some(Stop { time, is_auth_change: matches!(command.write, Write::Auth(_)) })
     }
 
+    /// The oldest revision after which [`Replay::changes`] has every change. It precedes those of
+    /// the last entry.
+    pub fn oldest(&self) -> Revision {
+        self.state.store.compact_revision().min(self.pinned)
+    }
+
+    /// Reads a page of the changes so far.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Store::changes`].
+    pub fn changes(&self, query: &ChangeQuery) -> Result<ChangePage, Error> {
+        Budget::unlimited(|budget| self.state.store.pinned_changes(self.oldest(), query, budget))
+    }
+
     /// Keeps the store's memory dense. Call it after every few megabytes of entries.
     pub fn defragment(&mut self) {
         while self.state.store.defragment(&Limits::default()) {}
@@ -248,7 +268,8 @@ impl Replay {
     }
 
     /// Returns the state.
-    pub fn finish(self) -> Snapshot {
+    pub fn finish(mut self) -> Snapshot {
+        self.state.collect_garbage(Revision(u64::MAX));
         self.state
     }
 }

@@ -9,6 +9,7 @@ pub(crate) const MAIN: &[Scenario] = scenarios![
     key_browser_pages_edits_and_survives_its_node,
     key_browser_obeys_the_permissions_of_a_login,
     key_browser_reverts_a_deleted_folder_and_links_to_its_past,
+    key_browser_under_the_cli_undoes_a_change_from_the_archive,
 ];
 
 const ENTER: &str = "\u{e007}";
@@ -117,20 +118,45 @@ fn key_browser_reverts_a_deleted_folder_and_links_to_its_past(page: &Page) {
     assert_eq!(page.fragment(), "#cluster/keys/app/?at=3");
 
     click(page, ".key-folder", "Revert");
-    expect(page, "#editor-message", "2 to create, 0 to change, 1 to delete");
+    expect(page, "#editor-message", "1 to delete, 0 to change, 2 to create");
     run(&cluster, "set app/c later");
     click(page, "#keys dialog", "Revert");
-    expect(page, "#editor-message", "Conflict");
-    assert_eq!(run(&cluster, "list app/"), "app/c\tlater");
-    click(page, "#keys dialog", "Preview again");
-    expect(page, "#editor-message", "2 to create");
-    click(page, "#keys dialog", "Revert");
-    expect(page, "#notice", "Reverted 3 keys");
+    expect(page, "#editor-message", "Put back 2 keys at revision 7, and skipped 1");
+    click(page, "#keys dialog", "Close");
+    expect(page, ".key-feed li:nth-child(1)", "Put 2 keys");
+    click(page, ".key-feed li:nth-child(3)", "Undo");
+    expect(page, "#editor-message", "1 in conflict");
+    click(page, "#keys dialog", "Include conflicts");
+    expect(page, "#editor-message", "1 to overwrite");
+    click(page, "#keys dialog", "Undo");
+    expect(page, "#notice", "Put back 1 key");
     assert_eq!(run(&cluster, "list app/"), "app/a\t1\napp/b\t2");
 
     assert_eq!(page.fragment(), "#cluster/keys/app/");
     page.browser.script("history.back(); return ''");
     expect(page, ".key-folder", "as they were at revision 3");
+    leave(page);
+}
+
+fn key_browser_under_the_cli_undoes_a_change_from_the_archive(page: &Page) {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.add_flags(["--undo-retention", "off"]);
+    cluster.start_node(1);
+    let url = format!("file://{}/archive", cluster.dir().display());
+    let backup = format!("backup {url}");
+    for command in ["set a/1 x", "set a/2 y", "delete a/ --prefix", &backup, "compact", "set b z"] {
+        run(&cluster, command);
+    }
+    let ui = Node::spawn(cli_command().envs(cluster.environment()).args(["ui", "--from", &url]));
+    let address = ui.lines.wait_for("the address", |line| line.starts_with("http://"));
+    page.browser.open(&format!("{address}#cluster/keys"));
+    click(page, ".key-feed", "Older");
+    expect(page, ".key-feed li", "Deleted 2 keys in a/");
+    click(page, ".key-feed li", "Undo");
+    expect(page, "#editor-message", "2 to create");
+    click(page, "#keys dialog", "Undo");
+    expect(page, "#notice", "Put back 2 keys");
+    assert_eq!(run(&cluster, "list"), "a/1\tx\na/2\ty\nb\tz");
     leave(page);
 }
 

@@ -1,4 +1,4 @@
-//! Who changed what, and taking it back: `history`, `diff`, `revert` and `usage`.
+//! Who changed what, and taking it back: `history`, `diff`, `undo`, `revert` and `usage`.
 
 use crate::auth::{PASSWORD, cli, enable, ok};
 use crate::harness::{Cluster, cli_command, wait_until};
@@ -47,6 +47,8 @@ fn history_names_the_user_and_the_time_also_after_a_restart_from_a_backup() {
     assert_eq!(crate::backup::restore_from(&restored, 1, &source).code, 0);
     restored.start_node(1);
     assert_eq!(json_lines(&restored, "history ann/key"), history);
+    assert!(cli(&restored, "doctor").stdout.contains("was restored from a backup"));
+    assert!(!cli(&cluster, "doctor").stdout.contains("was restored"));
 }
 
 #[test]
@@ -80,11 +82,11 @@ fn revert_puts_keys_back_with_the_permissions_of_its_caller() {
     ok(&cluster, "compact");
     let too_old = cli(&cluster, &ann("revert ann/ --prefix --yes"));
     assert!(too_old.code == 1 && too_old.stderr.contains("--from URL"), "{too_old:?}");
-    let result =
-        json_lines(&cluster, &ann(&format!("revert ann/ --prefix --yes --from {url}"))).remove(0);
-    let expected = json!([3, 1, 13, ["ann/leased"]]);
+    let result = json_lines(&cluster, &ann(&format!("revert ann/ --prefix --yes --from {url}")));
+    assert_eq!(result[0], json!({ "action": "skip", "key": "ann/leased", "reason": "leased" }));
+    let expected = json!([3, 1, 13, 1]);
     assert_eq!(
-        json!(["reverted", "transactions", "revision", "skipped"].map(|it| &result[it])),
+        json!(["reverted", "transactions", "revision", "skipped"].map(|it| &result[1][it])),
         expected
     );
     assert_eq!(
@@ -94,7 +96,7 @@ fn revert_puts_keys_back_with_the_permissions_of_its_caller() {
 }
 
 #[test]
-fn a_large_revert_stops_at_a_key_that_has_changed_since_the_preview_and_can_be_repeated() {
+fn a_key_that_has_changed_is_skipped_unless_it_is_overwritten_and_the_exit_code_says_so() {
     let mut cluster = Cluster::with_size(1, 0);
     cluster.add_flags(["--max-txn-ops", "2"]);
     cluster.start_node(1);
@@ -111,17 +113,69 @@ fn a_large_revert_stops_at_a_key_that_has_changed_since_the_preview_and_can_be_r
         preview.push(0);
         stderr.read_exact(std::slice::from_mut(preview.last_mut().unwrap())).unwrap();
     }
-    assert!(
-        String::from_utf8(preview)
-            .unwrap()
-            .contains("too large for one transaction, so it takes 3")
-    );
+    assert!(String::from_utf8(preview).unwrap().contains("takes 3 transactions"));
     ok(&cluster, "set k4 later");
     writeln!(child.stdin.take().unwrap(), "y").unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(4));
-    assert_eq!(ok(&cluster, "list"), "k1\told\nk2\told\nk4\tlater\n");
-    assert_eq!(field(&cluster, "revert k --prefix --revision 6 --yes", "reverted"), json!([3]));
+    assert_eq!(ok(&cluster, "list"), before.replace("k4\told", "k4\tlater"));
+    let again = cli(&cluster, "undo 7 --yes");
+    assert!(again.code == 4 && again.stderr.starts_with("conflict\tk4\t"), "{again:?}");
+    assert_eq!(field(&cluster, "undo 7 --yes --overwrite", "reverted"), json!([1]));
+    assert_eq!(cli(&cluster, "revert k/ --revision 6").code, 2);
     assert_eq!(ok(&cluster, "list"), before);
+}
+
+#[test]
+fn a_plan_that_has_stopped_at_the_quota_is_finished_without_any_history() {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.add_flags(["--quota", "1MiB", "--max-txn-ops", "2", "--undo-retention", "off"]);
+    cluster.start_node(1);
+    let value = "x".repeat(100_000);
+    let fill = |name| (1..=7).for_each(|it| drop(ok(&cluster, &format!("set {name}{it} {value}"))));
+    fill("k");
+    ok(&cluster, "delete k --prefix");
+    fill("other");
+    let stopped = cli(&cluster, "undo 9 --yes");
+    assert_eq!(stopped.code, 8, "{stopped:?}");
+    let file = stopped.stderr.trim_end().rsplit_once("--resume ").unwrap().1;
+    ok(&cluster, "compact");
+    assert_eq!(cli(&cluster, "undo 9 --yes").code, 8, "the same command finds the plan");
+    let resume = format!("undo --resume {file} --yes");
+    assert_eq!(cli(&Cluster::start_with_size(1, 0), &resume).code, 9);
+    ok(&cluster, "delete other --prefix");
+    ok(&cluster, "delete k1");
+    ok(&cluster, &resume);
+    assert_eq!(ok(&cluster, "list --keys-only"), "k2\nk3\nk4\nk5\nk6\nk7\n");
+    assert!(!std::fs::exists(file).unwrap());
+}
+
+#[test]
+fn history_and_undo_go_on_into_the_archive_that_the_nodes_name() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    let url = format!("file://{}/archive", cluster.dir().display());
+    for line in ["set a/secrets/db hunter2", "set a/\u{202e} 1", "delete a/ --prefix"] {
+        ok(&cluster, line);
+    }
+    ok(&cluster, &format!("backup {url}"));
+    cluster.kill(1);
+    cluster.add_flags(["--archive", &url, "--undo-retention", "off"]);
+    cluster.start_node(1);
+    for line in ["set lost 1", "compact", "set a/new 1"] {
+        ok(&cluster, line);
+    }
+    let titles = ["Put a/secrets/db", r"Put a/\u{202e}", "Deleted 2 keys in a/", "Put a/new"];
+    assert_eq!(field(&cluster, "history", "title"), json!(titles));
+    assert_eq!(field(&cluster, "history --revision 2 --limit 1", "title"), json!([titles[1]]));
+    assert!(cli(&cluster, "history").stderr.contains("skips from revision 4 to 5"));
+    assert!(cli(&cluster, "history --no-archive").stderr.contains("starts at revision 5"));
+    for line in ["history a/secrets/db", "history"] {
+        assert!(!ok(&cluster, line).contains("hunter2"), "{line}");
+    }
+    assert!(ok(&cluster, "history a/secrets/db --reveal").contains("hunter2"));
+    assert_eq!(cli(&cluster, "undo 4..6 --yes").code, 1);
+    assert_eq!(ok(&cluster, "undo 4 --yes"), "OK (put back 2 keys at revision 7)\n");
+    let diff = ok(&cluster, "diff a/ --prefix --revision 4");
+    assert!(diff.matches("created").count() == 3 && !diff.contains("hunter2"), "{diff}");
 }
 
 #[test]

@@ -85,12 +85,41 @@ impl Moment {
     pub fn is_unreliable(self, replaced_at: UnixTime, now: UnixTime) -> bool {
         matches!(self, Self::Time(_)) && replaced_at - now > CLOCK_SKEW_MAX
     }
+
+    /// The revision of this moment, given the `page` that starts there.
+    ///
+    /// # Errors
+    ///
+    /// This is a time, and the page starts only at the nearest state. The error says why, as a
+    /// clause.
+    pub fn exact(self, page: &ChangePage, now: UnixTime) -> Result<Revision, String> {
+        let (Self::Time(time), since) = (self, page.since) else { return Ok(page.since) };
+        if time - now > CLOCK_SKEW_MAX {
+            Err("that time is in the future".to_owned())
+        } else if self.is_unreliable(page.replaced_at, now) {
+            Err("a leader's clock was ahead, or this computer's is behind".to_owned())
+        } else if page.since_time == UnixTime(0) && since > Revision(1) {
+            Err(format!(
+                "revision {since} was restored or imported, and the cluster may not have had it \
+                 at that time"
+            ))
+        } else {
+            Ok(since)
+        }
+    }
 }
 
 impl ChangeQuery {
     /// Reads the changes to `keys` from `since` until now.
     pub fn new(keys: KeyRange, since: Option<Moment>) -> Self {
         Self { keys, since, skip: 0, until: None, previous: false }
+    }
+
+    /// Only looks up `moment`, which needs the permission to read the start of `keys`.
+    pub fn resolving(keys: &KeyRange, moment: Moment) -> Self {
+        let no_keys = KeyRange::new(keys.start().clone(), Some(keys.start().clone()));
+        let until = if let Moment::Revision(revision) = moment { Some(revision) } else { None };
+        Self { until, ..Self::new(no_keys, Some(moment)) }
     }
 
     /// The query that follows this one, whose result was `page`.
@@ -193,7 +222,28 @@ impl Store {
         limits: &Limits,
         budget: &mut Budget,
     ) -> Result<ChangePage, ReadError> {
-        let undo = &mut undo.reader(self);
+        self.read_changes(&mut undo.reader(self), query, limits, budget)
+    }
+
+    /// Like [`Store::changes`], for a store that has freed nothing after revision `pinned`.
+    pub(crate) fn pinned_changes(
+        &self,
+        pinned: Revision,
+        query: &ChangeQuery,
+        budget: &mut Budget,
+    ) -> Result<ChangePage, ReadError> {
+        let mut undo = UndoSource::default().reader(self);
+        (undo.boundary, undo.oldest) = (pinned, (pinned, self.time_of(pinned)));
+        self.read_changes(&mut undo, query, &Limits::default(), budget)
+    }
+
+    fn read_changes(
+        &self,
+        undo: &mut Reader<'_>,
+        query: &ChangeQuery,
+        limits: &Limits,
+        budget: &mut Budget,
+    ) -> Result<ChangePage, ReadError> {
         let oldest = undo.oldest.0;
         let since = self.resolve(undo, query.since.unwrap_or(Moment::Revision(oldest)), budget)?;
         let until = query.until.unwrap_or(self.revision());
@@ -231,5 +281,33 @@ impl Store {
         }
         let next = next.map(|position| (position.revision.prev(), position.sub));
         Ok(ChangePage { since, since_time, replaced_at, until, changes, next, oldest })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{Incarnation, Index};
+    use crate::store::command::{Command, Condition, Write};
+
+    #[test]
+    fn a_time_before_a_restore_or_in_the_future_is_refused() {
+        let minute = |number: u64| UnixTime(number * 60_000_000);
+        let put = |store: &mut Store, time| {
+            let command = Command::new(None, Write::set("k".into(), "v".into(), Condition::Any));
+            store.apply(Index(1), Default::default(), &Command { time, ..command }).1.unwrap();
+        };
+        let mut store = Store::default();
+        put(&mut store, minute(2));
+        let mut store = store.restored(100, Incarnation(1)).unwrap();
+        put(&mut store, minute(4));
+        let found = [1, 3, 5, 9].map(|at| {
+            let (moment, limits) = (Moment::Time(minute(at)), Limits::default());
+            let query = ChangeQuery::resolving(&KeyRange::Key("k".into()), moment);
+            let page =
+                Budget::unlimited(|it| store.changes(UndoSource::default(), &query, &limits, it));
+            moment.exact(&page.unwrap(), minute(6)).ok()
+        });
+        assert_eq!(found, [None, None, Some(Revision(103)), None]);
     }
 }

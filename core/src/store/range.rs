@@ -31,6 +31,14 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
+    /// The keys from `start` on, up to `end` if there is one.
+    pub fn new(start: Bytes, end: Option<Bytes>) -> Self {
+        match end {
+            Some(end) => Self::Between { start, end },
+            None => Self::From(start),
+        }
+    }
+
     /// The lower bound, inclusive.
     pub fn start(&self) -> &Bytes {
         match self {
@@ -54,11 +62,7 @@ impl KeyRange {
 
     /// The part of the range that follows `last`, such as the last key of a page.
     pub fn after(&self, last: &[u8]) -> Self {
-        let start = Bytes::from([last, &[0]].concat()).max(self.start().clone());
-        match self.end() {
-            Some(end) => Self::Between { start, end },
-            None => Self::From(start),
-        }
+        Self::new(Bytes::from([last, &[0]].concat()).max(self.start().clone()), self.end())
     }
 
     /// Whether `key` is in the range.

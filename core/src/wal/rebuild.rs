@@ -22,21 +22,16 @@ impl Snapshot {
     /// Another version has written the command, or it compares a damaged value. The state must then
     /// be discarded.
     pub fn apply(&mut self, entry: &Entry) -> Result<(), ReplayError> {
-        self.apply_decoded(entry, command_of(entry)?.as_ref()).map_err(ReplayError::Value)
-    }
-
-    /// Like [`Snapshot::apply`], with the entry's decoded command.
-    pub(crate) fn apply_decoded(
-        &mut self,
-        entry: &Entry,
-        command: Option<&Command>,
-    ) -> Result<(), DamagedValue> {
-        self.advance(entry, command)?;
+        self.advance(entry, command_of(entry)?.as_ref()).map_err(ReplayError::Value)?;
         self.collect_garbage(Revision(u64::MAX));
         Ok(())
     }
 
-    fn advance(&mut self, entry: &Entry, command: Option<&Command>) -> Result<(), DamagedValue> {
+    pub(crate) fn advance(
+        &mut self,
+        entry: &Entry,
+        command: Option<&Command>,
+    ) -> Result<(), DamagedValue> {
         self.meta.advance(entry);
         if let Some(command) = command {
             // The result is for the client. A rejected write leaves the store consistent.
@@ -45,7 +40,7 @@ impl Snapshot {
         Ok(())
     }
 
-    fn collect_garbage(&mut self, pinned: Revision) {
+    pub(crate) fn collect_garbage(&mut self, pinned: Revision) {
         while self.store.has_garbage(pinned) {
             self.store.collect_garbage(pinned, 1_024);
         }

@@ -14,6 +14,7 @@
 
 mod bucket;
 mod catalog;
+mod changes;
 mod envelope;
 mod follow;
 mod full;
@@ -26,10 +27,11 @@ mod verify;
 mod tests;
 
 pub use catalog::{Period, TimelineSummary};
+pub use changes::{Changes, Gap};
 pub use envelope::{Keys, Recipient};
 pub use follow::{Event, FollowOptions};
 pub use full::Saved;
-pub use replay::{Restored, check_clock};
+pub use replay::Restored;
 pub use verify::Verified;
 
 use crate::error::{BackupError, ErrorKind};
@@ -47,7 +49,7 @@ const DESCRIPTOR: &str = "raft-kv-archive.json";
 const FORMAT: u32 = 1;
 
 /// An archive at one URL.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Archive {
     bucket: Bucket,
     keys: Arc<Keys>,

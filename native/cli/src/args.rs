@@ -8,10 +8,10 @@ use super::shared::usage_message;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
 use super::{
     alarm, auth, backup, bench, bundle, certs, doctor, events, history, import, init, lease, lock,
-    member, restore, revert, top, txn, ui, upgrade, usage, watch,
+    member, restore, top, txn, ui, undo, upgrade, usage, watch,
 };
 use clap::error::ErrorKind;
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_kv_core::id::{LeaseId, NodeId, Revision};
 use std::ffi::OsString;
@@ -34,7 +34,7 @@ Exit codes:
   1  anything else, such as a rejected membership change
   2  usage: unknown flag, bad value
   3  key, lease, user or role not found
-  4  condition failed
+  4  condition failed, or an undo or a revert has left changed keys alone
   5  no leader, no quorum or no node reachable: nothing was done
   6  outcome unknown: the request may or may not take effect
   7  denied: no log-in, a wrong password or a missing permission
@@ -103,6 +103,18 @@ const COMPLETIONS_EXAMPLES: &str = "\
 Examples:
   raft-cli completions bash > ~/.local/share/bash-completion/completions/raft-cli
   raft-cli completions zsh > ~/.zfunc/_raft-cli";
+
+/// The commands as `--help` lists them. clap has only one heading for all.
+const GROUPS: [(&str, &str); 8] = [
+    ("Keys", "set get delete list txn watch"),
+    ("Coordination", "lease lock elect"),
+    ("History", "history diff undo revert compact purge"),
+    ("Monitoring", "status doctor ui top usage events alarm bundle"),
+    ("Backups", "backup restore import-etcd"),
+    ("Cluster", "init member transfer upgrade"),
+    ("Security", "certs user role auth"),
+    ("Other commands", "bench completions"),
+];
 
 /// Help heading for the options that every command accepts.
 const GLOBAL: &str = "Global options";
@@ -226,9 +238,12 @@ pub(super) enum Command {
     /// Show how keys differ from an earlier state
     #[command(after_help = history::DIFF_EXAMPLES)]
     Diff(history::DiffArgs),
+    /// Take back a change and keep later ones, after a preview
+    #[command(after_help = undo::UNDO_EXAMPLES)]
+    Undo(undo::UndoArgs),
     /// Put an earlier state of keys back, after a preview
-    #[command(after_help = revert::EXAMPLES)]
-    Revert(revert::RevertArgs),
+    #[command(after_help = undo::REVERT_EXAMPLES)]
+    Revert(undo::RevertArgs),
     /// Show the keys, bytes and recent writes of each prefix
     #[command(after_help = usage::EXAMPLES)]
     Usage(usage::UsageArgs),
@@ -384,7 +399,8 @@ pub enum Parsed {
 /// A usage error, condensed from clap's output to one line.
 pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed, String> {
     let command_line: Vec<OsString> = command_line.into_iter().collect();
-    match Cli::try_parse_from(&command_line) {
+    let matches = grouped().try_get_matches_from(&command_line);
+    match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => Ok(Parsed::Command(Box::new(cli))),
         Err(error) => match error.kind() {
             ErrorKind::DisplayHelp
@@ -396,5 +412,38 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
                 (None, None) => Err(usage_message(&error, "raft-cli")),
             },
         },
+    }
+}
+
+/// The command line, with a help that lists the commands in [`GROUPS`].
+fn grouped() -> clap::Command {
+    let (command, mut list) = (Cli::command(), String::new());
+    let (header, literal) =
+        (*command.get_styles().get_header(), command.get_styles().get_literal());
+    for (heading, names) in GROUPS {
+        list += &format!("\n{header}{heading}:{header:#}\n");
+        for name in names.split(' ') {
+            let about = command.find_subcommand(name).and_then(clap::Command::get_about);
+            let about = about.expect("each name is that of a command");
+            list += &format!("  {literal}{name:<12}{literal:#} {about}\n");
+        }
+    }
+    command.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\n{header}{GLOBAL}:{header:#}\n\
+         {{options}}{{after-help}}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn help_lists_every_command_once() {
+        grouped().debug_assert();
+        for command in Cli::command().get_subcommands().filter(|it| !it.is_hide_set()) {
+            let listed = GROUPS.iter().flat_map(|(_, names)| names.split(' '));
+            assert_eq!(listed.filter(|it| *it == command.get_name()).count(), 1, "{command}");
+        }
     }
 }

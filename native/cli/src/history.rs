@@ -1,56 +1,82 @@
 //! `raft-cli history` and `diff`: what has changed, who changed it, and when.
 
 use super::error::CliError;
-use super::furthest::{Furthest, compacted_at};
-use super::output::{Output, escape, event_name, print};
-use super::shared::{ArchiveArgs, EXIT_IDENTITY, MomentArgs};
+use super::output::{Output, escape, event_name, print, warn};
+use super::past::{Past, READING, SourceArgs, starts_at};
+use super::shared::MomentArgs;
 use super::values::bytes;
 use clap::{ArgGroup, Args};
 use raft_kv_backup::Progress;
-use raft_kv_backup::archive::check_clock;
-use raft_kv_client::{Author, Client, ClientError, Error, Item, KeyRange, Scan, Stamp};
-use raft_kv_core::archive::Lineage;
+use raft_kv_client::{Author, Client, ClientError, Error, Item, KeyRange, Stamp};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::revert::{Diff, Difference};
+use raft_kv_core::client::plan::{Filter, Selection, Step};
 use raft_kv_core::id::Revision;
-use raft_kv_core::request::{Request, Status};
-use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
+use raft_kv_core::request::TxnLimits;
+use raft_kv_core::store::changes::{ChangeQuery, Moment, StampedChange};
 use raft_kv_core::store::command::{History, Read};
 use raft_kv_core::time::UnixTime;
-use raft_kv_core::wal::Snapshot;
+use raft_kv_display::history::{Row, Rows, detail};
+use raft_kv_display::value::Value;
+use raft_kv_display::value::diff::{self, Mark};
 use raft_kv_net::clock::format_time;
-use serde_json::{Value, json};
+use serde_json::{Value as Json, json};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::ops::ControlFlow;
 
 pub(super) const HISTORY_EXAMPLES: &str = "\
 Examples:
+  raft-cli history --deletes          one row for each delete, however many keys it took
+  raft-cli history --by ann --time 2h
   raft-cli history name
-  raft-cli history app/ --prefix --time 10m --keys-only
-  raft-cli history app/ --prefix --from s3://backups/db | grep DELETE
+  raft-cli history app/ --prefix --keys-only --limit 100
 Each line has a revision, its time, its user, PUT or DELETE, the key and the value, separated by
-tabs and escaped as in `list`. The user is - without a log-in or a certificate. With --revision or
---time, only later changes are shown. The cluster reaches back as far as the nodes'
---undo-retention, by default 24 hours; an archive may reach further.";
+tabs. Without a KEY, or with --summary, it describes a whole change, whose revisions `undo` takes.
+The user is - without a log-in or a certificate. With --revision or --time, only later changes are
+shown. Kubernetes' objects are decoded and secrets are masked, but --json has the whole values. The
+nodes reach back as far as their --undo-retention, and their archive may reach further.";
 
 pub(super) const DIFF_EXAMPLES: &str = "\
 Examples:
   raft-cli diff app/ --prefix --time 10m
   raft-cli diff name --revision 17
-  raft-cli diff app/ --prefix --time 2027-03-01T14:05:00Z --from s3://backups/db
-Shows each key whose value or lease is not what it was then, with its last change. A line with - has
-the start of the old value, and one with + that of the new. --json prints the whole values.";
+  raft-cli diff /registry/ --prefix --namespace shop --time 2027-03-01T14:05:00Z
+Shows each key whose value or lease is not what it was then, with its last change. Lines with - are
+from the old value, and those with + from the new. Kubernetes' objects are decoded and secrets are
+masked, but --json has the whole values.";
 
-/// The step that the progress line names.
-const READING: &str = "Reading revisions";
+const FILTERS: &str = "Filters";
 
-/// How much of a value `diff` shows, in bytes.
-const VALUE_BYTES_MAX: usize = 160;
-
-/// The arguments that select keys and their past.
+/// The flags that select keys.
 #[derive(Args, Debug)]
-pub(super) struct Past {
+pub(super) struct KeyFilterArgs {
+    /// Only keys that match this pattern, in which * stands for anything; can be repeated
+    #[arg(long = "match", value_name = "PATTERN", help_heading = FILTERS)]
+    patterns: Vec<OsString>,
+    /// No keys that match this pattern; can be repeated
+    #[arg(long, value_name = "PATTERN", help_heading = FILTERS)]
+    exclude: Vec<OsString>,
+    /// Only this Kubernetes namespace and its objects, of all kinds
+    #[arg(long, value_name = "NAME", help_heading = FILTERS)]
+    namespace: Option<OsString>,
+}
+
+/// The flags that select changes.
+#[derive(Args, Debug)]
+pub(super) struct FilterArgs {
+    #[command(flatten)]
+    keys: KeyFilterArgs,
+    /// Only the changes of this user
+    #[arg(long, value_name = "USER", help_heading = FILTERS)]
+    by: Option<String>,
+    /// Only deletes
+    #[arg(long, help_heading = FILTERS)]
+    deletes: bool,
+}
+
+/// The arguments that select some keys and an earlier state of them.
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("since").args(["revision", "time"]).required(true))]
+pub(super) struct StateArgs {
     /// The key
     key: OsString,
     /// Include all keys that start with KEY
@@ -58,141 +84,95 @@ pub(super) struct Past {
     prefix: bool,
     #[command(flatten)]
     moment: MomentArgs,
-    /// Read the past from this archive, and not from the cluster's retained history
-    #[arg(long, value_name = "URL")]
-    from: Option<String>,
-    /// Accept the archive of a cluster that this one was not restored from
-    #[arg(long, requires = "from")]
-    other_cluster: bool,
     #[command(flatten)]
-    archive: ArchiveArgs,
+    filter: KeyFilterArgs,
+    #[command(flatten)]
+    pub(super) source: SourceArgs,
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+struct ValueArgs {
+    /// Omit the values
+    #[arg(long)]
+    keys_only: bool,
+    /// Do not mask secrets
+    #[arg(long)]
+    reveal: bool,
 }
 
 #[derive(Args, Debug)]
 pub(super) struct HistoryArgs {
-    #[command(flatten)]
-    past: Past,
-    /// Omit the values
+    /// The key [default: a summary for all keys]
+    key: Option<OsString>,
+    /// Include all keys that start with KEY
     #[arg(long)]
-    keys_only: bool,
+    prefix: bool,
+    /// Show a change to many keys as one row
+    #[arg(long)]
+    summary: bool,
+    /// Stop after this many revisions, and say how to go on
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    #[command(flatten)]
+    moment: MomentArgs,
+    #[command(flatten)]
+    values: ValueArgs,
+    #[command(flatten)]
+    filter: FilterArgs,
+    #[command(flatten)]
+    source: SourceArgs,
 }
 
 #[derive(Args, Debug)]
-#[command(group = required_moment())]
 pub(super) struct DiffArgs {
     #[command(flatten)]
-    past: Past,
-    /// Omit the values
-    #[arg(long)]
-    keys_only: bool,
+    state: StateArgs,
+    #[command(flatten)]
+    values: ValueArgs,
 }
 
-/// Makes a command require `--revision` or `--time`.
-pub(super) fn required_moment() -> ArgGroup {
-    ArgGroup::new("since").args(["revision", "time"]).required(true)
+impl KeyFilterArgs {
+    fn filter(&self) -> Filter {
+        let [patterns, excluded] =
+            [&self.patterns, &self.exclude].map(|it| it.iter().cloned().map(bytes).collect());
+        let namespace = self.namespace.clone().map(bytes);
+        Filter { patterns, excluded, namespace, ..Filter::default() }
+    }
 }
 
-/// The differences between the current state and an earlier one.
-pub(super) struct Comparison {
-    /// The earlier state, and its time if that is known.
-    pub(super) revision: Revision,
-    time: UnixTime,
-    pub(super) differences: Vec<Difference>,
+impl FilterArgs {
+    pub(super) fn filter(&self) -> Filter {
+        Filter { user: self.by.clone(), deletes_only: self.deletes, ..self.keys.filter() }
+    }
 }
 
-impl Comparison {
-    /// Names the earlier state.
-    pub(super) fn moment(&self) -> String {
-        match self.time {
-            UnixTime(0) => format!("revision {}", self.revision),
-            time => format!("revision {} ({})", self.revision, format_time(time)),
+impl StateArgs {
+    /// What leads back to the state.
+    pub(super) async fn select(&self, past: &mut Past<'_>) -> Result<Selection, CliError> {
+        let keys = range(self.key.clone(), self.prefix);
+        let goal = past.back_to(&keys, self.moment.moment().expect("clap requires one")).await?;
+        Ok(Selection { filter: self.filter.filter(), ..Selection::new(goal, keys) })
+    }
+
+    /// For a result without keys: fails if the operator has probably forgotten `--prefix`.
+    pub(super) fn check_empty(&self) -> Result<(), CliError> {
+        let key = escape(&bytes(self.key.clone()));
+        if self.prefix || !key.ends_with('/') {
+            return Ok(());
         }
+        let advice = "for the keys that start with it, add --prefix";
+        Err(CliError::usage(format!("no key named {key} has changed; {advice}")))
     }
 }
 
-impl Past {
-    fn keys(&self) -> KeyRange {
-        let key = bytes(self.key.clone());
-        if self.prefix { KeyRange::Prefix(key) } else { KeyRange::Key(key) }
-    }
-
-    /// Passes each page of the retained changes to `visit`.
-    async fn read_pages(
-        &self,
-        client: &Client,
-        previous: bool,
-        progress: &Progress,
-        mut visit: impl FnMut(ChangePage) -> io::Result<()>,
-    ) -> Result<(), CliError> {
-        let (mut source, mut first) = (Furthest::new(client), None);
-        let mut next =
-            Some(ChangeQuery { previous, ..ChangeQuery::new(self.keys(), self.moment.moment()) });
-        while let Some(query) = next {
-            let cut_at = |page: &ChangePage| query.since.is_none().then_some(page.oldest);
-            let page = source.read(Read::Changes(query.clone()), cut_at).await.map_err(too_old)?;
-            check_clock(query.since, page.replaced_at)?;
-            let first = first.get_or_insert(page.since).0;
-            progress.items(READING, page.since.0 - first, page.until.0.saturating_sub(first));
-            next = query.after(&page);
-            visit(page)?;
-        }
-        Ok(())
-    }
-
-    /// Compares the current state with the selected one.
-    pub(super) async fn compare(
-        &self,
-        client: &Client,
-        output: &Output,
-    ) -> Result<Comparison, CliError> {
-        let (mut diff, mut earlier) = (Diff::default(), None);
-        if let Some(url) = &self.from {
-            let (progress, timeline) =
-                (Progress::new(!output.json), self.archive.timeline.as_deref());
-            let restored =
-                self.archive.open(url)?.restore(timeline, self.moment.moment(), &progress).await?;
-            drop(progress);
-            restored.warnings.iter().for_each(|it| output.info(&format!("warning: {it}")));
-            let (Snapshot { meta, store }, keys) = (restored.snapshot, self.keys());
-            let first_cluster = client.call::<Status>(Request::Status).await?.first_cluster;
-            if Lineage::of(&meta.configuration, &store).first_cluster != first_cluster
-                && !self.other_cluster
-            {
-                let message = format!(
-                    "{url} is the archive of another cluster; check the URL, or add --other-cluster"
-                );
-                return Err(CliError::Other {
-                    code: "cluster_mismatch",
-                    message,
-                    exit_code: EXIT_IDENTITY,
-                });
-            }
-            earlier = Some((store.revision(), store.time_of(store.revision())));
-            diff = Diff::of(store.items().filter(|item| keys.contains(&item.key)));
-            let mut scan = Scan::new(keys);
-            while let Some(items) = scan.next_page(client).await? {
-                items.into_iter().for_each(|item| diff.add_current(item));
-            }
-        } else {
-            let add = |page: ChangePage| {
-                earlier.get_or_insert((page.since, page.since_time));
-                page.changes.into_iter().for_each(|change| diff.add_change(change));
-                Ok(())
-            };
-            self.read_pages(client, true, &Progress::new(!output.json), add).await?;
-        }
-        let (revision, time) = earlier.unwrap_or_default();
-        Ok(Comparison { revision, time, differences: diff.finish() })
+impl ValueArgs {
+    fn of(self, item: &Item) -> Value<'_> {
+        Value::of(item).reveal_if(self.reveal)
     }
 }
 
-fn too_old(failure: ClientError) -> CliError {
-    let Some(oldest) = compacted_at(&failure) else { return failure.into() };
-    let message = format!(
-        "the history of the nodes that respond starts later, at revision {oldest}; give a later \
-         moment, or an archive as --from URL"
-    );
-    CliError::reworded(&failure, message)
+fn range(key: OsString, is_prefix: bool) -> KeyRange {
+    if is_prefix { KeyRange::Prefix(bytes(key)) } else { KeyRange::Key(bytes(key)) }
 }
 
 pub(super) async fn history(
@@ -200,112 +180,208 @@ pub(super) async fn history(
     client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
-    let (HistoryArgs { past, keys_only }, mut count) = (args, 0);
-    let (keys, since) = (past.keys(), past.moment.moment());
-    let (progress, mut oldest) = (Progress::new(!output.json), None);
-    let mut show = |item: Item, stamp: Stamp| {
-        count += 1;
-        print_change(item, &stamp, keys_only, output)
-    };
-    match (&past.from, &keys) {
-        (Some(url), _) => from_archive(&past, url, since, output, &mut show).await?,
-        // This also shows a version from before the last compaction that is still current.
-        (None, KeyRange::Key(key)) if since.is_none() => {
-            let (versions, reach) = read_versions(client, key, &progress).await?;
-            progress.erase();
-            oldest = Some(reach);
-            versions.into_iter().rev().try_for_each(|(item, stamp)| show(item, stamp))?;
-        }
-        (None, _) => {
-            let show = |page: ChangePage| {
-                oldest.get_or_insert(page.oldest);
-                if !page.changes.is_empty() {
-                    progress.erase();
-                }
-                page.changes.into_iter().try_for_each(|it| show(it.item, it.stamp))
-            };
-            past.read_pages(client, false, &progress, show).await?;
+    let HistoryArgs { key, prefix, summary, limit, moment, values, filter, source } = args;
+    let (filter, moment) = (filter.filter(), moment.moment());
+    let rows = (summary || key.is_none()).then(Rows::default);
+    let keys = key.map_or(KeyRange::Prefix(filter.prefix()), |key| range(key, prefix));
+    let mut past = Past::new(client, source, Progress::new(!output.json));
+    past.tolerate_outage(&keys).await;
+    let (left, last) = (limit.unwrap_or(u64::MAX), Revision(0));
+    let mut list = List { output, values, filter, rows, left, last, after: None, is_cut: false };
+    let mut query = ChangeQuery::new(keys.clone(), moment);
+    query.previous = list.rows.is_some() || !(values.keys_only || output.json);
+    if let Some(moment @ Moment::Time(time)) = moment {
+        query.since = match past.resolve(&keys, moment).await {
+            // A list needs no state. It has the later changes that are left, and names the gap.
+            Err(CliError::Other { .. }) => None,
+            since => Some(Moment::Revision(since?)),
+        };
+        list.after = Some(time);
+    }
+    // The versions of one key need no scan, and include one from before the history.
+    let (mut versions, mut previous) = (Vec::new(), None);
+    let key = if let (KeyRange::Key(key), None) = (&keys, moment) { Some(key) } else { None };
+    if let Some(key) = key.filter(|_| !past.args.is_foreign()) {
+        query.until = Some(read_versions(&mut past, key, &mut versions).await?);
+    }
+    let gaps = list.read(&mut past, query).await?;
+    past.progress.erase();
+    for (item, stamp) in versions.into_iter().rev() {
+        let previous = previous.replace(item.clone());
+        if item.mod_revision > list.last {
+            list.add(StampedChange { item, previous, stamp })?;
         }
     }
-    drop(progress);
-    if let Some(oldest) = oldest.filter(|oldest| since.is_none() && *oldest > Revision(1)) {
-        output.info(&format!("at the nodes that respond, history starts at revision {oldest}"));
+    let rest = list.rows.take().map(Rows::finish).unwrap_or_default();
+    rest.iter().try_for_each(|row| print_row(row, &list.filter, output))?;
+    if list.is_cut {
+        output.info(&format!("there are more changes; go on with --revision {}", list.last));
     }
-    if count == 0 && !past.prefix && since.is_none() {
+    // A script must see this too.
+    gaps.iter().for_each(|gap| warn(&format!("{gap}; {}", past.advice())));
+    if key.is_some() && list.last == Revision(0) && list.filter == Filter::default() {
         return Err(ClientError::Api(Error::NotFound).into());
     }
     Ok(())
 }
 
-/// Reads the versions of `key`, newest first, and the revision to which they reach back.
+/// Prints the changes of `history`.
+struct List<'a> {
+    output: &'a Output,
+    values: ValueArgs,
+    filter: Filter,
+    after: Option<UnixTime>,
+    /// Set for a summary.
+    rows: Option<Rows>,
+    /// How many more revisions may be shown, the last that was, and whether there was another.
+    left: u64,
+    last: Revision,
+    is_cut: bool,
+}
+
+impl List<'_> {
+    /// Adds the changes of `query`. Without a start, it reads all that is left, and describes the
+    /// gaps.
+    async fn read(
+        &mut self,
+        past: &mut Past<'_>,
+        mut query: ChangeQuery,
+    ) -> Result<Vec<String>, CliError> {
+        let (skips_gaps, mut gaps, mut first) = (query.since.is_none(), Vec::new(), None);
+        let mut at = if let Some(Moment::Revision(at)) = query.since { at } else { Revision(1) };
+        while !self.is_cut && query.until.is_none_or(|until| at < until) {
+            query.since = Some(Moment::Revision(at));
+            let page = match past.changes(query.clone()).await {
+                Ok(page) => page,
+                Err(error) => {
+                    match starts_at(&error).filter(|start| skips_gaps && *start > at) {
+                        Some(start) if first.is_none() => {
+                            gaps = vec![format!("the history starts at revision {start}")];
+                            at = start;
+                        }
+                        Some(start) => {
+                            gaps.push(format!("the history skips from revision {at} to {start}"));
+                            (at, query.skip) = (start, 0);
+                        }
+                        None => past.do_without_archive(error).map_err(|it| past.explain(it))?,
+                    }
+                    continue;
+                }
+            };
+            past.show_progress(*first.get_or_insert(at), &page);
+            if !page.changes.is_empty() {
+                past.progress.erase();
+            }
+            query.until = Some(page.until);
+            (at, query.skip) = page.next.unwrap_or((page.until, 0));
+            page.changes.into_iter().try_for_each(|change| self.add(change))?;
+        }
+        Ok(gaps)
+    }
+
+    fn add(&mut self, change: StampedChange) -> io::Result<()> {
+        let is_shown = Some(change.stamp.time) > self.after
+            && (self.rows.is_some() || self.filter.accepts(&change));
+        let Some(row) = Row::of(&change, &self.filter).filter(|_| is_shown) else { return Ok(()) };
+        let is_next = row.first > self.last;
+        self.is_cut |= is_next && self.left == 0;
+        if self.is_cut {
+            return Ok(());
+        }
+        (self.left, self.last) = (self.left - u64::from(is_next), row.first);
+        let (StampedChange { mut item, previous, stamp }, values) = (change, self.values);
+        let event = event_name(&item);
+        item.value.take_if(|_| values.keys_only);
+        let describe = || detail(values.of(&item), previous.as_ref().map(|it| values.of(it)));
+        if let Some(rows) = &mut self.rows {
+            rows.push(Row { detail: (is_next && item.value.is_some()).then(describe), ..row });
+            let mut complete = std::iter::from_fn(|| rows.pop());
+            return complete.try_for_each(|row| print_row(&row, &self.filter, self.output));
+        }
+        if self.output.json {
+            let mut object = stamp_as_json(json!(item), &stamp);
+            object["event"] = json!(event);
+            return self.output.json(&object);
+        }
+        let value = match &item.value {
+            Some(value) if values.of(&item).is_plain() => format!("\t{}", escape(value)),
+            Some(_) if values.reveal => format!("\t{}", values.of(&item).on_one_line()),
+            Some(_) => format!("\t{}", describe()),
+            None => String::new(),
+        };
+        let (stamp, event) = (stamp_as_text(&stamp), event.to_ascii_uppercase());
+        let (revision, key) = (item.mod_revision, escape(&item.key));
+        print(|out| writeln!(out, "{revision}\t{stamp}\t{event}\t{key}{value}"))
+    }
+}
+
+/// Reads the `versions` of `key` at the nodes, newest first. Returns how far they reach back.
 async fn read_versions(
-    client: &Client,
+    past: &mut Past<'_>,
     key: &Bytes,
-    progress: &Progress,
-) -> Result<(Vec<(Item, Stamp)>, Revision), ClientError> {
-    let (mut source, mut before, mut versions) = (Furthest::new(client), None, Vec::new());
+    versions: &mut Vec<(Item, Stamp)>,
+) -> Result<Revision, ClientError> {
+    let mut before = None;
     loop {
         let cut_at = |page: &History| page.next.is_none().then_some(page.oldest);
-        let page = source.read(Read::History { key: key.clone(), before }, cut_at).await?;
+        let page = past.nodes.read(Read::History { key: key.clone(), before }, cut_at).await?;
         versions.extend(page.items.into_iter().zip(page.stamps));
-        let Some(next) = page.next else { return Ok((versions, page.oldest)) };
+        let Some(next) = page.next else { return Ok(page.oldest) };
         let since = |revision: Revision| page.compact_revision.0.saturating_sub(revision.0);
-        progress.items(READING, since(next), since(page.oldest));
+        past.progress.items(READING, since(next), since(page.oldest));
         before = Some(next);
     }
 }
 
-async fn from_archive(
-    past: &Past,
-    url: &str,
-    since: Option<Moment>,
-    output: &Output,
-    mut show: impl FnMut(Item, Stamp) -> io::Result<()>,
-) -> Result<(), CliError> {
-    let (progress, keys, mut written) = (Progress::new(!output.json), past.keys(), Ok(()));
-    let visit = |StampedChange { item, stamp, .. }| {
-        if keys.contains(&item.key) {
-            progress.erase();
-            written = show(item, stamp);
-        }
-        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+/// `17`, or `17..20`, as `undo` takes it.
+pub(super) fn span(first: Revision, last: Revision) -> String {
+    if first == last { first.to_string() } else { format!("{first}..{last}") }
+}
+
+fn print_row(row: &Row, filter: &Filter, output: &Output) -> io::Result<()> {
+    let (first, last, title) = (row.first, row.last, row.title(b""));
+    let revisions = if row.is_unfinished { format!("{first}..") } else { span(first, last) };
+    // Other changes can lie between the revisions of a row.
+    let undo = match &row.namespace {
+        Some(name) => Some(format!("--namespace {}", quote(name))),
+        None => (row.first < row.last).then(|| {
+            let user = filter.user.as_ref().map(|it| format!(" --by {}", quote(it.as_bytes())));
+            let pattern = quote(&[&row.name[..], b"*"].concat());
+            format!("--deletes --match {pattern}{}", user.unwrap_or_default())
+        }),
     };
-    let (archive, timeline) = (past.archive.open(url)?, past.archive.timeline.as_deref());
-    let warnings = archive.changes(timeline, since, &progress, visit).await?;
-    progress.erase();
-    for warning in warnings {
-        // The list may be incomplete, which a script must see too.
-        let _ = writeln!(io::stderr(), "warning: {warning}");
-    }
-    Ok(written?)
+    let detail = undo.map(|it| format!("raft-cli undo {revisions} {it}")).or(row.detail.clone());
+    let object = json!({
+        "first_revision": row.first,
+        "last_revision": row.last,
+        "puts": row.puts,
+        "deletes": row.deletes,
+        "title": title,
+        "detail": detail,
+    });
+    let detail = detail.map(|detail| format!("\t{detail}")).unwrap_or_default();
+    let text = format!("{revisions}\t{}\t{title}{detail}", stamp_as_text(&row.stamp));
+    output.line(&stamp_as_json(object, &row.stamp), &text)
 }
 
-fn print_change(mut item: Item, stamp: &Stamp, keys_only: bool, output: &Output) -> io::Result<()> {
-    let event = event_name(&item);
-    item.value.take_if(|_| keys_only);
-    if output.json {
-        let mut value = stamp_as_json(json!(item), stamp);
-        value["event"] = json!(event);
-        return output.json(&value);
-    }
-    let ((time, user), event) = (stamp_as_text(stamp), event.to_ascii_uppercase());
-    let value = item.value.map(|value| format!("\t{}", escape(&value))).unwrap_or_default();
-    let (revision, key) = (item.mod_revision, escape(&item.key));
-    print(|out| writeln!(out, "{revision}\t{time}\t{user}\t{event}\t{key}{value}"))
+/// One word for a shell. A writer chooses it, and an operator may paste it.
+fn quote(word: &[u8]) -> String {
+    let is_safe = word.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
+    if is_safe { escape(word) } else { format!("'{}'", escape(word).replace('\'', r"'\''")) }
 }
 
-/// The time and the user.
-fn stamp_as_text(Stamp { time, author }: &Stamp) -> (String, String) {
+/// The time and the user, with a tab between them.
+fn stamp_as_text(Stamp { time, author }: &Stamp) -> String {
     let user = match author.as_deref() {
         Some(Author::User(name)) => escape(name.as_bytes()),
         Some(Author::LeaseExpiry) => "(lease expired)".to_owned(),
         None => "-".to_owned(),
     };
-    (if time.0 == 0 { "-".to_owned() } else { format_time(*time) }, user)
+    format!("{}\t{user}", if time.0 == 0 { "-".to_owned() } else { format_time(*time) })
 }
 
 /// Adds the fields of a stamp to `object`.
-fn stamp_as_json(mut object: Value, Stamp { time, author }: &Stamp) -> Value {
+fn stamp_as_json(mut object: Json, Stamp { time, author }: &Stamp) -> Json {
     let user = if let Some(Author::User(name)) = author.as_deref() { Some(name) } else { None };
     object["time"] = json!((time.0 > 0).then(|| format_time(*time)));
     object["user"] = json!(user);
@@ -314,51 +390,64 @@ fn stamp_as_json(mut object: Value, Stamp { time, author }: &Stamp) -> Value {
 }
 
 pub(super) async fn diff(args: DiffArgs, client: &Client, output: &Output) -> Result<(), CliError> {
-    let comparison = args.past.compare(client, output).await?;
-    for difference in &comparison.differences {
-        print_difference(difference.clone(), args.keys_only, output)?;
+    let mut past = Past::new(client, args.state.source.clone(), Progress::new(!output.json));
+    let selection = args.state.select(&mut past).await?;
+    let (since, mut count) = (selection.goal.since(), 0);
+    let show = |mut steps: Vec<Step>| {
+        count += steps.len();
+        steps.sort_by(|one, other| one.key.cmp(&other.key));
+        Ok(steps.into_iter().try_for_each(|step| print_difference(step, args.values, output))?)
+    };
+    past.plan(selection, TxnLimits::default(), show).await?;
+    if count == 0 {
+        args.state.check_empty()?;
     }
-    let count = comparison.differences.len();
     let verb = if count == 1 { "key differs" } else { "keys differ" };
-    output.info(&format!("{count} {verb} from {}", comparison.moment()));
+    output.info(&format!("{count} {verb} from revision {since}"));
     Ok(())
 }
 
-fn print_difference(
-    mut difference: Difference,
-    keys_only: bool,
-    output: &Output,
-) -> io::Result<()> {
-    let change = difference.action().cause();
-    for item in difference.old.iter_mut().chain(&mut difference.new) {
-        item.value.take_if(|_| keys_only);
+fn print_difference(mut step: Step, values: ValueArgs, output: &Output) -> io::Result<()> {
+    for item in step.old.iter_mut().chain(&mut step.new) {
+        item.value.take_if(|_| values.keys_only);
     }
+    let (Step { key, old, new, .. }, change) = (&step, step.cause());
     if output.json {
-        let last = difference.last_change.as_ref();
-        let last =
-            last.map(|(revision, stamp)| stamp_as_json(json!({ "revision": revision }), stamp));
-        let mut value = json!(difference);
-        (value["change"], value["last_change"]) = (json!(change), json!(last));
-        return output.json(&value);
+        let last = step.last_change.as_ref();
+        let last = last.map(|(revision, it)| stamp_as_json(json!({ "revision": revision }), it));
+        return output.json(&json!({
+            "key": key_as_json(key), "old": old, "new": new, "change": change, "last_change": last,
+        }));
     }
+    let sides = [(Mark::Removed, old), (Mark::Added, new)].into_iter();
+    let sides =
+        sides.filter_map(|(mark, it)| Some((mark, it.as_ref().filter(|_| !values.keys_only)?)));
+    let mut rows = match Vec::from_iter(sides.clone())[..] {
+        [(_, old), (_, new)] => diff::rows(values.of(old), values.of(new), None),
+        [(mark, item)] if values.reveal => vec![(mark, values.of(item).on_one_line())],
+        [(mark, item)] => vec![(mark, detail(values.of(item), None))],
+        _ => Vec::new(),
+    };
+    rows.extend(sides.filter_map(|(mark, item)| Some((mark, format!("(lease {})", item.lease?)))));
     print(|out| {
-        writeln!(out, "{change}\t{}{}", escape(&difference.key), last_change(&difference))?;
-        for (sign, item) in [('-', &difference.old), ('+', &difference.new)] {
-            let Some(Item { value: Some(value), lease, .. }) = item else { continue };
-            let shown = escape(&value[..value.len().min(VALUE_BYTES_MAX)]);
-            let rest =
-                (value.len() > VALUE_BYTES_MAX).then(|| format!("... ({} bytes)", value.len()));
-            let lease = lease.map(|lease| format!(" (lease {lease})")).unwrap_or_default();
-            writeln!(out, "  {sign} {shown}{}{lease}", rest.unwrap_or_default())?;
-        }
-        Ok(())
+        writeln!(out, "{change}\t{}{}", escape(key), last_change(&step))?;
+        rows.iter().try_for_each(|(mark, line)| match mark {
+            Mark::Removed => writeln!(out, "  - {line}"),
+            Mark::Added => writeln!(out, "  + {line}"),
+            Mark::Context | Mark::Note => writeln!(out, "    {line}"),
+        })
     })
 }
 
+pub(super) fn key_as_json(key: &Bytes) -> Json {
+    raft_kv_core::text::serialize(key, serde_json::value::Serializer).unwrap_or_default()
+}
+
 /// The revision, the time and the user of the last change, each after a tab, if they are known.
-pub(super) fn last_change(difference: &Difference) -> String {
-    difference.last_change.as_ref().map_or(String::new(), |(revision, stamp)| {
-        let (time, user) = stamp_as_text(stamp);
-        format!("\t{revision}\t{time}\t{user}")
-    })
+pub(super) fn last_change(step: &Step) -> String {
+    match &step.last_change {
+        Some((revision, stamp)) if *stamp == Stamp::default() => format!("\t{revision}"),
+        Some((revision, stamp)) => format!("\t{revision}\t{}", stamp_as_text(stamp)),
+        None => String::new(),
+    }
 }

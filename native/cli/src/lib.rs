@@ -36,15 +36,16 @@ mod lock;
 mod member;
 mod output;
 mod output_file;
+mod past;
 mod purge;
 mod restore;
-mod revert;
 pub mod shared;
 mod status;
 mod survey;
 mod top;
 mod txn;
 mod ui;
+mod undo;
 mod upgrade;
 mod usage;
 mod values;
@@ -177,7 +178,8 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         }
         Command::History(args) => history::history(args, &client, output).await,
         Command::Diff(args) => history::diff(args, &client, output).await,
-        Command::Revert(args) => revert::run(args, &client, output).await,
+        Command::Undo(args) => undo::undo(args, &client, output).await,
+        Command::Revert(args) => undo::revert(args, &client, output).await,
         Command::Usage(args) => usage::run(args, &client, output).await,
         Command::Compact { revision } => keys::compact(&client, revision, output).await,
         Command::Purge { yes } => purge::run(yes, survey().await?, &client, output).await,
@@ -209,7 +211,7 @@ async fn run(cli: Cli, page: Page, output: &Output) -> Result<(), CliError> {
         Command::Bundle { file } => bundle::run(&file, survey().await?, cli.timeout, output).await,
         Command::Ui(args) => {
             survey().await?.require_response()?;
-            ui::run(&args, page, &cli.cluster.addresses, &options, output).await
+            ui::run(args, page, &client, output).await
         }
         Command::Init { empty } => {
             init::run(&cli.cluster.addresses, &options, cli.timeout, empty, output).await

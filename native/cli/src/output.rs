@@ -1,6 +1,7 @@
 //! Text and JSON output of `raft-cli`.
 
 pub(super) use raft_kv_core::text::size;
+pub(super) use raft_kv_display::escape::key as escape;
 
 use super::error::exit_code;
 use raft_kv_client::ClientError;
@@ -205,19 +206,7 @@ pub(super) fn count_keys(count: u64) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 
-/// Escapes bytes unambiguously, so that the result contains no tabs or line breaks.
-pub(super) fn escape(bytes: &[u8]) -> String {
-    raft_kv_core::text::escape(bytes, |c| c == '\\' || c.is_ascii_control())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::escape;
-
-    #[test]
-    fn escape_is_single_line_and_unambiguous() {
-        assert_eq!(escape("Zoë".as_bytes()), "Zoë");
-        assert_eq!(escape(b"a\tb\nc\rd\\t"), "a\\tb\\nc\\rd\\\\t");
-        assert_eq!(escape(b"\x00\x1b[31m\xff\xfeok"), "\\x00\\x1B[31m\\xFF\\xFEok");
-    }
+/// Prints a warning to standard error, even with `--json`.
+pub(super) fn warn(message: &str) {
+    let _ = writeln!(io::stderr(), "warning: {message}");
 }

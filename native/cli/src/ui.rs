@@ -9,6 +9,7 @@ mod bridge;
 
 use super::error::CliError;
 use super::output::Output;
+use super::past::{Past, SourceArgs};
 use axum::body::Body;
 use bridge::Bridge;
 use clap::Args;
@@ -18,7 +19,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use raft_kv_client::{CLIENT_PATH, ConnectOptions};
+use raft_kv_backup::Progress;
+use raft_kv_client::{CLIENT_PATH, Client};
 use raft_kv_net::page::{Page, ServedBy};
 use raft_kv_net::password::random_bytes;
 use serde_json::json;
@@ -49,10 +51,13 @@ const CONNECTIONS_MAX: usize = 128;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug)]
+#[command(mut_arg("timeline", |it| it.hide(true)), mut_arg("other_cluster", |it| it.hide(true)))]
 pub(super) struct UiArgs {
     /// The port on 127.0.0.1; by default a free one
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
+    #[command(flatten)]
+    source: SourceArgs,
 }
 
 struct Site {
@@ -62,12 +67,15 @@ struct Site {
 }
 
 pub(super) async fn run(
-    args: &UiArgs,
+    args: UiArgs,
     page: Page,
-    addresses: &[String],
-    options: &ConnectOptions,
+    client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
+    if args.source.is_foreign() {
+        let message = "the page shows only this cluster's past; for another, use raft-cli history";
+        return Err(CliError::usage(message));
+    }
     let cannot_listen = |error: io::Error| CliError::Other {
         code: "io",
         message: format!("cannot listen on 127.0.0.1 ({error}); choose another --port"),
@@ -80,8 +88,14 @@ pub(super) async fn run(
     output.line(&json!({ "url": url }), &url)?;
     output.info("Open this address in a browser, and keep it to yourself. Stop with Ctrl-C.");
 
-    let bridge = Bridge::new(addresses, options);
+    let (bridge, questions) = Bridge::new(client);
+    let past = Past::new(client, args.source, Progress::new(!output.json));
     let site = Arc::new(Site { page, key, bridge });
+    tokio::join!(accept(listener, site), bridge::answer(questions, past));
+    Ok(())
+}
+
+async fn accept(listener: TcpListener, site: Arc<Site>) {
     let mut connections: VecDeque<JoinHandle<()>> = VecDeque::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {

@@ -9,7 +9,6 @@ mod client;
 pub mod controller;
 mod detail;
 mod editor;
-pub(super) mod escape;
 mod export;
 mod feed;
 mod folder;
@@ -23,7 +22,6 @@ mod past;
 mod query;
 mod recent;
 mod search;
-mod value;
 mod view;
 
 #[cfg(test)]

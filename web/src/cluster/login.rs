@@ -110,7 +110,8 @@ impl Login {
         } else if state == LoginState::Expired {
             "Your log-in has expired or was revoked. Enter your password again."
         } else {
-            "This cluster requires a log-in. You get the same permissions as in any other client."
+            "This cluster requires a log-in. You get the same permissions as in any other client. \
+             If your user has a certificate and no password, open the page with raft-cli ui."
         };
         dom::set_text(&self.find("#login-reason")?, reason);
         dom::set_hidden(&self.find("#login form")?, !is_trusted)?;

@@ -360,6 +360,11 @@ impl Catalog {
         // A restored cluster starts with a state from before its own time.
         if let Some(Moment::Time(time)) = until {
             found.retain(|(position, it)| *position == 0 || it.started_at() <= time);
+            // An older cluster that ran on beside it had a state too, even if it was idle.
+            if let [(position, only)] = found[..] {
+                found
+                    .extend(all().take(position).filter(|it| it.1.ended_at() >= only.started_at()));
+            }
         }
         match (&found[..], until) {
             ([(position, _)], _) => Ok(*position),
@@ -378,7 +383,7 @@ impl Catalog {
             _ => {
                 let names: Vec<String> = found.iter().map(|(_, it)| it.id.to_string()).collect();
                 Err(ErrorKind::Usage.because(format!(
-                    "several clusters have archived a state for that moment, as timelines {}; \
+                    "several clusters may have had a state at that moment, as timelines {}; \
                      compare them with raft-kv inspect, and give one as --timeline",
                     names.join(" and ")
                 )))

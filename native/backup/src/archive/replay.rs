@@ -2,7 +2,7 @@
 
 use crate::archive::Archive;
 use crate::archive::bucket::Listed;
-use crate::archive::catalog::{Chain, Timeline, describe, is_after, nearest};
+use crate::archive::catalog::{Chain, StoredSegment, Timeline, describe, is_after, nearest};
 use crate::archive::envelope::Unreadable;
 use crate::archive::full::spill_error;
 use crate::content::Backup;
@@ -14,15 +14,16 @@ use crate::scratch::Scratch;
 use futures_util::{Stream, StreamExt as _, stream};
 use raft_kv_core::archive::{BackupHeader, Point, Replay, Segment, Stop};
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::changes::{Moment, StampedChange};
+use raft_kv_core::raft::Entry;
+use raft_kv_core::store::changes::Moment;
 use raft_kv_core::time::UnixTime;
 use raft_kv_core::wal::ReplayError;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_net::clock::{format_time, wall_time};
 use ring::digest::{SHA256, digest};
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
-use std::pin::pin;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 /// How many objects are read ahead. Each takes up to about 8 MiB.
 const READ_AHEAD: usize = 12;
@@ -89,7 +90,7 @@ impl From<BackupError> for Failure {
 ///
 /// # Errors
 /// That revision was made under a clock that was far ahead, so it may be older than the time.
-pub fn check_clock(moment: Option<Moment>, replaced_at: UnixTime) -> Result<(), BackupError> {
+fn check_clock(moment: Option<Moment>, replaced_at: UnixTime) -> Result<(), BackupError> {
     if moment.is_some_and(|moment| moment.is_unreliable(replaced_at, wall_time())) {
         return Err(ErrorKind::NotRestorable.because(format!(
             "the next revision has the time {}, so a leader's clock was ahead, or this machine's \
@@ -198,63 +199,6 @@ impl Archive {
         }
     }
 
-    /// Passes every archived change after `since` to `visit`, oldest first, until that breaks. By
-    /// default it starts with the oldest state of the latest timeline. Returns a warning for each
-    /// timeline and each span of revisions that is left out.
-    ///
-    /// # Errors
-    /// The archive cannot be read, or lacks the state at `since`.
-    pub async fn changes(
-        &self,
-        timeline: Option<&str>,
-        since: Option<Moment>,
-        progress: &Progress,
-        mut visit: impl FnMut(StampedChange) -> ControlFlow<()>,
-    ) -> Result<Vec<String>, BackupError> {
-        let (mut timeline, others) = self.existing_catalog(timeline).await?.0.take(since)?;
-        let (mut seen, mut is_done, mut absent) = (None, false, Vec::new());
-        let (mut next, mut damage) = (since, None);
-        while !is_done {
-            // Each round replays one period, or the rest of one up to a damaged object.
-            let later = || timeline.complete_fulls().find(|it| Some(it.point.revision) > seen);
-            let chain = next.and_then(|moment| timeline.plan(Some(moment)));
-            let Some(chain) = chain.or_else(|| Some(timeline.chain(later()?))) else { break };
-            let on_state = |Snapshot { store, .. }: &Snapshot| {
-                let (last, oldest) = (seen.unwrap_or_default(), store.compact_revision());
-                if seen.is_some() && last.next() < oldest {
-                    absent.push(format!(
-                        "revisions {} to {} are not in the archive",
-                        last.next(),
-                        oldest.prev()
-                    ));
-                }
-                seen = seen.max(Some(store.revision()));
-                let is_wanted = |change: &StampedChange| match since {
-                    Some(Moment::Revision(revision)) => change.item.mod_revision > revision,
-                    Some(Moment::Time(time)) => change.stamp.time > time,
-                    None => true,
-                };
-                let changes = store.changes_after(last);
-                let readable = changes.map_while(|it| it.inspect_err(|it| damage = Some(*it)).ok());
-                let flow = readable.filter(is_wanted).try_for_each(&mut visit);
-                is_done = flow.is_break();
-                flow
-            };
-            match self.replay(&chain, None, progress, on_state).await {
-                Ok(_) => next = None,
-                Err(failure) => {
-                    failure.discard_from(&mut timeline)?;
-                    next = seen.map(Moment::Revision).or(since);
-                }
-            }
-        }
-        damage.map_or(Ok(()), Err)?;
-        if seen.is_none() {
-            return Err(not_restorable(&timeline, since));
-        }
-        Ok([others, timeline.faults, absent].concat())
-    }
-
     /// Loads the chain's full backup, and applies its segments up to `until`. Shows `on_state` the
     /// first state and that after each entry, and ends when that breaks.
     pub(crate) async fn replay(
@@ -264,43 +208,11 @@ impl Archive {
         progress: &Progress,
         mut on_state: impl FnMut(&Snapshot) -> ControlFlow<()>,
     ) -> Result<(BackupHeader, Replay), Failure> {
-        let (header, snapshot) = self.load(chain.full, progress).await?;
-        let (mut replay, mut scratch) = (Replay::new(snapshot, until), Scratch::new(None));
-        let mut flow = on_state(replay.state());
-        let needed =
-            chain.segments.iter().take_while(|it| until.is_none_or(|at| !is_after(it.end, at)));
-        let (total, mut done) = (needed.map(|segment| segment.object.bytes).sum(), 0);
-        let mut contents = pin!(self.read_all(chain.segments.iter().map(|it| &it.object)));
-        for stored in &chain.segments {
-            if flow.is_break() || replay.stop().is_some() {
-                break;
-            }
-            let (object, content) = contents.next().await.expect("there is one for each segment");
-            let unsupported = || BackupError::unsupported(&object.name);
-            let segment = Segment::decode(&content?).ok_or_else(unsupported)?;
-            if (segment.after(), segment.end) != (stored.after, stored.end) {
-                return Err(Failure::of(object, "has other entries than its name says"));
-            }
-            let known = replay.state().meta.last.index.0 - stored.after.0;
-            for entry in segment.entries.iter().skip(known as usize) {
-                replay.apply(entry).map_err(|error| match error {
-                    ReplayError::Value(damage) => damage.into(),
-                    _ => unsupported(),
-                })?;
-                flow = on_state(replay.state());
-                if flow.is_break() || replay.stop().is_some() {
-                    return Ok((header, replay));
-                }
-            }
-            if Point::of(replay.state()) != stored.end {
-                return Err(Failure::of(object, "does not lead to the state that the cluster had"));
-            }
-            replay.defragment();
-            scratch.spill(replay.store_mut()).map_err(spill_error)?;
-            done += object.bytes;
-            progress.bytes("Replaying", done, total);
-        }
-        Ok((header, replay))
+        let (header, mut cursor) = Cursor::open(self, chain, until, progress).await?;
+        while on_state(cursor.replay.state()).is_continue()
+            && cursor.advance(self, progress).await?
+        {}
+        Ok((header, cursor.replay))
     }
 
     /// Yields the content of each object in order. Other tasks and threads read and open the next.
@@ -309,23 +221,110 @@ impl Archive {
         objects: impl Iterator<Item = &'a Listed>,
     ) -> impl Stream<Item = (&'a Listed, Result<Vec<u8>, Failure>)> {
         let read = |object: &'a Listed| {
-            let (bucket, keys, owned) = (self.bucket.clone(), self.keys.clone(), object.clone());
-            let task = tokio::spawn(async move {
-                let object = owned.clone();
-                let bytes = bucket.get(&owned.name).await?;
-                let bytes = bytes.ok_or_else(|| Failure::of(&owned, "is missing"))?;
-                let open = move || match keys.open(&owned.name, &bytes) {
-                    Ok(content) => Ok(content),
-                    Err(Unreadable::Damaged) => Err(Failure::of(&owned, "is damaged")),
-                    Err(Unreadable::NoKey) => Err(Failure::NoKey { name: owned.name }),
-                };
-                // If the runtime shuts down meanwhile, nobody waits for the result.
-                spawn_blocking(open)
-                    .await
-                    .unwrap_or_else(|_| Err(Failure::of(&object, "was not read")))
-            });
+            let task = self.start_read(object.clone());
             async move { (object, task.await.expect("reading does not panic")) }
         };
         stream::iter(objects).map(read).buffered(READ_AHEAD)
+    }
+
+    fn start_read(&self, object: Listed) -> Reading {
+        let Self { bucket, keys } = self.clone();
+        tokio::spawn(async move {
+            let bytes = bucket.get(&object.name).await?;
+            let bytes = bytes.ok_or_else(|| Failure::of(&object, "is missing"))?;
+            // If the runtime shuts down meanwhile, nobody waits for the result.
+            let unread = Failure::of(&object, "was not read");
+            let open = move || match keys.open(&object.name, &bytes) {
+                Ok(content) => Ok(content),
+                Err(Unreadable::Damaged) => Err(Failure::of(&object, "is damaged")),
+                Err(Unreadable::NoKey) => Err(Failure::NoKey { name: object.name }),
+            };
+            spawn_blocking(open).await.unwrap_or(Err(unread))
+        })
+    }
+}
+
+/// The task that yields the content of an object.
+type Reading = JoinHandle<Result<Vec<u8>, Failure>>;
+
+/// The replay of a chain, one entry at a time.
+pub(crate) struct Cursor {
+    pub(crate) replay: Replay,
+    scratch: Scratch,
+    /// The segments that are not fully applied.
+    segments: VecDeque<StoredSegment>,
+    /// The rest of the first of them, once it is decoded, and the reads of the next ones.
+    entries: VecDeque<Entry>,
+    reads: VecDeque<Reading>,
+    /// The stored size of the applied segments, and of all that are needed.
+    done_bytes: u64,
+    total_bytes: u64,
+}
+
+impl Cursor {
+    /// Loads the chain's full backup.
+    pub(crate) async fn open(
+        archive: &Archive,
+        chain: &Chain<'_>,
+        until: Option<Moment>,
+        progress: &Progress,
+    ) -> Result<(BackupHeader, Self), Failure> {
+        let (header, snapshot) = archive.load(chain.full, progress).await?;
+        let needed =
+            chain.segments.iter().take_while(|it| until.is_none_or(|at| !is_after(it.end, at)));
+        let cursor = Self {
+            replay: Replay::new(snapshot, until),
+            scratch: Scratch::new(None),
+            segments: chain.segments.iter().copied().cloned().collect(),
+            entries: VecDeque::new(),
+            reads: VecDeque::new(),
+            done_bytes: 0,
+            total_bytes: needed.map(|segment| segment.object.bytes).sum(),
+        };
+        Ok((header, cursor))
+    }
+
+    pub(crate) fn revision(&self) -> Revision {
+        self.replay.state().store.revision()
+    }
+
+    /// Applies the next entry. Returns `false` if the chain has ended, or the moment is reached.
+    pub(crate) async fn advance(
+        &mut self,
+        archive: &Archive,
+        progress: &Progress,
+    ) -> Result<bool, Failure> {
+        let Self { replay, segments, entries, reads, .. } = self;
+        let Some(StoredSegment { after, end, object }) = segments.front() else { return Ok(false) };
+        let unsupported = || BackupError::unsupported(&object.name);
+        if entries.is_empty() {
+            let unread = segments.iter().take(READ_AHEAD).skip(reads.len());
+            reads.extend(unread.map(|segment| archive.start_read(segment.object.clone())));
+            let read = reads.pop_front().expect("there is one for each segment");
+            let content = read.await.expect("reading does not panic")?;
+            let segment = Segment::decode(&content).ok_or_else(unsupported)?;
+            if (segment.after(), segment.end) != (*after, *end) {
+                return Err(Failure::of(object, "has other entries than its name says"));
+            }
+            let known = replay.state().meta.last.index.0 - after.0;
+            entries.extend(segment.entries.into_iter().skip(known as usize));
+        }
+        if let Some(entry) = entries.pop_front() {
+            replay.apply(&entry).map_err(|error| match error {
+                ReplayError::Value(damage) => damage.into(),
+                _ => unsupported(),
+            })?;
+        }
+        if entries.is_empty() && replay.stop().is_none() {
+            if Point::of(replay.state()) != *end {
+                return Err(Failure::of(object, "does not lead to the state that the cluster had"));
+            }
+            replay.defragment();
+            self.scratch.spill(replay.store_mut()).map_err(spill_error)?;
+            self.done_bytes += object.bytes;
+            progress.bytes("Replaying", self.done_bytes, self.total_bytes);
+            segments.pop_front();
+        }
+        Ok(replay.stop().is_none())
     }
 }

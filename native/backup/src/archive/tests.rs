@@ -1,5 +1,6 @@
 //! Archives in a directory, written from a log without a cluster.
 
+use crate::archive::Gap;
 use crate::archive::name::{Kind, TimelineId, parse};
 use crate::archive::{Archive, Keys};
 use crate::error::{BackupError, ErrorKind};
@@ -8,12 +9,12 @@ use age::secrecy::ExposeSecret as _;
 use raft_kv_core::archive::{BackupHeader, Lineage, Point, Segment};
 use raft_kv_core::id::{Incarnation, Index, Revision, Term};
 use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::store::changes::{Moment, StampedChange};
+use raft_kv_core::store::changes::{ChangeQuery, Moment};
 use raft_kv_core::store::command::{Command, Condition, Write};
+use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wal::{Snapshot, snapshot};
 use std::fs::{self, File};
-use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 use tempfile::TempDir;
@@ -121,15 +122,21 @@ impl Fixture {
         self.archive.verify(None, &Progress::new(false)).await.unwrap().remove(0).summary.faults
     }
 
-    async fn changes(&self, since: Option<Moment>) -> (Vec<u64>, Vec<String>) {
-        let mut revisions = Vec::new();
-        let visit = |change: StampedChange| {
-            revisions.push(change.item.mod_revision.0);
-            ControlFlow::Continue(())
-        };
-        let warnings =
-            self.archive.changes(None, since, &Progress::new(false), visit).await.unwrap();
-        (revisions, warnings)
+    /// The revisions of the changes after `since`, and the gap at which they end.
+    async fn changes(&self, since: u64) -> (Vec<u64>, Option<Gap>) {
+        let mut changes = self.archive.changes(None, None).await.unwrap();
+        let query = ChangeQuery::new(KeyRange::Prefix("key".into()), None);
+        let (mut revisions, mut next) = (Vec::new(), Some((Revision(since), 0)));
+        while let Some((since, _)) = next {
+            match changes.page(since, &query, &Progress::new(false)).await.unwrap() {
+                Ok(page) => {
+                    revisions.extend(page.changes.iter().map(|it| it.item.mod_revision.0));
+                    next = page.next;
+                }
+                Err(gap) => return (revisions, Some(gap)),
+            }
+        }
+        (revisions, None)
     }
 
     /// The last state with `revision`.
@@ -157,7 +164,7 @@ async fn every_revision_and_time_is_restored_from_the_segments_of_two_archivers(
         }
     }
     assert_eq!(fixture.restore(None).await.unwrap(), fixture.states[24]);
-    assert_eq!(fixture.changes(at(4)).await, ((5..=17).collect(), Vec::new()));
+    assert_eq!(fixture.changes(4).await, ((5..=17).collect(), None));
     for (outside, nearest) in
         [(at(1), 2), (at(18), 17), (Some(Moment::Time(UnixTime(25 * SECOND))), 17)]
     {
@@ -222,13 +229,14 @@ async fn a_recorded_gap_is_no_damage_but_needs_a_new_full_backup() {
     fixture.add_segments(&[15, 24]).await;
     let error = fixture.restore(None).await.unwrap_err();
     assert_eq!(advised_revision(&error), Some(7));
+    assert_eq!(fixture.changes(1).await, ((2..=7).collect(), Some(Gap { end: None })));
     fixture.add_full(16, 16).await;
     assert_eq!(fixture.periods().await, [(1, 8), (16, 24)]);
     assert_eq!(fixture.faults().await, [""; 0]);
     assert_eq!(fixture.restore(None).await.unwrap(), fixture.states[24]);
     assert_eq!(advised_revision(&fixture.restore(at(11)).await.unwrap_err()), Some(12));
     // The history in the full backup covers the gap.
-    assert_eq!(fixture.changes(None).await, ((2..=17).collect(), Vec::new()));
+    assert_eq!(fixture.changes(1).await, ((2..=17).collect(), None));
 }
 
 #[tokio::test]
@@ -309,6 +317,22 @@ async fn the_latest_timeline_is_restored_only_if_the_others_have_certainly_ended
         let chosen =
             fixture.archive.restore(Some(&name), None, &Progress::new(false)).await.unwrap();
         assert_eq!(chosen.snapshot, fixture.states[12]);
+    }
+}
+
+#[tokio::test]
+async fn a_time_does_not_select_a_drill_beside_an_idle_cluster() {
+    let mut fixture = Fixture::new(Keys::default());
+    fixture.add_full(1, 1).await;
+    fixture.add(Kind::Alive { time: UnixTime(6 * SECOND) }, None).await;
+    fixture.timeline = timeline(2);
+    fixture.add_full(5, 5).await;
+    fixture.add_segments(&[5, 24]).await;
+    let error = fixture.restore(Some(Moment::Time(UnixTime(9 * SECOND)))).await.unwrap_err();
+    assert!(error.to_string().contains("--timeline"), "{error}");
+    for (cluster, expected) in [(1, Some(timeline(1).to_string())), (3, None)] {
+        let lineage = Lineage { cluster: Incarnation(cluster), first_cluster: Incarnation(1) };
+        assert_eq!(fixture.archive.timeline_for(lineage, None).await.ok(), expected);
     }
 }
 

@@ -1,16 +1,26 @@
 //! Joins one WebSocket of the page to a node. To the page, the bridge looks like a node.
+//!
+//! Its history reaches further, though. If the node refuses a read of changes as too old, the
+//! bridge answers from the other nodes or from the archive.
 
+use crate::error::CliError;
+use crate::past::Past;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use raft_kv_client::{ClientError, ConnectOptions, Connection};
+use raft_kv_client::{Client, ClientError, ConnectOptions, Connection, Error};
 use raft_kv_core::health::NODES_MAX;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::request::Status;
+use raft_kv_core::request::{Reply, Request, Response, Status};
+use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment};
+use raft_kv_core::store::command::Read;
 use raft_kv_core::wire::{CLIENT_FRAME_BYTES_CEILING, Frame};
 use raft_kv_net::websocket::{self, Encoding};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -24,6 +34,11 @@ const DIRECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 const READ_BUFFER_BYTES: usize = 8 << 10;
 
+/// How many reads of changes one connection may have at its node, and all at the archive.
+const QUESTIONS_MAX: usize = 64;
+
+type Question = (ChangeQuery, oneshot::Sender<Response>);
+
 type Page = WebSocketStream<TokioIo<Upgraded>>;
 
 /// The way to the cluster.
@@ -31,11 +46,15 @@ pub(super) struct Bridge {
     options: ConnectOptions,
     /// The addresses to try, in order. One that has failed goes to the end.
     addresses: Mutex<Vec<String>>,
+    questions: mpsc::Sender<Question>,
 }
 
 impl Bridge {
-    pub(super) fn new(addresses: &[String], options: &ConnectOptions) -> Self {
-        Self { options: options.clone(), addresses: Mutex::new(addresses.to_vec()) }
+    /// Also returns the reads that are left to [`answer`].
+    pub(super) fn new(client: &Client) -> (Self, mpsc::Receiver<Question>) {
+        let (options, addresses) = (client.options().clone(), Mutex::new(client.addresses()));
+        let (questions, receiver) = mpsc::channel(QUESTIONS_MAX);
+        (Self { options, addresses, questions }, receiver)
     }
 
     /// Serves an upgraded connection until either side closes it.
@@ -53,18 +72,38 @@ impl Bridge {
         page.next().await;
         let (address, mut node) = self.connect().await?;
         send(page, &Frame::Welcome(node.welcome.clone())).await;
+        let (mut queries, mut answers) = (BTreeMap::new(), FuturesUnordered::new());
         loop {
             let is_from_page;
             let message = tokio::select! {
                 message = page.next() => { is_from_page = true; message }
                 message = node.socket.next() => { is_from_page = false; message }
+                Some(frame) = answers.next() => { send(page, &frame).await; continue }
             };
             let message = match message {
                 Some(Ok(message @ Message::Binary(_))) => message,
                 Some(Ok(Message::Ping(_) | Message::Pong(_))) => continue,
                 _ => return Ok(()),
             };
-            if is_from_page && let Some(to) = relay_target(&message) {
+            let frame = (is_from_page || !queries.is_empty()).then(|| decode(&message)).flatten();
+            if let Some(Frame::Request { id, request: Request::Read { read, .. } }) = &frame
+                && let Read::Changes(query) = read
+                && queries.len() < QUESTIONS_MAX
+            {
+                queries.insert(*id, query.clone());
+            } else if let Some(Frame::Response { id, ref response }) = frame
+                && let (Some(query), Err(Error::Compacted { .. })) = (queries.remove(&id), response)
+                && let (sender, answer) = oneshot::channel()
+                && self.questions.try_send((query, sender)).is_ok()
+            {
+                answers.push(async move {
+                    Frame::Response {
+                        id,
+                        response: answer.await.unwrap_or(Err(Error::Unavailable)),
+                    }
+                });
+                continue;
+            } else if is_from_page && let Some(Frame::Relay { to }) = frame {
                 match self.reach(node, &address, to).await {
                     Ok(member) => node = member,
                     Err(ClientError::Unreachable { reason, .. }) => {
@@ -141,10 +180,37 @@ impl Bridge {
     }
 }
 
-/// The member that `message` asks for, if it is a request for a relay.
-fn relay_target(message: &Message) -> Option<NodeId> {
+fn decode(message: &Message) -> Option<Frame> {
     let Message::Binary(bytes) = message else { return None };
-    if let Ok(Frame::Relay { to }) = Frame::decode(bytes) { Some(to) } else { None }
+    Frame::decode(bytes).ok()
+}
+
+/// Serves the reads that were too old for a node, one at a time.
+pub(super) async fn answer(mut questions: mpsc::Receiver<Question>, mut past: Past<'_>) {
+    while let Some((query, sender)) = questions.recv().await {
+        if sender.is_closed() {
+            continue;
+        }
+        let _ = sender.send(match (read(&mut past, query).await, past.take_obstacle()) {
+            (Ok(page), _) => Ok(Reply::Changes(Box::new(page))),
+            (_, Some(reason)) | (Err(CliError::Other { message: reason, .. }), _) => {
+                Err(Error::Invalid { reason })
+            }
+            (Err(CliError::Request(ClientError::Api(error))), _) => Err(error),
+            (Err(_), _) => Err(Error::Unavailable),
+        });
+        past.progress.erase();
+    }
+}
+
+async fn read(past: &mut Past<'_>, mut query: ChangeQuery) -> Result<ChangePage, CliError> {
+    if let Some(time @ Moment::Time(_)) = query.since {
+        let since = past.resolve(&query.keys, time).await?;
+        query.since = Some(Moment::Revision(since));
+        // A query without keys only looks the time up, and needs no replay up to the present.
+        query.until = query.until.or(query.keys.is_empty().then_some(since));
+    }
+    past.changes(query).await
 }
 
 /// A page that has left is noticed by the next read.

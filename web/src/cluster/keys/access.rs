@@ -1,7 +1,6 @@
 //! Finds the part of a prefix that the user may read, and scans it.
 
 use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
-use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::Pages;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
@@ -17,14 +16,6 @@ pub(super) struct Readable {
     pub ranges: Vec<KeyRange>,
     /// Whether the ranges leave out any of the keys.
     pub is_restricted: bool,
-}
-
-/// The keys from `start` on, up to `end` if there is one.
-pub(super) fn between(start: Bytes, end: Option<Bytes>) -> KeyRange {
-    match end {
-        Some(end) => KeyRange::Between { start, end },
-        None => KeyRange::From(start),
-    }
 }
 
 /// Fails with [`PERMISSION_DENIED`] if the user may read none of `keys`, or if the user's roles are
@@ -43,7 +34,7 @@ pub(super) async fn readable(client: &Client, keys: KeyRange) -> Result<Readable
         let Some(start) = cursor.as_ref().map(|it| it.max(permitted.start()).clone()) else {
             break;
         };
-        let range = between(start, permitted.end().into_iter().chain(keys.end()).min());
+        let range = KeyRange::new(start, permitted.end().into_iter().chain(keys.end()).min());
         if !range.is_empty() {
             cursor = range.end();
             ranges.push(range);

@@ -1,12 +1,12 @@
-//! Reverts keys or deletes a prefix, after a preview.
+//! Undoes changes, reverts keys or deletes a prefix, after a preview.
 //!
 //! Only [`Bulk::confirm`] starts a write, and no write replaces a change that the preview has not
 //! seen.
 
 use super::client::{self, Client, Task};
 use super::past;
-use super::value::{Value, diff};
-use raft_kv_core::client::revert::{Difference, Revert, Summary};
+use crate::cluster::model::format;
+use raft_kv_core::client::plan::{self, Goal, Header, Selection, Step, Writer};
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
@@ -14,54 +14,116 @@ use raft_kv_core::request::{Consistency, Reply, Request, Status};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::{KeyRange, Range, RangeResult};
 use raft_kv_core::store::txn::{Compare, Delete, Op, Relation, Target, Txn, TxnResult};
+use raft_kv_display::history::futility;
+use raft_kv_display::value::{Value, diff};
+use serde_json::json;
 
-/// How many keys a preview lists.
-pub(super) const PREVIEW_KEYS_MAX: usize = 100;
+/// How many keys the preview of a delete lists.
+const PREVIEW_KEYS_MAX: usize = 100;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Goal {
-    /// Put the state of this revision back.
-    Revert(Revision),
-    Delete,
+/// The page has no files, so it keeps a plan in memory, and leaves a larger one to `raft-cli`.
+const PLAN_BYTES_MAX: usize = 256 << 20;
+
+/// What the user has asked for.
+#[derive(Clone)]
+pub(super) enum Order {
+    Plan(Selection),
+    Delete(KeyRange),
 }
 
 pub(super) enum Preview {
-    Revert {
-        revert: Revert,
-        summary: Summary,
-        /// How the value changes, if there is only one key.
-        diff: Option<diff::Rows>,
-    },
+    Plan(Box<Plan>),
     /// The first keys, and the number of all.
     Delete(RangeResult),
     /// Too much has changed for the page to compare.
     TooLarge,
 }
 
+pub(super) struct Plan {
+    header: Header,
+    steps: Vec<Step>,
+    pub preview: plan::Preview,
+    pub warning: Option<String>,
+    /// How the value changes, if there is only one key.
+    pub diff: Option<diff::Rows>,
+    pub writer: Writer,
+    /// The keys that the writer has skipped.
+    pub skipped: plan::Preview,
+}
+
 pub(super) struct Bulk {
-    pub keys: KeyRange,
-    pub goal: Goal,
+    pub order: Order,
     pub preview: Option<Preview>,
-    /// Why the preview or the writes have stopped. Only a new preview continues.
+    /// Why the preview or the writes have stopped.
     pub error: Option<Error>,
     pub is_confirmed: bool,
     loading: Option<Task<Preview>>,
     writing: Option<Task<Reply>>,
 }
 
+impl Order {
+    pub(super) fn revert(keys: KeyRange, to: Revision) -> Self {
+        Self::Plan(Selection::new(Goal::Revert(to), keys))
+    }
+
+    pub(super) fn keys(&self) -> &KeyRange {
+        match self {
+            Self::Plan(selection) => &selection.ranges[0],
+            Self::Delete(keys) => keys,
+        }
+    }
+}
+
+impl Plan {
+    /// The file for `raft-cli undo --resume`.
+    pub(super) fn file(&self) -> String {
+        let lines = [json!(self.header)].into_iter().chain(self.steps.iter().map(|it| json!(it)));
+        let mut file = Header::progress_line(self.writer.progress().finished);
+        file.extend(lines.map(|line| format!("{line}\n")));
+        file
+    }
+
+    /// What has been written, as a sentence.
+    pub(super) fn result(&self) -> String {
+        let plan::Progress { keys, skipped, revisions, .. } = self.writer.progress();
+        let at = revisions.map(|(first, last)| match first == last {
+            true => format!(" at revision {last}"),
+            false => format!(" at revisions {first} to {last}"),
+        });
+        let done = format::count(keys as usize, "key") + &at.unwrap_or_default();
+        match self.preview.steps() - self.preview.writes() + skipped {
+            0 => format!("Put back {done}."),
+            skipped => format!("Put back {done}, and skipped {skipped}."),
+        }
+    }
+
+    fn next_request(&mut self) -> Option<Request> {
+        self.writer.next_request(|index| self.steps.get(index as usize).cloned())
+    }
+}
+
 impl Bulk {
     /// Starts to load the preview.
-    pub(super) fn new(client: &Client, keys: KeyRange, goal: Goal) -> Self {
-        let loading: Task<_> = match goal {
-            Goal::Revert(to) => Box::pin(preview_revert(client.clone(), keys.clone(), to)),
-            Goal::Delete => Box::pin(preview_delete(client.clone(), keys.clone())),
+    pub(super) fn new(client: &Client, order: Order) -> Self {
+        let loading: Task<_> = match order.clone() {
+            Order::Plan(selection) => Box::pin(preview_plan(client.clone(), selection)),
+            Order::Delete(keys) => Box::pin(preview_delete(client.clone(), keys)),
         };
         let (loading, writing) = (Some(loading), None);
-        Self { keys, goal, preview: None, error: None, is_confirmed: false, loading, writing }
+        Self { order, preview: None, error: None, is_confirmed: false, loading, writing }
+    }
+
+    pub(super) fn plan(&self) -> Option<&Plan> {
+        if let Some(Preview::Plan(plan)) = &self.preview { Some(plan) } else { None }
     }
 
     pub(super) fn is_writing(&self) -> bool {
         self.writing.is_some()
+    }
+
+    /// Whether this is a plan whose writes have stopped halfway.
+    pub(super) fn is_unfinished(&self) -> bool {
+        self.plan().is_some() && self.error.is_some()
     }
 
     /// Stops the writes, and returns whether there were any. They must not resume unasked.
@@ -73,80 +135,76 @@ impl Bulk {
         was_writing
     }
 
-    /// Whether a complete preview has something to write.
+    /// Whether a complete preview has something left to write.
     pub(super) fn can_confirm(&self) -> bool {
-        !self.is_confirmed
-            && match &self.preview {
-                Some(Preview::Revert { revert, .. }) => !revert.pending().is_empty(),
-                Some(Preview::Delete(listed)) => listed.count > 0,
-                Some(Preview::TooLarge) | None => false,
-            }
+        match &self.preview {
+            _ if self.is_confirmed => self.is_unfinished(),
+            Some(Preview::Plan(plan)) => plan.preview.writes() > 0,
+            Some(Preview::Delete(listed)) => listed.count > 0,
+            Some(Preview::TooLarge) | None => false,
+        }
     }
 
     pub(super) fn confirm(&mut self, client: &Client) {
         let can_confirm = self.can_confirm() && client.is_open();
         let request = match self.preview.as_mut().filter(|_| can_confirm) {
-            Some(Preview::Revert { revert, .. }) => {
-                revert.confirm();
-                revert.next_request()
-            }
-            Some(Preview::Delete(listed)) => Some(delete(&self.keys, listed.revision).into()),
+            Some(Preview::Plan(plan)) => plan.next_request(),
+            Some(Preview::Delete(it)) => Some(delete(self.order.keys(), it.revision).into()),
             _ => return,
         };
-        self.is_confirmed = true;
-        self.send(client, request);
-    }
-
-    /// Returns the revision of the last write, once all have succeeded.
-    pub(super) fn poll(&mut self, client: &Client) -> Option<Option<Revision>> {
-        match client::poll(&mut self.loading) {
-            Some(Ok(preview)) => self.preview = Some(preview),
-            Some(Err(error)) => self.error = Some(error),
-            None => {}
-        }
-        let response = client::poll(&mut self.writing)?;
-        // Going on without that lease's keys would write something other than the preview.
-        let result = if response == Err(Error::LeaseNotFound) {
-            Err(Error::LeaseNotFound)
-        } else if let Some(Preview::Revert { revert, .. }) = &mut self.preview {
-            revert
-                .on_response(response)
-                .map(|()| (revert.next_request(), revert.progress().revision))
-        } else {
-            response.and_then(TxnResult::try_from).and_then(|result| {
-                let deleted = result.succeeded.then_some((None, Some(result.revision)));
-                deleted.ok_or(Error::ConditionFailed { revision: None })
-            })
-        };
-        match result {
-            Ok((None, revision)) => return Some(revision),
-            Ok((request, _)) => self.send(client, request),
-            Err(error) => self.error = Some(error),
-        }
-        None
-    }
-
-    fn send(&mut self, client: &Client, request: Option<Request>) {
+        (self.is_confirmed, self.error) = (true, None);
         self.writing = request.map(|request| Box::pin(client.call(request)) as Task<_>);
+    }
+
+    /// Returns the result as a sentence, once the last write has succeeded.
+    pub(super) fn poll(&mut self, client: &Client) -> Option<String> {
+        self.advance(client).map_err(|error| self.error = Some(error)).ok()?
+    }
+
+    fn advance(&mut self, client: &Client) -> Result<Option<String>, Error> {
+        if let Some(preview) = client::poll(&mut self.loading) {
+            self.preview = Some(preview?);
+        }
+        let Some(response) = client::poll(&mut self.writing) else { return Ok(None) };
+        let Some(Preview::Plan(plan)) = &mut self.preview else {
+            let TxnResult { succeeded, revision, .. } = response?.try_into()?;
+            let result =
+                format!("Deleted at revision {revision}. The list of changes can undo it.");
+            return succeeded
+                .then_some(Some(result))
+                .ok_or(Error::ConditionFailed { revision: None });
+        };
+        plan.writer.on_response(response)?.iter().for_each(|step| plan.skipped.add(step));
+        let Some(request) = plan.next_request() else { return Ok(Some(plan.result())) };
+        self.writing = Some(Box::pin(client.call(request)));
+        Ok(None)
     }
 }
 
 /// Previews are linearizable, because a node that lags would leave keys out.
-async fn preview_revert(client: Client, keys: KeyRange, to: Revision) -> Result<Preview, Error> {
-    let comparison = past::compare(client.clone(), keys, to, Consistency::Linearizable).await?;
-    let Some(differences) = comparison.differences else { return Ok(Preview::TooLarge) };
-    let limits = Status::try_from(client.call(Request::Status).await?)?.txn_limits;
-    let mut revert = Revert::new(differences, limits);
-    while let Some(request) = revert.next_request() {
-        revert.on_response(client.call(request).await)?;
-    }
-    let diff = match revert.pending() {
-        [Difference { old: Some(old), new: Some(new), .. }] => {
+async fn preview_plan(client: Client, selection: Selection) -> Result<Preview, Error> {
+    let status = Status::try_from(client.call(Request::Status).await?)?;
+    let (limits, cluster) = (status.txn_limits, status.configuration.cluster_incarnation);
+    let title = selection.goal.to_string();
+    let found = past::plan(&client, selection, limits, Consistency::Linearizable, PLAN_BYTES_MAX);
+    let Some(steps) = found.await?.differences else { return Ok(Preview::TooLarge) };
+    let mut preview = plan::Preview::new(limits);
+    steps.iter().for_each(|step| preview.add(step));
+    let diff = match &steps[..] {
+        [Step { old: Some(old), new: Some(new), .. }] => {
             Some(diff::rows(Value::of(new), Value::of(old), None))
         }
         _ => None,
     };
-    Ok(Preview::Revert { summary: revert.summary(), revert, diff })
+    Ok(Preview::Plan(Box::new(Plan {
+        header: Header { format: Header::FORMAT, cluster, title, steps: steps.len() as u64 },
+        warning: steps.iter().find_map(futility),
+        writer: Writer::new(limits, 0),
+        skipped: plan::Preview::default(),
+        steps,
+        preview,
+        diff,
+    })))
 }
 
 async fn preview_delete(client: Client, keys: KeyRange) -> Result<Preview, Error> {

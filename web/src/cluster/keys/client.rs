@@ -45,7 +45,10 @@ pub(super) fn unexpected_reply() -> Error {
 
 /// An error as a sentence for the user.
 pub(super) fn describe(error: &Error) -> String {
-    capitalize(&format!("{error}."))
+    match error {
+        Error::Invalid { reason } => capitalize(&format!("{reason}.")),
+        _ => capitalize(&format!("{error}.")),
+    }
 }
 
 /// The client side of the protocol. Clones share their state.

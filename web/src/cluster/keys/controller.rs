@@ -2,11 +2,10 @@
 
 use super::bulk::Bulk;
 use super::editor::{Draft, Failure, Operation};
-use super::listing::folder_length;
 use super::location::Location;
 use super::model::{Action, Model};
 use super::query::TICKS_PER_SECOND;
-use super::{escape, past, view};
+use super::{past, view};
 use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
 use crate::browser::patch::Region;
@@ -16,6 +15,8 @@ use crate::cluster::model::format::Clock;
 use crate::cluster::source;
 use raft_kv_core::store::changes::Moment;
 use raft_kv_core::time::UnixTime;
+use raft_kv_display::escape;
+use raft_kv_display::history::folder_length;
 use wasm_bindgen::JsCast;
 use web_sys::js_sys::{Date, Math};
 use web_sys::{Element, Event, HtmlDialogElement};
@@ -49,6 +50,7 @@ impl KeyBrowser {
             handle.listen(&search, "submit", Self::on_jump)?;
             handle.listen(&find("#keys-find")?.into(), "click", Self::on_search)?;
             handle.listen(&find("#keys-travel")?.into(), "submit", Self::on_travel)?;
+            handle.listen(&find("#keys-narrow")?.into(), "submit", Self::on_filter)?;
             handle.listen(&dialog, "submit", Self::on_submit)?;
             handle.listen(&dialog, "close", |keys, _| keys.draw())?;
             handle.listen(&encoding, "change", Self::on_encoding_changed)?;
@@ -78,7 +80,9 @@ impl KeyBrowser {
         }
         (self.pool, self.connection, self.model) = (pool, None, new_model());
         self.model.open(self.linked.clone());
-        for field in ["#keys-prefix", "#keys-moment", "#editor-key", "#editor-value"] {
+        for field in
+            ["#keys-prefix", "#keys-moment", "#keys-filter", "#editor-key", "#editor-value"]
+        {
             dom::set_value(&self.find(field)?, "")?;
         }
         self.draw()
@@ -190,6 +194,14 @@ impl KeyBrowser {
         }
     }
 
+    fn on_filter(&mut self, event: &Event) -> Result {
+        event.prevent_default();
+        let text = dom::value(&self.find("#keys-filter")?);
+        let filter = Some(text.trim()).filter(|text| !text.is_empty()).map(Into::into);
+        let location = self.model.location.clone();
+        self.perform(Action::Go(Location { filter, until: None, leases: None, ..location }))
+    }
+
     fn on_travel(&mut self, event: &Event) -> Result {
         event.prevent_default();
         let (field, now) = (self.find("#keys-moment")?, unix_time(Date::now()));
@@ -268,8 +280,8 @@ impl KeyBrowser {
             region.show(nodes)?;
         }
         self.model.notice.take().map_or(Ok(()), |text| notice::show(&text))?;
-        if let Some(text) = self.model.download.take() {
-            files::save_text("keys.jsonl", &text)?;
+        if let Some((name, text)) = self.model.download.take() {
+            files::save_text(name, &text)?;
         }
         self.draw_dialog()
     }

@@ -5,13 +5,14 @@ use super::client::Client;
 use super::feed::Feed;
 use super::location::{Base, Location};
 use super::query::Query;
-use super::value::{Format, Formatted, Value, diff};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::store::command::{History, Read};
 use raft_kv_core::store::range::{Item, KeyRange};
 use raft_kv_core::store::stamp::Stamp;
+use raft_kv_display::history;
+use raft_kv_display::value::{Format, Formatted, Value, diff};
 
 const PAGE_VERSIONS: usize = 10;
 
@@ -199,6 +200,5 @@ fn summarize(item: &Item, previous: Option<&Item>) -> String {
     if item.value.is_none() {
         return "Deleted".to_owned();
     }
-    let change = previous.and_then(|previous| diff::summary(Value::of(previous), Value::of(item)));
-    change.unwrap_or_else(|| Value::of(item).preview())
+    history::detail(Value::of(item), previous.map(Value::of))
 }

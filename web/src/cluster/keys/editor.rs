@@ -1,7 +1,6 @@
 //! Creates, edits or deletes a key, on condition that it is still as the user saw it.
 
 use super::client::{self, Client, Task, unexpected_reply};
-use super::escape;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
@@ -10,6 +9,7 @@ use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::command::{Condition, Write};
 use raft_kv_core::store::range::Item;
 use raft_kv_core::store::txn::Put;
+use raft_kv_display::escape;
 use serde_json::Value as Json;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

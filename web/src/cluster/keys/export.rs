@@ -3,9 +3,9 @@
 use super::access;
 use super::client::Client;
 use super::location::Location;
-use super::value::Value;
 use raft_kv_core::error::Error;
 use raft_kv_core::store::range::{KeyRange, Range};
+use raft_kv_display::value::Value;
 use std::ops::ControlFlow;
 
 /// The size of the largest export, which the page must hold in memory.

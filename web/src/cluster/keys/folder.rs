@@ -5,11 +5,10 @@ use super::feed::Feed;
 use super::listing::{Listing, Row};
 use super::past::{self, Comparison};
 use super::query::Query;
-use super::recent::{self, Recent};
+use super::recent::{self, Recent, Scope};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
-use raft_kv_core::request::Consistency;
 use raft_kv_core::store::changes::{ChangePage, Moment};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::KeyRange;
@@ -33,6 +32,8 @@ pub(super) struct Sizes {
 pub(super) struct Folder {
     pub listing: Listing,
     pub feed: Feed,
+    /// What `recent` lists.
+    pub scope: Scope,
     pub recent: Query<Recent>,
     /// Whether `recent` stays as it is, for the user to read.
     pub is_paused: bool,
@@ -48,11 +49,18 @@ impl Folder {
         Self {
             feed: Feed::new(client, KeyRange::Prefix(prefix.clone())),
             listing: Listing::new(prefix, at),
+            scope: Scope::default(),
             recent: Query::default(),
             is_paused: false,
             sizes: Query::default(),
             moment: Query::default(),
             comparison: Query::default(),
+        }
+    }
+
+    pub(super) fn show_changes(&mut self, scope: Scope) {
+        if self.scope != scope {
+            (self.scope, self.recent, self.is_paused) = (scope, Query::default(), false);
         }
     }
 
@@ -84,12 +92,12 @@ impl Folder {
         let Listing { prefix, at, page, .. } = &self.listing;
         if !self.is_paused {
             let known = self.recent.value().cloned().unwrap_or_default();
-            self.recent.poll(|| Box::pin(recent::load(client.clone(), prefix.clone(), known)));
+            self.recent.poll(|| Box::pin(recent::load(client.clone(), self.scope.clone(), known)));
         }
         if let Some(at) = *at {
             let (keys, moment) = (KeyRange::Prefix(prefix.clone()), Moment::Revision(at));
             self.moment.poll(|| Box::pin(past::resolve(client.clone(), prefix.clone(), moment)));
-            let compare = || past::compare(client.clone(), keys, at, Consistency::Local);
+            let compare = || past::compare(client.clone(), keys, at);
             if self.comparison.poll(|| Box::pin(compare())) {
                 let bytes = self.comparison.value().map_or(0, |it| it.bytes);
                 self.comparison.pause((bytes / COMPARED_BYTES_PER_SECOND) as u64);

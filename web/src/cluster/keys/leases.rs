@@ -2,7 +2,6 @@
 
 use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
 use super::locks;
-use super::value::Value;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::LeaseId;
@@ -10,6 +9,7 @@ use raft_kv_core::request::Reply;
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::lease::LeaseInfo;
 use raft_kv_core::store::range::RangeResult;
+use raft_kv_display::value::Value;
 
 const PAGE_LEASES: usize = 50;
 

@@ -82,11 +82,6 @@ impl Listing {
     }
 }
 
-/// The length of `key` up to and including its last `/`.
-pub(super) fn folder_length(key: &[u8]) -> usize {
-    key.iter().rposition(|byte| *byte == b'/').map_or(0, |index| index + 1)
-}
-
 async fn load(
     client: Client,
     prefix: Bytes,
@@ -121,7 +116,7 @@ async fn scan(
         cursor = cursor.max(range.start().clone());
         let end = range.end();
         while end.as_ref().is_none_or(|end| cursor < *end) {
-            let keys = access::between(cursor.clone(), end.clone());
+            let keys = KeyRange::new(cursor.clone(), end.clone());
             let limit = (PAGE_ROWS + 1 - page.rows.len()) as u64;
             let read = Read::Range(Range {
                 revision,

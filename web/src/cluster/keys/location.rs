@@ -28,6 +28,9 @@ pub(super) struct Location {
     pub version: Option<Revision>,
     /// The value is replaced by its difference from this version.
     pub diff: Option<Base>,
+    /// The list of changes has only those that match this, and ends with this revision.
+    pub filter: Option<Bytes>,
+    pub until: Option<Revision>,
     /// Leases are shown in place of keys.
     pub leases: Option<LeaseFilter>,
 }
@@ -75,6 +78,8 @@ impl Location {
             match parameter.split_once('=')? {
                 ("at", text) => location.at = Some(revision(text)?),
                 ("search", text) => location.search = Some(name(text)?),
+                ("filter", text) => location.filter = Some(name(text)?),
+                ("until", text) => location.until = Some(revision(text)?),
                 ("key", text) => location.key = Some(name(text)?),
                 ("version", text) => location.version = Some(revision(text)?),
                 ("diff", "previous") => location.diff = Some(Base::Previous),
@@ -102,6 +107,8 @@ impl Location {
                 Base::Previous => "diff=previous".to_owned(),
                 Base::At(revision) => format!("diff={revision}"),
             }),
+            self.filter.as_ref().map(|text| format!("filter={}", encode(text))),
+            self.until.map(|until| format!("until={until}")),
             self.leases.map(|filter| match filter {
                 LeaseFilter::Page(index) => format!("leases={index}"),
                 LeaseFilter::Single(id) => format!("lease={id}"),
@@ -125,6 +132,8 @@ mod tests {
             prefix: bytes.clone(),
             at: Some(Revision(7)),
             search: Some(bytes.clone()),
+            filter: Some(bytes.clone()),
+            until: Some(Revision(9)),
             key: Some(bytes),
             version: Some(Revision(5)),
             diff: Some(Base::At(Revision(3))),

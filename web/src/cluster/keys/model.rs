@@ -1,6 +1,6 @@
 //! The key browser's state. Its inputs are actions, frames and ticks, and its output is frames.
 
-use super::bulk::{Bulk, Goal, Preview};
+use super::bulk::{Bulk, Order};
 use super::client::{self, Client, Task};
 use super::detail::{Detail, Selection};
 use super::editor::{Editor, Operation};
@@ -9,21 +9,22 @@ use super::feed::Feed;
 use super::folder::Folder;
 use super::heartbeat::Heartbeat;
 use super::leases::{self, LeaseFilter, LeasePage};
-use super::listing::folder_length;
 use super::location::Location;
 use super::past;
 use super::query::Query;
+use super::recent::{Scope, parse_filter};
 use super::search::{self, End, Search};
-use super::value::Format;
 use crate::cluster::model::format::{self, Clock};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::store::auth::Name;
 use raft_kv_core::store::changes::Moment;
-use raft_kv_core::store::range::{Item, KeyRange};
+use raft_kv_core::store::range::Item;
 use raft_kv_core::time::UnixTime;
 use raft_kv_core::wire::Frame;
+use raft_kv_display::history::folder_length;
+use raft_kv_display::value::Format;
 
 /// What a button does.
 #[derive(Clone)]
@@ -51,8 +52,12 @@ pub(super) enum Action {
     /// Opens the editor on the version that was on the screen.
     Modify(Operation, Item),
     Rebase,
-    /// Opens the preview of a change to these keys.
-    Preview(KeyRange, Goal),
+    /// Opens the preview of a change to many keys.
+    Preview(Order),
+    SavePlan,
+    /// These two apply to the last unfinished plan.
+    ReopenPlan,
+    DiscardPlan,
     CloseDialog,
 }
 
@@ -69,10 +74,12 @@ pub(super) struct Model {
     /// The dialog shows one of these two.
     pub editor: Option<Editor>,
     pub bulk: Option<Bulk>,
+    /// The plans whose dialog was closed halfway. Each may have the only copy of its values.
+    pub unfinished: Vec<Bulk>,
     /// A message for the controller to take and show.
     pub notice: Option<String>,
-    /// A file for the controller to take and save.
-    pub download: Option<String>,
+    /// The name and the text of a file, for the controller to take and save.
+    pub download: Option<(&'static str, String)>,
     /// Finds the location for typed text.
     destination: Option<Task<Location>>,
     export: Option<Task<Export>>,
@@ -93,6 +100,7 @@ impl Model {
             leases: None,
             editor: None,
             bulk: None,
+            unfinished: Vec::new(),
             notice: None,
             download: None,
             destination: None,
@@ -189,7 +197,15 @@ impl Model {
                 self.editor = Some(Editor::new(operation, item.key.clone(), Some(&item)));
             }
             (Action::Rebase, _) => self.editor.iter_mut().for_each(Editor::rebase),
-            (Action::Preview(keys, goal), _) => self.bulk = Some(Bulk::new(&client, keys, goal)),
+            (Action::Preview(order), _) => self.bulk = Some(Bulk::new(&client, order)),
+            (Action::SavePlan, _) => {
+                let plan = self.bulk.as_ref().and_then(Bulk::plan);
+                self.download = plan.map(|plan| ("undo.plan", plan.file()));
+                let text = "raft-cli undo --resume finishes this file. Its secrets are not masked.";
+                self.notice = Some(text.to_owned());
+            }
+            (Action::ReopenPlan, _) => self.bulk = self.unfinished.pop(),
+            (Action::DiscardPlan, _) => drop(self.unfinished.pop()),
             (Action::CloseDialog, _) => self.close_dialog(),
             (Action::SetFormat(format), Some(detail)) => detail.set_format(format),
             (Action::ShowPart(part), Some(detail)) => detail.set_part(part),
@@ -231,6 +247,8 @@ impl Model {
         if is_other_folder {
             self.folder = Folder::new(&self.client, new.prefix.clone(), new.at);
         }
+        let filter = parse_filter(new.filter.as_deref().unwrap_or_default());
+        self.folder.show_changes(Scope { prefix: new.prefix.clone(), filter, until: new.until });
         // Submitting a search again repeats it.
         if is_other_folder || old.search != new.search || old == *new {
             self.search = new.search.clone().map(|text| Search::new(&self.client, new, text));
@@ -253,20 +271,10 @@ impl Model {
     }
 
     fn poll_bulk(&mut self) {
-        let Some(revision) = self.bulk.as_mut().and_then(|it| it.poll(&self.client)) else {
-            return;
-        };
-        let at = revision.map(|revision| format!(" at revision {revision}")).unwrap_or_default();
-        self.notice = Some(match self.bulk.take().and_then(|bulk| bulk.preview) {
-            Some(Preview::Revert { revert, .. }) => {
-                let reverted = format::count(revert.progress().keys, "key");
-                match revert.skipped().len() {
-                    0 => format!("Reverted {reverted}{at}."),
-                    skipped => format!("Reverted {reverted}{at}, and skipped {skipped}."),
-                }
-            }
-            _ => format!("Deleted{at}. To undo this, choose Before in the list of changes."),
-        });
+        let Some(result) = self.bulk.as_mut().and_then(|it| it.poll(&self.client)) else { return };
+        // The dialog stays to name the keys that have changed since the preview.
+        self.bulk.take_if(|bulk| bulk.plan().is_none_or(|plan| plan.skipped.steps() == 0));
+        self.notice = Some(result);
         self.show_write(self.location.clone());
     }
 
@@ -275,7 +283,7 @@ impl Model {
             None => return,
             Some(Err(error)) => client::describe(&error),
             Some(Ok(Export { text, keys, secrets })) => {
-                self.download = Some(text);
+                self.download = Some(("keys.jsonl", text));
                 let (keys, left_out) =
                     (format::count(keys, "key"), format::count(secrets, "secret"));
                 match secrets {
@@ -290,15 +298,16 @@ impl Model {
         if self.editor.take().is_some_and(|editor| editor.is_writing()) {
             self.notice = Some("The write was already sent, and may still take effect.".into());
         }
-        if self.bulk.take().is_some_and(|bulk| bulk.is_writing()) {
+        if self.bulk.as_mut().is_some_and(Bulk::interrupt) {
             let text = "Stopped. What was written stays, and the last write may still take effect.";
             self.notice = Some(text.into());
         }
+        self.unfinished.extend(self.bulk.take().filter(Bulk::is_unfinished));
     }
 
     /// Returns to the present, where the user's own write can be seen.
     fn show_write(&mut self, location: Location) {
-        self.navigate(location.travel(None));
+        self.navigate(Location { until: None, ..location.travel(None) });
         self.reload();
     }
 
@@ -326,16 +335,13 @@ async fn travel(
     now: UnixTime,
 ) -> Result<Location, Error> {
     let revision = match past::resolve(client, from.prefix.clone(), moment).await {
-        Ok(page) if moment.is_unreliable(page.replaced_at, now) => {
-            let reason =
-                "a leader's clock was ahead, or this computer's is behind; enter a revision";
-            return Err(Error::Invalid { reason: reason.to_owned() });
-        }
         // The view explains a compacted revision, and offers the oldest one.
         Err(Error::Compacted { compact_revision }) if compact_revision > Revision(1) => {
             compact_revision.prev()
         }
-        result => result?.since,
+        result => moment
+            .exact(&result?, now)
+            .map_err(|reason| Error::Invalid { reason: format!("{reason}; enter a revision") })?,
     };
     Ok(from.travel(Some(revision)))
 }

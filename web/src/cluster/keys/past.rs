@@ -4,10 +4,10 @@ use super::access;
 use super::client::Client;
 use crate::cluster::model::format::Clock;
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::revert::{Diff, Difference};
+use raft_kv_core::client::plan::{Goal, Planner, Selection, Step};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
-use raft_kv_core::request::{Consistency, Request};
+use raft_kv_core::request::{Consistency, Reply, Request, TxnLimits};
 use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::KeyRange;
@@ -15,14 +15,14 @@ use raft_kv_core::time::{Instant, UnixTime};
 use std::time::Duration;
 
 /// A comparison gives up after reading this much, which also bounds its memory.
-pub(super) const COMPARED_BYTES_MAX: usize = 32 << 20;
+const COMPARED_BYTES_MAX: usize = 32 << 20;
 
 const DAY_US: u64 = 86_400_000_000;
 
 /// How the current keys differ from those of an earlier revision.
 pub(super) struct Comparison {
-    /// In key order, or `None` if too much has changed.
-    pub differences: Option<Vec<Difference>>,
+    /// `None` if too much has changed.
+    pub differences: Option<Vec<Step>>,
     /// How much was read.
     pub bytes: usize,
 }
@@ -53,41 +53,54 @@ pub(super) async fn resolve(
     moment: Moment,
 ) -> Result<ChangePage, Error> {
     let readable = access::readable(&client, KeyRange::Prefix(prefix)).await?;
-    let start = readable.ranges[0].start().clone();
-    let no_keys = KeyRange::Between { start: start.clone(), end: start };
-    let until = if let Moment::Revision(revision) = moment { Some(revision) } else { None };
-    let query = ChangeQuery { until, ..ChangeQuery::new(no_keys, Some(moment)) };
-    client.read(Read::Changes(query)).await?.try_into()
+    client
+        .read(Read::Changes(ChangeQuery::resolving(&readable.ranges[0], moment)))
+        .await?
+        .try_into()
 }
 
-/// Compares the readable part of `keys` with its state at `since`, as `raft-cli diff` does.
+/// Compares the readable part of `keys` with its state at `since`, as `raft-cli diff` does. The
+/// differences are in key order.
 pub(super) async fn compare(
     client: Client,
     keys: KeyRange,
     since: Revision,
-    consistency: Consistency,
 ) -> Result<Comparison, Error> {
-    let (mut diff, mut bytes) = (Diff::default(), 0);
-    for keys in access::readable(&client, keys).await?.ranges {
-        let query = ChangeQuery::new(keys, Some(Moment::Revision(since)));
-        let mut next = Some(ChangeQuery { previous: true, ..query });
-        while let Some(query) = next {
-            let request = Request::Read { read: Read::Changes(query.clone()), consistency };
-            let page = ChangePage::try_from(client.call(request).await?)?;
-            bytes += page.changes.iter().map(StampedChange::size).sum::<usize>();
-            if bytes > COMPARED_BYTES_MAX {
-                return Ok(Comparison { differences: None, bytes });
-            }
-            next = query.after(&page);
-            page.changes.into_iter().for_each(|change| diff.add_change(change));
-        }
+    let (all, limits) = (Selection::new(Goal::Revert(since), keys), TxnLimits::default());
+    let mut found = plan(&client, all, limits, Consistency::Local, COMPARED_BYTES_MAX).await?;
+    found.differences.iter_mut().for_each(|steps| steps.sort_by_key(|step| step.key.clone()));
+    Ok(found)
+}
+
+/// Plans for the readable part of `selection`, unless its changes take more than `bytes_max`.
+pub(super) async fn plan(
+    client: &Client,
+    mut selection: Selection,
+    limits: TxnLimits,
+    consistency: Consistency,
+    bytes_max: usize,
+) -> Result<Comparison, Error> {
+    for keys in std::mem::take(&mut selection.ranges) {
+        selection.ranges.extend(access::readable(client, keys).await?.ranges);
     }
-    Ok(Comparison { differences: Some(diff.finish()), bytes })
+    let mut planner = Planner::new(selection, limits, bytes_max);
+    let (mut steps, mut bytes) = (Vec::new(), 0);
+    while let Some(read) = planner.next_read() {
+        let response = client.call(Request::Read { read, consistency }).await;
+        if let Ok(Reply::Changes(page)) = &response {
+            bytes += page.changes.iter().map(StampedChange::size).sum::<usize>();
+        }
+        if bytes > bytes_max {
+            return Ok(Comparison { differences: None, bytes });
+        }
+        steps.extend(planner.on_response(response)?);
+    }
+    Ok(Comparison { differences: Some(steps), bytes })
 }
 
 impl Comparison {
     /// The differences whose keys are in `keys`.
-    pub(super) fn within(&self, keys: &KeyRange) -> &[Difference] {
+    pub(super) fn within(&self, keys: &KeyRange) -> &[Step] {
         let all = self.differences.as_deref().unwrap_or_default();
         let rest = &all[all.partition_point(|it| it.key < *keys.start())..];
         &rest[..rest.partition_point(|it| keys.contains(&it.key))]

@@ -1,106 +1,164 @@
-//! The latest revisions that have changed keys under a prefix, with their times and users.
+//! One page of the changes under a prefix, newest first, with their times and users.
 //!
 //! The store lists changes oldest first. They are therefore read in windows of revisions that move
 //! backward, and that grow where changes are rare and shrink where they are dense.
 
 use super::client::Client;
-use super::listing::folder_length;
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::client::plan::Filter;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Request, Status, StoreStatus};
-use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
+use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::stamp::Stamp;
+use raft_kv_display::history::{Row, Rows, marks_namespace};
+use std::collections::BTreeSet;
+use std::rc::Rc;
 
-/// How many revisions are kept.
-const COMMITS_MAX: usize = 50;
+/// How many revisions a page has, and how many it may have so as not to end within a row.
+const REVISIONS: usize = 50;
+const REVISIONS_MAX: usize = 20_000;
 
-/// By how much a window grows or shrinks.
+/// By how much a window grows or shrinks, and the most reads for one of several revisions.
 const WINDOW_FACTOR: u64 = 4;
+const WINDOW_READS_MAX: usize = 16;
 
-/// The limits on one load.
-const READS_MAX: usize = 32;
-const READ_BYTES_MAX: usize = 4 << 20;
+/// A load starts no further window after this many reads, of up to 1 MiB each.
+const READS_MAX: usize = 128;
 
-/// The changes of one revision.
-#[derive(Clone)]
-pub(super) struct Commit {
-    pub revision: Revision,
-    pub stamp: Stamp,
-    /// The only key, or else the folder that contains all of them.
-    pub name: Bytes,
-    pub puts: u64,
-    pub deletes: u64,
-    /// Whether the revision has more changes than were counted.
-    pub is_partial: bool,
+/// Which page of which changes.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Scope {
+    pub prefix: Bytes,
+    pub filter: Filter,
+    /// The last revision. By default the page follows the current one.
+    pub until: Option<Revision>,
 }
 
+/// Cloning it takes constant time.
 #[derive(Clone, Default)]
 pub(super) struct Recent {
-    /// The newest first, without gaps.
-    pub commits: Vec<Commit>,
-    /// The last revision that was examined.
+    /// The newest first.
+    pub rows: Rc<[Row]>,
+    /// The same changes before they were folded: one row for each revision.
+    revisions: Rc<[Row]>,
+    /// The page has all changes after `since`, up to `until`.
+    pub since: Revision,
     until: Revision,
+    /// Whether the history is known to start at `since`.
+    pub is_oldest: bool,
+}
+
+/// Parses words such as `user:ann is:delete namespace:shop pods -leases`. A plain word is a part of
+/// a key, and `-` excludes it.
+pub(super) fn parse_filter(text: &[u8]) -> Filter {
+    let (mut filter, pattern) = (Filter::default(), |it: &str| Bytes::from(format!("*{it}*")));
+    for word in String::from_utf8_lossy(text).split_whitespace() {
+        match (word.split_once(':'), word.strip_prefix('-')) {
+            (Some(("user", name)), _) => filter.user = Some(name.to_owned()),
+            (Some(("namespace", name)), _) => filter.namespace = Some(name.into()),
+            (Some(("is", "delete")), _) => filter.deletes_only = true,
+            (_, Some(part)) => filter.excluded.push(pattern(part)),
+            (_, None) => filter.patterns.push(pattern(word)),
+        }
+    }
+    filter
 }
 
 /// Reads what has followed the `known` result.
-pub(super) async fn load(client: Client, prefix: Bytes, known: Recent) -> Result<Recent, Error> {
+pub(super) async fn load(client: Client, scope: Scope, known: Recent) -> Result<Recent, Error> {
     let StoreStatus { revision, oldest_revision, .. } =
         Status::try_from(client.call(Request::Status).await?)?.store;
-    let known = if known.until <= revision { known } else { Recent::default() };
-    let oldest = known.until.max(oldest_revision).max(Revision(1));
-    let (mut commits, mut until, mut window, mut bytes) =
-        (Vec::new(), revision, COMMITS_MAX as u64, 0);
-    for _ in 0..READS_MAX {
-        let since = Revision(until.0.saturating_sub(window)).max(oldest);
-        let query =
-            ChangeQuery::new(KeyRange::Prefix(prefix.clone()), Some(Moment::Revision(since)));
-        let read = Read::Changes(ChangeQuery { until: Some(until), ..query });
-        let page = ChangePage::try_from(client.read(read).await?)?;
-        if page.next.is_some() && since.next() < until {
-            window = ((until.0 - since.0) / WINDOW_FACTOR).max(1);
-            continue;
-        }
-        bytes += page.changes.iter().map(StampedChange::size).sum::<usize>();
-        let revisions = page.changes.chunk_by(|a, b| a.item.mod_revision == b.item.mod_revision);
-        commits.extend(revisions.rev().map(|changes| Commit::of(changes, page.next.is_some())));
-        (until, window) = (since, window.saturating_mul(WINDOW_FACTOR));
-        if until <= oldest || commits.len() >= COMMITS_MAX || bytes > READ_BYTES_MAX {
-            break;
+    let until = scope.until.unwrap_or(revision).min(revision);
+    let known = if known.until <= until { known } else { Recent::default() };
+    // `raft-cli ui` may reach further than the node, but that is slow, so it takes a click.
+    let reach = if scope.until.is_some() { Revision(1) } else { oldest_revision };
+    let mut floor = known.until.max(reach).max(Revision(1));
+    let (mut revisions, mut since, mut start) = (Vec::new(), until, None);
+    let (mut window, mut reads) = (REVISIONS as u64, 0);
+    while since > floor && reads < READS_MAX && page_length(&revisions).is_none() {
+        let stop = if since > oldest_revision { floor.max(oldest_revision) } else { floor };
+        let from = Revision(since.0.saturating_sub(window)).max(stop);
+        match read_window(&client, &scope, (from, since), &mut reads).await {
+            Ok(Some(found)) => {
+                revisions.extend(found.into_iter().rev());
+                (since, window) = (from, window.saturating_mul(WINDOW_FACTOR));
+            }
+            Ok(None) => window = ((since.0 - from.0) / WINDOW_FACTOR).max(1),
+            Err(Error::Compacted { compact_revision }) => {
+                (floor, start) = (compact_revision, Some(compact_revision));
+            }
+            // An archive that cannot be read must not hide what the node has.
+            Err(Error::Invalid { .. }) if since < until => break,
+            Err(error) => return Err(error),
         }
     }
-    if until <= known.until {
-        commits.extend(known.commits);
+    if since == known.until {
+        // The deletion of a namespace may have started before the known page.
+        if revisions.iter().any(Row::removes_namespace) {
+            return Box::pin(load(client, scope, Recent::default())).await;
+        }
+        revisions.extend_from_slice(&known.revisions);
+        (since, start) = (known.since, known.is_oldest.then_some(known.since));
     }
-    commits.truncate(COMMITS_MAX);
-    // The keys of a revision that was read in part may lie anywhere under the prefix.
-    commits.iter_mut().filter(|it| it.is_partial).for_each(|it| it.name = prefix.clone());
-    Ok(Recent { commits, until: revision })
+    if let Some(length) = page_length(&revisions) {
+        since = revisions[length].first;
+        revisions.truncate(length);
+    }
+    let mut rows = Rows::default();
+    revisions.iter().rev().for_each(|row| rows.push(row.clone()));
+    let rows = rows.finish().into_iter().rev().collect();
+    Ok(Recent { rows, revisions: revisions.into(), since, until, is_oldest: Some(since) <= start })
 }
 
-impl Commit {
-    /// `changes` must not be empty.
-    fn of(changes: &[StampedChange], is_partial: bool) -> Self {
-        let StampedChange { item, stamp, .. } = &changes[0];
-        let common = changes[1..].iter().fold(item.key.len(), |length, other| {
-            let pairs = item.key[..length].iter().zip(&other.item.key[..]);
-            folder_length(&item.key[..pairs.take_while(|(a, b)| a == b).count()])
-        });
-        let puts = changes.iter().filter(|change| change.item.value.is_some()).count() as u64;
-        Self {
-            revision: item.mod_revision,
-            stamp: stamp.clone(),
-            name: item.key.slice(0..common),
-            puts,
-            deletes: changes.len() as u64 - puts,
-            is_partial,
+/// One row for each revision of a window, oldest first, or `None` if the window is too dense.
+async fn read_window(
+    client: &Client,
+    Scope { prefix, filter, .. }: &Scope,
+    (since, until): (Revision, Revision),
+    reads: &mut usize,
+) -> Result<Option<Vec<Row>>, Error> {
+    let query = |keys, since, until| ChangeQuery {
+        until: Some(until),
+        ..ChangeQuery::new(keys, Some(Moment::Revision(since)))
+    };
+    let read = async |query| ChangePage::try_from(client.read(Read::Changes(query)).await?);
+    let mut next = Some(query(KeyRange::Prefix(prefix.clone()), since, until));
+    let (mut rows, reads_max) = (Vec::<Row>::new(), *reads + WINDOW_READS_MAX);
+    while let Some(current) = next {
+        if *reads >= reads_max && since.next() < until {
+            return Ok(None);
+        }
+        *reads += 1;
+        let page = read(current.clone()).await?;
+        next = current.after(&page);
+        for mut change in page.changes {
+            if marks_namespace(&change.item) {
+                let (key, at) = (KeyRange::Key(change.item.key.clone()), change.item.mod_revision);
+                let again = ChangeQuery { previous: true, ..query(key, at.prev(), at) };
+                change = read(again).await?.changes.pop().unwrap_or(change);
+            }
+            match (Row::of(&change, filter), rows.last_mut()) {
+                (Some(row), Some(last)) if last.first == row.first => last.merge(&row),
+                (row, _) => rows.extend(row),
+            }
         }
     }
+    Ok(Some(rows))
+}
 
-    /// Whether `name` is a key.
-    pub(super) fn is_single(&self) -> bool {
-        self.puts + self.deletes == 1 && !self.is_partial
-    }
+/// How many of these revisions, newest first, make a page, if there are more than that.
+fn page_length(revisions: &[Row]) -> Option<usize> {
+    let mut namespaces = BTreeSet::new();
+    (1..revisions.len()).find(|&length| {
+        let (last, next) = (&revisions[length - 1], &revisions[length]);
+        if last.removes_namespace() {
+            namespaces.insert(&last.name);
+        } else if last.namespace.is_some() {
+            namespaces.remove(&last.name);
+        }
+        let is_between_rows = namespaces.is_empty() && !next.continues_with(last);
+        length >= if is_between_rows { REVISIONS } else { REVISIONS_MAX }
+    })
 }

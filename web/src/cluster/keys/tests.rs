@@ -2,9 +2,7 @@
 
 mod fixture;
 mod past;
-pub(super) mod values;
 
-use super::escape;
 use super::listing::Row;
 use super::location::Location;
 use super::model::Action;
@@ -15,6 +13,7 @@ use raft_kv_core::store::auth::{Access, AuthChange, Caller, Permission, Secret};
 use raft_kv_core::store::command::Write;
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::wire::Frame;
+use raft_kv_display::escape;
 
 fn rows(browser: &Fixture) -> Vec<String> {
     let name = |row: &Row| match row {
@@ -158,7 +157,7 @@ fn flood_of_changes_suspends_the_watch_and_the_list_catches_up() {
     browser.put("missed", "new");
     browser.advance(1);
     assert_eq!(rows(&browser), ["k", "missed"]);
-    assert_eq!(browser.model.folder.recent.value().unwrap().commits[0].name, "missed".into());
+    assert_eq!(browser.model.folder.recent.value().unwrap().rows[0].name, "missed".into());
     assert_eq!(browser.watches.len(), 1);
 }
 

@@ -52,7 +52,8 @@ pub(super) fn render(model: &Model) -> Screen {
         _ => Dialog::default(),
     };
     let modes = modes(&model.location, &mut buttons);
-    let status = connection(model).into_iter().chain(moment(model, &mut buttons)).collect();
+    let status = [connection(model), unfinished(model, &mut buttons), moment(model, &mut buttons)];
+    let status = status.into_iter().flatten().collect();
     let panes = panes(model, &mut buttons).into_iter().collect();
     let regions = [modes, status, panes, heading, preview, message, controls];
     Screen { regions, actions: buttons.actions }
@@ -82,6 +83,14 @@ fn connection(model: &Model) -> Option<VNode> {
     Some(widgets::warning(text))
 }
 
+fn unfinished(model: &Model, buttons: &mut Buttons) -> Option<VNode> {
+    model.unfinished.last()?;
+    let bar = VNode::of("div", "row key-moment")
+        .child(text("p", "", "A plan is unfinished. Finish or save it before you close the page."))
+        .child(buttons.add("small", "Open", Action::ReopenPlan));
+    Some(bar.child(buttons.add("small", "Discard", Action::DiscardPlan)))
+}
+
 /// The oldest revision that the node can undo to, if the selected one is older.
 fn compacted(model: &Model) -> Option<Revision> {
     match model.folder.moment.error() {
@@ -101,10 +110,7 @@ fn moment(model: &Model, buttons: &mut Buttons) -> Option<VNode> {
     let go_to = |at| Action::Go(model.location.travel(at));
     let bar = VNode::of("div", "row key-moment");
     let bar = if let Some(oldest) = compacted(model) {
-        let explanation = format!(
-            "This moment is too old: this node’s history starts at revision {oldest}. raft-cli \
-             diff and revert also ask the other nodes, and read an archive with --from."
-        );
+        let explanation = format!("This moment is too old. {}", widgets::history_ends(oldest));
         let oldest = buttons.add("small", "Show the oldest", go_to(Some(oldest)));
         bar.child(text("p", "", &explanation)).child(oldest)
     } else {

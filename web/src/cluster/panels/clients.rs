@@ -5,8 +5,8 @@ use crate::cluster::model::format;
 use crate::render::vnode::VNode;
 use raft_kv_core::error::Error;
 use raft_kv_core::health::{ClusterState, list_nodes};
-use raft_kv_core::text::escape;
 use raft_kv_core::time::Instant;
+use raft_kv_display::escape;
 
 const ROWS_MAX: usize = 20;
 
@@ -14,7 +14,7 @@ const ROWS_MAX: usize = 20;
 pub fn rows(clients: &Clients, now: Instant) -> Vec<VNode> {
     let rows = clients.busiest(now).into_iter().take(ROWS_MAX).map(|(node, rates)| {
         let user = match &rates.user {
-            Some(user) => format::truncate(&escape(user.as_bytes(), char::is_control)),
+            Some(user) => format::truncate(&escape::key(user.as_bytes())),
             None if rates.needs_login => "no log-in".to_owned(),
             None => "anonymous".to_owned(),
         };

@@ -1,6 +1,5 @@
 //! The logs of a real cluster, in the grid that shows those of a simulation.
 
-use crate::cluster::keys::escape;
 use crate::cluster::model::format;
 use crate::cluster::model::logs::LogSampler;
 use crate::cluster::scene;
@@ -10,6 +9,7 @@ use crate::view::scene::logs::{Cell, Logs, Progress, Row};
 use raft_kv_core::health::ClusterState;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::request::{EntryContent, LogExcerpt};
+use raft_kv_display::escape;
 
 /// The members with their logs, for [`render::logs`](crate::render::logs).
 pub fn scene(state: Option<&ClusterState>, sampler: &LogSampler, options: &ViewOptions) -> Scene {

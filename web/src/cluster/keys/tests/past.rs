@@ -2,7 +2,6 @@
 
 use super::fixture::Fixture;
 use super::rows;
-use super::values::{DEPLOYMENTS, SECRETS};
 use crate::cluster::keys::model::Action;
 use raft_kv_core::id::Incarnation;
 use raft_kv_core::id::Index;
@@ -11,6 +10,7 @@ use raft_kv_core::store::changes::Moment;
 use raft_kv_core::store::command::Write;
 use raft_kv_core::store::undo::{MemoryDirectory, UndoHistory, UndoSettings};
 use raft_kv_core::time::UnixTime;
+use raft_kv_display::samples::{DEPLOYMENTS, SECRETS};
 use std::time::Duration;
 
 /// `app/` has lost `a`, changed `b` and gained `d` since revision 5.
@@ -74,7 +74,7 @@ fn compacted_moment_is_compared_and_reverted_from_the_undo_history() {
     browser.assert_shows("What has changed since the compacted revision 5");
     browser.assert_shows("Since revision 5");
     browser.click("Revert…");
-    browser.assert_shows("1 to create, 1 to change, 1 to delete.");
+    browser.assert_shows("1 to delete, 1 to change, 1 to create.");
 }
 
 #[test]
@@ -82,70 +82,99 @@ fn revert_writes_only_after_its_preview_and_only_under_its_prefix() {
     let mut browser = with_changes();
     browser.open("/app/?at=5");
     browser.click("Revert…");
-    browser.assert_shows("1 to create, 1 to change, 1 to delete. This is one transaction.");
+    browser.assert_shows("1 to delete, 1 to change, 1 to create. This is one transaction.");
     assert_eq!(browser.store.revision(), Revision(9));
     browser.confirm();
     let values = ["app/a", "app/b", "app/d", "other"].map(|key| browser.value(key));
     assert_eq!(values, [Some("old".into()), Some("old".into()), None, Some("new".into())]);
-    assert_eq!(browser.model.notice.as_deref(), Some("Reverted 3 keys at revision 10."));
+    assert_eq!(browser.model.notice.as_deref(), Some("Put back 3 keys at revision 10."));
     assert_eq!(browser.model.location.link(), "/app/");
 }
 
 #[test]
-fn revert_stops_at_a_later_change_and_needs_a_new_preview() {
+fn revert_skips_and_names_a_key_that_has_changed_since_the_preview() {
     let mut browser = with_changes();
-    browser.operations_max = 1;
     browser.open("/app/?at=5");
     browser.click("Revert…");
     browser.put("app/b", "theirs");
-    for _ in 0..2 {
-        browser.confirm();
-        browser.assert_shows("since the preview. The revert has stopped after 1 of 3 keys.");
-        assert_eq!(browser.value("app/b"), Some("theirs".into()));
-    }
-    browser.click("Preview again");
-    browser.assert_shows("0 to create, 1 to change, 1 to delete");
+    browser.confirm();
+    browser.assert_shows(r#">b</code><span class="muted">it has changed since the preview"#);
+    browser.assert_shows("Put back 2 keys at revision 11, and skipped 1.");
+    assert_eq!(browser.value("app/b"), Some("theirs".into()));
 }
 
 #[test]
-fn key_whose_lease_has_ended_is_not_restored() {
+fn undo_of_a_filtered_row_keeps_later_changes_unless_they_are_included() {
+    let mut browser = Fixture::new(&["app/a", "app/b"]);
+    browser.delete("app/");
+    browser.put("app/b", "repaired");
+    browser.put("app/c", "new");
+    browser.click("Deletes");
+    browser.click("Undo");
+    browser.assert_shows("0 to delete, 0 to change, 1 to create, 1 in conflict.");
+    browser.confirm();
+    let values = |it: &Fixture| ["app/a", "app/b", "app/c"].map(|key| it.value(key).unwrap());
+    assert_eq!(values(&browser), ["old", "repaired", "new"].map(Into::into));
+    browser.click("Undo");
+    browser.click("Include conflicts");
+    browser.confirm();
+    assert_eq!(values(&browser), ["old", "old", "new"].map(Into::into));
+}
+
+#[test]
+fn leased_key_is_restored_only_on_request_and_while_its_lease_lasts() {
     let mut browser = Fixture::new(&["other"]);
     browser.put_leased("k", "v", 7);
-    browser.apply(Write::Revoke { id: LeaseId(7) });
+    browser.delete("k");
     browser.open("/k");
     browser.click("Restore…");
-    browser.assert_shows("its lease has ended");
     assert!(!browser.model.bulk.as_ref().unwrap().can_confirm());
-}
-
-#[test]
-fn preview_names_a_lease_and_the_end_of_that_lease_stops_the_revert() {
-    let mut browser = Fixture::new(&["app/b"]);
-    browser.put_leased("app/a", "v", 7);
-    let at = browser.store.revision();
-    browser.put("app/a", "v");
-    browser.put("app/b", "new");
-    browser.open(&format!("/app/?at={at}"));
-    browser.click("Revert…");
+    browser.click("Include leased keys");
     browser.assert_shows("1 key gets its old lease back, and expires with it.");
     browser.apply(Write::Revoke { id: LeaseId(7) });
     browser.confirm();
-    browser.assert_shows("a lease has ended since the preview. Nothing was written.");
-    assert_eq!(browser.value("app/b"), Some("new".into()));
+    browser.assert_shows("its lease has ended");
 }
 
 #[test]
-fn interrupted_revert_does_not_resume() {
+fn stopped_plan_waits_and_is_finished_without_its_history() {
     let mut browser = with_changes();
     browser.operations_max = 1;
     browser.open("/app/?at=5");
     browser.click("Revert…");
-    let bulk = browser.model.bulk.as_mut().unwrap();
-    bulk.confirm(&browser.model.client);
-    assert!(bulk.interrupt());
+    browser.model.bulk.as_mut().unwrap().confirm(&browser.model.client);
+    browser.click("Stop");
+    browser.apply(Write::Compact { revision: Revision(9) });
     browser.advance(2);
-    browser.assert_shows("Preview again");
-    assert_eq!(browser.value("app/d"), Some("new".into()));
+    browser.click("Open");
+    assert_eq!(browser.value("app/a"), None);
+    browser.confirm();
+    assert_eq!(browser.model.notice.as_deref(), Some("Put back 3 keys at revisions 10 to 12."));
+}
+
+#[test]
+fn pages_of_changes_join_up_keep_a_namespace_whole_and_say_where_they_end() {
+    let (namespace, pod) = ("/registry/namespaces/shop", |n| format!("/registry/pods/shop/{n:02}"));
+    let mut browser = Fixture::new(&Vec::from_iter((0..60).map(pod)));
+    browser.put(namespace, "{}");
+    let mark = |it: &mut Fixture| it.put(namespace, r#"{"metadata":{"deletionTimestamp":"1"}}"#);
+    mark(&mut browser);
+    (0..60).for_each(|number| browser.delete(&pod(number)));
+    mark(&mut browser);
+    browser.delete(namespace);
+    browser.apply(Write::Compact { revision: Revision(5) });
+    browser.open("//registry/");
+    browser.assert_shows("Deleted namespace shop, with 61 keys");
+    for expected in [13..=62, 6..=12] {
+        browser.click("Older");
+        let rows = &browser.model.folder.recent.value().unwrap().rows;
+        assert!(rows.iter().map(|row| row.first.0).eq(expected.rev()));
+    }
+    browser.assert_shows("The history starts at revision 5");
+    browser.open("");
+    browser.click("Undo");
+    browser.confirm();
+    assert_eq!((browser.store.len(), browser.value(namespace)), (61, Some("{}".into())));
 }
 
 #[test]
@@ -189,12 +218,12 @@ fn latest_changes_are_found_among_many_others() {
     browser.delete("busy/");
     let mut latest = |link| {
         browser.open(link);
-        let commits = &browser.model.folder.recent.value().unwrap().commits;
-        commits.iter().map(|commit| commit.revision.0).collect::<Vec<_>>()
+        let commits = &browser.model.folder.recent.value().unwrap().rows;
+        commits.iter().map(|commit| commit.first.0).collect::<Vec<_>>()
     };
     assert_eq!(latest("/quiet/"), [2]);
     assert_eq!(latest("/busy/"), (2_954..=3_003).rev().collect::<Vec<_>>());
-    browser.assert_shows("Deleted 1,000+ keys");
+    browser.assert_shows("Deleted 3000 keys");
 }
 
 #[test]
@@ -237,5 +266,5 @@ fn secret_appears_only_after_a_click() {
     browser.open("");
     browser.click("Export");
     assert_eq!(browser.model.notice.as_deref(), Some("Exported 1 key, and left out 1 secret."));
-    assert!(browser.model.download.unwrap().starts_with(r#"{"key":"other","value":"old","#));
+    assert!(browser.model.download.unwrap().1.starts_with(r#"{"key":"other","value":"old","#));
 }

@@ -1,92 +1,120 @@
-//! The preview of a revert or of the deletion of a prefix.
+//! The preview of an undo, of a revert, or of the deletion of a prefix.
 
 use super::Dialog;
 use super::widgets::{self, Buttons, note, text, warning};
-use crate::cluster::keys::bulk::{Bulk, Goal, PREVIEW_KEYS_MAX, Preview};
+use crate::cluster::keys::bulk::{Bulk, Order, Plan, Preview};
 use crate::cluster::keys::client::describe;
-use crate::cluster::keys::escape;
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_kv_core::client::revert::Revert;
+use raft_kv_core::client::plan::{self, Filter, Goal, Selection, Skip};
 use raft_kv_core::error::Error;
 use raft_kv_core::store::range::KeyRange;
+use raft_kv_display::escape;
 
 pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialog {
-    let scope = match &bulk.keys {
-        KeyRange::Key(key) => escape::label(key),
-        keys if keys.start().is_empty() => "All keys that you may read".to_owned(),
-        keys => format!("All keys that start with {}", escape::label(keys.start())),
+    let (title, verb) = match &bulk.order {
+        Order::Plan(Selection { goal, .. }) => {
+            (format!("{goal}?"), if matches!(goal, Goal::Undo { .. }) { "Undo" } else { "Revert" })
+        }
+        Order::Delete(_) => ("Delete these keys?".to_owned(), "Delete"),
     };
-    let (title, verb) = match bulk.goal {
-        Goal::Revert(revision) => (format!("Revert to revision {revision}?"), "Revert"),
-        Goal::Delete => ("Delete these keys?".to_owned(), "Delete"),
-    };
-    let close = if bulk.is_writing() { "Stop" } else { "Cancel" };
-    let close = buttons.add("", close, Action::CloseDialog);
+    let close = if bulk.is_confirmed { "Close" } else { "Cancel" };
+    let close =
+        buttons.add("", if bulk.is_writing() { "Stop" } else { close }, Action::CloseDialog);
     let is_enabled = bulk.can_confirm() && model.client.is_open();
+    let verb = if bulk.is_unfinished() { "Continue" } else { verb };
     let submit = text("button", "primary", verb).flag("aria-disabled", !is_enabled);
-    // This button does not replace the one that submits, or a double click would skip the preview.
-    let again = Action::Preview(bulk.keys.clone(), bulk.goal);
-    let again = bulk.error.is_some().then(|| buttons.add("", "Preview again", again));
+    // These do not replace the button that submits, or a double click would skip the preview.
+    let options = options(bulk).into_iter().map(|(label, it)| buttons.add("small", label, it));
+    let options = Some(Vec::from_iter(options)).filter(|all| !all.is_empty());
+    let options = options.map(|all| VNode::of("div", "row").children(all));
+    let futility = bulk.plan().and_then(|plan| plan.warning.as_deref()).map(warning);
     Dialog {
-        heading: vec![text("h2", "", &title), note(&scope)],
+        heading: vec![text("h2", "", &title), note(&scope(&bulk.order))],
         preview: bulk.preview.as_ref().map(|it| preview(it, bulk, model)).unwrap_or_default(),
-        message: [message(bulk)].into_iter().chain(again).collect(),
+        message: [message(bulk)].into_iter().chain(futility).chain(options).collect(),
         controls: vec![close, submit],
     }
 }
 
+fn scope(order: &Order) -> String {
+    let filter = if let Order::Plan(it) = order { &it.filter } else { &Filter::default() };
+    let keys = match (order.keys(), &filter.namespace) {
+        (KeyRange::Key(key), _) => escape::label(key),
+        (_, Some(name)) => format!("The namespace {} and its objects", escape::label(name)),
+        (keys, _) if keys.start().is_empty() => "All keys that you may read".to_owned(),
+        (keys, _) => format!("All keys that start with {}", escape::label(keys.start())),
+    };
+    let is_narrowed = Filter { namespace: None, ..filter.clone() } != Filter::default();
+    if is_narrowed { keys + ", as far as the filter shows their changes" } else { keys }
+}
+
+/// What the user can do apart from confirming.
+fn options(bulk: &Bulk) -> Vec<(&'static str, Action)> {
+    let (Order::Plan(selection), Some(Plan { preview, .. })) = (&bulk.order, bulk.plan()) else {
+        let again = ("Preview again", Action::Preview(bulk.order.clone()));
+        return Vec::from_iter(bulk.error.is_some().then_some(again));
+    };
+    let skips = |reason| !bulk.is_confirmed && preview.count(plan::Action::Skip(reason)) > 0;
+    let with = |change: fn(&mut Selection)| {
+        let mut selection = selection.clone();
+        change(&mut selection);
+        Action::Preview(Order::Plan(selection))
+    };
+    let can_save = bulk.can_confirm() && (preview.transactions() > 1 || bulk.is_unfinished());
+    let options = [
+        skips(Skip::Conflict).then(|| ("Include conflicts", with(|it| it.overwrites = true))),
+        skips(Skip::Leased).then(|| ("Include leased keys", with(|it| it.includes_leased = true))),
+        can_save.then_some(("Save the plan", Action::SavePlan)),
+    ];
+    options.into_iter().flatten().collect()
+}
+
 fn preview(preview: &Preview, bulk: &Bulk, model: &Model) -> Vec<VNode> {
-    let row = |verb: &str, key, remark: &str| {
+    let row = |verb: &str, key: &[u8], remark: &str| {
         VNode::of("li", "key-row")
             .child(text("b", "", verb))
-            .child(text("code", "", &widgets::relative(key, bulk.keys.start())))
+            .child(text("code", "", &widgets::relative(key, bulk.order.keys().start())))
             .child(text("span", "muted", remark))
     };
-    let (rows, total, diff): (Vec<_>, _, _) = match preview {
-        Preview::Revert { revert, diff, .. } => {
-            // The skipped keys come first, so that a long list cannot hide them.
-            let skipped = revert.skipped().iter();
-            let skipped = skipped.map(|(it, reason)| row("skip", &it.key, &reason.to_string()));
-            let pending = revert.pending().iter();
-            let pending = pending.map(|it| {
-                let lease = if it.gains_lease() { "gets its old lease · " } else { "" };
-                let remark = lease.to_owned() + &widgets::last_change(it, model.clock);
-                row(it.action().name(), &it.key, &remark)
-            });
-            let total = revert.skipped().len() + revert.pending().len();
-            (skipped.chain(pending).take(PREVIEW_KEYS_MAX).collect(), total as u64, diff.as_ref())
+    let rest = |total, shown| {
+        widgets::remainder(total, shown).map(|rest| VNode::of("li", "key-row").child(rest))
+    };
+    let mut rows = Vec::new();
+    match preview {
+        Preview::Plan(plan) => {
+            let listed = if plan.skipped.steps() > 0 { &plan.skipped } else { &plan.preview };
+            for (action, count, steps) in listed.groups() {
+                rows.extend(steps.iter().map(|step| {
+                    let remark = step.skip.map(|reason| reason.to_string());
+                    let remark = remark.unwrap_or_else(|| widgets::last_change(step, model.clock));
+                    row(action.name(), &step.key, &remark)
+                }));
+                rows.extend(rest(count, steps.len()));
+            }
         }
         Preview::Delete(listed) => {
-            (listed.items.iter().map(|it| row("delete", &it.key, "")).collect(), listed.count, None)
+            rows.extend(listed.items.iter().map(|item| row("delete", &item.key, "")));
+            rows.extend(rest(listed.count, listed.items.len()));
         }
-        Preview::TooLarge => return Vec::new(),
-    };
-    let rest = widgets::remainder(total, rows.len());
+        Preview::TooLarge => {}
+    }
     let list = VNode::of("ul", "scroll").set("tabindex", "0").set("aria-label", "Keys");
-    let list = (total > 0).then(|| list.children(rows));
-    list.into_iter().chain(rest).chain(diff.map(widgets::diff)).collect()
+    let list = (!rows.is_empty()).then(|| list.children(rows));
+    list.into_iter().chain(bulk.plan().and_then(|it| it.diff.as_ref()).map(widgets::diff)).collect()
 }
 
 fn message(bulk: &Bulk) -> VNode {
-    let revert = match &bulk.preview {
-        Some(Preview::Revert { revert, .. }) => Some(revert),
-        _ => None,
-    };
     if let Some(error) = &bulk.error {
-        return warning(&failure(error, revert));
+        return warning(&failure(error, bulk.plan()));
     }
     let summary = match &bulk.preview {
         None => return note("Preparing the preview…"),
         Some(Preview::TooLarge) => return warning(widgets::TOO_MANY_CHANGES),
-        Some(Preview::Revert { revert, .. }) if bulk.is_writing() => {
-            format!("Reverted {}…", progress(revert))
-        }
-        Some(Preview::Revert { revert, summary, .. }) => match revert.skipped().len() {
-            0 => summary.to_string(),
-            skipped => format!("{skipped} to skip, {summary}"),
-        },
+        Some(Preview::Plan(plan)) if bulk.is_writing() => format!("Put back {}…", progress(plan)),
+        Some(Preview::Plan(plan)) if bulk.is_confirmed => return warning(&plan.result()),
+        Some(Preview::Plan(plan)) => plan.preview.to_string(),
         Some(Preview::Delete(_)) if bulk.is_writing() => "Waiting for the cluster…".to_owned(),
         Some(Preview::Delete(listed)) => format!(
             "{} to delete, in one transaction. Revision {} keeps them, so this can be undone.",
@@ -97,23 +125,23 @@ fn message(bulk: &Bulk) -> VNode {
     text("p", "", &summary)
 }
 
-fn progress(revert: &Revert) -> String {
-    format!("{} of {}", revert.progress().keys, format::count(revert.total(), "key"))
+fn progress(Plan { writer, preview, .. }: &Plan) -> String {
+    format!("{} of {}", writer.progress().keys, format::count(preview.writes() as usize, "key"))
 }
 
-fn failure(error: &Error, revert: Option<&Revert>) -> String {
+fn failure(error: &Error, plan: Option<&Plan>) -> String {
     let cause = match error {
         Error::ConditionFailed { .. } => {
             "Conflict: a key has changed since the preview.".to_owned()
         }
-        Error::LeaseNotFound => "Conflict: a lease has ended since the preview.".to_owned(),
         Error::OutcomeUnknown => {
             "Outcome unknown: the last write may or may not take effect.".to_owned()
         }
+        Error::Compacted { compact_revision } => widgets::history_ends(*compact_revision),
         error => describe(error),
     };
-    match revert.filter(|revert| revert.progress().keys > 0) {
-        Some(revert) => format!("{cause} The revert has stopped after {}.", progress(revert)),
+    match plan {
+        Some(plan) => format!("{cause} The plan has stopped after {}.", progress(plan)),
         None if *error == Error::OutcomeUnknown => cause,
         None => format!("{cause} Nothing was written."),
     }

@@ -1,17 +1,17 @@
 //! The selected key's metadata, value and history.
 
 use super::widgets::{self, Buttons, fact, note, placeholder, text};
-use crate::cluster::keys::bulk::Goal;
+use crate::cluster::keys::bulk::Order;
 use crate::cluster::keys::detail::{Content, Detail, Version, Versions};
 use crate::cluster::keys::editor::Operation;
-use crate::cluster::keys::escape;
 use crate::cluster::keys::location::{Base, Location};
 use crate::cluster::keys::model::{Action, Model};
-use crate::cluster::keys::value::{Format, Formatted};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
 use raft_kv_core::id::Revision;
 use raft_kv_core::store::range::{Item, KeyRange};
+use raft_kv_display::escape;
+use raft_kv_display::value::{Format, Formatted};
 
 pub(super) fn render(detail: &Detail, model: &Model, buttons: &mut Buttons) -> VNode {
     let pane = VNode::of("section", "card scroll key-detail");
@@ -61,8 +61,8 @@ fn controls(
     buttons: &mut Buttons,
 ) -> Vec<VNode> {
     let restore = |item: &Item| {
-        let goal = Goal::Revert(item.mod_revision.max(versions.oldest));
-        Action::Preview(KeyRange::Key(item.key.clone()), goal)
+        let to = item.mod_revision.max(versions.oldest);
+        Action::Preview(Order::revert(KeyRange::Key(item.key.clone()), to))
     };
     let is_masked = detail.content.as_ref().is_some_and(|it| it.is_secret && !detail.is_revealed);
     match versions.shown.as_ref().map(|shown| &shown.item).filter(|item| item.value.is_some()) {

@@ -5,9 +5,9 @@ use super::widgets::{Buttons, note, text, warning};
 use crate::cluster::keys::detail::Detail;
 use crate::cluster::keys::editor::{Editor, Failure, Operation};
 use crate::cluster::keys::model::Action;
-use crate::cluster::keys::value::Value;
 use crate::render::vnode::VNode;
 use raft_kv_core::store::range::Item;
+use raft_kv_display::value::Value;
 
 pub(super) fn render(editor: &Editor, detail: Option<&Detail>, buttons: &mut Buttons) -> Dialog {
     let (title, verb) = match editor.operation {

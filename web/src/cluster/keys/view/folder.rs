@@ -1,16 +1,15 @@
 //! What a prefix takes now, or what has changed under it since an earlier moment.
 
 use super::widgets::{self, Buttons, fact, note, placeholder, table, text};
-use crate::cluster::keys::bulk::Goal;
-use crate::cluster::keys::escape;
+use crate::cluster::keys::bulk::Order;
 use crate::cluster::keys::location::{Base, Location};
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
-use raft_kv_core::client::revert;
 use raft_kv_core::id::Revision;
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::usage::{PrefixUsage, Usage};
+use raft_kv_display::escape;
 use std::cmp::Reverse;
 
 /// How many of the largest parts, and how many changed keys, are listed.
@@ -26,15 +25,17 @@ pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
         Some(b'/') => escape::label(prefix),
         Some(_) => escape::label(prefix) + "…",
     };
-    let preview = |goal| Action::Preview(KeyRange::Prefix(prefix.clone()), goal);
+    let (keys, preview) = (KeyRange::Prefix(prefix.clone()), Action::Preview);
     let heading = VNode::of("header", "row")
         .child(text("h2", "", &name))
         .child(buttons.add("small", "Export", Action::Export))
         .children(match *at {
-            Some(at) => Some(buttons.add("small primary", "Revert…", preview(Goal::Revert(at)))),
+            Some(at) => {
+                Some(buttons.add("small primary", "Revert…", preview(Order::revert(keys, at))))
+            }
             // As in the CLI, deleting every key is not one click away.
             None if prefix.is_empty() => None,
-            None => Some(buttons.add("small", "Delete keys…", preview(Goal::Delete))),
+            None => Some(buttons.add("small", "Delete keys…", preview(Order::Delete(keys)))),
         });
     let pane = VNode::of("section", "card scroll key-detail key-folder").child(heading);
     let sizes = &model.folder.sizes;
@@ -74,7 +75,7 @@ fn usage(
             .child(text("td", "", &format::bytes(part.bytes as f64)))
             .child(text("td", "", &format::integer(part.writes)))
     });
-    let deleted = "These keys are deleted. To see them or bring them back, choose Before in the \
+    let deleted = "These keys are deleted. To bring them back, choose Undo in the \
                    list of changes.";
     match (total.keys, total.writes) {
         (0, 0) => vec![facts],
@@ -94,10 +95,10 @@ fn differences(model: &Model, at: Revision, buttons: &mut Buttons) -> VNode {
     let rows = differences.iter().take(DIFFERENCES_MAX).map(|difference| {
         let mut location = model.location.select(difference.key.clone());
         let last = difference.last_change.as_ref().map(|(revision, _)| *revision);
-        match difference.action() {
-            revert::Action::Create => {}
-            revert::Action::Change => location.diff = last.map(Base::At),
-            revert::Action::Delete => location.version = last,
+        match (&difference.old, &difference.new) {
+            (_, None) => {}
+            (Some(_), _) => location.diff = last.map(Base::At),
+            (None, _) => location.version = last,
         }
         let name = widgets::relative(&difference.key, &model.location.prefix);
         let remark = widgets::last_change(difference, model.clock);

@@ -1,11 +1,11 @@
 //! Leases, locks and elections.
 
 use super::widgets::{Buttons, note, placeholder, remainder, table, text};
-use crate::cluster::keys::escape;
 use crate::cluster::keys::leases::{LOCKS_MAX, Lease, LeaseFilter, LeasePage, Lock};
 use crate::cluster::keys::model::Action;
 use crate::cluster::keys::query::Query;
 use crate::render::vnode::VNode;
+use raft_kv_display::escape;
 
 pub(super) fn render(filter: LeaseFilter, page: &Query<LeasePage>, buttons: &mut Buttons) -> VNode {
     let panes = VNode::of("div", "lease-panes");

@@ -2,15 +2,17 @@
 
 use super::widgets::{self, Buttons, note, placeholder, text};
 use crate::cluster::keys::folder::Folder;
-use crate::cluster::keys::listing::{Page, Row, folder_length};
+use crate::cluster::keys::listing::{Page, Row};
 use crate::cluster::keys::location::Location;
+use crate::cluster::keys::locks;
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::keys::search::{End, Search};
-use crate::cluster::keys::{escape, locks};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::store::range::{Item, KeyRange};
+use raft_kv_display::escape;
+use raft_kv_display::history::folder_length;
 
 /// A deeper path shows its first folders as one.
 const PATH_SEGMENTS_MAX: usize = 8;
@@ -88,7 +90,7 @@ fn folder_remark(prefix: &Bytes, folder: &Folder) -> String {
 fn key_remark(item: &Item, page: &Page, folder: &Folder) -> &'static str {
     let since = folder.comparison.value().map(|it| it.within(&KeyRange::Key(item.key.clone())));
     if let Some([difference]) = since {
-        return difference.action().cause();
+        return difference.cause();
     }
     match (item.lease, &page.holder) {
         (_, Some(holder)) if *holder == item.key => "holder",

@@ -1,56 +1,64 @@
-//! The latest changes under the prefix.
+//! The changes under the prefix, one page at a time.
 
 use super::widgets::{self, Buttons, note, text};
+use crate::cluster::keys::bulk::Order;
 use crate::cluster::keys::client::{PERMISSION_DENIED, describe};
+use crate::cluster::keys::location::Location;
 use crate::cluster::keys::model::{Action, Model};
-use crate::cluster::keys::recent::Commit;
-use crate::cluster::model::format;
 use crate::render::vnode::VNode;
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_display::escape;
+use raft_kv_display::history::Row;
 
 pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
-    let recent = &model.folder.recent;
-    let label = if model.folder.is_paused { "Resume" } else { "Pause" };
-    let heading = VNode::of("div", "row spread")
-        .child(text("h2", "", "Latest changes"))
-        .child(buttons.add("small", label, Action::TogglePause));
-    let commits = recent.value().map(|recent| &recent.commits[..]);
-    let state = match (recent.error(), commits) {
-        (Some(error), _) if *error == PERMISSION_DENIED => {
-            Some(note("Open a prefix that you may read in full."))
-        }
-        (Some(error), _) => Some(note(&describe(error))),
-        (_, None) => Some(note("Loading…")),
-        (_, Some([])) => Some(note("None under this prefix in the retained history.")),
-        _ => None,
+    let (recent, location) = (&model.folder.recent, &model.location);
+    let go = |until| Action::Go(Location { until, ..location.clone() });
+    let (title, label, action) = match location.until {
+        Some(_) => ("Older changes", "Latest", go(None)),
+        None if model.folder.is_paused => ("Latest changes", "Resume", Action::TogglePause),
+        None => ("Latest changes", "Pause", Action::TogglePause),
     };
-    let rows = commits.into_iter().flatten().map(|commit| row(commit, model, buttons));
-    let rows = VNode::of("ul", "scroll").children(rows);
-    VNode::of("section", "card key-feed").child(heading).children(state).child(rows)
+    let (filter, toggle) = match &location.filter {
+        Some(_) => (None, "Show all"),
+        None => (Some("is:delete".into()), "Deletes"),
+    };
+    let filtered = Action::Go(Location { filter, until: None, ..location.clone() });
+    let controls = [buttons.add("small", toggle, filtered), buttons.add("small", label, action)];
+    let heading = VNode::of("div", "row spread")
+        .child(text("h2", "", title))
+        .child(VNode::of("div", "row").children(controls));
+    let filter = location.filter.as_ref().map(|it| note(&format!("Only {}", escape::label(it))));
+    let state = match (recent.error(), recent.value()) {
+        (Some(error), _) if *error == PERMISSION_DENIED => {
+            note("Open a prefix that you may read in full.")
+        }
+        (Some(error), _) => note(&describe(error)),
+        (_, None) => note("Loading…"),
+        (_, Some(page)) if page.since <= Revision(1) => note("There is no earlier change."),
+        (_, Some(page)) if page.is_oldest => note(&widgets::history_ends(page.since)),
+        (_, Some(page)) => VNode::of("div", "row spread")
+            .child(note(&format!("Back to revision {}", page.since)))
+            .child(buttons.add("small", "Older", go(Some(page.since)))),
+    };
+    let rows = recent.value().into_iter().flat_map(|page| page.rows.iter());
+    let rows = VNode::of("ul", "scroll").children(rows.map(|it| row(it, model, buttons)));
+    VNode::of("section", "card key-feed").child(heading).children(filter).child(rows).child(state)
 }
 
-fn row(commit: &Commit, model: &Model, buttons: &mut Buttons) -> VNode {
-    let (now, name) = (model.location.travel(None), commit.name.clone());
-    let mut opened = if commit.is_single() { now.select(name) } else { now.browse(name) };
-    let before = opened.travel(Some(commit.revision.prev()));
-    opened.version = (commit.is_single() && commit.puts == 1).then_some(commit.revision);
-    let verb = match (commit.puts, commit.deletes) {
-        (_, 0) => "Put",
-        (0, _) => "Deleted",
-        _ => "Changed",
-    };
-    let name = widgets::relative(&commit.name, &model.location.prefix);
-    let title = if commit.is_single() {
-        if commit.puts == 1 { name } else { format!("{verb} {name}") }
-    } else {
-        let count = format::integer(commit.puts + commit.deletes);
-        let is_here = commit.name.len() <= model.location.prefix.len();
-        let folder = if is_here { String::new() } else { format!(" in {name}") };
-        format!("{verb} {count}{} keys{folder}", if commit.is_partial { "+" } else { "" })
-    };
-    let remark = widgets::stamp(commit.revision, &commit.stamp, model.clock);
+fn row(row: &Row, model: &Model, buttons: &mut Buttons) -> VNode {
+    let (now, name) = (model.location.travel(None), row.name.clone());
+    let is_key = row.is_single() || row.namespace.is_some();
+    let mut opened = if is_key { now.select(name) } else { now.browse(name) };
+    let before = opened.travel(Some(row.first.prev()));
+    opened.version = (is_key && row.puts > 0).then_some(row.first);
+    let (title, remark) =
+        (row.title(&now.prefix), widgets::stamp(row.first, &row.stamp, model.clock));
     let is_shown = model.location.at == before.at;
     let before = buttons.add("small quiet", "Before", Action::Go(before));
     let before = before.set("title", "Show the keys as they were before this change");
-    let row = buttons.entry("key-row", [&title, &remark], false, Action::Go(opened));
-    row.key(commit.revision.0).child(before.flag("aria-pressed", is_shown))
+    let undo = row.undo(KeyRange::Prefix(now.prefix), &model.folder.scope.filter);
+    let undo = buttons.add("small quiet", "Undo", Action::Preview(Order::Plan(undo)));
+    let entry = buttons.entry("key-row", [&title, &remark], false, Action::Go(opened));
+    entry.key(row.first.0).child(before.flag("aria-pressed", is_shown)).child(undo)
 }

@@ -1,23 +1,31 @@
 //! The elements that the key browser's panes share.
 
 use crate::cluster::keys::client::{PERMISSION_DENIED, describe};
-use crate::cluster::keys::escape;
 use crate::cluster::keys::leases::LeaseFilter;
-use crate::cluster::keys::listing::folder_length;
 use crate::cluster::keys::model::Action;
-use crate::cluster::keys::value::diff::{Mark, Rows};
 use crate::cluster::model::format::{self, Clock};
 use crate::render::vnode::VNode;
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::client::revert::{self, Difference};
+use raft_kv_core::client::plan::Step;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::store::stamp::{Author, Stamp};
 use raft_kv_core::store::usage::{NAME_BYTES_MAX, PrefixUsage};
 use raft_kv_core::time::{Instant, UnixTime};
+use raft_kv_display::escape;
+use raft_kv_display::history::folder_length;
+use raft_kv_display::value::diff::{Mark, Rows};
 
 pub(super) const TOO_MANY_CHANGES: &str = "Too much has changed for the page to compare. Choose a \
-    smaller folder or a later moment, or use raft-cli diff and revert.";
+    smaller folder or a later moment, or use raft-cli diff, undo and revert.";
+
+/// Says where the history ends, and where to find more.
+pub(super) fn history_ends(oldest: Revision) -> String {
+    format!(
+        "The history starts at revision {oldest}. Under raft-cli ui, it includes the other nodes \
+         and their archive, or that of --from URL."
+    )
+}
 
 /// Makes buttons, and collects their actions.
 #[derive(Default)]
@@ -160,17 +168,16 @@ pub(super) fn stamp(revision: Revision, stamp: &Stamp, clock: Clock) -> String {
 }
 
 /// What has happened to a key, when, and by whom.
-pub(super) fn last_change(difference: &Difference, clock: Clock) -> String {
+pub(super) fn last_change(difference: &Step, clock: Clock) -> String {
     let last = difference.last_change.as_ref().map(|(revision, it)| stamp(*revision, it, clock));
-    format!("{} {}", difference.action().cause(), last.unwrap_or_default())
+    format!("{} {}", difference.cause(), last.unwrap_or_default())
 }
 
 /// Counts what has happened to keys: `3 deleted, 1 changed`.
-pub(super) fn causes(differences: &[Difference]) -> String {
-    use revert::Action::{Change, Create, Delete};
-    let counts = [Create, Change, Delete].into_iter().filter_map(|action| {
-        let count = differences.iter().filter(|it| it.action() == action).count() as u64;
-        (count > 0).then(|| format!("{} {}", format::integer(count), action.cause()))
+pub(super) fn causes(differences: &[Step]) -> String {
+    let counts = ["deleted", "changed", "created"].into_iter().filter_map(|cause| {
+        let count = differences.iter().filter(|it| it.cause() == cause).count() as u64;
+        (count > 0).then(|| format!("{} {cause}", format::integer(count)))
     });
     counts.collect::<Vec<_>>().join(", ")
 }

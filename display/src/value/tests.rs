@@ -1,6 +1,6 @@
 use super::diff::{self, Mark};
 use super::*;
-use crate::cluster::keys::tests::values::{DEPLOYMENTS, SECRET_JSON, SECRETS};
+use crate::samples::{DEPLOYMENTS, SECRET_JSON, SECRETS};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::Revision;
 

@@ -3,7 +3,7 @@
 //! The mask protects against onlookers and screenshots. Only permissions keep a value from a user.
 
 use super::{DECODED_BYTES_MAX, Line, kubernetes};
-use crate::cluster::keys::escape;
+use crate::escape;
 use serde_json::Value as Json;
 
 /// The fields of a Secret in JSON that are shown, and those of its metadata.

@@ -19,12 +19,12 @@ fn needs_escape_in_text(c: char) -> bool {
 }
 
 /// A whole key on one line. [`parse_key`] reverses this.
-pub(crate) fn key(bytes: &[u8]) -> String {
+pub fn key(bytes: &[u8]) -> String {
     escape(bytes, |c| is_hidden(c) || c == '\\')
 }
 
 /// As [`key`], but shortened in the middle if it is long.
-pub(super) fn label(bytes: &[u8]) -> String {
+pub fn label(bytes: &[u8]) -> String {
     if bytes.len() <= LABEL_BYTES_MAX {
         return key(bytes);
     }
@@ -34,30 +34,30 @@ pub(super) fn label(bytes: &[u8]) -> String {
 }
 
 /// A value, with its line breaks, tabs and backslashes left as they are.
-pub(super) fn text(bytes: &[u8]) -> String {
+pub fn text(bytes: &[u8]) -> String {
     escape(bytes, needs_escape_in_text)
 }
 
 /// The start of a value.
-pub(super) fn preview(bytes: &[u8]) -> String {
+pub fn preview(bytes: &[u8]) -> String {
     let end = char_start(bytes, LABEL_BYTES_MAX);
     text(&bytes[..end]) + if end < bytes.len() { "…" } else { "" }
 }
 
 /// The value as a string, if a text area would show all of it and return it unchanged.
-pub(super) fn editable_text(bytes: &[u8]) -> Option<&str> {
+pub fn editable_text(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|text| !text.chars().any(needs_escape_in_text))
 }
 
 /// The start of the UTF-8 character at `index`, or the length if `index` is beyond it.
-pub(super) fn char_start(bytes: &[u8], index: usize) -> usize {
+pub fn char_start(bytes: &[u8], index: usize) -> usize {
     let index = index.min(bytes.len());
     let is_start = |index: &usize| bytes.get(*index).is_none_or(|byte| byte & 0xc0 != 0x80);
     (index.saturating_sub(3)..=index).rfind(is_start).unwrap_or(index)
 }
 
 /// Parses a typed key with the escapes `\\`, `\t`, `\n`, `\r`, `\xNN` and `\u{N}`.
-pub(super) fn parse_key(text: &str) -> Result<Vec<u8>, &'static str> {
+pub fn parse_key(text: &str) -> Result<Vec<u8>, &'static str> {
     let (mut bytes, mut rest) = (Vec::new(), text);
     while let Some((literal, escaped)) = rest.split_once('\\') {
         bytes.extend_from_slice(literal.as_bytes());
@@ -87,7 +87,7 @@ fn parse_escape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
 }
 
 /// Pairs of hex digits, 16 to a line.
-pub(super) fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(3 * bytes.len());
     for (index, byte) in bytes.iter().enumerate() {
         for digit in [byte >> 4, byte & 15] {
@@ -100,7 +100,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 }
 
 /// Parses pairs of hex digits, ignoring white space.
-pub(super) fn parse_hex(text: &str) -> Option<Vec<u8>> {
+pub fn parse_hex(text: &str) -> Option<Vec<u8>> {
     let mut digits = text.chars().filter(|c| !c.is_whitespace());
     let mut bytes = Vec::new();
     while let Some(high) = digits.next() {

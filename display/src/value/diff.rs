@@ -1,7 +1,7 @@
 //! Compares two values line by line.
 
 use super::{DECODED_BYTES_MAX, Format, Line, Value};
-use crate::cluster::keys::escape;
+use crate::escape;
 use similar::{Algorithm, DiffOp, DiffTag, capture_diff_slices, group_diff_ops};
 
 /// How many unchanged lines are shown around a change.
@@ -20,7 +20,7 @@ const SUMMARIZED_BYTES_MAX: usize = 64 << 10;
 
 /// What a row of a diff is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster::keys) enum Mark {
+pub enum Mark {
     Context,
     Removed,
     Added,
@@ -29,14 +29,10 @@ pub(in crate::cluster::keys) enum Mark {
 }
 
 /// The rows of a unified diff.
-pub(in crate::cluster::keys) type Rows = Vec<(Mark, String)>;
+pub type Rows = Vec<(Mark, String)>;
 
 /// Compares two values in `format`. One to which that does not apply has its most readable format.
-pub(in crate::cluster::keys) fn rows(
-    old: Value<'_>,
-    new: Value<'_>,
-    format: Option<Format>,
-) -> Rows {
+pub fn rows(old: Value<'_>, new: Value<'_>, format: Option<Format>) -> Rows {
     let note = |text: &str| (Mark::Note, text.to_owned());
     if old.bytes == new.bytes {
         return vec![note("The values are equal.")];
@@ -76,7 +72,7 @@ pub(in crate::cluster::keys) fn rows(
 
 /// The first changed field of a structured value, such as `replicas: 3 → 5`. Kubernetes changes the
 /// metadata in most writes, so other changes come first.
-pub(in crate::cluster::keys) fn summary(old: Value<'_>, new: Value<'_>) -> Option<String> {
+pub fn summary(old: Value<'_>, new: Value<'_>) -> Option<String> {
     let lines = |value: Value<'_>| {
         let format = (value.bytes.len() <= SUMMARIZED_BYTES_MAX).then(|| value.formats()[0])?;
         matches!(format, Format::Decoded | Format::Json).then(|| value.lines(format))

@@ -6,7 +6,7 @@
 use super::protobuf::{Content, Fields};
 use super::schema::{self, Field, Message};
 use super::{Line, secret};
-use crate::cluster::keys::escape;
+use crate::escape;
 use std::time::{Duration, UNIX_EPOCH};
 
 pub(super) const MAGIC: &[u8] = b"k8s\0";
@@ -44,6 +44,11 @@ impl<'a> Object<'a> {
     pub(super) fn title(&self) -> String {
         let name = Fields::parse(self.fields.bytes(1)).map(|metadata| metadata.bytes(1));
         format!("{} {}", escape::label(self.kind), escape::label(name.unwrap_or_default()))
+    }
+
+    /// Whether the metadata has a `deletionTimestamp`.
+    pub(super) fn is_terminating(&self) -> bool {
+        Fields::parse(self.fields.bytes(1)).is_some_and(|metadata| !metadata.bytes(9).is_empty())
     }
 
     /// Masking hides all fields that have no known meaning, and the values of all maps but labels.

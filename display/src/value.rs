@@ -2,7 +2,7 @@
 //!
 //! Every value on the screen comes from a [`Value`], so that no view can forget the mask.
 
-pub(super) mod diff;
+pub mod diff;
 mod json;
 mod kubernetes;
 mod protobuf;
@@ -24,7 +24,7 @@ const DECODED_BYTES_MAX: usize = 2 << 20;
 const MASK: &str = "••••••••";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+pub enum Format {
     /// The outline of a Kubernetes object, or of a masked value.
     Decoded,
     Json,
@@ -54,13 +54,13 @@ impl Line {
 
 /// A value to show.
 #[derive(Clone, Copy)]
-pub(super) struct Value<'a> {
+pub struct Value<'a> {
     bytes: &'a [u8],
     is_masked: bool,
 }
 
 /// One formatted part of a value.
-pub(super) struct Formatted {
+pub struct Formatted {
     pub format: Format,
     /// The formats that apply, the most readable first.
     pub formats: Vec<Format>,
@@ -72,22 +72,44 @@ pub(super) struct Formatted {
 
 impl<'a> Value<'a> {
     /// The value of `item`, which is masked if it is a secret. That of a delete is empty.
-    pub(super) fn of(item: &'a Item) -> Self {
+    pub fn of(item: &'a Item) -> Self {
         let bytes = item.value.as_deref().unwrap_or_default();
         Self { bytes, is_masked: !bytes.is_empty() && secret::is_secret(&item.key, bytes) }
     }
 
     /// Removes the mask, if the user has asked for that.
-    pub(super) fn reveal_if(self, is_revealed: bool) -> Self {
+    pub fn reveal_if(self, is_revealed: bool) -> Self {
         Self { is_masked: self.is_masked && !is_revealed, ..self }
     }
 
-    pub(super) fn is_masked(self) -> bool {
+    pub fn is_masked(self) -> bool {
         self.is_masked
     }
 
+    /// Whether the value is neither masked nor in need of decoding.
+    pub fn is_plain(self) -> bool {
+        !self.is_masked && self.object().is_none()
+    }
+
+    /// Whether this is a Kubernetes object with a `deletionTimestamp`.
+    pub fn is_terminating(self) -> bool {
+        const FIELD: &str = "deletionTimestamp";
+        self.object().map(|object| object.is_terminating()).unwrap_or_else(|| {
+            let text = str::from_utf8(self.bytes).ok();
+            let text = text.filter(|text| text.len() <= DECODED_BYTES_MAX && text.contains(FIELD));
+            let json = text.and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+            json.is_some_and(|json| json["metadata"][FIELD].is_string())
+        })
+    }
+
+    /// The whole value in its most readable format, with spaces for its line breaks.
+    pub fn on_one_line(self) -> String {
+        let lines = self.lines(Format::Decoded);
+        Vec::from_iter(lines.iter().map(|line| line.text.trim())).join(" ").replace('\t', " ")
+    }
+
     /// A short description, or the start of the value.
-    pub(super) fn preview(self) -> String {
+    pub fn preview(self) -> String {
         match self.object() {
             Some(object) => object.title(),
             None if self.is_masked => MASK.to_owned(),
@@ -96,7 +118,7 @@ impl<'a> Value<'a> {
     }
 
     /// Uses the `preferred` format if it applies, and otherwise the most readable one.
-    pub(super) fn format(self, preferred: Option<Format>, part: usize) -> Formatted {
+    pub fn format(self, preferred: Option<Format>, part: usize) -> Formatted {
         let formats = self.formats();
         let format = preferred.filter(|it| formats.contains(it)).unwrap_or(formats[0]);
         let lines = if format == Format::Decoded { self.outline() } else { Vec::new() };

@@ -1,0 +1,198 @@
+//! Takes changes back, as new writes to a live store.
+//!
+//! A [`Planner`] turns a [`Selection`] into a *plan*: one [`Step`] for each key. A [`Preview`]
+//! summarizes the steps, and a [`Writer`] executes them. Each works in bounded memory, so a driver
+//! that keeps the steps in a file can handle any number.
+//!
+//! A step has the value to put back, so the writer needs no history. Its write is conditional on
+//! the version that the planner saw, so it replaces nothing that the preview has not shown, and it
+//! can be repeated after an interruption.
+
+mod filter;
+mod planner;
+mod preview;
+mod writer;
+
+pub use filter::{Filter, NAMESPACES, namespace_of};
+pub use planner::{Goal, Planner, Selection};
+pub use preview::Preview;
+pub use writer::{Progress, Writer};
+
+use crate::bytes::Bytes;
+use crate::id::{Incarnation, LeaseId, Revision};
+use crate::request::TxnLimits;
+use crate::store::range::Item;
+use crate::store::stamp::Stamp;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A key whose value or lease is not what it should be again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// The key.
+    #[serde(with = "crate::text")]
+    pub key: Bytes,
+    /// The item to put back, if the key existed.
+    pub old: Option<Item>,
+    /// The current item, if the key exists.
+    pub new: Option<Item>,
+    /// The revision and the stamp of the last change, if they are known.
+    pub last_change: Option<(Revision, Stamp)>,
+    /// Whether putting `old` back would also undo a change that was not selected.
+    pub is_conflict: bool,
+    /// Why the key is left alone, if it is.
+    pub skip: Option<Skip>,
+}
+
+/// What a plan does to a key, in the order of a preview: what destroys the most comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Action {
+    /// The key is put back in spite of a conflict.
+    Overwrite,
+    /// The key did not exist, and is deleted.
+    Delete,
+    /// The key gets its old value and lease back.
+    Change,
+    /// The key is left alone.
+    Skip(Skip),
+    /// The key was deleted, and is created again.
+    Create,
+}
+
+/// Why a key is left alone. It is displayed as a phrase about the key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Skip {
+    /// See [`Step::is_conflict`].
+    Conflict,
+    /// It has changed between the preview and its write.
+    Changed,
+    /// Its old value and its condition together exceed the limit on a request.
+    TooLarge,
+    /// It has or had a lease, so a running program probably owns it.
+    Leased,
+    /// Its lease has ended. Without the lease, the key would never expire.
+    LeaseEnded,
+    /// It belongs to a lock or an election. Deleting it would admit a second holder, and creating
+    /// it would block all contenders.
+    Lock,
+}
+
+/// The start of a saved plan. `docs/formats.md` specifies the file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Header {
+    /// Always [`Header::FORMAT`].
+    #[serde(rename = "raft_kv_plan")]
+    pub format: u32,
+    /// The cluster incarnation. The conditions of the steps mean nothing in another cluster.
+    pub cluster: Incarnation,
+    /// What the plan is for, such as `Undo revision 17`.
+    pub title: String,
+    /// The number of steps.
+    pub steps: u64,
+}
+
+impl Header {
+    /// The version of the file format.
+    pub const FORMAT: u32 = 1;
+
+    /// The line before the header, with [`Progress::finished`]. It has a fixed length, so that it
+    /// can be overwritten.
+    pub fn progress_line(finished: u64) -> String {
+        format!("{finished:<20}\n")
+    }
+}
+
+impl Step {
+    /// What the plan does to the key.
+    pub fn action(&self) -> Action {
+        match (self.skip, &self.old, &self.new) {
+            (Some(reason), ..) => Action::Skip(reason),
+            _ if self.is_conflict => Action::Overwrite,
+            (_, None, _) => Action::Delete,
+            (_, _, None) => Action::Create,
+            _ => Action::Change,
+        }
+    }
+
+    /// What has happened to the key, as a participle.
+    pub fn cause(&self) -> &'static str {
+        match (&self.old, &self.new) {
+            (None, _) => "created",
+            (_, None) => "deleted",
+            _ => "changed",
+        }
+    }
+
+    /// The approximate memory in bytes.
+    pub fn size(&self) -> usize {
+        let items = self.old.iter().chain(&self.new);
+        2 * size_of::<Self>() + self.key.len() + items.map(Item::size).sum::<usize>()
+    }
+
+    /// The lease that must still exist for the key to be written.
+    fn needed_lease(&self) -> Option<LeaseId> {
+        self.old.as_ref().filter(|_| self.skip.is_none())?.lease
+    }
+
+    /// What the condition and the write add to the size of a transaction.
+    fn txn_bytes(&self) -> u64 {
+        let value = self.old.as_ref().and_then(|item| item.value.as_ref());
+        (2 * self.key.len() + value.map_or(0, |value| value.len())) as u64
+    }
+}
+
+/// Whether two versions agree in all that a plan can put back.
+fn is_same(one: &Option<Item>, other: &Option<Item>) -> bool {
+    let [one, other] = [one, other].map(|it| it.as_ref().map(|item| (&item.value, item.lease)));
+    one == other
+}
+
+/// How full a transaction is.
+#[derive(Clone, Copy, Debug, Default)]
+struct Load {
+    operations: u64,
+    bytes: u64,
+}
+
+impl Load {
+    /// Adds `step`. Returns `false` if it does not fit, and so starts the next transaction.
+    fn add(&mut self, step: &Step, limits: TxnLimits) -> bool {
+        let bytes = step.txn_bytes();
+        let fits = self.operations == 0
+            || (self.operations < limits.operations_max && self.bytes + bytes <= limits.bytes_max);
+        let before = if fits { *self } else { Self::default() };
+        *self = Self { operations: before.operations + 1, bytes: before.bytes + bytes };
+        fits
+    }
+}
+
+impl Action {
+    /// The action in one word.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Overwrite => "overwrite",
+            Self::Delete => "delete",
+            Self::Change => "change",
+            Self::Skip(Skip::Conflict) => "conflict",
+            Self::Skip(_) => "skip",
+            Self::Create => "create",
+        }
+    }
+}
+
+impl fmt::Display for Skip {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Conflict => "it has a later change",
+            Self::Changed => "it has changed since the preview",
+            Self::TooLarge => "its value is too large",
+            Self::Leased => "it has or had a lease",
+            Self::LeaseEnded => "its lease has ended",
+            Self::Lock => "it belongs to a lock or an election",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

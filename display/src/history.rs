@@ -1,0 +1,281 @@
+//! Folds changes into rows, so that what an operator did at once is one row, and one undo.
+//!
+//! A row is a revision, a quick run of deletes in one folder, or the deletion of a Kubernetes
+//! namespace. That takes many revisions. Its first only marks the namespace, and an undo that left
+//! the mark would make Kubernetes delete everything again.
+
+use crate::escape;
+use crate::value::{Value, diff};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::client::plan::{Filter, Goal, NAMESPACES, Selection, Step, namespace_of};
+use raft_kv_core::id::Revision;
+use raft_kv_core::store::changes::StampedChange;
+use raft_kv_core::store::range::{Item, KeyRange};
+use raft_kv_core::store::stamp::Stamp;
+use raft_kv_core::time::UnixTime;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// The longest pause within a run of deletes.
+const RUN_PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// How many rows may wait behind a namespace whose deletion has not ended.
+const WAITING_MAX: usize = 100_000;
+
+/// Some changes that belong together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Row {
+    pub first: Revision,
+    pub last: Revision,
+    /// The stamp of the first revision.
+    pub stamp: Stamp,
+    /// The only key, or else the folder that contains all of them.
+    pub name: Bytes,
+    pub puts: u64,
+    pub deletes: u64,
+    /// What a single put has written.
+    pub detail: Option<String>,
+    /// The namespace that these changes delete. `name` is then its key.
+    pub namespace: Option<Bytes>,
+    /// Whether that deletion may go on after `last`.
+    pub is_unfinished: bool,
+    /// The time of the last revision.
+    pub last_time: UnixTime,
+}
+
+impl Row {
+    /// The row of one change, unless `filter` rejects it. A change that [marks a
+    /// namespace](marks_namespace) must have its previous item.
+    pub fn of(change: &StampedChange, filter: &Filter) -> Option<Self> {
+        let StampedChange { item, previous, stamp } = change;
+        let is_start = marks_namespace(item) && !previous.as_ref().is_some_and(marks_namespace);
+        let is_accepted = match is_start {
+            true => Filter { deletes_only: false, ..filter.clone() }.accepts(change),
+            false => filter.accepts(change),
+        };
+        is_accepted.then(|| Self {
+            first: item.mod_revision,
+            last: item.mod_revision,
+            stamp: stamp.clone(),
+            name: Bytes::copy_from_slice(&item.key),
+            puts: item.value.is_some().into(),
+            deletes: item.value.is_none().into(),
+            detail: None,
+            namespace: namespace_of(&item.key).filter(|_| is_start).map(Bytes::copy_from_slice),
+            is_unfinished: false,
+            last_time: stamp.time,
+        })
+    }
+
+    /// Whether this is one change to one key.
+    pub fn is_single(&self) -> bool {
+        self.puts + self.deletes == 1
+    }
+
+    /// Whether this is the last change of the deletion of a namespace.
+    pub fn removes_namespace(&self) -> bool {
+        (self.puts, self.deletes) == (0, 1) && self.name.starts_with(NAMESPACES)
+    }
+
+    /// Adds the changes of a `later` row.
+    pub fn merge(&mut self, later: &Self) {
+        if self.namespace.is_none() || self.first == later.first {
+            let shared = self.name.iter().zip(later.name.iter()).take_while(|(a, b)| a == b);
+            self.name = self.name.slice(0..folder_length(&self.name[..shared.count()]));
+            self.namespace = None;
+        }
+        (self.last, self.last_time, self.detail) = (later.last, later.last_time, None);
+        (self.puts, self.deletes) = (self.puts + later.puts, self.deletes + later.deletes);
+    }
+
+    /// What has happened, with names relative to the folder of `prefix`.
+    pub fn title(&self, prefix: &[u8]) -> String {
+        let name = self.name.strip_prefix(&prefix[..folder_length(prefix)]).unwrap_or(&self.name);
+        let verb = match (self.puts, self.deletes) {
+            (_, 0) => "Put",
+            (0, _) => "Deleted",
+            _ => "Changed",
+        };
+        match (self.namespace.as_deref().map(escape::label), self.puts + self.deletes) {
+            (Some(name), _) if self.deletes < 2 => format!("Deleted namespace {name}"),
+            (Some(name), _) => format!("Deleted namespace {name}, with {} keys", self.deletes),
+            (_, 1) if name.is_empty() => format!("{verb} {}", escape::label(&self.name)),
+            (_, 1) => format!("{verb} {}", escape::label(name)),
+            (_, count) if name.is_empty() => format!("{verb} {count} keys"),
+            (_, count) => format!("{verb} {count} keys in {}", escape::label(name)),
+        }
+    }
+
+    /// What takes this row back, if it is from a history of `keys` with `filter`.
+    pub fn undo(&self, keys: KeyRange, filter: &Filter) -> Selection {
+        let goal =
+            Goal::Undo { first: self.first, last: (!self.is_unfinished).then_some(self.last) };
+        if self.namespace.is_none() {
+            return Selection { filter: filter.clone(), ..Selection::new(goal, keys) };
+        }
+        let filter = Filter { namespace: self.namespace.clone(), ..Filter::default() };
+        let keys = KeyRange::Prefix(filter.prefix());
+        Selection { filter, ..Selection::new(goal, keys) }
+    }
+
+    /// Whether this and the `next` revision belong to one run of deletes.
+    pub fn continues_with(&self, next: &Self) -> bool {
+        let [ours, theirs] = [self, next].map(|row| &row.name[..folder_length(&row.name)]);
+        (self.puts, next.puts, next.deletes) == (0, 0, 1)
+            && (self.is_single() || self.first < self.last)
+            && (ours, &self.stamp.author) == (theirs, &next.stamp.author)
+            && self.last_time > UnixTime(0)
+            && next.last_time - self.last_time <= RUN_PAUSE_MAX
+    }
+}
+
+/// Folds rows that arrive oldest first.
+#[derive(Debug, Default)]
+pub struct Rows {
+    rows: VecDeque<Row>,
+    /// The revision that may get further changes, and the one before it.
+    current: Option<Row>,
+    previous: Revision,
+    /// The namespaces that are being deleted, with the first revisions of their rows.
+    open: BTreeMap<Bytes, Revision>,
+}
+
+impl Rows {
+    /// Adds a change, or a whole revision.
+    pub fn push(&mut self, row: Row) {
+        match &mut self.current {
+            Some(current) if current.first == row.first => current.merge(&row),
+            current => current.replace(row).into_iter().for_each(|whole| self.fold(whole)),
+        }
+    }
+
+    /// Removes the oldest row, if it is complete.
+    pub fn pop(&mut self) -> Option<Row> {
+        let is_open = self.is_open(self.rows.front()?);
+        (self.rows.len() > if is_open { WAITING_MAX } else { 1 }).then(|| self.take())?
+    }
+
+    /// Returns the remaining rows.
+    pub fn finish(mut self) -> Vec<Row> {
+        self.current.take().into_iter().for_each(|whole| self.fold(whole));
+        std::iter::from_fn(|| self.take()).collect()
+    }
+
+    fn take(&mut self) -> Option<Row> {
+        let row = self.rows.pop_front()?;
+        Some(Row { is_unfinished: self.is_open(&row), ..row })
+    }
+
+    fn is_open(&self, row: &Row) -> bool {
+        row.namespace.as_ref().is_some_and(|name| self.open.get(name) == Some(&row.first))
+    }
+
+    fn fold(&mut self, row: Row) {
+        let previous = std::mem::replace(&mut self.previous, row.last);
+        let namespace = namespace_of(&row.name).map(Bytes::copy_from_slice).unwrap_or_default();
+        if let Some(first) = self.open.get(&namespace).filter(|_| row.namespace.is_none())
+            && let Ok(index) = self.rows.binary_search_by_key(first, |it| it.first)
+            // Kubernetes changes one key at a time, so this is no undo of the deletion.
+            && row.is_single()
+        {
+            self.rows[index].merge(&row);
+            if row.removes_namespace() {
+                self.open.remove(&namespace);
+            }
+        } else if let Some(run) = self.rows.back_mut()
+            && run.last == previous
+            && run.continues_with(&row)
+        {
+            run.merge(&row);
+        } else {
+            if row.puts > 1 && NAMESPACES.starts_with(&row.name) {
+                // This may have removed the marks.
+                self.open.clear();
+            }
+            self.open.extend(row.namespace.clone().map(|name| (name, row.first)));
+            self.rows.push_back(row);
+        }
+    }
+}
+
+/// The length of `key` up to and including its last `/`.
+pub fn folder_length(key: &[u8]) -> usize {
+    key.iter().rposition(|byte| *byte == b'/').map_or(0, |index| index + 1)
+}
+
+/// Whether `item` is a Kubernetes namespace that is being deleted.
+pub fn marks_namespace(item: &Item) -> bool {
+    item.key.starts_with(NAMESPACES) && Value::of(item).is_terminating()
+}
+
+/// A warning, if Kubernetes will delete what `step` puts back.
+pub fn futility(step: &Step) -> Option<String> {
+    let is_futile = step.skip.is_none() && Value::of(step.old.as_ref()?).is_terminating();
+    is_futile.then(|| {
+        format!(
+            "{} was already marked for deletion, so Kubernetes will delete it again; also take \
+             back the earlier change that set its deletionTimestamp",
+            escape::label(&step.key)
+        )
+    })
+}
+
+/// What a put has written, on one line: the first changed field, or else the start of the value.
+pub fn detail(new: Value<'_>, previous: Option<Value<'_>>) -> String {
+    let change = previous.and_then(|previous| diff::summary(previous, new));
+    change.unwrap_or_else(|| new.preview()).replace(['\n', '\t'], " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MARKED: &str = r#"{"metadata":{"deletionTimestamp":"2027-01-01T00:00:00Z"}}"#;
+
+    /// The rows of changes that are given as a revision, a key and a value. Revisions are 100 ms
+    /// apart.
+    fn rows(changes: &[(u64, &str, Option<&str>)], filter: &Filter) -> Vec<String> {
+        let (mut rows, mut items, mut done) = (Rows::default(), BTreeMap::new(), Vec::new());
+        for &(revision, key, value) in changes {
+            let item = Item {
+                key: format!("/registry/{key}").into(),
+                value: value.map(Bytes::from),
+                create_revision: Revision(1),
+                mod_revision: Revision(revision),
+                version: 1,
+                lease: None,
+            };
+            let stamp = Stamp { time: UnixTime(revision * 100_000), author: None };
+            let change = StampedChange { previous: items.insert(key, item.clone()), item, stamp };
+            Row::of(&change, filter).into_iter().for_each(|row| rows.push(row));
+            done.extend(rows.pop());
+        }
+        let text = |row: Row| format!("{}..{} {}", row.first, row.last, row.title(b"/registry/"));
+        done.into_iter().chain(rows.finish()).map(text).collect()
+    }
+
+    #[test]
+    fn a_revision_or_a_quick_run_of_deletes_is_one_row() {
+        let deletes = [(2, "a/x/1"), (2, "a/y/1"), (3, "a/2"), (4, "a/3"), (9, "a/4"), (10, "b/1")];
+        let found = rows(&deletes.map(|(at, key)| (at, key, None)), &Filter::default());
+        assert_eq!(found[..2], ["2..2 Deleted 2 keys in a/", "3..4 Deleted 2 keys in a/"]);
+        assert_eq!(found[2..], ["9..9 Deleted a/4", "10..10 Deleted b/1"]);
+    }
+
+    #[test]
+    fn the_deletion_of_a_namespace_is_one_row_from_its_mark_on() {
+        let changes = [
+            (2, "namespaces/shop", Some(MARKED)),
+            (3, "pods/other/a", None),
+            (4, "pods/shop/a", None),
+            (5, "namespaces/shop", Some(MARKED)),
+            (6, "namespaces/shop", None),
+            (7, "pods/shop/b", None),
+        ];
+        for deletes_only in [false, true] {
+            let found = rows(&changes, &Filter { deletes_only, ..Filter::default() });
+            assert_eq!(found[0], "2..6 Deleted namespace shop, with 2 keys");
+            assert_eq!(found[1..], ["3..3 Deleted pods/other/a", "7..7 Deleted pods/shop/b"]);
+        }
+    }
+}
