@@ -137,7 +137,7 @@ impl Model {
         &self.revisions[revision.0 as usize].1
     }
 
-    fn stamp(&self, revision: Revision) -> &Stamp {
+    pub(crate) fn stamp(&self, revision: Revision) -> &Stamp {
         &self.revisions[revision.0 as usize].2
     }
 

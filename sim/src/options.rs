@@ -314,6 +314,8 @@ pub struct StoreOptions {
     pub contenders: u8,
     /// Adds a client that reads ranges in pages, and one that archives the log.
     pub has_readers: bool,
+    /// Adds an operator who undoes and reverts the changes of the others.
+    pub has_undoer: bool,
     /// Maximum time between two actions of a client.
     pub think_max: Duration,
     /// Probability that a watch client acknowledges its responses when it acts.
@@ -504,6 +506,7 @@ impl Options {
         workload.patient_ppm = random.pick(&[0, 300_000, 700_000]);
         let Some(store) = &mut workload.store else { return self };
         store.has_readers = focus != Focus::Coordination && random.chance(600_000);
+        store.has_undoer = store.clients > 0 && self.seed % 2 == 1;
         if focus == Focus::Coordination || (focus != Focus::Store && random.chance(300_000)) {
             store.contenders = random.pick(&[2, 3, 3, 4]);
             // Each may leave its key behind, and the next then waits for that lease to expire.
@@ -559,6 +562,7 @@ impl Options {
             capacity_bytes: random.pick(&[None, None, Some(6_000), Some(1_500), Some(3_000)]),
             contenders: 0,
             has_readers: false,
+            has_undoer: false,
             has_auth: false,
             fuzz: None,
         });

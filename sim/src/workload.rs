@@ -20,6 +20,7 @@ pub(crate) mod renewer;
 pub(crate) mod requests;
 pub(crate) mod scripted_watcher;
 pub(crate) mod store_client;
+pub(crate) mod undoer;
 pub(crate) mod visitor;
 pub(crate) mod watch_client;
 

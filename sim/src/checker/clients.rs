@@ -2,6 +2,7 @@
 
 use crate::checker::archive::Archive;
 use crate::checker::locks::{LockReport, is_in_queue};
+use crate::checker::plans::{PlanReport, Plans};
 use crate::checker::state::Reference;
 use crate::checker::watches::Cursor;
 use crate::checker::{Check, CheckFailure, Checker, Exemption, Property, ensure};
@@ -36,6 +37,7 @@ pub(crate) enum Report {
     Locked(LeaseId, Place),
     Unlocking(LeaseId),
     Lock(LockReport),
+    Plan(PlanReport),
     /// The client believes this until one of these watches delivers a change.
     Waiting(Vec<WatchId>, LockReport),
     /// A write that has certainly not been executed was refused because of the caller's token.
@@ -62,6 +64,7 @@ pub(super) struct Clients {
     leases: BTreeMap<LeaseId, Instant>,
     /// The client that was told it holds the lock, until it unlocks or its lease ends.
     holder: Option<(LeaseId, Place)>,
+    plans: Plans,
 }
 
 impl Checker {
@@ -88,6 +91,7 @@ impl Checker {
             && is_executed
         {
             self.order.on_executed(model.last(), command, sometimes)?;
+            self.clients.plans.on_executed(write, model, sometimes)?;
             ensure(self.clients.close_call(caller, write), Property::ExactlyOnce, || {
                 format!(
                     "entry {} executes a call that has taken effect before, or was reported as not \
@@ -201,6 +205,7 @@ impl Clients {
                     format!("the pages of {range:?} add up to {result:?}, expected {expected:?}")
                 });
             }
+            Report::Plan(report) => return self.plans.on_report(report, model, sometimes),
             Report::Archived(archive, moment) => {
                 return archive.check(moment, reference, sometimes);
             }

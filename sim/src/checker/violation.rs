@@ -76,7 +76,8 @@ pub enum Property {
     /// With a healthy quorum, a client that knows all nodes is served in bounded time, and a node
     /// that cannot apply entries does not keep its clients.
     Availability,
-    /// A node's undo history has the changes of the model, and loses none without a fault.
+    /// A node's undo history has the changes of the model, and loses none without a fault. An
+    /// undo or a revert plans what the model does, and writes only what its preview has shown.
     Undo,
 }
 

@@ -21,6 +21,7 @@ use crate::workload::observer::Observer;
 use crate::workload::renewer::Renewer;
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use crate::workload::store_client::{Role, StoreClient};
+use crate::workload::undoer::Undoer;
 use crate::workload::visitor::Visitor;
 use crate::workload::watch_client::WatchClient;
 use raft_kv_core::id::{NodeId, Ticket};
@@ -52,6 +53,7 @@ pub(super) enum Client {
     Archiver(Box<Archiver>),
     Visitor(Box<Visitor>),
     Renewer(Box<Renewer>),
+    Undoer(Box<Undoer>),
 }
 
 impl Client {
@@ -65,6 +67,7 @@ impl Client {
             | Self::Lister(_)
             | Self::Archiver(_)
             | Self::Visitor(_)
+            | Self::Undoer(_)
             | Self::Renewer(_) => None,
         }
     }
@@ -88,7 +91,8 @@ impl Clients {
             .chain((store.contenders > 0).then(|| Client::Observer(Observer::new(timeout).into())))
             .chain(store.has_readers.then(|| Client::Lister(Lister::new(timeout).into())))
             .chain(store.has_readers.then(|| Client::Archiver(Archiver::new(timeout).into())))
-            .chain(has_renewer.then(|| Client::Renewer(Renewer::new(timeout).into())));
+            .chain(has_renewer.then(|| Client::Renewer(Renewer::new(timeout).into())))
+            .chain(store.has_undoer.then(|| Client::Undoer(Undoer::new(timeout).into())));
         Self {
             connections: Connections::default(),
             others: others.collect(),
@@ -158,6 +162,7 @@ impl Sim {
                 Client::Watch(it) => it.poll(&mut cx),
                 Client::Lock(it) => it.poll(&mut cx),
                 Client::Observer(it) => it.poll(&mut cx),
+                Client::Undoer(it) => it.poll(&mut cx),
                 Client::Lister(it) => it.poll(&mut cx),
                 Client::Archiver(it) => it.poll(&mut cx),
                 Client::Visitor(it) => it.poll(&mut cx),

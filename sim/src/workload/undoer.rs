@@ -1,0 +1,145 @@
+//! An operator who takes changes back while the other clients go on, and is often interrupted.
+
+use crate::checker::{PlanReport, Report};
+use crate::client::{Api, Context, Requester};
+use crate::sometimes::Point;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::client::Call;
+use raft_kv_core::client::plan::{Filter, Goal, Planner, Selection, Step, Writer};
+use raft_kv_core::error::Error;
+use raft_kv_core::id::Revision;
+use raft_kv_core::request::{Request, Response, TxnLimits};
+use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::store::stamp::Author;
+use raft_kv_core::time::Instant;
+use std::time::Duration;
+
+/// A plan is given up after this many refusals, because the store may stay full.
+const REFUSALS_MAX: u32 = 8;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Undoer {
+    requester: Requester,
+    plan: Option<Plan>,
+    due_at: Instant,
+}
+
+#[derive(Clone, Debug)]
+struct Plan {
+    selection: Selection,
+    limits: TxnLimits,
+    planner: Planner,
+    steps: Vec<Step>,
+    /// Set once the planner has finished.
+    writer: Option<Writer>,
+    is_interrupted: bool,
+    refusals: u32,
+}
+
+impl Undoer {
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self { requester: Requester::new(Api::Native, timeout), plan: None, due_at: Instant(0) }
+    }
+
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
+        if cx.is_stopped {
+            return self.requester.cancel(cx);
+        }
+        let think_max = cx.options.timing.election_timeout_min;
+        if self.requester.is_idle() && cx.is_due(self.due_at) {
+            self.plan = self.plan.take().or_else(|| Plan::choose(cx));
+            let Some(request) = self.plan.as_mut().and_then(|plan| plan.next_request(cx)) else {
+                (self.plan, self.due_at) = (None, cx.pause(think_max * 4));
+                return;
+            };
+            let is_cut = matches!(request, Request::Write { .. }) && cx.random.chance(300_000);
+            let deadline = if is_cut { cx.random_deadline() } else { Instant::MAX };
+            self.requester.start(cx, Call::new(request, deadline));
+        }
+        let Some(response) = self.requester.poll(cx) else { return };
+        self.due_at = cx.pause(if response.is_ok() { think_max / 8 } else { think_max * 2 });
+        self.plan.take_if(|plan| !plan.on_response(response, cx));
+    }
+}
+
+impl Plan {
+    fn choose(cx: &mut Context<'_>) -> Option<Self> {
+        let (replica, random) = (cx.random_replica()?, &mut *cx.random);
+        let (store, reach) = (replica.store(), random.pick(&[3, 10, 40]));
+        let now = store.revision().0;
+        let at = Revision(random.between(now.saturating_sub(reach).max(1), now));
+        let goal = match random.below(5) {
+            0 => Goal::Revert(at),
+            1 => Goal::RevertToState(at),
+            2 => Goal::Undo { first: at, last: None },
+            _ => Goal::Undo { first: at, last: Some(Revision(random.between(at.0, now))) },
+        };
+        let author = store.changes_after(at).flatten().next().and_then(|it| it.stamp.author);
+        let filter = Filter {
+            // The history of the single-key clients must have every write to their keys.
+            patterns: ["a*", "b*", "c", "lock*"].map(Bytes::from).to_vec(),
+            excluded: random.pick(&[vec![], vec![], vec!["a/*".into()], vec!["b".into()]]),
+            user: match author.as_deref() {
+                Some(Author::User(name)) if random.chance(500_000) => Some(name.to_string()),
+                _ => None,
+            },
+            deletes_only: random.chance(150_000),
+            namespace: None,
+        };
+        let split = vec![KeyRange::Prefix("a".into()), KeyRange::Key("b".into())];
+        let all = vec![KeyRange::Prefix(Bytes::new())];
+        let ranges = if random.chance(200_000) { split } else { all };
+        let (overwrites, includes_leased) = (random.chance(300_000), random.chance(500_000));
+        let selection = Selection { goal, ranges, filter, overwrites, includes_leased };
+        let mut limits = replica.status().txn_limits;
+        limits.operations_max = limits.operations_max.min(random.pick(&[1, 2, 128]));
+        // The size of a step depends on the platform, and the run must not.
+        let planner = Planner::new(selection.clone(), limits, random.pick(&[0, usize::MAX]));
+        cx.report(Report::Plan(PlanReport::Started));
+        let (steps, writer) = (Vec::new(), None);
+        Some(Self { selection, limits, planner, steps, writer, is_interrupted: false, refusals: 0 })
+    }
+
+    /// Returns `None` once the plan is finished.
+    fn next_request(&mut self, cx: &mut Context<'_>) -> Option<Request> {
+        if let Some(read) = self.planner.next_read() {
+            return Some(read.into());
+        }
+        let writer = self.writer.get_or_insert_with(|| {
+            let (selection, steps) = (self.selection.clone().into(), self.steps.clone());
+            cx.report(Report::Plan(PlanReport::Previewed(selection, self.limits, steps)));
+            Writer::new(self.limits, 0)
+        });
+        let request = writer.next_request(|index| self.steps.get(index as usize).cloned());
+        cx.report(Report::Plan(match &request {
+            Some(Request::Write { write, .. }) => PlanReport::Sent(write.clone()),
+            Some(_) => return request,
+            None => PlanReport::Finished { was_interrupted: self.is_interrupted },
+        }));
+        request
+    }
+
+    /// Returns whether the plan goes on.
+    fn on_response(&mut self, response: Response, cx: &mut Context<'_>) -> bool {
+        let Some(writer) = &mut self.writer else {
+            let Ok(part) = self.planner.on_response(response) else { return false };
+            cx.sometimes.hit_if(!part.is_empty() && !self.steps.is_empty(), Point::PlanInParts);
+            self.steps.extend(part);
+            return true;
+        };
+        match writer.on_response(response) {
+            Ok(skipped) => cx.report(Report::Plan(PlanReport::Skipped(skipped))),
+            Err(error) => {
+                let is_full = matches!(error, Error::QuotaExceeded { .. });
+                cx.sometimes.hit_if(is_full, Point::PlanAtQuota);
+                self.is_interrupted = true;
+                self.refusals += u32::from(error != Error::OutcomeUnknown);
+                // The CLI starts again from its file, and the page keeps its writer.
+                if cx.random.chance(500_000) {
+                    *writer = Writer::new(self.limits, writer.progress().finished);
+                }
+            }
+        }
+        self.refusals < REFUSALS_MAX
+    }
+}
