@@ -39,13 +39,22 @@ pub struct Row {
     pub namespace: Option<Bytes>,
     /// Whether that deletion may go on after `last`.
     pub is_unfinished: bool,
-    /// The time of the last revision.
-    pub last_time: UnixTime,
+    last_time: UnixTime,
+    /// What has become of namespaces, even by changes that the filter hides.
+    phases: Vec<(Bytes, Phase)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Active,
+    Terminating,
+    Gone,
 }
 
 impl Row {
     /// The row of one change, unless `filter` rejects it. A change that [marks a
-    /// namespace](marks_namespace) must have its previous item.
+    /// namespace](marks_namespace) must have its previous item. A rejected change to a namespace
+    /// gives a [hidden](Row::is_hidden) row, because it may end a deletion.
     pub fn of(change: &StampedChange, filter: &Filter) -> Option<Self> {
         let StampedChange { item, previous, stamp } = change;
         let is_start = marks_namespace(item) && !previous.as_ref().is_some_and(marks_namespace);
@@ -53,18 +62,30 @@ impl Row {
             true => Filter { deletes_only: false, ..filter.clone() }.accepts(change),
             false => filter.accepts(change),
         };
-        is_accepted.then(|| Self {
+        let namespace = item.key.strip_prefix(NAMESPACES).map(Bytes::copy_from_slice);
+        let phase = match item.value {
+            Some(_) if marks_namespace(item) => Phase::Terminating,
+            Some(_) => Phase::Active,
+            None => Phase::Gone,
+        };
+        (is_accepted || (namespace.is_some() && filter.accepts_key(&item.key))).then(|| Self {
             first: item.mod_revision,
             last: item.mod_revision,
             stamp: stamp.clone(),
             name: Bytes::copy_from_slice(&item.key),
-            puts: item.value.is_some().into(),
-            deletes: item.value.is_none().into(),
+            puts: (is_accepted && item.value.is_some()).into(),
+            deletes: (is_accepted && item.value.is_none()).into(),
             detail: None,
-            namespace: namespace_of(&item.key).filter(|_| is_start).map(Bytes::copy_from_slice),
+            namespace: namespace.clone().filter(|_| is_start && is_accepted),
+            phases: Vec::from_iter(namespace.map(|name| (name, phase))),
             is_unfinished: false,
             last_time: stamp.time,
         })
+    }
+
+    /// Whether this has no change to show. [`Rows`] takes such rows, but returns none.
+    pub fn is_hidden(&self) -> bool {
+        self.puts + self.deletes == 0
     }
 
     /// Whether this is one change to one key.
@@ -74,12 +95,15 @@ impl Row {
 
     /// Whether this is the last change of the deletion of a namespace.
     pub fn removes_namespace(&self) -> bool {
-        (self.puts, self.deletes) == (0, 1) && self.name.starts_with(NAMESPACES)
+        self.puts + self.deletes <= 1 && matches!(self.phases[..], [(_, Phase::Gone)])
     }
 
     /// Adds the changes of a `later` row.
     pub fn merge(&mut self, later: &Self) {
-        if self.namespace.is_none() || self.first == later.first {
+        self.phases.extend_from_slice(&later.phases);
+        if self.is_hidden() {
+            self.name = later.name.clone();
+        } else if !later.is_hidden() && (self.namespace.is_none() || self.first == later.first) {
             let shared = self.name.iter().zip(later.name.iter()).take_while(|(a, b)| a == b);
             self.name = self.name.slice(0..folder_length(&self.name[..shared.count()]));
             self.namespace = None;
@@ -97,6 +121,7 @@ impl Row {
             _ => "Changed",
         };
         match (self.namespace.as_deref().map(escape::label), self.puts + self.deletes) {
+            (Some(name), _) if self.is_unfinished => format!("Began to delete namespace {name}"),
             (Some(name), _) if self.deletes < 2 => format!("Deleted namespace {name}"),
             (Some(name), _) => format!("Deleted namespace {name}, with {} keys", self.deletes),
             (_, 1) if name.is_empty() => format!("{verb} {}", escape::label(&self.name)),
@@ -108,8 +133,7 @@ impl Row {
 
     /// What takes this row back, if it is from a history of `keys` with `filter`.
     pub fn undo(&self, keys: KeyRange, filter: &Filter) -> Selection {
-        let goal =
-            Goal::Undo { first: self.first, last: (!self.is_unfinished).then_some(self.last) };
+        let goal = Goal::Undo { first: self.first, last: Some(self.last) };
         if self.namespace.is_none() {
             return Selection { filter: filter.clone(), ..Selection::new(goal, keys) };
         }
@@ -170,32 +194,47 @@ impl Rows {
         row.namespace.as_ref().is_some_and(|name| self.open.get(name) == Some(&row.first))
     }
 
+    /// The row of the deletion of a namespace, if that is under way.
+    fn deletion(&mut self, name: &[u8]) -> Option<&mut Row> {
+        let first = self.open.get(&Bytes::copy_from_slice(name))?;
+        let index = self.rows.binary_search_by_key(first, |row| row.first).ok()?;
+        self.rows.get_mut(index)
+    }
+
     fn fold(&mut self, row: Row) {
         let previous = std::mem::replace(&mut self.previous, row.last);
-        let namespace = namespace_of(&row.name).map(Bytes::copy_from_slice).unwrap_or_default();
-        if let Some(first) = self.open.get(&namespace).filter(|_| row.namespace.is_none())
-            && let Ok(index) = self.rows.binary_search_by_key(first, |it| it.first)
-            // Kubernetes changes one key at a time, so this is no undo of the deletion.
-            && row.is_single()
-        {
-            self.rows[index].merge(&row);
-            if row.removes_namespace() {
-                self.open.remove(&namespace);
+        // Kubernetes changes one key at a time. An undo may too, but it removes the mark.
+        let is_step = row.is_single()
+            && row.namespace.is_none()
+            && !matches!(row.phases[..], [(_, Phase::Active)]);
+        let deletion = namespace_of(&row.name).filter(|_| is_step).and_then(|it| self.deletion(it));
+        let is_absorbed = deletion.map(|deletion| deletion.merge(&row)).is_some();
+        for (name, phase) in &row.phases {
+            if let Some(deletion) = self.deletion(name).filter(|_| *phase != Phase::Active) {
+                deletion.last = row.last;
             }
-        } else if let Some(run) = self.rows.back_mut()
-            && run.last == previous
-            && run.continues_with(&row)
-        {
-            run.merge(&row);
-        } else {
-            if row.puts > 1 && NAMESPACES.starts_with(&row.name) {
-                // This may have removed the marks.
-                self.open.clear();
+            if *phase != Phase::Terminating {
+                self.open.remove(name);
             }
-            self.open.extend(row.namespace.clone().map(|name| (name, row.first)));
-            self.rows.push_back(row);
+        }
+        match self.rows.back_mut() {
+            _ if is_absorbed || row.is_hidden() => {}
+            Some(run) if run.last == previous && run.continues_with(&row) => run.merge(&row),
+            _ => {
+                self.open.extend(row.namespace.clone().map(|name| (name, row.first)));
+                self.rows.push_back(row);
+            }
         }
     }
+}
+
+/// Runs of revisions as `raft-cli undo` takes them, such as `17,20..22`.
+pub fn revisions(runs: &[(Revision, Revision)]) -> String {
+    let text = |(first, last): &(Revision, Revision)| match first == last {
+        true => first.to_string(),
+        false => format!("{first}..{last}"),
+    };
+    Vec::from_iter(runs.iter().map(text)).join(",")
 }
 
 /// The length of `key` up to and including its last `/`.
@@ -260,6 +299,21 @@ mod tests {
         let found = rows(&deletes.map(|(at, key)| (at, key, None)), &Filter::default());
         assert_eq!(found[..2], ["2..2 Deleted 2 keys in a/", "3..4 Deleted 2 keys in a/"]);
         assert_eq!(found[2..], ["9..9 Deleted a/4", "10..10 Deleted b/1"]);
+    }
+
+    #[test]
+    fn a_deletion_that_is_undone_or_never_ends_hides_no_other_change() {
+        let changes = [
+            (2, "namespaces/", Some(MARKED)),
+            (3, "namespaces/shop", Some(MARKED)),
+            (4, "namespaces/shop", Some(MARKED)),
+            (5, "namespaces/shop", Some("{}")),
+            (6, "pods/shop/b", None),
+            (7, "x", None),
+        ];
+        let found = rows(&changes, &Filter { deletes_only: true, ..Filter::default() });
+        assert_eq!(found[..2], ["2..2 Began to delete namespace ", "3..4 Deleted namespace shop"]);
+        assert_eq!(found[2..], ["6..6 Deleted pods/shop/b", "7..7 Deleted x"]);
     }
 
     #[test]

@@ -123,6 +123,8 @@ fn a_key_that_has_changed_is_skipped_unless_it_is_overwritten_and_the_exit_code_
     assert_eq!(field(&cluster, "undo 7 --yes --overwrite", "reverted"), json!([1]));
     assert_eq!(cli(&cluster, "revert k/ --revision 6").code, 2);
     assert_eq!(ok(&cluster, "list"), before);
+    ok(&cluster, "undo 9,11 --yes");
+    assert_eq!(ok(&cluster, "list --keys-only"), "k3\nk4\n");
 }
 
 #[test]

@@ -16,11 +16,12 @@ mod writer;
 pub use filter::{Filter, NAMESPACES, namespace_of};
 pub use planner::{Goal, Planner, Selection};
 pub use preview::Preview;
-pub use writer::{Progress, Writer};
+pub use writer::{Checkpoint, Progress, Writer};
 
 use crate::bytes::Bytes;
+use crate::error::Error;
 use crate::id::{Incarnation, LeaseId, Revision};
-use crate::request::TxnLimits;
+use crate::request::{Status, TxnLimits};
 use crate::store::range::Item;
 use crate::store::stamp::Stamp;
 use serde::{Deserialize, Serialize};
@@ -96,10 +97,20 @@ impl Header {
     /// The version of the file format.
     pub const FORMAT: u32 = 1;
 
-    /// The line before the header, with [`Progress::finished`]. It has a fixed length, so that it
-    /// can be overwritten.
-    pub fn progress_line(finished: u64) -> String {
-        format!("{finished:<20}\n")
+    /// Checks that a node belongs to the plan's cluster. A driver asks before each write, because
+    /// a connection may have been made anew, and the condition of an absent key holds anywhere.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] for another cluster, and [`Error::Unavailable`] for a node without one.
+    pub fn check(&self, status: &Status) -> Result<(), Error> {
+        let reason = "the plan is for another cluster, or from before a restore; check the \
+                      address, or make a new plan";
+        match status.configuration.cluster_incarnation {
+            cluster if cluster == self.cluster => Ok(()),
+            Incarnation::UNKNOWN => Err(Error::Unavailable),
+            _ => Err(Error::Invalid { reason: reason.to_owned() }),
+        }
     }
 }
 
@@ -122,6 +133,13 @@ impl Step {
             (_, None) => "deleted",
             _ => "changed",
         }
+    }
+
+    /// The step for a file: without the values that it does not write, which may be secrets.
+    pub fn stripped(mut self) -> Self {
+        let unwritten = self.old.as_mut().filter(|_| self.skip.is_some());
+        self.new.iter_mut().chain(unwritten).for_each(|item| item.value = None);
+        self
     }
 
     /// The approximate memory in bytes.

@@ -8,6 +8,7 @@ use crate::request::{StateCheckResult, Status};
 use crate::store::backups::{BackupRecord, Backups};
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, Latency};
+use crate::telemetry::mass_delete::MassDelete;
 use crate::text::size;
 use crate::time::UnixTime;
 use std::cmp::Reverse;
@@ -141,7 +142,7 @@ fn incidents(state: &ClusterState) -> Finding {
         }
         if let Some((at, delete)) = recent.mass_delete {
             let found = format!("{delete}, {} ago", span(*now - at));
-            let advice = format!("if that was a mistake, find it with {}", delete.command());
+            let advice = format!("if that was a mistake, find it with {}", MassDelete::COMMAND);
             problems.push(Level::Advice.because("", found, &advice));
         }
         restored = restored.max(recent.restored_at.map(|at| *now - at));

@@ -49,10 +49,9 @@ impl MassDeletes {
 }
 
 impl MassDelete {
-    /// The command that shows who has deleted what.
-    pub fn command(&self) -> String {
-        format!("raft-cli history --deletes --revision {}", self.since)
-    }
+    /// The command that shows who has deleted what. It does not start at `since`, because
+    /// Kubernetes marks a namespace some time before it deletes the objects.
+    pub const COMMAND: &str = "raft-cli history --deletes --no-archive";
 }
 
 impl fmt::Display for MassDelete {

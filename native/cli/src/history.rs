@@ -15,7 +15,7 @@ use raft_kv_core::request::TxnLimits;
 use raft_kv_core::store::changes::{ChangeQuery, Moment, StampedChange};
 use raft_kv_core::store::command::{History, Read};
 use raft_kv_core::time::UnixTime;
-use raft_kv_display::history::{Row, Rows, detail};
+use raft_kv_display::history::{Row, Rows, detail, revisions};
 use raft_kv_display::value::Value;
 use raft_kv_display::value::diff::{self, Mark};
 use raft_kv_net::clock::format_time;
@@ -187,13 +187,19 @@ pub(super) async fn history(
     let mut past = Past::new(client, source, Progress::new(!output.json));
     past.tolerate_outage(&keys).await;
     let (left, last) = (limit.unwrap_or(u64::MAX), Revision(0));
-    let mut list = List { output, values, filter, rows, left, last, after: None, is_cut: false };
+    let undo = UndoFlags::new(&keys, &filter, &past.args);
+    let mut list =
+        List { undo, output, values, filter, rows, left, last, after: None, is_cut: false };
     let mut query = ChangeQuery::new(keys.clone(), moment);
     query.previous = list.rows.is_some() || !(values.keys_only || output.json);
     if let Some(moment @ Moment::Time(time)) = moment {
         query.since = match past.resolve(&keys, moment).await {
             // A list needs no state. It has the later changes that are left, and names the gap.
-            Err(CliError::Other { .. }) => None,
+            Err(CliError::Other { code: "compacted", .. }) => None,
+            Err(CliError::Other { message, .. }) => {
+                warn(&format!("listing the changes by their own times, because {message}"));
+                None
+            }
             since => Some(Moment::Revision(since?)),
         };
         list.after = Some(time);
@@ -213,7 +219,7 @@ pub(super) async fn history(
         }
     }
     let rest = list.rows.take().map(Rows::finish).unwrap_or_default();
-    rest.iter().try_for_each(|row| print_row(row, &list.filter, output))?;
+    rest.iter().try_for_each(|row| print_row(row, &list.undo, output))?;
     if list.is_cut {
         output.info(&format!("there are more changes; go on with --revision {}", list.last));
     }
@@ -230,6 +236,7 @@ struct List<'a> {
     output: &'a Output,
     values: ValueArgs,
     filter: Filter,
+    undo: UndoFlags,
     after: Option<UnixTime>,
     /// Set for a summary.
     rows: Option<Rows>,
@@ -282,21 +289,26 @@ impl List<'_> {
     fn add(&mut self, change: StampedChange) -> io::Result<()> {
         let is_shown = Some(change.stamp.time) > self.after
             && (self.rows.is_some() || self.filter.accepts(&change));
-        let Some(row) = Row::of(&change, &self.filter).filter(|_| is_shown) else { return Ok(()) };
-        let is_next = row.first > self.last;
+        let Some(mut row) = Row::of(&change, &self.filter).filter(|_| is_shown) else {
+            return Ok(());
+        };
+        let is_next = row.first > self.last && !row.is_hidden();
         self.is_cut |= is_next && self.left == 0;
         if self.is_cut {
             return Ok(());
         }
-        (self.left, self.last) = (self.left - u64::from(is_next), row.first);
+        if is_next {
+            (self.left, self.last) = (self.left - 1, row.first);
+        }
         let (StampedChange { mut item, previous, stamp }, values) = (change, self.values);
         let event = event_name(&item);
         item.value.take_if(|_| values.keys_only);
         let describe = || detail(values.of(&item), previous.as_ref().map(|it| values.of(it)));
         if let Some(rows) = &mut self.rows {
-            rows.push(Row { detail: (is_next && item.value.is_some()).then(describe), ..row });
+            row.detail = (is_next && item.value.is_some()).then(describe);
+            rows.push(row);
             let mut complete = std::iter::from_fn(|| rows.pop());
-            return complete.try_for_each(|row| print_row(&row, &self.filter, self.output));
+            return complete.try_for_each(|row| print_row(&row, &self.undo, self.output));
         }
         if self.output.json {
             let mut object = stamp_as_json(json!(item), &stamp);
@@ -333,24 +345,38 @@ async fn read_versions(
     }
 }
 
-/// `17`, or `17..20`, as `undo` takes it.
-pub(super) fn span(first: Revision, last: Revision) -> String {
-    if first == last { first.to_string() } else { format!("{first}..{last}") }
+/// The flags with which `undo` selects what a history shows. Other changes can lie between the
+/// revisions of a row.
+struct UndoFlags {
+    source: String,
+    /// `None` for both a key and wider patterns, which `undo` cannot combine.
+    filter: Option<String>,
 }
 
-fn print_row(row: &Row, filter: &Filter, output: &Output) -> io::Result<()> {
-    let (first, last, title) = (row.first, row.last, row.title(b""));
-    let revisions = if row.is_unfinished { format!("{first}..") } else { span(first, last) };
-    // Other changes can lie between the revisions of a row.
-    let undo = match &row.namespace {
-        Some(name) => Some(format!("--namespace {}", quote(name))),
-        None => (row.first < row.last).then(|| {
-            let user = filter.user.as_ref().map(|it| format!(" --by {}", quote(it.as_bytes())));
-            let pattern = quote(&[&row.name[..], b"*"].concat());
-            format!("--deletes --match {pattern}{}", user.unwrap_or_default())
-        }),
+impl UndoFlags {
+    fn new(keys: &KeyRange, filter: &Filter, source: &SourceArgs) -> Self {
+        let flag = |name: &str, value: &[u8]| format!(" --{name} {}", quote(value));
+        let Filter { patterns, excluded, namespace, user, .. } = filter;
+        let is_implied = filter.prefix().starts_with(keys.start());
+        let prefix = (!is_implied).then(|| Bytes::from([keys.start(), &b"*"[..]].concat()));
+        let flags = (patterns.iter().chain(&prefix).map(|it| flag("match", it)))
+            .chain(excluded.iter().map(|it| flag("exclude", it)))
+            .chain(namespace.iter().map(|it| flag("namespace", it)))
+            .chain(user.iter().map(|it| flag("by", it.as_bytes())));
+        let is_exact = matches!(keys, KeyRange::Prefix(_)) && (is_implied || patterns.is_empty());
+        Self { source: source.flags(flag), filter: is_exact.then(|| flags.collect()) }
+    }
+}
+
+fn print_row(row: &Row, flags: &UndoFlags, output: &Output) -> io::Result<()> {
+    let (revisions, title) = (revisions(&[(row.first, row.last)]), row.title(b""));
+    let undo = |which| Some(format!("raft-cli undo {revisions} {which}{}", flags.source));
+    let detail = match (&row.namespace, &flags.filter) {
+        (Some(name), _) => undo(format!("--namespace {}", quote(name))),
+        (_, Some(filter)) if row.first < row.last => undo(format!("--deletes{filter}")),
+        _ if row.removes_namespace() => Some("its deletion may have begun earlier".to_owned()),
+        _ => row.detail.clone(),
     };
-    let detail = undo.map(|it| format!("raft-cli undo {revisions} {it}")).or(row.detail.clone());
     let object = json!({
         "first_revision": row.first,
         "last_revision": row.last,

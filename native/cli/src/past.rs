@@ -45,6 +45,13 @@ pub(super) struct SourceArgs {
 }
 
 impl SourceArgs {
+    /// The flags that select the same past. `flag` formats one with a value.
+    pub(super) fn flags(&self, flag: impl Fn(&str, &[u8]) -> String) -> String {
+        let named = [("from", &self.from), ("timeline", &self.archive.timeline)].into_iter();
+        let named = named.filter_map(|(name, value)| Some(flag(name, value.as_ref()?.as_bytes())));
+        named.chain(self.other_cluster.then(|| " --other-cluster".to_owned())).collect()
+    }
+
     /// Whether the operator has chosen a past that need not be this cluster's. Its revisions are
     /// never mixed with those of the nodes.
     pub(super) fn is_foreign(&self) -> bool {
@@ -78,7 +85,7 @@ impl<'a> Past<'a> {
         if self.args.from.is_some()
             && !self.args.other_cluster
             && let Err(failure) = self.client.request(probe.into()).await
-            && compacted_at(&failure).is_none()
+            && !matches!(&failure, ClientError::Api(error) if !error.is_retriable())
         {
             warn(&format!("reading only the archive, because of the cluster: {failure}"));
             self.args.other_cluster = true;
@@ -246,6 +253,10 @@ impl<'a> Past<'a> {
             }
             let mut changes = archive.changes(name.as_deref(), moment).await?;
             changes.warnings.drain(..).for_each(|warning| warn(&warning));
+            if self.args.is_foreign() {
+                let (name, end) = (changes.timeline(), changes.end());
+                warn(&format!("timeline {name} need not be this cluster's, and ends at {end}"));
+            }
             Ok((escape(url.as_bytes()), archive, changes))
         };
         match opened.await {

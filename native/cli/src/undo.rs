@@ -3,7 +3,7 @@
 mod file;
 
 use super::error::CliError;
-use super::history::{FilterArgs, StateArgs, key_as_json, last_change, span};
+use super::history::{FilterArgs, StateArgs, key_as_json, last_change};
 use super::output::{Output, count_keys, escape, warn};
 use super::past::{Past, SourceArgs, respond};
 use super::shared::{EXIT_IDENTITY, EXIT_OTHER};
@@ -13,11 +13,12 @@ use raft_kv_backup::Progress;
 use raft_kv_client::{Client, ClientError, Error, KeyRange, Request};
 use raft_kv_core::client::plan::{Action, Goal, Header, Preview, Selection, Skip, Step, Writer};
 use raft_kv_core::error::AuthError;
-use raft_kv_core::id::Revision;
+use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::request::{Status, TxnLimits};
 use raft_kv_core::store::changes::Moment;
+use raft_kv_core::store::command::Read;
 use raft_kv_core::time::UnixTime;
-use raft_kv_display::history::futility;
+use raft_kv_display::history::{futility, revisions};
 use raft_kv_net::clock::parse_time;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
@@ -46,10 +47,10 @@ and the saved plan are as for that command.";
 #[derive(Args, Debug)]
 pub(super) struct UndoArgs {
     /// A revision, FIRST..LAST with both included, or FIRST.. until now. Either end can be a time:
-    /// RFC 3339, or a duration before now, such as 10m
+    /// RFC 3339, or a duration before now, such as 10m. Several revisions and ranges take commas
     #[arg(value_name = "REVISION[..REVISION]", value_parser = parse_span)]
-    #[arg(required_unless_present = "resume")]
-    span: Option<(Moment, Option<Moment>)>,
+    #[arg(required_unless_present = "resume", value_delimiter = ',')]
+    span: Vec<(Moment, Option<Moment>)>,
     /// Put keys back even if they have later changes
     #[arg(long)]
     overwrite: bool,
@@ -109,22 +110,28 @@ fn parse_span(text: &str) -> Result<(Moment, Option<Moment>), String> {
 pub(super) async fn undo(args: UndoArgs, client: &Client, output: &Output) -> Result<(), CliError> {
     let UndoArgs { span, overwrite, resume, plan, filter, source } = args;
     let run = Run::new(plan, client, output).await?;
-    let Some((since, last)) = span else {
-        return run.finish(PlanFile::open(&resume.unwrap_or_default())?).await;
-    };
-    let (command, filter) = (format!("{:?}", (span, overwrite, &filter, &source)), filter.filter());
+    if let Some(path) = resume {
+        return run.finish(PlanFile::open(&path)?).await;
+    }
+    let command = format!("{:?}", (&span, overwrite, &filter, &source));
+    let mut filter = filter.filter();
     let select = async |past: &mut Past<'_>| {
         let keys = KeyRange::Prefix(filter.prefix());
         let mut resolve = async |moment| match moment {
             Moment::Revision(revision) => Ok(revision),
             time => past.resolve(&keys, time).await,
         };
-        let first = resolve(since).await?.next();
-        let last = if let Some(last) = last { Some(resolve(last).await?) } else { None };
-        if last.is_some_and(|last| last < first) {
-            let advice = "give its earlier end first, or look it up with raft-cli history";
-            return Err(CliError::usage(format!("that range has no revision; {advice}")));
+        let (runs, endless) = (&mut filter.revisions, Revision(u64::MAX));
+        for (since, last) in span {
+            let first = resolve(since).await?.next();
+            let last = if let Some(last) = last { resolve(last).await? } else { endless };
+            if last < first || runs.last().is_some_and(|run| first <= run.1) {
+                let advice = "give the earliest revision or time first";
+                return Err(CliError::usage(format!("a range is empty or out of order; {advice}")));
+            }
+            runs.push((first, last));
         }
+        let (first, last) = (runs[0].0, runs.last().map(|run| run.1).filter(|it| *it < endless));
         let selection = Selection::new(Goal::Undo { first, last }, keys);
         Ok(Selection { filter, overwrites: overwrite, ..selection })
     };
@@ -163,6 +170,8 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     async fn new(args: PlanArgs, client: &'a Client, output: &'a Output) -> Result<Self, CliError> {
+        // Any node has a status, but only one of a working cluster answers a read.
+        let _ = respond(client, Read::Lease { id: LeaseId(1), keys: false }.into()).await?;
         Ok(Self { args, client, output, status: client.call(Request::Status).await? })
     }
 
@@ -177,7 +186,11 @@ impl<'a> Run<'a> {
         let dir = self.args.plan_dir.clone().unwrap_or_else(file::default_dir);
         let path = file::path(&dir, cluster, (command, leased));
         if path.exists() {
-            warn(&format!("going on with the plan {}; for a new one, delete it", path.display()));
+            warn(&format!(
+                "going on with the saved plan {}, which lacks the changes made since; for those, \
+                 run the command again afterwards",
+                path.display()
+            ));
             return PlanFile::open(&path);
         }
         for other in file::unfinished(&dir, cluster) {
@@ -197,12 +210,7 @@ impl<'a> Run<'a> {
 
     /// Shows what is left of a plan, asks, and writes it.
     async fn finish(&self, mut plan: PlanFile) -> Result<(), CliError> {
-        if plan.header.cluster != self.status.configuration.cluster_incarnation {
-            let message = "the plan is for another cluster, or from before a restore; check \
-                           --cluster, or make a new plan";
-            let (code, message) = ("cluster_mismatch", message.to_owned());
-            return Err(CliError::Other { code, message, exit_code: EXIT_IDENTITY });
-        }
+        check_cluster(&plan.header, &self.status)?;
         let preview = self.preview(&mut plan)?;
         if self.args.dry_run {
             return Ok(());
@@ -221,7 +229,8 @@ impl<'a> Run<'a> {
         let mut writer = Writer::new(self.status.txn_limits, plan.finished);
         match self.write(&mut plan, &mut writer, preview.writes()).await {
             Err(CliError::Request(failure)) => {
-                let (done, all) = (writer.progress().keys, count_keys(preview.writes()));
+                let (done, all) =
+                    (writer.progress().keys, count_keys(preview.writes()) + &made_at(&writer));
                 let message =
                     format!("stopped after {done} of {all} ({failure}); then {}", plan.advice());
                 return Err(CliError::reworded(&failure, message));
@@ -280,6 +289,7 @@ impl<'a> Run<'a> {
             failure.map_or(Ok(()), Err)?;
             let Some(request) = request else { return Ok(()) };
             plan.record(writer.progress().finished)?;
+            check_cluster(&plan.header, &self.client.call(Request::Status).await?)?;
             let response = respond(self.client, request).await?;
             for step in writer.on_response(response).map_err(ClientError::Api)? {
                 progress.erase();
@@ -298,11 +308,7 @@ impl<'a> Run<'a> {
     /// Prints the result. It is an error if keys were left that the operator has asked for.
     fn report(&self, preview: &Preview, writer: &Writer) -> Result<(), CliError> {
         let (progress, count) = (writer.progress(), |it| preview.count(Action::Skip(it)));
-        let mut done = format!("put back {}", count_keys(progress.keys));
-        if let Some((first, last)) = progress.revisions {
-            let plural = if first == last { "" } else { "s" };
-            done += &format!(" at revision{plural} {}", span(first, last));
-        }
+        let mut done = format!("put back {}{}", count_keys(progress.keys), made_at(writer));
         let skips = [
             (count(Skip::Conflict), "with later changes"),
             (progress.skipped, "that changed after the preview"),
@@ -325,10 +331,9 @@ impl<'a> Run<'a> {
             has_left.then_some((Error::ConditionFailed { revision: None }, advice))
         };
         if self.output.json || failure.is_none() {
-            let (first, last) = progress.revisions.unzip();
             let result = json!({
-                "first_revision": first,
-                "revision": last,
+                "revisions": revisions(writer.revisions()),
+                "revision": writer.revisions().last().map(|run| run.1),
                 "reverted": progress.keys,
                 "transactions": progress.transactions,
                 "skipped": skips.iter().map(|(count, _)| count).sum::<u64>(),
@@ -337,6 +342,24 @@ impl<'a> Run<'a> {
         }
         let Some((error, advice)) = failure else { return Ok(()) };
         Err(CliError::reworded(&error.into(), format!("{done}; {advice}")))
+    }
+}
+
+fn check_cluster(header: &Header, status: &Status) -> Result<(), CliError> {
+    header.check(status).map_err(|error| match error {
+        Error::Invalid { reason: message } => {
+            CliError::Other { code: "cluster_mismatch", message, exit_code: EXIT_IDENTITY }
+        }
+        error => CliError::Request(error.into()),
+    })
+}
+
+/// Names exactly the revisions of `writer`, so that they can be undone in turn.
+fn made_at(writer: &Writer) -> String {
+    match writer.revisions() {
+        [] => String::new(),
+        [(first, last)] if first == last => format!(" at revision {last}"),
+        runs => format!(" at revisions {}", revisions(runs)),
     }
 }
 

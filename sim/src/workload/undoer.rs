@@ -84,7 +84,7 @@ impl Plan {
                 _ => None,
             },
             deletes_only: random.chance(150_000),
-            namespace: None,
+            ..Filter::default()
         };
         let split = vec![KeyRange::Prefix("a".into()), KeyRange::Key("b".into())];
         let all = vec![KeyRange::Prefix(Bytes::new())];
@@ -108,7 +108,7 @@ impl Plan {
         let writer = self.writer.get_or_insert_with(|| {
             let (selection, steps) = (self.selection.clone().into(), self.steps.clone());
             cx.report(Report::Plan(PlanReport::Previewed(selection, self.limits, steps)));
-            Writer::new(self.limits, 0)
+            Writer::new(self.limits, Default::default())
         });
         let request = writer.next_request(|index| self.steps.get(index as usize).cloned());
         cx.report(Report::Plan(match &request {

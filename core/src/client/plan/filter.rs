@@ -1,6 +1,7 @@
 //! Narrows the history, or a plan, to some keys and some of their changes.
 
 use crate::bytes::Bytes;
+use crate::id::Revision;
 use crate::store::changes::StampedChange;
 use crate::store::stamp::Author;
 
@@ -25,6 +26,8 @@ pub struct Filter {
     pub user: Option<String>,
     /// The change is a delete.
     pub deletes_only: bool,
+    /// Its revision is in one of these ascending runs, if there are any. Both ends count.
+    pub revisions: Vec<(Revision, Revision)>,
 }
 
 impl Filter {
@@ -40,7 +43,10 @@ impl Filter {
     pub fn accepts(&self, StampedChange { item, stamp, .. }: &StampedChange) -> bool {
         let author = stamp.author.as_deref();
         let is_by = |user: &str| matches!(author, Some(Author::User(name)) if **name == *user);
+        let (runs, at) = (&self.revisions, item.mod_revision);
+        let run = runs.get(runs.partition_point(|(_, last)| *last < at));
         self.user.as_deref().is_none_or(is_by)
+            && run.map_or(runs.is_empty(), |(first, _)| *first <= at)
             && (!self.deletes_only || item.value.is_none())
             && self.accepts_key(&item.key)
     }

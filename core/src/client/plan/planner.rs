@@ -13,9 +13,11 @@ use crate::request::{Response, TxnLimits};
 use crate::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 use crate::store::command::Read;
 use crate::store::range::{Item, KeyRange, Range, RangeResult};
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+/// Where Kubernetes keeps its elections and heartbeats. They have no lease of the store.
+const KUBERNETES_LEASES: &[u8] = b"/registry/leases/";
 
 /// What a plan takes back. It is displayed as a title.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +91,7 @@ impl Selection {
         let items = || step.old.iter().chain(&step.new);
         let reasons = [
             (Skip::Lock, items().any(is_contender)),
+            (Skip::Lock, step.new.is_some() && step.key.starts_with(KUBERNETES_LEASES)),
             (Skip::Leased, !self.includes_leased && items().any(|item| item.lease.is_some())),
             (Skip::Conflict, !self.overwrites && step.is_conflict),
             (Skip::TooLarge, step.txn_bytes() > limits.bytes_max),
@@ -236,13 +239,9 @@ impl Planner {
                 step.skip = Some(Skip::LeaseEnded);
             }
         }
-        // Deletes come first, because they make room. The newest writes are the likeliest to be
-        // good ones, so a shortened preview must have them. Keys return in the order of their
-        // creation, because Kubernetes deletes an object whose owner is missing.
-        steps.sort_by_key(|Step { old, new, .. }| {
-            let written = Reverse(new.as_ref().map(|item| item.mod_revision));
-            (old.is_some(), written, old.as_ref().map(|item| item.create_revision))
-        });
+        // Deletes come first, because they make room. The other keys return in the order of their
+        // creation, because Kubernetes deletes an object whose owner or namespace is not back.
+        steps.sort_by_key(|step| step.old.as_ref().map(|item| item.create_revision));
         let ranges = &mut self.selection.ranges;
         let end = ranges.first()?.end();
         ranges.splice(..1, self.cut.take().map(|start| KeyRange::new(start, end)));

@@ -9,7 +9,7 @@ use std::fmt;
 const DESTRUCTIVE_ROWS_MAX: usize = 40;
 const OTHER_ROWS_MAX: usize = 10;
 
-/// Counts the steps of each action, and keeps the first of each, so that many of one kind cannot
+/// Counts the steps of each action, and keeps a few of each, so that many of one kind cannot
 /// hide those of another. It is displayed as a summary in sentences.
 #[derive(Clone, Debug, Default)]
 pub struct Preview {
@@ -32,9 +32,10 @@ impl Preview {
         let is_destructive = step.action() <= Action::Change;
         let (count, rows) = self.groups.entry(step.action()).or_default();
         *count += 1;
-        if rows.len() < if is_destructive { DESTRUCTIVE_ROWS_MAX } else { OTHER_ROWS_MAX } {
-            rows.push(step.clone());
-        }
+        // The newest writes are the likeliest to be good ones.
+        let written = |step: &Step| step.new.as_ref().map(|item| item.mod_revision);
+        rows.insert(rows.partition_point(|row| written(row) >= written(step)), step.clone());
+        rows.truncate(if is_destructive { DESTRUCTIVE_ROWS_MAX } else { OTHER_ROWS_MAX });
         if step.skip.is_none() {
             let fits = self.load.add(step, self.limits);
             self.transactions = self.transactions.max(1) + u64::from(!fits);
@@ -43,7 +44,7 @@ impl Preview {
         self.leased += u64::from(step.needed_lease().is_some_and(|id| Some(id) != lease));
     }
 
-    /// Each action that occurs, in order, with the number of its steps and the first of them.
+    /// Each action that occurs, in order, with the number of its steps and a few of them.
     pub fn groups(&self) -> impl Iterator<Item = (Action, u64, &[Step])> {
         self.groups.iter().map(|(action, (count, rows))| (*action, *count, &rows[..]))
     }

@@ -90,7 +90,7 @@ fn plan(store: &mut Store, selection: Selection) -> Vec<Step> {
 
 /// Writes `steps`, and names all keys that were skipped.
 fn write(store: &mut Store, steps: &[Step]) -> String {
-    let (mut writer, mut all) = (Writer::new(LIMITS, 0), steps.to_vec());
+    let (mut writer, mut all) = (Writer::new(LIMITS, Checkpoint::default()), steps.to_vec());
     while let Some(request) = writer.next_request(|index| steps.get(index as usize).cloned()) {
         all.extend(writer.on_response(serve(store, request)).unwrap());
     }
@@ -172,7 +172,7 @@ fn every_goal_leads_back_in_any_memory_although_responses_and_the_history_are_lo
         let goal = [undo, Goal::Revert(at), Goal::RevertToState(at)][seed as usize % 3];
         let steps = plan_within(store, all(goal), rng.next_u32() as usize % 8_000);
         apply(store, "ann", Write::Compact { revision: store.revision() }).unwrap();
-        let mut writer = Writer::new(LIMITS, 0);
+        let mut writer = Writer::new(LIMITS, Checkpoint::default());
         while let Some(request) = writer.next_request(|index| steps.get(index as usize).cloned()) {
             let response = serve(store, request);
             match rng.next_u32() % 5 {
@@ -213,4 +213,25 @@ fn a_namespace_spans_all_kinds_but_no_object_of_the_same_name() {
     let inside = ["namespaces/shop", "pods/shop/a", "services/specs/shop/a", "a.io/things/shop/a"];
     let outside = ["pods/other/shop", "minions/shop", "a.io/shop/a", "a.io/things/shop"];
     assert_eq!((inside.map(is_in), outside.map(is_in)), ([true; 4], [false; 4]));
+}
+
+#[test]
+fn an_undo_beside_a_writer_is_undone_by_its_own_revisions_and_remembers_its_skips() {
+    let store = &mut store_of("k1=a k2=a k3=a k4=a k5=a k");
+    let (steps, mut writer) = (plan(store, undo(7, 7)), Writer::new(LIMITS, Checkpoint::default()));
+    run(store, "bob", "k1=b");
+    while let Some(request) = writer.next_request(|index| steps.get(index as usize).cloned()) {
+        run(store, "bob", &format!("good{}=b", writer.progress().transactions));
+        writer.on_response(serve(store, request)).unwrap();
+    }
+    assert_eq!(Writer::new(LIMITS, writer.progress().finished).progress().skipped, 1);
+    let filter = Filter { revisions: writer.revisions().to_vec(), ..Filter::default() };
+    let selection = Selection { filter, ..undo(8, store.revision().0) };
+    assert_eq!(execute(store, selection), ["", "good0=b good1=b k1=b"]);
+}
+
+#[test]
+fn an_election_of_kubernetes_keeps_its_holder() {
+    let store = &mut store_of("/registry/leases/a=A /registry/leases/a=B");
+    assert_eq!(execute(store, all(Goal::Revert(Revision(2))))[0], "/registry/leases/a:Lock");
 }

@@ -12,6 +12,7 @@ use crate::request::{Request, Response, TxnLimits};
 use crate::store::command::Read;
 use crate::store::range::{Item, KeyRange, Range, RangeResult};
 use crate::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
+use serde::Deserialize;
 use std::collections::BTreeSet;
 
 /// The driver sends each [`Writer::next_request`], and passes the response to
@@ -28,6 +29,7 @@ pub struct Writer {
     /// What is read before the transaction is repeated, the last first.
     checks: Vec<Check>,
     progress: Progress,
+    revisions: Vec<(Revision, Revision)>,
 }
 
 #[derive(Clone, Debug)]
@@ -41,23 +43,43 @@ enum Check {
 /// What a [`Writer`] has done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The number of steps before the current transaction. Another writer can start after them.
-    pub finished: u64,
+    /// What precedes the current transaction. Another writer can start there.
+    pub finished: Checkpoint,
     /// The number of keys that are back.
     pub keys: u64,
     /// The number of keys that the preview meant to write, and that were skipped.
     pub skipped: u64,
     /// The number of transactions.
     pub transactions: u64,
-    /// The revisions of the first and the last of them.
-    pub revisions: Option<(Revision, Revision)>,
+}
+
+/// A position in a plan.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+pub struct Checkpoint {
+    /// The number of steps before it.
+    pub steps: u64,
+    /// How many of them a writer has skipped.
+    pub skipped: u64,
+}
+
+impl Checkpoint {
+    /// The first line of a saved plan. It has a fixed length, so that it can be overwritten.
+    pub fn line(self) -> String {
+        format!("[{:20},{:20}]\n", self.steps, self.skipped)
+    }
 }
 
 impl Writer {
-    /// A writer for a node with these `limits`, which starts after `finished` steps.
-    pub fn new(limits: TxnLimits, finished: u64) -> Self {
-        let progress = Progress { finished, ..Progress::default() };
-        Self { limits, taken: finished, progress, ..Self::default() }
+    /// A writer for a node with these `limits`, which starts at `finished`.
+    pub fn new(limits: TxnLimits, finished: Checkpoint) -> Self {
+        let progress = Progress { finished, skipped: finished.skipped, ..Progress::default() };
+        Self { limits, taken: finished.steps, progress, ..Self::default() }
+    }
+
+    /// The revisions that it is known to have made, as runs from a first to a last one. Those
+    /// between the runs are other clients'.
+    pub fn revisions(&self) -> &[(Revision, Revision)] {
+        &self.revisions
     }
 
     /// What is done.
@@ -69,7 +91,8 @@ impl Writer {
     /// index, if there is one. It is asked for each once, in order.
     pub fn next_request(&mut self, mut step: impl FnMut(u64) -> Option<Step>) -> Option<Request> {
         if self.batch.is_empty() {
-            self.progress.finished = self.taken - u64::from(self.held.is_some());
+            let steps = self.taken - u64::from(self.held.is_some());
+            self.progress.finished = Checkpoint { steps, skipped: self.progress.skipped };
             self.batch.extend(self.held.take());
             while self.held.is_none()
                 && let Some(step) = step(self.taken)
@@ -149,10 +172,13 @@ impl Writer {
         if !succeeded {
             return self.checks.push(Check::Revisions);
         }
-        let Progress { keys, transactions, revisions, .. } = &mut self.progress;
+        let Progress { keys, transactions, .. } = &mut self.progress;
         *keys += std::mem::take(&mut self.batch).len() as u64;
         *transactions += 1;
-        *revisions = Some((revisions.map_or(revision, |(first, _)| first), revision));
+        match self.revisions.last_mut() {
+            Some((_, last)) if last.next() == revision => *last = revision,
+            _ => self.revisions.push((revision, revision)),
+        }
     }
 }
 

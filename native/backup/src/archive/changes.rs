@@ -1,7 +1,7 @@
 //! Reads the changes of one timeline in pages, as a node does from its own history.
 
 use crate::archive::Archive;
-use crate::archive::catalog::Timeline;
+use crate::archive::catalog::{Timeline, describe};
 use crate::archive::replay::{Cursor, Failure};
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
@@ -71,6 +71,11 @@ impl Changes {
     /// The name of the timeline.
     pub fn timeline(&self) -> String {
         self.timeline.id.to_string()
+    }
+
+    /// Its last revision with its time, as a phrase.
+    pub fn end(&self) -> String {
+        describe(self.timeline.newest)
     }
 
     /// Reads the page of `query` that starts after revision `since`.

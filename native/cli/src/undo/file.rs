@@ -6,7 +6,7 @@
 use crate::error::CliError;
 use crate::output::warn;
 use crate::shared::EXIT_OTHER;
-use raft_kv_core::client::plan::{Header, Step};
+use raft_kv_core::client::plan::{Checkpoint, Header, Step};
 use raft_kv_core::config::REQUEST_BYTES_CEILING;
 use raft_kv_core::id::Incarnation;
 use serde::Serialize;
@@ -39,8 +39,8 @@ impl<T: Read + Seek> Source for BufReader<T> {}
 pub(super) struct PlanFile {
     path: PathBuf,
     pub(super) header: Header,
-    /// The number of steps that an earlier command has finished.
-    pub(super) finished: u64,
+    /// What an earlier command has finished.
+    pub(super) finished: Checkpoint,
     /// The steps, the offset of the first, and the index of the next.
     steps: Box<dyn Source>,
     start: u64,
@@ -79,9 +79,7 @@ impl Draft {
     }
 
     pub(super) fn add(&mut self, steps: Vec<Step>) -> Result<(), CliError> {
-        for mut step in steps {
-            // The condition needs only the revision.
-            step.new.iter_mut().for_each(|item| item.value = None);
+        for step in steps.into_iter().map(Step::stripped) {
             write_line(&mut self.steps, &step).map_err(|error| unwritable(&self.path, &error))?;
             self.header.steps += 1;
         }
@@ -92,7 +90,15 @@ impl Draft {
         let Self { path, header, steps } = self;
         let steps = steps.into_inner().map_err(|failure| unwritable(&path, failure.error()))?;
         let steps = Box::new(BufReader::new(steps));
-        Ok(PlanFile { path, header, finished: 0, steps, start: 0, next: 0, saved: None })
+        Ok(PlanFile {
+            path,
+            header,
+            finished: Checkpoint::default(),
+            steps,
+            start: 0,
+            next: 0,
+            saved: None,
+        })
     }
 }
 
@@ -103,10 +109,13 @@ impl PlanFile {
             let file = File::options().read(true).write(true).open(path)?;
             file.try_lock().map_err(|_| io::Error::other("another command is using it"))?;
             let mut steps = Box::new(BufReader::new(file.try_clone()?));
-            let finished = read_line(&mut steps)?;
-            let has_room = steps.stream_position()? == Header::progress_line(0).len() as u64;
+            let finished: Checkpoint = read_line(&mut steps)?;
+            let has_room = steps.stream_position()? == finished.line().len() as u64;
             let header: Header = read_line(&mut steps)?;
-            if header.format != Header::FORMAT || !has_room || finished > header.steps {
+            if header.format != Header::FORMAT
+                || !has_room
+                || finished.steps.max(finished.skipped) > header.steps
+            {
                 return Err(io::Error::other("it has another format"));
             }
             let (path, start) = (path.to_owned(), steps.stream_position()?);
@@ -120,7 +129,7 @@ impl PlanFile {
         let mut save = || {
             if self.saved.is_none() {
                 let mut file = NamedTempFile::new_in(dir_of(&self.path))?;
-                file.write_all(Header::progress_line(0).as_bytes())?;
+                file.write_all(self.finished.line().as_bytes())?;
                 write_line(&mut file, &self.header)?;
                 self.steps.rewind()?;
                 io::copy(&mut self.steps, &mut file)?;
@@ -166,7 +175,7 @@ impl PlanFile {
     ) -> Result<(), CliError> {
         self.rewind()?;
         while let Some(step) = self.step(self.next)? {
-            if self.next > self.finished || step.skip.is_some() {
+            if self.next > self.finished.steps || step.skip.is_some() {
                 visit(&step)?;
             }
         }
@@ -174,8 +183,8 @@ impl PlanFile {
     }
 
     /// Notes the number of finished steps. It needs no fsync, because a step can be repeated.
-    pub(super) fn record(&self, finished: u64) -> Result<(), CliError> {
-        let write = |file: &File| file.write_all_at(Header::progress_line(finished).as_bytes(), 0);
+    pub(super) fn record(&self, finished: Checkpoint) -> Result<(), CliError> {
+        let write = |file: &File| file.write_all_at(finished.line().as_bytes(), 0);
         self.saved.iter().try_for_each(write).map_err(|error| unwritable(&self.path, &error))
     }
 

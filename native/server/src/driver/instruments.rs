@@ -10,7 +10,7 @@ use raft_kv_core::raft::{Event, Raft, RoleName};
 use raft_kv_core::request::{Request, Response, Status};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::telemetry::history::{Alarm, HistoryEvent, Sample};
-use raft_kv_core::telemetry::mass_delete::MassDeletes;
+use raft_kv_core::telemetry::mass_delete::{MassDelete, MassDeletes};
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_net::clock::wall_time;
 use std::collections::VecDeque;
@@ -253,7 +253,7 @@ impl Instruments {
         if status.role != RoleName::Leader || !status.not_ready.is_empty() {
             self.mass_deletes = MassDeletes::default();
         } else if let Some(it) = self.mass_deletes.sample(now, status.store.revision, status.keys) {
-            info!("{it}; if that was a mistake, find it with {}", it.command());
+            info!("{it}; if that was a mistake, find it with {}", MassDelete::COMMAND);
             self.record(HistoryEvent::MassDelete(it));
         }
         let wall = wall_time();
@@ -269,7 +269,7 @@ impl Instruments {
                 history.add_event(wall, HistoryEvent::Alarm { alarm, is_raised });
                 match (alarm, is_raised) {
                     (Alarm::DiskHung, true) => {
-                        warn!("the disk completes no write; check the device")
+                        warn!("the disk completes no write; check the device");
                     }
                     (Alarm::DiskHung, false) => info!("the disk completes writes again"),
                     _ => {}

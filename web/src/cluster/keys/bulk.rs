@@ -14,12 +14,15 @@ use raft_kv_core::request::{Consistency, Reply, Request, Status};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::{KeyRange, Range, RangeResult};
 use raft_kv_core::store::txn::{Compare, Delete, Op, Relation, Target, Txn, TxnResult};
-use raft_kv_display::history::futility;
+use raft_kv_display::history::{futility, revisions};
 use raft_kv_display::value::{Value, diff};
 use serde_json::json;
 
 /// How many keys the preview of a delete lists.
 const PREVIEW_KEYS_MAX: usize = 100;
+
+/// How many runs of revisions a result names.
+const RUNS_MAX: usize = 8;
 
 /// The page has no files, so it keeps a plan in memory, and leaves a larger one to `raft-cli`.
 const PLAN_BYTES_MAX: usize = 256 << 20;
@@ -77,28 +80,39 @@ impl Order {
 impl Plan {
     /// The file for `raft-cli undo --resume`.
     pub(super) fn file(&self) -> String {
-        let lines = [json!(self.header)].into_iter().chain(self.steps.iter().map(|it| json!(it)));
-        let mut file = Header::progress_line(self.writer.progress().finished);
+        let lines = [json!(self.header)]
+            .into_iter()
+            .chain(self.steps.iter().map(|it| json!(it.clone().stripped())));
+        let mut file = self.writer.progress().finished.line();
         file.extend(lines.map(|line| format!("{line}\n")));
         file
     }
 
     /// What has been written, as a sentence.
     pub(super) fn result(&self) -> String {
-        let plan::Progress { keys, skipped, revisions, .. } = self.writer.progress();
-        let at = revisions.map(|(first, last)| match first == last {
-            true => format!(" at revision {last}"),
-            false => format!(" at revisions {first} to {last}"),
-        });
-        let done = format::count(keys as usize, "key") + &at.unwrap_or_default();
+        let plan::Progress { keys, skipped, transactions, .. } = self.writer.progress();
+        let at = match self.writer.revisions() {
+            [] => String::new(),
+            [(first, last)] if first == last => format!(" at revision {last}"),
+            runs if runs.len() <= RUNS_MAX => format!(" at revisions {}", revisions(runs)),
+            _ => format!(" in {transactions} transactions"),
+        };
+        let done = format::count(keys as usize, "key") + &at;
         match self.preview.steps() - self.preview.writes() + skipped {
             0 => format!("Put back {done}."),
             skipped => format!("Put back {done}, and skipped {skipped}."),
         }
     }
 
-    fn next_request(&mut self) -> Option<Request> {
-        self.writer.next_request(|index| self.steps.get(index as usize).cloned())
+    /// Sends the next request, if there is one.
+    fn send(&mut self, client: &Client) -> Option<Task<Reply>> {
+        let request = self.writer.next_request(|index| self.steps.get(index as usize).cloned())?;
+        let (client, header) = (client.clone(), self.header.clone());
+        let status = client.call(Request::Status);
+        Some(Box::pin(async move {
+            header.check(&status.await?.try_into()?)?;
+            client.call(request).await
+        }))
     }
 }
 
@@ -147,13 +161,14 @@ impl Bulk {
 
     pub(super) fn confirm(&mut self, client: &Client) {
         let can_confirm = self.can_confirm() && client.is_open();
-        let request = match self.preview.as_mut().filter(|_| can_confirm) {
-            Some(Preview::Plan(plan)) => plan.next_request(),
-            Some(Preview::Delete(it)) => Some(delete(self.order.keys(), it.revision).into()),
+        self.writing = match self.preview.as_mut().filter(|_| can_confirm) {
+            Some(Preview::Plan(plan)) => plan.send(client),
+            Some(Preview::Delete(it)) => {
+                Some(Box::pin(client.call(delete(self.order.keys(), it.revision).into())))
+            }
             _ => return,
         };
         (self.is_confirmed, self.error) = (true, None);
-        self.writing = request.map(|request| Box::pin(client.call(request)) as Task<_>);
     }
 
     /// Returns the result as a sentence, once the last write has succeeded.
@@ -175,9 +190,8 @@ impl Bulk {
                 .ok_or(Error::ConditionFailed { revision: None });
         };
         plan.writer.on_response(response)?.iter().for_each(|step| plan.skipped.add(step));
-        let Some(request) = plan.next_request() else { return Ok(Some(plan.result())) };
-        self.writing = Some(Box::pin(client.call(request)));
-        Ok(None)
+        self.writing = plan.send(client);
+        Ok(self.writing.is_none().then(|| plan.result()))
     }
 }
 
@@ -199,7 +213,7 @@ async fn preview_plan(client: Client, selection: Selection) -> Result<Preview, E
     Ok(Preview::Plan(Box::new(Plan {
         header: Header { format: Header::FORMAT, cluster, title, steps: steps.len() as u64 },
         warning: steps.iter().find_map(futility),
-        writer: Writer::new(limits, 0),
+        writer: Writer::new(limits, Default::default()),
         skipped: plan::Preview::default(),
         steps,
         preview,

@@ -51,6 +51,7 @@ impl KeyBrowser {
             handle.listen(&find("#keys-find")?.into(), "click", Self::on_search)?;
             handle.listen(&find("#keys-travel")?.into(), "submit", Self::on_travel)?;
             handle.listen(&find("#keys-narrow")?.into(), "submit", Self::on_filter)?;
+            handle.listen(&dom::window(), "beforeunload", Self::on_unload)?;
             handle.listen(&dialog, "submit", Self::on_submit)?;
             handle.listen(&dialog, "close", |keys, _| keys.draw())?;
             handle.listen(&encoding, "change", Self::on_encoding_changed)?;
@@ -192,6 +193,15 @@ impl KeyBrowser {
             }
             Err(message) => notice::show(message),
         }
+    }
+
+    /// Makes the browser ask before it drops a plan that is half written.
+    fn on_unload(&mut self, event: &Event) -> Result {
+        let mut all = self.model.bulk.iter().chain(&self.model.unfinished);
+        if all.any(|bulk| bulk.is_writing() || bulk.is_unfinished()) {
+            event.prevent_default();
+        }
+        Ok(())
     }
 
     fn on_filter(&mut self, event: &Event) -> Result {

@@ -9,6 +9,7 @@ use raft_kv_core::health::{capitalize, list_nodes};
 use raft_kv_core::id::{NodeId, Term};
 use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, HistoryEvent};
+use raft_kv_core::telemetry::mass_delete::MassDelete;
 use raft_kv_core::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -126,7 +127,7 @@ fn mass_delete(event: &ClusterEvent) -> Option<Incident> {
     let HistoryEvent::MassDelete(delete) = event.event else { return None };
     let reason = format!(
         "To see who did it, or to undo it, open Keys and choose Deletes, or run {}.",
-        delete.command()
+        MassDelete::COMMAND
     );
     Some(Incident::new(Kind::MassDelete, [event.at; 2], delete.to_string(), reason))
 }

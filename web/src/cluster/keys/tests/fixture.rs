@@ -12,7 +12,7 @@ use crate::simulation::session::Session;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
-use raft_kv_core::id::{Index, LeaseId};
+use raft_kv_core::id::{Incarnation, Index, LeaseId};
 use raft_kv_core::request::{Consistency, Reply, Request, Response, Status};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::{Command, Outcome, Read, Write};
@@ -31,6 +31,7 @@ pub(super) struct Fixture {
     /// Set to keep what is compacted. The store frees nothing, so it needs no files.
     pub undo: Option<UndoHistory>,
     pub caller: Caller,
+    pub cluster: Incarnation,
     pub has_quorum: bool,
     pub operations_max: u64,
     /// The time of the last write. Each write takes a second.
@@ -48,6 +49,7 @@ impl Fixture {
             store: Store::default(),
             undo: None,
             caller: Caller::Anonymous,
+            cluster: Incarnation(1),
             has_quorum: true,
             operations_max: 128,
             time: UnixTime(0),
@@ -156,6 +158,7 @@ impl Fixture {
     fn status(&self) -> Status {
         let run = Run::new(Session::from_link("v1.seed=1.nodes=1").unwrap());
         let mut status = run.sim().nodes().find_map(|node| node.replica()).unwrap().status();
+        status.configuration.cluster_incarnation = self.cluster;
         status.store.revision = self.store.revision();
         status.store.oldest_revision = self.undo().oldest(&self.store).0;
         status.txn_limits.operations_max = self.operations_max;

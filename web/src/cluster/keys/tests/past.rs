@@ -147,9 +147,13 @@ fn stopped_plan_waits_and_is_finished_without_its_history() {
     browser.apply(Write::Compact { revision: Revision(9) });
     browser.advance(2);
     browser.click("Open");
+    browser.cluster = Incarnation(2);
+    browser.confirm();
+    browser.assert_shows("The plan is for another cluster");
+    browser.cluster = Incarnation(1);
     assert_eq!(browser.value("app/a"), None);
     browser.confirm();
-    assert_eq!(browser.model.notice.as_deref(), Some("Put back 3 keys at revisions 10 to 12."));
+    assert_eq!(browser.model.notice.as_deref(), Some("Put back 3 keys at revisions 10..12."));
 }
 
 #[test]
