@@ -96,8 +96,8 @@ const TRANSFER_EXAMPLES: &str = "\
 Examples:
   raft-cli transfer                   to the voter with the longest log
   raft-cli transfer 2
-Writes are rejected during the transfer. raft-cli retries them; HTTP and WebSocket clients must
-retry by themselves.";
+Writes are rejected during the transfer. They are retried automatically, except that clients of the
+raw WebSocket API must retry by themselves.";
 
 const COMPLETIONS_EXAMPLES: &str = "\
 Examples:

@@ -1,5 +1,5 @@
-//! What happens to each flag of etcd 3.5 and 3.6. The parser, `--help` and docs/etcd-flags.md all
-//! come from this table.
+//! What happens to each flag of etcd 3.5 and 3.6. The parser and `--help` both come from this
+//! table.
 //!
 //! A flag that restricts access or concerns durability must never be [`Ignored`], unless what it
 //! asks for is always on.

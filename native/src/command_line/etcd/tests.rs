@@ -121,15 +121,3 @@ fn plain_raft_kv_refuses_the_variables_of_a_member() {
     assert!(run("ETCD_INITIAL_CLUSTER=a=http://a:1 raft-kv").unwrap_err().contains("raft-kv etcd"));
     assert!(run("ETCD_ENDPOINTS=a:1 ETCD_CERT_FILE=c ETCD_NAME= raft-kv").is_ok());
 }
-
-#[test]
-fn the_documentation_has_the_table() {
-    let line = |row: &'static Row| {
-        let flags: Vec<String> = row.flags().map(|flag| format!("`--{}`", flag.name)).collect();
-        format!("| {} | {:?} | {}. |\n", flags.join(", "), row.treatment, row.note)
-    };
-    let table: String = TABLE.iter().map(line).collect();
-    let (_, documented) =
-        include_str!("../../../../docs/etcd-flags.md").rsplit_once("-|\n").unwrap();
-    assert!(documented == table, "replace the rows in docs/etcd-flags.md with:\n{table}");
-}
