@@ -63,6 +63,9 @@ change to the core, and before a release.
   overload        1 minute of hostile clients against nodes with little memory
   full-store      a full store on nodes with 1 GiB: backup, refill, restart
   browser         the released page: at most 2 MB gzipped; all end-to-end tests
+  site            the documentation site builds, and has no broken link
+  tutorial        its commands, and its programs while leaders are killed
+  workflows       actionlint accepts the workflows for GitHub
   mutants         mutation tests of the quorum arithmetic
   compat          etcd's clients, Kubernetes and Patroni on real nodes
 
@@ -104,6 +107,9 @@ const VERIFY: &[Step] = &[
     Step { name: "overload", run: || chaos::run(&["--overload", "--minutes", "1", "--seed", "1"]) },
     Step { name: "full-store", run: full_store },
     Step { name: "browser", run: released_page },
+    Step { name: "site", run: || crate::site::run(&[]) },
+    Step { name: "tutorial", run: crate::tutorial::run },
+    Step { name: "workflows", run: crate::release::lint_workflows },
     Step { name: "mutants", run: || mutants::run(&["--slice"]) },
     Step { name: "compat", run: || compat::run(&[]) },
 ];

@@ -1,5 +1,6 @@
 //! `cargo xtask dist`: builds the release's artifacts for this machine's platform.
 
+use crate::project::Project;
 use crate::run::{self, Result, cargo, file_error};
 use crate::{tools, web};
 use std::collections::BTreeSet;
@@ -15,7 +16,8 @@ usage: cargo xtask dist
 Builds these files in target/archive, fully optimized:
 
   raft-kv-VERSION-OS-ARCH.tar.gz   raft-kv and raft-cli, with the page inside;
-                                   manual pages, completions, deploy/ and docs/
+                                   manual pages, completions, deploy/, docs/
+                                   and examples/
   raft-kv-VERSION-page.tar.gz      the page, for any web server
   raft-kv-VERSION.html             the page as one file, which needs no server
   raft-kv_VERSION-1_ARCH.deb       a Debian package with the systemd units
@@ -28,12 +30,12 @@ buildah; without it, run `docker build target/image`. Also needs git, tar, strip
 and sha256sum or shasum. `cargo xtask compat deploy` installs and runs each file.
 ";
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const BINARIES: [&str; 2] = ["raft-kv", "raft-cli"];
+pub(crate) const BINARIES: [&str; 2] = ["raft-kv", "raft-cli"];
 
 /// Copied as they are.
-const CONTENTS: [&str; 10] = [
+const CONTENTS: [&str; 11] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -44,6 +46,7 @@ const CONTENTS: [&str; 10] = [
     "SECURITY.md",
     "deploy",
     "docs",
+    "examples",
 ];
 
 /// The contents of the main archive. `native/Cargo.toml` names this directory too.
@@ -60,7 +63,7 @@ License 2.1 or later. Its source is at https://www.gnu.org/software/libc/. To us
 it, build raft-kv from its source with `cargo xtask dist`.
 ";
 
-const CHECKSUMS: &str = "SHA256SUMS";
+pub(crate) const CHECKSUMS: &str = "SHA256SUMS";
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
     if !arguments.is_empty() {
@@ -83,7 +86,8 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     if OS == "linux" {
         tools::cargo_deb()?;
         let options = ["deb", "--package=raft-kv", "--no-build", "--no-strip", "--quiet"];
-        run::run(tools::tool("cargo", options)?.arg("--output").arg(&out))?;
+        let maintainer = Project::read()?.maintainer.map(|name| format!("--maintainer={name}"));
+        run::run(tools::tool("cargo", options)?.args(maintainer).arg("--output").arg(&out))?;
         build_image(stage, &out.join(format!("raft-kv-{VERSION}-image-{ARCH}.tar")))?;
     }
     write_checksums(&out)?;
@@ -164,7 +168,7 @@ fn build_image(stage: &Path, archive: &Path) -> Result {
     copy(Path::new("LICENSE-MIT"), &root.join("usr/share/doc/raft-kv/LICENSE-MIT"))?;
     let cas = PUBLIC_CAS.map(Path::new).into_iter().find(|path| path.exists());
     let cas = files(cas.ok_or("the image needs the public CAs; install ca-certificates")?)?;
-    let cas = cas.iter().map(|file| fs::read_to_string(file).map_err(file_error(file)));
+    let cas = cas.iter().map(|file| read(file));
     write(&root.join("etc/ssl/certs/ca-certificates.crt"), &cas.collect::<Result<String>>()?)?;
 
     if !tools::has_buildah()? {
@@ -233,7 +237,7 @@ fn is_licence(file: &Path) -> bool {
 }
 
 /// Writes the checksums of all files below `dir`, in the format of `sha256sum --check`.
-fn write_checksums(dir: &Path) -> Result {
+pub(crate) fn write_checksums(dir: &Path) -> Result {
     let has_sha256sum = run::output(Command::new("sha256sum").arg("--version")).is_some();
     let mut command = Command::new(if has_sha256sum { "sha256sum" } else { "shasum" });
     if !has_sha256sum {
@@ -244,7 +248,7 @@ fn write_checksums(dir: &Path) -> Result {
 }
 
 /// The file at `path`, or all files below it in sorted order.
-fn files(path: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn files(path: &Path) -> Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
@@ -256,30 +260,34 @@ fn files(path: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-fn stdout(command: &mut Command) -> Result<String> {
+pub(crate) fn stdout(command: &mut Command) -> Result<String> {
     let line = run::command_line(command);
     run::output(command).ok_or_else(|| format!("`{line}` failed; run it to see why"))
 }
 
-fn copy(from: &Path, to: &Path) -> Result {
+pub(crate) fn copy(from: &Path, to: &Path) -> Result {
     create_parent(to)?;
     fs::copy(from, to).map(drop).map_err(file_error(from))
 }
 
-fn copy_all(from: &Path, to: &Path) -> Result {
+pub(crate) fn copy_all(from: &Path, to: &Path) -> Result {
     let target = |file: &Path| to.join(file.strip_prefix(from).unwrap_or(file));
     files(from)?.iter().try_for_each(|file| copy(file, &target(file)))
 }
 
 /// Makes `dir` an empty directory.
-fn recreate(dir: &Path) -> Result {
+pub(crate) fn recreate(dir: &Path) -> Result {
     if dir.exists() {
         fs::remove_dir_all(dir).map_err(file_error(dir))?;
     }
     fs::create_dir_all(dir).map_err(file_error(dir))
 }
 
-fn write(path: &Path, text: &str) -> Result {
+pub(crate) fn read(path: &Path) -> Result<String> {
+    fs::read_to_string(path).map_err(file_error(path))
+}
+
+pub(crate) fn write(path: &Path, text: &str) -> Result {
     create_parent(path)?;
     fs::write(path, text).map_err(file_error(path))
 }

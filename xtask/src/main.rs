@@ -14,12 +14,16 @@ mod host_tests;
 mod injected;
 mod instructions;
 mod mutants;
+mod project;
+mod release;
 mod run;
+mod site;
 mod soak;
 mod steps;
 mod store_bugs;
 mod tools;
 mod traces;
+mod tutorial;
 mod web;
 
 use std::env;
@@ -35,6 +39,8 @@ usage: cargo xtask COMMAND
   verify         the long checks: a bounded run of most commands below
   web            build the page into web/dist
   dist           build the binaries, the Debian package and the image into target/archive
+  site           build the documentation site into target/site
+  release        draft a release on GitHub from target/archive
 
   soak           simulate random seeds for a given time
   explore        model-check small clusters exhaustively, within bounds
@@ -66,6 +72,8 @@ const COMMANDS: &[Command] = &[
     Command { name: "verify", help: checks::VERIFY_HELP, run: checks::verify },
     Command { name: "web", help: web::HELP, run: web::run },
     Command { name: "dist", help: dist::HELP, run: dist::run },
+    Command { name: "site", help: site::HELP, run: site::run },
+    Command { name: "release", help: release::HELP, run: release::run },
     Command { name: "chaos", help: chaos::HELP, run: chaos::run },
     Command { name: "compat", help: compat::HELP, run: compat::run },
     Command { name: "explore", help: explore::HELP, run: explore::run },

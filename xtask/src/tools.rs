@@ -16,6 +16,8 @@ const CARGO_DEB_VERSION: &str = "3.8.0";
 const CARGO_DENY_VERSION: &str = "0.20.2";
 const CARGO_FUZZ_VERSION: &str = "0.13.2";
 const CARGO_MUTANTS_VERSION: &str = "27.1.0";
+const MDBOOK_VERSION: &str = "0.5.2";
+const LYCHEE_VERSION: &str = "0.23.0";
 const AXE_VERSION: &str = "4.14.1";
 const KUBERNETES_VERSION: &str = "1.34";
 /// Older versions answer some calls differently, and Kubernetes does not trust their watches.
@@ -51,13 +53,26 @@ pub(crate) fn wasm_bindgen() -> Result {
     cargo_tool("wasm-bindgen", "wasm-bindgen-cli", &version, &options)
 }
 
-/// Returns a command for wasm-pack. Compiles it only if it is neither installed nor available
-/// through micromamba.
 pub(crate) fn wasm_pack() -> Result<Command> {
-    match from_conda("WASM_PACK", "wasm-pack", WASM_PACK_PACKAGE) {
-        Err(_) if env::var_os("WASM_PACK").is_none() => {
-            cargo_tool("wasm-pack", "wasm-pack", WASM_PACK_VERSION, &["--locked"])?;
-            tool("wasm-pack", [])
+    rust_program("WASM_PACK", "wasm-pack", WASM_PACK_PACKAGE, WASM_PACK_VERSION)
+}
+
+pub(crate) fn mdbook() -> Result<Command> {
+    rust_program("MDBOOK", "mdbook", &format!("mdbook={MDBOOK_VERSION}"), MDBOOK_VERSION)
+}
+
+/// The checker of links.
+pub(crate) fn lychee() -> Result<Command> {
+    rust_program("LYCHEE", "lychee", &format!("lychee={LYCHEE_VERSION}"), LYCHEE_VERSION)
+}
+
+/// Returns a command for a program. Compiles it only if it is neither installed nor available
+/// through micromamba.
+fn rust_program(variable: &str, name: &str, package: &str, version: &str) -> Result<Command> {
+    match from_conda(variable, name, package) {
+        Err(_) if env::var_os(variable).is_none() => {
+            cargo_tool(name, name, version, &["--locked"])?;
+            tool(name, [])
         }
         found => tool(found?, []),
     }
@@ -137,7 +152,7 @@ pub(crate) fn axe() -> Result {
 }
 
 /// The programs that inject network partitions, small disks and failing fsyncs into real nodes,
-/// curl for the commands of the runbook, and Python for the example of a trace.
+/// and curl and Python for the runbook and the example of a trace.
 pub(crate) fn fault_injection() -> Result {
     let runs = |name: &&str| output(Command::new(name).arg("-V")).is_some();
     if ["curl", "ip", "mkfs.ext4", "python3", "strace"].iter().all(runs) {
@@ -406,7 +421,8 @@ fn cargo_tool(program: &str, package: &str, version: &str, options: &[&str]) -> 
             command.arg("mutants");
         }
         let printed = output(command.arg("--version"));
-        Ok(printed.is_some_and(|printed| printed.split_whitespace().nth(1) == Some(version)))
+        let found = printed.as_deref().and_then(|printed| printed.split_whitespace().nth(1));
+        Ok(found.is_some_and(|found| found.trim_start_matches('v') == version))
     };
     if has()? {
         return Ok(());
