@@ -125,6 +125,7 @@ fn translate(
 ) -> Result<(NodeOptions, Logging, Vec<AutoCertificate>), String> {
     let mut options = member(&mut settings)?;
     let certificates = security::apply(&mut settings, &mut options)?;
+    merge_schemes(&mut options.ports);
     tune(&mut settings, &mut options)?;
     let format = settings.take_with("log-format", |text| match text {
         "json" => Ok(LogFormat::Json),
@@ -212,6 +213,15 @@ fn ports(settings: &mut Settings) -> Result<Vec<Port>, String> {
     Ok(ports)
 }
 
+/// As in etcd, an address that is listed with both `http` and `https` is one port for both.
+fn merge_schemes(ports: &mut Vec<Port>) {
+    let listed = ports.clone();
+    ports.retain_mut(|port| {
+        port.offers_tls = listed.contains(&Port { is_plain: !port.is_plain, ..port.clone() });
+        port.is_plain || !port.offers_tls
+    });
+}
+
 /// Sets the timeouts and the limits.
 fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String> {
     let millis = |count: u16| Duration::from_millis(count.into());
@@ -229,6 +239,7 @@ fn tune(settings: &mut Settings, options: &mut NodeOptions) -> Result<(), String
     let quota = settings.take::<i64>("quota-backend-bytes")?;
     options.quota_bytes = quota.filter(|bytes| *bytes > 0).map(i64::unsigned_abs);
     options.archive = settings.take("archive")?;
+    options.no_bootstrap = options.archive.is_some();
     override_with(&mut options.etcd_version, settings.take("etcd-version")?);
     let progress = settings.duration("watch-progress-notify-interval")?;
     override_with(&mut options.watch_progress_interval, progress.map(|it| it.max(millis(100))));
