@@ -44,7 +44,8 @@ fn markdown<'a>(path: &[&str], help: &'a str) -> (String, Vec<&'a str>) {
                     text += &format!("`{term}`\n: {meaning}\n\n");
                 }
             }
-        } else if head == "Commands:" {
+        } else if head.ends_with(':') && lists_commands(&body) {
+            text += &format!("\n**{head}**\n\n");
             for (name, meaning) in entries(&body).into_iter().filter(|it| it.0 != "help") {
                 text += &format!("- [`{name}`](#{}-{name}): {meaning}\n", path.join("-"));
                 subcommands.push(name);
@@ -59,6 +60,12 @@ fn markdown<'a>(path: &[&str], help: &'a str) -> (String, Vec<&'a str>) {
         }
     }
     (text, subcommands)
+}
+
+/// Commands may be grouped under any heading, so they are recognized by their names.
+fn lists_commands(lines: &[&str]) -> bool {
+    let is_name = |term: &str| term.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+    entries(lines).iter().all(|(term, _)| is_name(term))
 }
 
 /// The terms of a list with their descriptions, which follow on the same line or further indented.
@@ -96,7 +103,8 @@ mod tests {
         let help = "Commands:\n  add   Add one\n  help  Print\n\nOptions:\n  -y, --yes  Do not\n\
                     \x20            ask\n      --host <H>\n          *.A, or\n          --b\n\n\
                     Global options:\n      --json  JSON\n";
-        let expected = "\n### cli user\n\n- [`add`](#cli-user-add): Add one\n\n**Options:**\n\n\
+        let expected = "\n### cli user\n\n\n**Commands:**\n\n\
+                        - [`add`](#cli-user-add): Add one\n\n**Options:**\n\n\
                         `-y, --yes`\n: Do not ask\n\n`--host <H>`\n:  \\*.A, or --b\n\n";
         assert_eq!(markdown(&["cli", "user"], help), (expected.to_owned(), vec!["add"]));
     }
