@@ -66,9 +66,11 @@ impl Node {
         random: &mut Random,
     ) -> Result<Self, String> {
         let volume = Volume::create(dir, &format!("node-{id}"), machine.volumes)?;
-        // With so small a cache, nearly every saved value is read from its file.
-        let mut command: Vec<OsString> =
-            vec![binary("raft-kv").into(), "--cache-size=64KiB".into()];
+        // With so little memory, a node saves after a few MiB of log. With so small a cache, it
+        // then reads nearly every saved value from its file.
+        let limited = ["sh", "-c", "ulimit -d 393216 && exec \"$0\" \"$@\""];
+        let mut command = Vec::from(limited.map(OsString::from));
+        command.extend([binary("raft-kv").into(), "--cache-size=64KiB".into()]);
         if has_leases {
             command.extend(["--lease-reads".into(), LEASE_DRIFT_PERCENT.into()]);
         }
