@@ -247,16 +247,37 @@ pub fn marks_namespace(item: &Item) -> bool {
     item.key.starts_with(NAMESPACES) && Value::of(item).is_terminating()
 }
 
-/// A warning, if Kubernetes will delete what `step` puts back.
-pub fn futility(step: &Step) -> Option<String> {
-    let is_futile = step.skip.is_none() && Value::of(step.old.as_ref()?).is_terminating();
-    is_futile.then(|| {
-        format!(
-            "{} was already marked for deletion, so Kubernetes will delete it again; also take \
-             back the earlier change that set its deletionTimestamp",
-            escape::label(&step.key)
-        )
-    })
+/// What Kubernetes may do to the objects that a plan puts back.
+#[derive(Debug, Default)]
+pub struct Warnings {
+    /// The first object that returns with a `deletionTimestamp`.
+    marked: Option<Bytes>,
+    has_namespace: bool,
+}
+
+impl Warnings {
+    /// Adds a step of the plan.
+    pub fn add(&mut self, step: &Step) {
+        let Some(old) = step.old.as_ref().filter(|_| step.skip.is_none()) else { return };
+        self.has_namespace |= step.key.starts_with(NAMESPACES) && step.new.is_none();
+        if self.marked.is_none() && Value::of(old).is_terminating() {
+            self.marked = Some(step.key.clone());
+        }
+    }
+
+    /// Each says what may happen, and what to do.
+    pub fn texts(&self) -> impl Iterator<Item = String> {
+        let marked = self.marked.iter().map(|key| {
+            format!(
+                "{} was already marked for deletion, so Kubernetes will delete it again; also take \
+                 back the earlier change that set its deletionTimestamp",
+                escape::label(key)
+            )
+        });
+        let owned = "Kubernetes may delete or replace objects that have an owner, such as a \
+                     Deployment's pods; to keep them, stop kube-controller-manager meanwhile";
+        marked.chain(self.has_namespace.then(|| owned.to_owned()))
+    }
 }
 
 /// What a put has written, on one line: the first changed field, or else the start of the value.

@@ -18,7 +18,7 @@ use raft_kv_core::request::{Status, TxnLimits};
 use raft_kv_core::store::changes::Moment;
 use raft_kv_core::store::command::Read;
 use raft_kv_core::time::UnixTime;
-use raft_kv_display::history::{futility, revisions};
+use raft_kv_display::history::{Warnings, revisions};
 use raft_kv_net::clock::parse_time;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
@@ -242,10 +242,11 @@ impl<'a> Run<'a> {
     }
 
     fn preview(&self, plan: &mut PlanFile) -> Result<Preview, CliError> {
-        let (mut preview, mut warning) = (Preview::new(self.status.txn_limits), None);
+        let (mut preview, mut warnings) =
+            (Preview::new(self.status.txn_limits), Warnings::default());
         plan.for_each(|step| {
             preview.add(step);
-            warning = warning.take().or_else(|| futility(step));
+            warnings.add(step);
             Ok(())
         })?;
         let summary = format!("{}: {preview}", escape(plan.header.title.as_bytes()));
@@ -270,7 +271,7 @@ impl<'a> Run<'a> {
             lines.push(summary);
             let _ = writeln!(io::stderr(), "{}", lines.join("\n"));
         }
-        warning.inspect(|warning| warn(warning));
+        warnings.texts().for_each(|warning| warn(&warning));
         Ok(preview)
     }
 

@@ -14,7 +14,7 @@ use raft_kv_core::request::{Consistency, Reply, Request, Status};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::{KeyRange, Range, RangeResult};
 use raft_kv_core::store::txn::{Compare, Delete, Op, Relation, Target, Txn, TxnResult};
-use raft_kv_display::history::{futility, revisions};
+use raft_kv_display::history::{Warnings, revisions};
 use raft_kv_display::value::{Value, diff};
 use serde_json::json;
 
@@ -46,7 +46,7 @@ pub(super) struct Plan {
     header: Header,
     steps: Vec<Step>,
     pub preview: plan::Preview,
-    pub warning: Option<String>,
+    pub warnings: Warnings,
     /// How the value changes, if there is only one key.
     pub diff: Option<diff::Rows>,
     pub writer: Writer,
@@ -204,6 +204,8 @@ async fn preview_plan(client: Client, selection: Selection) -> Result<Preview, E
     let Some(steps) = found.await?.differences else { return Ok(Preview::TooLarge) };
     let mut preview = plan::Preview::new(limits);
     steps.iter().for_each(|step| preview.add(step));
+    let mut warnings = Warnings::default();
+    steps.iter().for_each(|step| warnings.add(step));
     let diff = match &steps[..] {
         [Step { old: Some(old), new: Some(new), .. }] => {
             Some(diff::rows(Value::of(new), Value::of(old), None))
@@ -212,7 +214,7 @@ async fn preview_plan(client: Client, selection: Selection) -> Result<Preview, E
     };
     Ok(Preview::Plan(Box::new(Plan {
         header: Header { format: Header::FORMAT, cluster, title, steps: steps.len() as u64 },
-        warning: steps.iter().find_map(futility),
+        warnings,
         writer: Writer::new(limits, Default::default()),
         skipped: plan::Preview::default(),
         steps,

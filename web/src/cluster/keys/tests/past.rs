@@ -175,8 +175,12 @@ fn pages_of_changes_join_up_keep_a_namespace_whole_and_say_where_they_end() {
         assert!(rows.iter().map(|row| row.first.0).eq(expected.rev()));
     }
     browser.assert_shows("The history starts at revision 5");
-    browser.open("");
+    browser.open("/?at=63");
+    browser.click("Revert…");
+    browser.assert_shows("namespaces/shop was already marked for deletion");
+    browser.click("Cancel");
     browser.click("Undo");
+    browser.assert_shows("stop kube-controller-manager");
     browser.confirm();
     assert_eq!((browser.store.len(), browser.value(namespace)), (61, Some("{}".into())));
 }

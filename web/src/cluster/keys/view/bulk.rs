@@ -29,11 +29,12 @@ pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialo
     let options = options(bulk).into_iter().map(|(label, it)| buttons.add("small", label, it));
     let options = Some(Vec::from_iter(options)).filter(|all| !all.is_empty());
     let options = options.map(|all| VNode::of("div", "row").children(all));
-    let futility = bulk.plan().and_then(|plan| plan.warning.as_deref()).map(warning);
+    let warnings = bulk.plan().into_iter().flat_map(|plan| plan.warnings.texts());
+    let warnings = warnings.map(|text| warning(&format!("{text}.")));
     Dialog {
         heading: vec![text("h2", "", &title), note(&scope(&bulk.order))],
         preview: bulk.preview.as_ref().map(|it| preview(it, bulk, model)).unwrap_or_default(),
-        message: [message(bulk)].into_iter().chain(futility).chain(options).collect(),
+        message: [message(bulk)].into_iter().chain(warnings).chain(options).collect(),
         controls: vec![close, submit],
     }
 }
