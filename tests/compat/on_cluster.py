@@ -34,7 +34,7 @@ def differ(options):
     for role, offset in ("the leader", 0), ("a follower", 1):
         print(f"Comparing etcd with {role}, {options.seeds} seeds", flush=True)
         with cluster() as store:
-            reference = Store(store.run, "etcd", size=1)
+            reference = Store(store.run, "etcd", size=1, name="reference")
             reference.start(0)
             candidate = store.addresses[(store.leader() + offset) % 3]
             check(*PYTHON, HERE / "differ.py", "--reference", reference.addresses[0],
