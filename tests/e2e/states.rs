@@ -188,5 +188,5 @@ fn key_states(page: &Page, cluster: &Cluster, visit: &mut dyn FnMut(&str)) {
     show("keys-earlier", "/app/?at=5", None, "1 deleted, 1 changed");
     show("keys-revert", "/app/?at=5", Some("Revert"), "1 to create");
     keys::run(cluster, "compact 6");
-    show("keys-compacted", "?at=5", None, "has been compacted");
+    show("keys-compacted", "?at=5", None, "since the compacted revision 5");
 }
