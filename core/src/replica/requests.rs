@@ -168,8 +168,8 @@ impl Replica {
     /// Proposes or forwards a write, at once or when it is its turn.
     fn submit_write(&mut self, origin: Origin, command: Command, count_replicas: bool) {
         let write = Waiting::new(&self.state, origin, command, count_replicas);
-        let awaits_save = self.values.is_nearly_full(&self.state);
-        let load = Load { state: &self.state, pending: &self.pending, awaits_save };
+        let put_delay = self.values.put_delay(&self.state);
+        let load = Load { state: &self.state, pending: &self.pending, put_delay };
         if let Some(write) = self.writes.submit(load, write) {
             self.start_write(write);
         }
@@ -178,9 +178,9 @@ impl Replica {
     /// Starts the writes for which the window has room, and refuses those that have waited too
     /// long.
     pub(super) fn serve_writes(&mut self) {
-        let awaits_save = self.values.is_nearly_full(&self.state);
+        let put_delay = self.values.put_delay(&self.state);
         while let Some(write) =
-            self.writes.next(Load { state: &self.state, pending: &self.pending, awaits_save })
+            self.writes.next(Load { state: &self.state, pending: &self.pending, put_delay })
         {
             self.start_write(write);
         }

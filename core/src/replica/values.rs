@@ -8,6 +8,7 @@
 use crate::id::Index;
 use crate::replica::state::State;
 use crate::store::values::{DamagedValue, SavedValues};
+use std::time::Duration;
 
 /// What the driver reports about the values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,9 +52,19 @@ impl ValueMemory {
         state.config.limits.values.cache_bytes.min(room)
     }
 
-    /// Whether a leader should hold back puts, so that no other entry has to wait.
-    pub(super) fn is_nearly_full(&self, state: &State) -> bool {
-        self.awaits_save(state, state.config.limits.values.unsaved_bytes_max / 4 * 3)
+    /// For how long a leader should hold back each put, so that no other entry has to wait.
+    ///
+    /// The save of a million keys takes seconds. Puts are therefore only slowed at first, which
+    /// makes the remaining memory last, and lets none of them time out.
+    pub(super) fn put_delay(&self, state: &State) -> Duration {
+        let eighth = state.config.limits.values.unsaved_bytes_max / 8;
+        if self.awaits_save(state, 7 * eighth) {
+            Duration::MAX
+        } else if self.awaits_save(state, 6 * eighth) {
+            state.config.timing.election_timeout_max
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Whether the node must not apply an entry before the save has ended.

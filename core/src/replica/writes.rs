@@ -68,8 +68,8 @@ pub(super) struct Writes {
 pub(super) struct Load<'a> {
     pub(super) state: &'a State,
     pub(super) pending: &'a Pending,
-    /// Whether the unsaved values are near their limit.
-    pub(super) awaits_save: bool,
+    /// For how long a put must wait, because the unsaved values are near their limit.
+    pub(super) put_delay: Duration,
 }
 
 /// A write that has yet to be proposed or forwarded.
@@ -222,7 +222,8 @@ impl Writes {
 
     /// Why `write` must not start now, if anything holds it back.
     fn reason_to_wait(&self, load: Load<'_>, write: &Waiting) -> Option<Wait> {
-        let (Load { state, pending, awaits_save }, limits) = (load, &load.state.config.limits);
+        let (Load { state, pending, put_delay }, limits) = (load, &load.state.config.limits);
+        let awaits_save = state.now - write.since < put_delay;
         let paced_until = self.paced_until.get(&write.slot.lane);
         let is_early =
             paced_until.is_some_and(|until| *until + write.duration > state.now + TURNOVER);

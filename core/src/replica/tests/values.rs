@@ -1,5 +1,7 @@
 //! Saves, the cache and repairs, on nodes whose jobs and saves a test can hold up.
 
+#![allow(clippy::disallowed_types, reason = "a test damages the files that a store shares")]
+
 use super::*;
 use crate::blocks::{Damaged, NoSpace, Sealed, Sink};
 use crate::bytes::Bytes;
@@ -295,6 +297,17 @@ fn slow_save_holds_back_only_puts_and_a_failed_one_holds_back_nothing() {
     it.run(STEP * 8);
     assert!(it.reply(waiting).unwrap().is_ok());
     assert!(it.nodes[0].0.waits().waited_us[Wait::Save as usize] > 0);
+}
+
+#[test]
+fn long_save_only_slows_puts_while_there_is_memory_for_them() {
+    let mut it = Cluster { holds_saves: true, ..Cluster::new(1) };
+    it.call(0, put("c", "7 bytes")).unwrap();
+    let ticket = it.submit(0, put("d", "d"));
+    it.run(STEP * 8);
+    assert_eq!(it.reply(ticket), None);
+    it.run(SECOND);
+    assert!(it.reply(ticket).unwrap().is_ok());
 }
 
 #[test]
