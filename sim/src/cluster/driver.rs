@@ -16,7 +16,7 @@ use crate::workload::fuzz_client::FuzzClient;
 use raft_kv_core::config::Config;
 use raft_kv_core::fair::{Holder, Share};
 use raft_kv_core::id::{Index, NodeId, Process};
-use raft_kv_core::raft::{Durable, Event as RaftEvent, LogSize, Profile};
+use raft_kv_core::raft::{Configuration, Durable, Event as RaftEvent, LogSize, Profile};
 use raft_kv_core::replica::{Effects, Input, Replica, UndoInput};
 use raft_kv_core::store::Accounts;
 use raft_kv_core::store::undo::UndoTask;
@@ -117,7 +117,13 @@ impl Sim {
                 let (_, disk) = node.undo.as_mut().expect("the node has an undo history");
                 undo_inputs.extend(disk.execute(task, points));
             };
-            let saved = recovered.snapshot.unwrap_or_default();
+            let saved = recovered.snapshot.unwrap_or_else(|| {
+                // These members may know each other's incarnations from the start. Then no entry
+                // admits them, and the rebuild would keep no undo history (seed 82008204).
+                let mut empty = Snapshot::default();
+                empty.meta.configuration = Configuration::initial(&config.initial_members);
+                empty
+            });
             let rebuilt = node.disk.rebuild(saved, meta.last.index, undo, &mut save);
             recovered.snapshot = Some(rebuilt.map_err(|error| cannot_load(node.id, error))?);
         }
