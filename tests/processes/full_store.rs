@@ -97,7 +97,8 @@ fn survives_overwrites_a_slow_backup_refills_and_a_restart() {
         block_on(put_groups(&connect(&cluster), 0..GROUPS / 3, VALUE_BYTES)).unwrap();
         let (client, refilling) = (connect(&cluster), Arc::new(()));
         let wanted = Arc::downgrade(&refilling);
-        let groups = (0..GROUPS).cycle().take_while(move |_| wanted.strong_count() > 0);
+        // No write waits for a follower, so an endless writer could stay ahead of it for good.
+        let groups = (0..GROUPS).take_while(move |_| wanted.strong_count() > 0);
         let writer = std::thread::spawn(move || block_on(put_groups(&client, groups, VALUE_BYTES)));
         start_with_memory(&mut cluster, follower, MEMORY_KIB);
         cluster.wait_until_ready();

@@ -305,7 +305,7 @@ fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report 
     }
     let oldest = summary.compact_revision.0.max(1);
     row("Revision:", format!("{revision}, with history from {oldest}"));
-    row("Keys:", format!("{keys}, {} in memory with history", Size(summary.store_bytes)));
+    row("Keys:", format!("{keys}, {} with history", Size(summary.store_bytes)));
     row("Leases:", leases.to_string());
     let auth = if summary.is_auth_enabled { "on" } else { "off" };
     row(
