@@ -210,6 +210,7 @@ fn try_http(address: &str, intruder: &Intruder) {
         "PUT /v1/kv/top",
         "PUT /v1/kv/ann/x?lease=7",
         "DELETE /v1/kv/top",
+        "DELETE /v1/kv/?prefix=true",
         "DELETE /v1/kv/?prefix=true&all",
         "GET /v1/watch/top",
         "GET /v1/watch/?prefix=true",

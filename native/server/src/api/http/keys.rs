@@ -16,7 +16,7 @@ use raft_kv_core::request::{Consistency, Request, Response};
 use raft_kv_core::store::command::{Condition, Read, Write};
 use raft_kv_core::store::lease::LeaseInfo;
 use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult};
-use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, TxnResult};
+use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, Txn, TxnResult};
 use raft_kv_core::text;
 use raft_kv_net::websocket::invalid;
 use serde::Serialize;
@@ -186,11 +186,14 @@ async fn delete_prefix(
     prefix: Bytes,
     mut query: Query,
 ) -> Result<HttpResponse, Error> {
-    if !query.flag("all")? && prefix.is_empty() {
-        return Err(invalid("an empty prefix matches every key; to delete them, add &all"));
-    }
+    let is_unconfirmed = !query.flag("all")? && prefix.is_empty();
     query.finish()?;
     let delete = Op::Delete(Delete { keys: KeyRange::Prefix(prefix), previous: false });
+    if is_unconfirmed {
+        // A missing permission is reported first. This branch needs it too, but is never taken.
+        store.write(Write::Txn(Txn { failure: vec![delete], ..Txn::default() })).await?;
+        return Err(invalid("an empty prefix matches every key; to delete them, add &all"));
+    }
     let TxnResult { revision, receipt, .. } =
         store.write(Write::Txn(delete.into())).await?.try_into()?;
     let deleted = receipt.unwrap_or_default().replaced;
