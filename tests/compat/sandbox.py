@@ -77,7 +77,8 @@ def run_inside(argv):
                   f"umount --recursive {CGROUPS}", 'exec "$@"']
         prepare = ["unshare", "--mount", "sh", "-ec", "\n".join(script), "sh"]
         unshare = ["unshare", "--mount", "--net", "--ipc", "--uts", "--cgroup"]
-        env = {name: it for name, it in os.environ.items() if not name.lower().endswith("_proxy")}
+        proxies = "http_proxy", "https_proxy", "all_proxy", "no_proxy"
+        env = {name: it for name, it in os.environ.items() if name.lower() not in proxies}
         env |= {"SANDBOX": "entering", "HOME": str(home), "TMPDIR": str(home)}
         child = subprocess.Popen([*prepare, *as_root, *unshare, *argv], env=env)
         for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
