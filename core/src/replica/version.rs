@@ -112,6 +112,12 @@ impl Versions {
                 (Some(&supported), required) if supported < required => Err(Error::Refused {
                     reason: ConfChangeError::TooOld { node: member.id, supported, required },
                 }),
+                // A new leader may have yet to apply an upgrade (seed 83006910).
+                (Some(&supported), _)
+                    if supported < self.own && state.is_leader() && !state.is_current_leader() =>
+                {
+                    Err(Error::Overloaded { retry_after_ms: 100 })
+                }
                 _ => Ok(()),
             },
             _ => Ok(()),
