@@ -209,7 +209,7 @@ fn launcher_gets_its_line_port_zero_and_a_unix_socket() {
     for _ in 0..2 {
         let mut command = members.command(1, &[1], "new");
         command.args(["--listen-peer-urls=http://localhost:0", "--listen-client-urls", &urls]);
-        command.args(["--unsafe-no-fsync", "--enable-v2", "--wal-dir=unused"]);
+        command.args(["--unsafe-no-fsync", "--enable-v2"]);
         members.cluster.start_as(1, command);
         let is_ready = |line: &str| line.contains("ready to serve client requests");
         members.cluster.diagnostics(1).wait_for("etcd's line", is_ready);

@@ -129,7 +129,7 @@ pub struct InitialCluster {
     pub is_address_given: bool,
     /// etcd's `--force-new-cluster`: the node drops the other members of its data directory.
     pub is_forced: bool,
-    /// etcd's `--wal-dir`. It is only read, to convert a data directory of etcd.
+    /// etcd's `--wal-dir`. The node keeps its log in a folder there, which it creates.
     pub wal_dir: Option<PathBuf>,
 }
 

@@ -8,7 +8,7 @@
 //! directories, and [`replace`] keeps the data that a restore replaces. [`pacing`] bounds the cost
 //! of clones. [`history_file`] keeps the events and samples, and [`undo`] the compacted changes.
 //! [`values`] has the files of large values. [`old_entries`] and [`outgoing`] serve the nodes that
-//! lag behind.
+//! lag behind. [`wal_dir`] keeps the log on another disk.
 
 pub(crate) mod bootstrap_marker;
 pub(crate) mod capacity;
@@ -35,4 +35,5 @@ pub(crate) mod superseded;
 pub(crate) mod undo;
 pub(crate) mod upload;
 pub(crate) mod values;
+pub(crate) mod wal_dir;
 pub(crate) mod writer;

@@ -163,20 +163,12 @@ fn member(settings: &mut Settings) -> Result<NodeOptions, String> {
             .to_owned());
     }
     let client_urls = urls(settings, "advertise-client-urls", DEFAULT_CLIENT_URL)?;
-    let wal_dir = settings.take("wal-dir")?;
-    if wal_dir.is_some() {
-        settings.notices.push(
-            "the log is kept in --data-dir, not in --wal-dir; if that disk is faster, move the \
-             data directory there"
-                .to_owned(),
-        );
-    }
     let cluster = InitialCluster {
         addresses: members.addresses(),
         is_new: is_new != Some(false),
         is_address_given: given.is_some(),
         is_forced: settings.switch("force-new-cluster")? == Some(true),
-        wal_dir,
+        wal_dir: settings.take("wal-dir")?,
     };
     Ok(NodeOptions {
         profile: Profile {

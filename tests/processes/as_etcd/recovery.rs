@@ -2,8 +2,8 @@
 
 use super::Members;
 use crate::backup::{cli, maintenance, offline, parse, text};
-use crate::files::{contents, flip_a_bit};
-use crate::harness::{Cluster, CommandOutput, wait_until};
+use crate::files::{contents, copy, flip_a_bit, segments};
+use crate::harness::{Cluster, CommandOutput, binary, wait_until};
 use crate::load::block_on;
 use raft_kv_etcd_api::etcdserverpb::SnapshotRequest;
 use serde_json::json;
@@ -207,4 +207,50 @@ fn cluster_is_rebuilt_in_place_one_member_at_a_time() {
     members.cluster.diagnostics(1).wait_for("the wait", |line| line.contains("another cluster"));
     rebuild(&mut members, 2);
     members.wait_until_ready();
+}
+
+#[test]
+fn log_follows_wal_dir_through_a_conversion_a_move_and_a_restore() {
+    let mut members = Members::prepare(1);
+    let member = unpack(&members, "stopped", 1);
+    let (data_dir, backup) = (members.cluster.data_dir(1), members.cluster.dir().join("backup"));
+    let [first, second] = ["first", "second"].map(|name| members.cluster.dir().join(name));
+    fs::rename(member.join("wal"), &first).unwrap();
+    let command = |members: &Members, wal_dir: &Path| {
+        let mut command = members.command(1, &[1], "new");
+        command.arg("--wal-dir").arg(wal_dir);
+        command
+    };
+    let overwrite = |members: &mut Members, wal_dir: &Path, old: &str, new: &str| {
+        members.cluster.start_as(1, command(members, wal_dir));
+        members.wait_until_ready();
+        parse(&cli(&members.cluster, &["set", "a", new, "--if-value", old]));
+        members.cluster.kill(1);
+        assert_eq!(segments(&data_dir), [] as [PathBuf; 0]);
+        let has_value = |bytes: &Vec<u8>| bytes.windows(new.len()).any(|it| it == new.as_bytes());
+        assert!(contents(wal_dir).values().flatten().any(has_value), "the write is elsewhere");
+    };
+    let assert_refused = |members: &Members, wal_dir: &Path, reason: &str| {
+        let output = CommandOutput::run(&mut command(members, wal_dir));
+        assert!(output.code == 9 && output.stderr.contains(reason), "{output:?}");
+    };
+    overwrite(&mut members, &first, "2", "converted");
+    assert_refused(&members, &second, "not in --wal-dir");
+    fs::rename(&first, &second).unwrap();
+    assert_refused(&members, &first, "mount its disk");
+    overwrite(&mut members, &second, "converted", "moved");
+
+    parse(&offline(&["export", "--json", "--data-dir", text(&data_dir), text(&backup)]));
+    // A copy that has followed the link needs nothing else.
+    let saved = members.cluster.dir().join("saved");
+    copy(&data_dir, &saved);
+    fs::remove_dir_all(&data_dir).unwrap();
+    fs::rename(saved, &data_dir).unwrap();
+    overwrite(&mut members, &first, "moved", "copied");
+
+    fs::remove_dir_all(&first).unwrap();
+    let mut restore = Command::new(binary("raft-kv"));
+    restore.args(["restore", text(&backup), "--replace"]).args(members.flags(1, &[1]));
+    assert_eq!(CommandOutput::run(&mut restore).code, 0);
+    overwrite(&mut members, &second, "moved", "restored");
 }

@@ -22,7 +22,7 @@ use crate::node::{by_address, force, restored};
 use crate::options::{BootstrapMode, InitialCluster, NodeOptions};
 use crate::storage::labels::Labels;
 use crate::storage::recovery::{self, Content, Inspected, Opened};
-use crate::storage::{diverged, etcd_directory, forced, replace, superseded};
+use crate::storage::{diverged, etcd_directory, forced, replace, superseded, wal_dir};
 use crate::transport::handshake::introduction;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
@@ -97,15 +97,16 @@ pub(crate) async fn bootstrap(
     replace::settle(&options.data_dir)?;
     superseded::check(&options.data_dir)?;
     diverged::check(&options.data_dir)?;
-    let mut is_forced = false;
+    let (mut is_forced, mut wal_dir) = (false, None);
     if let BootstrapMode::ByAddress(initial) = &options.mode {
         etcd_directory::convert(options, initial)?;
-        is_forced = initial.is_forced;
+        (is_forced, wal_dir) = (initial.is_forced, initial.wal_dir.clone());
+        wal_dir.iter().try_for_each(|it| wal_dir::follow(&options.data_dir, it))?;
         if is_forced && data_loss.is_none() {
             force::new_cluster(options, initial.is_address_given, connect).await?;
         }
     }
-    let inspected = recovery::inspect(&options.data_dir)?;
+    let inspected = recovery::inspect(&options.data_dir)?.with_wal_dir(wal_dir);
     inspected.check_cluster_version(options.cluster_version_max)?;
     inspected.check_commands()?;
     let labels = Labels::new(&options.profile.name, options.cluster_token.as_deref());

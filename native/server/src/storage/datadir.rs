@@ -12,6 +12,7 @@
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `damaged-<name>` | a file of an earlier incarnation, kept until this one is a voter |
 //! | `raft-kv.history` | events and samples, see [`history_file`](super::history_file) |
+//! | `wal-dir` | a link to the segments, if they are on another disk, see [`wal_dir`](super::wal_dir) |
 //! | `purged` | which purge is complete |
 //! | `undo/` | compacted changes, see [`undo`](super::undo) |
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
@@ -22,7 +23,7 @@ use crate::descriptors;
 use crate::error::NodeError;
 use crate::identity::Identity;
 use crate::storage::layout;
-use crate::storage::name::{IDENTITY, Name, own_files};
+use crate::storage::name::{IDENTITY, Name, WAL_LINK, own_files};
 use raft_kv_core::id::EntryId;
 use rustix::fs::OFlags;
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
@@ -49,12 +50,14 @@ pub struct DataDir {
     inode: (u64, u64),
     /// The directory of `--data-dir`, if this one is its `member`.
     root: Option<Box<Self>>,
+    /// The folder of the segments, if they are not in this one.
+    log: Option<Box<Self>>,
 }
 
 impl DataDir {
     /// The path of a segment.
     pub fn segment(&self, number: u64) -> PathBuf {
-        self.path.join(format!("segment-{number:016x}.wal"))
+        self.log_path().join(format!("segment-{number:016x}.wal"))
     }
 
     /// The path of a segment that is retired, but kept.
@@ -81,7 +84,7 @@ impl DataDir {
 
     /// The path of a preallocated segment.
     pub fn spare(&self, number: u64) -> PathBuf {
-        self.path.join(format!("spare-{number:016x}.wal"))
+        self.log_path().join(format!("spare-{number:016x}.wal"))
     }
 
     /// The directory that has the files: `member`, once the node has opened it.
@@ -89,9 +92,15 @@ impl DataDir {
         &self.path
     }
 
+    /// The directory that has the segments and the spares.
+    pub(super) fn log_path(&self) -> &Path {
+        &self.log.as_deref().unwrap_or(self).path
+    }
+
     /// Fails if the path no longer leads to the locked directory. Whatever is there now is not the
     /// node's, and must not be changed.
     pub(super) fn check_in_place(&self) -> io::Result<()> {
+        self.log.iter().try_for_each(|log| log.check_in_place())?;
         let now = fs::metadata(&self.path)?;
         let is_same = (now.dev(), now.ino()) == self.inode;
         if is_same { Ok(()) } else { Err(io::Error::other("the directory was replaced")) }
@@ -116,6 +125,7 @@ impl DataDir {
 
     /// Fsyncs the directory, which makes earlier creations, renames and deletions durable.
     pub fn sync(&self) -> io::Result<()> {
+        self.log.iter().try_for_each(|log| log.sync())?;
         self.handle.sync_all()
     }
 
@@ -190,7 +200,14 @@ impl DataDir {
     /// Locks the `member` of this data directory too, and returns that.
     pub(super) fn lock_member(self) -> Result<Self, NodeError> {
         let member = Self::lock(&layout::member(&self.path))?;
-        Ok(Self { root: Some(Box::new(self)), ..member })
+        Self { root: Some(Box::new(self)), ..member }.lock_log()
+    }
+
+    /// Locks the folder of the log too, if this `member` links to one.
+    pub(super) fn lock_log(self) -> Result<Self, NodeError> {
+        let link = self.path.join(WAL_LINK);
+        let log = link.is_dir().then(|| Self::lock(&link)).transpose()?;
+        Ok(Self { log: log.map(Box::new), ..self })
     }
 
     /// Returns the `member` of this data directory, ready for a node's files. Creates it if needed.
@@ -219,7 +236,7 @@ impl DataDir {
         let handle = File::open(path).map_err(failed)?;
         let inode = handle.metadata().map(|it| (it.dev(), it.ino())).map_err(failed)?;
         match handle.try_lock() {
-            Ok(()) => Ok(Self { path: path.to_owned(), handle, inode, root: None }),
+            Ok(()) => Ok(Self { path: path.to_owned(), handle, inode, root: None, log: None }),
             Err(TryLockError::WouldBlock) => Err(NodeError::other(format!(
                 "data directory {} is in use by another process; stop it or choose another \
                  --data-dir",

@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 /// The name of the identity file.
 pub(super) const IDENTITY: &str = "identity";
 
+/// The name of the link to the log's folder, if that is [on another disk](super::wal_dir).
+pub(super) const WAL_LINK: &str = "wal-dir";
+
 /// The name prefix of quarantined files.
 pub(super) const QUARANTINE_PREFIX: &str = "damaged-";
 
@@ -68,11 +71,13 @@ pub(super) fn hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok().filter(|number| format!("{number:016x}") == text)
 }
 
-/// Lists the entries of `directory` that have one of the node's names. Does not follow symbolic
-/// links, and does not examine other entries.
+/// Lists the entries of `directory` and of its [`WAL_LINK`] that have one of the node's names.
+/// Follows no other symbolic link, and does not examine other entries.
 pub(super) fn entries(directory: &Path) -> io::Result<Vec<(Name, PathBuf, FileType)>> {
-    let mut found = Vec::new();
-    for entry in descriptors::retry(|| fs::read_dir(directory))? {
+    let read = |path: &Path| descriptors::retry(|| fs::read_dir(path));
+    let (mut found, link) = (Vec::new(), directory.join(WAL_LINK));
+    let linked = link.is_dir().then(|| read(&link)).transpose()?;
+    for entry in read(directory)?.chain(linked.into_iter().flatten()) {
         let entry = entry?;
         if let Some(name) = Name::of(&entry.path()) {
             found.push((name, entry.path(), entry.file_type()?));

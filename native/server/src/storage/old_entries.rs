@@ -81,7 +81,7 @@ impl OldEntries {
     /// Returns the first of the `retired` segments to keep. If the disk `is_full`, none is kept.
     pub(super) fn retain(&self, dir: &DataDir, retired: Range<u64>, is_full: bool) -> u64 {
         let wanted = *lock(&self.wanted);
-        let space = free_and_total_bytes(dir.path()).map_or(u64::MAX, |disk| {
+        let space = free_and_total_bytes(dir.log_path()).map_or(u64::MAX, |disk| {
             space_for(disk, (retired.end - retired.start) * SEGMENT_BYTES)
         });
         let bytes_max = if is_full { 0 } else { wanted.bytes_max.min(space) };

@@ -177,10 +177,10 @@ impl Preallocator {
     }
 
     /// Deletes spares to free `bytes` for a snapshot, which will free segments in turn. Returns
-    /// `false`, and does nothing, if that would take the last spare.
+    /// `false`, and does nothing, if that would take the last spare, or free another disk.
     pub(super) fn lend(&mut self, bytes: u64) -> bool {
         let count = bytes.div_ceil(SEGMENT_BYTES).max(1) as usize;
-        if count >= self.ready.len() {
+        if count >= self.ready.len() || self.dir.log_path() != self.dir.path() {
             return false;
         }
         for spare in self.ready.drain(..count) {

@@ -25,7 +25,7 @@ use crate::identity::{Identity, IdentityError, VERSION};
 use crate::storage::datadir::{DataDir, io_error, retry_if_full};
 use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
 use crate::storage::old_entries::FoundLog;
-use crate::storage::{etcd_directory, import, layout};
+use crate::storage::{etcd_directory, import, layout, wal_dir};
 use listing::Listing;
 use raft_kv_core::error::ConfChangeError;
 use raft_kv_core::id::{ClusterId, NodeId};
@@ -49,6 +49,8 @@ pub struct Inspected {
     /// Whether the files have yet to be moved into `member`.
     is_flat: bool,
     listing: Listing,
+    /// Where the log is to be once the directory is opened, if not where it is.
+    wal_dir: Option<PathBuf>,
     /// The result of reading the directory.
     pub content: Content,
 }
@@ -106,6 +108,7 @@ pub fn inspect(path: &Path) -> Result<Inspected, NodeError> {
     let root = DataDir::lock(path)?;
     let is_flat = layout::check(path)?;
     etcd_directory::check(path)?;
+    wal_dir::check(&layout::member(path)).map_err(NodeError::identity)?;
     if is_flat {
         Inspected::read(path, root, true)
     } else if layout::member(path).symlink_metadata().is_ok() {
@@ -118,27 +121,38 @@ pub fn inspect(path: &Path) -> Result<Inspected, NodeError> {
 impl Inspected {
     fn empty(path: &Path, dir: Option<DataDir>) -> Self {
         let (listing, content) = (Listing::default(), Content::Empty);
-        Self { path: path.to_owned(), dir, is_flat: false, listing, content }
+        Self { path: path.to_owned(), dir, is_flat: false, listing, wal_dir: None, content }
     }
 
     fn read(path: &Path, dir: DataDir, is_flat: bool) -> Result<Self, NodeError> {
         import::check_finished(path)?;
         let listing = Listing::read(dir.path()).map_err(|error| io_error("read", path, &error))?;
         let content = Content::read(&dir, &listing)?;
-        Ok(Self { path: path.to_owned(), dir: Some(dir), is_flat, listing, content })
+        Ok(Self { path: path.to_owned(), dir: Some(dir), is_flat, listing, wal_dir: None, content })
     }
 
-    /// Creates what is missing of the directory, and moves the files of a flat one.
+    /// Has the log moved into [that directory](wal_dir) when this one is opened.
+    pub(crate) fn with_wal_dir(self, wal_dir: Option<PathBuf>) -> Self {
+        Self { wal_dir, ..self }
+    }
+
+    /// Creates what is missing of the directory, and moves the files that are not in their place.
     fn prepare(self) -> Result<(PathBuf, DataDir, Listing, Content), NodeError> {
-        let Self { path, dir, is_flat, listing, content } = self;
+        let Self { path, dir, is_flat, listing, wal_dir, content } = self;
         let dir = dir.map_or_else(|| DataDir::create(&path), Ok)?;
-        if !is_flat {
-            return Ok((path, dir.prepare_member()?, listing, content));
-        }
+        let dir = if is_flat {
+            layout::move_into_member(&path)?;
+            dir.lock_member()?
+        } else {
+            let dir = dir.prepare_member()?;
+            match &wal_dir {
+                Some(wal_dir) if wal_dir::move_log(dir.path(), wal_dir)? => dir.lock_log()?,
+                _ => return Ok((path, dir, listing, content)),
+            }
+        };
         // What was read refers to the old paths.
         drop(content);
-        layout::move_into_member(&path)?;
-        Self::read(&path, dir.lock_member()?, false)?.prepare()
+        Self::read(&path, dir, false)?.with_wal_dir(wal_dir).prepare()
     }
 
     /// Checks that every command in the log can be applied. The log stores commands as opaque
@@ -301,7 +315,7 @@ impl Inspected {
             remove(files).map_err(failed)?;
         }
         for file in listing.current_files() {
-            let quarantined = dir.path().join(format!("{prefix}{}", listing::name(file)));
+            let quarantined = file.with_file_name(format!("{prefix}{}", listing::name(file)));
             // The identity file's rename must be durable before any other file is moved.
             fs::rename(file, quarantined).and_then(|()| dir.sync()).map_err(failed)?;
         }

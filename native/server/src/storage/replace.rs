@@ -10,7 +10,7 @@ use crate::storage::bootstrap_marker::ARCHIVE;
 use crate::storage::datadir::{DataDir, create_directory, io_error, sync_directory};
 use crate::storage::layout::{self, MEMBER, OTHER_FLAT_FILES, SNAP, WAL, member};
 use crate::storage::name::{IDENTITY, Name, own_files};
-use crate::storage::{import, undo};
+use crate::storage::{import, undo, wal_dir};
 use raft_kv_backup::Progress;
 use raft_kv_core::id::{ClusterId, NodeId};
 use raft_kv_core::wal::Snapshot;
@@ -71,6 +71,7 @@ pub(super) fn delete_if_empty(aside: &Path) -> bool {
     for file in files.into_iter().map(|(_, file)| file).chain(others) {
         let _ = fs::remove_file(file);
     }
+    wal_dir::delete_if_empty(&member);
     // Without a log, there are no changes to undo.
     let _ = fs::remove_dir_all(member.join(undo::FOLDER));
     [&*member.join(WAL), &*member, aside].into_iter().try_for_each(fs::remove_dir).is_ok()
@@ -82,6 +83,7 @@ pub(super) fn delete_if_empty(aside: &Path) -> bool {
 /// The directory is in use or cannot be written.
 pub(crate) fn settle(path: &Path) -> Result<(), NodeError> {
     layout::finish_move(path)?;
+    wal_dir::finish_move(path)?;
     if path.join(STAGING).exists() {
         let _lock = DataDir::lock(path)?;
         settle_locked(path).map_err(|error| io_error("write to", path, &error))?;

@@ -81,7 +81,7 @@ pub(super) static TABLE: &[Row] = &[
     Row {
         flags: "wal-dir=",
         treatment: Applied,
-        note: "Only to find etcd's log for a conversion. The node's own log is in --data-dir",
+        note: "The log is in a folder there, to which member/wal-dir links",
     },
     Row {
         flags: "quota-backend-bytes=",
