@@ -270,8 +270,19 @@ fn unlisted_node_that_starts_before_a_restored_cluster_can_be_added() {
     cluster.use_tls();
     start_replica(&mut cluster, 2);
     cluster.lines(2).wait_for("the start", |line| line.contains("Waiting"));
+    // The chart starts its Job together with the pods, so only the new node may answer at first.
+    let arguments = ["--timeout", "50", "member", "set", &cluster.addresses().join(",")];
+    let mut set = Node::spawn(cli_command().envs(cluster.environment()).args(arguments));
+    set.diagnostics.wait_for("the wait", |line| line.contains("Waiting for the nodes"));
     parse(&restore_from(&cluster, 1, &[text(&file)]));
     start_replica(&mut cluster, 1);
-    let all = cluster.addresses().join(",");
-    wait_until("node 2 is added", || cli(&cluster, &["member", "set", &all]).code == 0);
+    assert_eq!(set.wait(), 0, "{:?}", set.diagnostics.all());
+}
+
+#[test]
+fn member_set_does_not_change_the_cluster_of_a_listed_node() {
+    let (down, other) = (Cluster::with_size(1, 0), Cluster::start());
+    let set = down.cli(["--timeout", "2", "member", "set", other.address(1)]);
+    assert_eq!(set.code, 5, "{set:?}");
+    assert!(other.cli(["member", "list"]).stdout.contains("3 voters"));
 }

@@ -80,6 +80,12 @@ impl Client {
         self.endpoints.addresses()
     }
 
+    /// Lets the client and its clones try these nodes too. Once the client knows its
+    /// [cluster](Self::cluster), it uses none that belongs to another.
+    pub fn add_addresses(&self, addresses: &[String]) {
+        self.endpoints.add_addresses(addresses);
+    }
+
     /// How the client connects.
     pub fn options(&self) -> &ConnectOptions {
         &self.endpoints.options

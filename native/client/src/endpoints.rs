@@ -61,6 +61,15 @@ impl Endpoints {
         lock(&self.state).addresses.clone()
     }
 
+    pub(crate) fn add_addresses(&self, addresses: &[String]) {
+        let known = &mut lock(&self.state).addresses;
+        for address in addresses {
+            if !known.contains(address) {
+                known.push(address.clone());
+            }
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         lock(&self.state).addresses.len()
     }

@@ -80,14 +80,19 @@ pub(super) async fn run(
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
-    // All of the given addresses may be removed.
-    let others = voters.iter().filter(|address| !addresses.contains(address));
-    let addresses = addresses.iter().chain(others).cloned().collect();
-    let attempt_timeout = timeout.min(ATTEMPT_TIMEOUT);
-    let client = Client::new(addresses, attempt_timeout).with_options(options.clone());
+    let (attempt_timeout, mut connected) = (timeout.min(ATTEMPT_TIMEOUT), None);
     let (mut changed_at, mut is_waiting) = (Instant::now(), false);
     loop {
-        match advance(voters, dry_run, &client, attempt_timeout, output).await {
+        let attempt = async {
+            let client = match &connected {
+                Some(client) => client,
+                None => {
+                    connected.insert(connect(addresses, voters, options, attempt_timeout).await?)
+                }
+            };
+            advance(voters, dry_run, client, attempt_timeout, output).await
+        };
+        match attempt.await {
             Ok(Progress::Done) => return Ok(()),
             Ok(Progress::Changed) => (changed_at, is_waiting) = (Instant::now(), false),
             Err(error) if changed_at.elapsed() >= timeout => return Err(error),
@@ -106,6 +111,25 @@ pub(super) async fn run(
             Err(error) => return Err(error),
         }
     }
+}
+
+/// Returns a client of the cluster at `addresses`, once that cluster serves.
+///
+/// A client stays with the cluster of the first node that answers it. That node must not be one of
+/// the new `voters`, which may belong to another cluster. An empty node also changes its cluster
+/// when it learns of a restore, so a client is kept only after a linearizable read.
+async fn connect(
+    addresses: &[String],
+    voters: &[String],
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> Result<Client, CliError> {
+    let client = Client::new(addresses.to_vec(), timeout).with_options(options.clone());
+    client.request(Request::Status).await?;
+    // All of the given addresses may be removed.
+    client.add_addresses(voters);
+    client.revision().await?;
+    Ok(client)
 }
 
 /// Makes the first change that is missing.

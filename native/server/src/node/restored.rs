@@ -80,7 +80,9 @@ pub(super) async fn dialed_by(
         if is_restored(cluster, options) {
             match inbox.call(Caller::Node, Request::Status).await {
                 Ok(Reply::Status(status)) if status.last_index == Index(0) => return cluster,
-                _ => break,
+                Ok(_) => break,
+                // The next dial asks again.
+                Err(_) => {}
             }
         }
     }
