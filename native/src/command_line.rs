@@ -368,6 +368,9 @@ pub enum LogFormat {
     Text,
     /// Both on standard error, as one JSON object per line
     Json,
+    /// Like `Json`, with the names that the fields have in etcd's log.
+    #[value(skip)]
+    EtcdJson,
 }
 
 /// Parses a command line, and takes the flags that it lacks from the `RAFT_KV_*` variables of

@@ -70,8 +70,7 @@ impl Members {
 
     fn wait_until_ready(&self) {
         for address in self.cluster.running_addresses() {
-            let probe = || harness::http::json(&address, "GET /readyz", "", WAIT_TIMEOUT);
-            wait_until("the member is ready", || probe().is_ok());
+            wait_until("the member is ready", || is_ready(&address));
         }
     }
 
@@ -80,6 +79,11 @@ impl Members {
         let (line, body) = (format!("POST /v3/cluster/member/{method}"), request.to_string());
         harness::http::json(self.cluster.address(number), &line, &body, WAIT_TIMEOUT)
     }
+}
+
+fn is_ready(address: &str) -> bool {
+    let response = harness::http::send(address, "GET /readyz", "", b"", WAIT_TIMEOUT);
+    response.is_ok_and(|response| response.status() == 200)
 }
 
 #[test]
@@ -209,15 +213,18 @@ fn launcher_gets_its_line_port_zero_and_a_unix_socket() {
     for _ in 0..2 {
         let mut command = members.command(1, &[1], "new");
         command.args(["--listen-peer-urls=http://localhost:0", "--listen-client-urls", &urls]);
-        command.args(["--unsafe-no-fsync", "--enable-v2"]);
+        command.args(["--unsafe-no-fsync", "--enable-v2", "--log-format=json"]);
         members.cluster.start_as(1, command);
         let is_ready = |line: &str| line.contains("ready to serve client requests");
-        members.cluster.diagnostics(1).wait_for("etcd's line", is_ready);
+        let line = members.cluster.diagnostics(1).wait_for("etcd's line", is_ready);
+        let line: Value = serde_json::from_str(&line).unwrap();
+        let has_fields = ["ts", "caller", "msg"].iter().all(|name| line[name].is_string());
+        assert!(has_fields && line["level"] == "info", "{line}");
         let (mut stream, mut response) = (UnixStream::connect(&socket).unwrap(), String::new());
         write!(stream, "GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
             .unwrap();
         stream.read_to_string(&mut response).unwrap();
-        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("\nok\n"), "{response}");
         members.cluster.kill(1);
     }
 }
@@ -313,8 +320,7 @@ fn peers_move_to_tls_one_at_a_time_and_never_fall_back() {
     members.start(3, &all, "new");
     // Nothing marks the absence of a link, so the member is watched for many dials.
     std::thread::sleep(std::time::Duration::from_secs(2));
-    let probe = harness::http::json(members.cluster.address(3), "GET /readyz", "", WAIT_TIMEOUT);
-    assert!(probe.is_err(), "a member without certificates has a leader");
+    assert!(!is_ready(members.cluster.address(3)), "a member without certificates has a leader");
 }
 
 #[test]

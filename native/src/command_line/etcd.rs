@@ -128,7 +128,7 @@ fn translate(
     merge_schemes(&mut options.ports);
     tune(&mut settings, &mut options)?;
     let format = settings.take_with("log-format", |text| match text {
-        "json" => Ok(LogFormat::Json),
+        "json" => Ok(LogFormat::EtcdJson),
         "console" => Ok(LogFormat::Text),
         _ => Err("unknown format; give json or console"),
     })?;
@@ -136,7 +136,7 @@ fn translate(
         "dpanic" | "panic" | "fatal" => Ok(Level::ERROR),
         text => text.parse(),
     })?;
-    let (format, level) = (format.unwrap_or(LogFormat::Json), level.unwrap_or(Level::INFO));
+    let (format, level) = (format.unwrap_or(LogFormat::EtcdJson), level.unwrap_or(Level::INFO));
     Ok((options, Logging { format, level, notices: settings.finish()? }, certificates))
 }
 

@@ -75,6 +75,8 @@ pub struct Admission {
     pub has_open_metrics: bool,
     /// Whether etcd's JSON gateway is served.
     pub has_gateway: bool,
+    /// Whether `/livez` and `/readyz` answer in plain text, as etcd's do, instead of JSON.
+    pub has_text_probes: bool,
     /// Whether plain HTTP requests must name one of the
     /// [allowed hosts](super::NodeOptions::allowed_hosts), even if they cannot come from a browser.
     pub requires_allowed_host: bool,
@@ -106,6 +108,7 @@ impl Default for Admission {
             checks_peer_hosts: true,
             has_open_metrics: false,
             has_gateway: true,
+            has_text_probes: false,
             requires_allowed_host: false,
             streams_max: u32::MAX,
             keepalive: None,

@@ -9,12 +9,13 @@
 //!
 //! With [`LogFormat::Json`], all output is on standard error, as one object per line with
 //! `timestamp`, `level`, `message`, `target` and the event's fields. The transcript's lines have
-//! the target `transcript`, and `RUST_LOG` does not filter them.
+//! the target `transcript`, and `RUST_LOG` does not filter them. [`LogFormat::EtcdJson`] renames
+//! these fields, for the log collectors that were set up for etcd.
 
 use raft_kv::{LogFormat, Logging};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use std::io::{self, IsTerminal as _, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{fmt, thread};
@@ -34,8 +35,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The `tracing` target of the transcript in JSON output.
 const TRANSCRIPT: &str = "transcript";
 
-/// Whether the output is JSON. A panic can occur on any thread, without a [`Console`].
-static IS_JSON: AtomicBool = AtomicBool::new(false);
+/// The format of the output. A panic can occur on any thread, without a [`Console`].
+static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 
 /// A handle to the printing thread.
 #[derive(Clone, Debug)]
@@ -65,8 +66,7 @@ impl Console {
         let (queue, outputs) = sync_channel(QUEUED_LINES_MAX);
         thread::Builder::new().name("console".to_owned()).spawn(move || print_all(&outputs))?;
         let console = Self { queue, format };
-        if format == LogFormat::Json {
-            IS_JSON.store(true, Ordering::Relaxed);
+        if *FORMAT.get_or_init(|| format) != LogFormat::Text {
             std::panic::set_hook(Box::new(|panic| print_fatal(panic.to_string())));
         }
 
@@ -92,7 +92,7 @@ impl Console {
     pub(crate) fn print(&self, line: String) {
         match self.format {
             LogFormat::Text => self.enqueue(Output::Stdout(line)),
-            LogFormat::Json => info!(target: TRANSCRIPT, "{line}"),
+            LogFormat::Json | LogFormat::EtcdJson => info!(target: TRANSCRIPT, "{line}"),
         }
     }
 
@@ -115,7 +115,9 @@ impl Console {
             LogFormat::Text => {
                 layer(self.clone()).event_format(DiagnosticFormat { has_time }).boxed()
             }
-            LogFormat::Json => layer(self.clone()).json().flatten_event(true).boxed(),
+            LogFormat::Json | LogFormat::EtcdJson => {
+                layer(self.clone()).json().flatten_event(true).boxed()
+            }
         };
         tracing_subscriber::registry().with(filter.with_target(TRANSCRIPT, Level::INFO)).with(layer)
     }
@@ -125,7 +127,11 @@ impl Console {
 ///
 /// Waits at most 1 s, so that a paused terminal or a full pipe cannot keep the process alive.
 pub(crate) fn print_fatal(line: String) {
-    let line = if IS_JSON.load(Ordering::Relaxed) { fatal_json(&line) } else { line };
+    let line = match FORMAT.get() {
+        None | Some(LogFormat::Text) => line,
+        Some(LogFormat::Json) => fatal_json(&line),
+        Some(LogFormat::EtcdJson) => with_etcds_names(fatal_json(&line).as_bytes()),
+    };
     let (printed, done) = sync_channel(1);
     let print = move || {
         let _ = writeln!(io::stderr(), "{line}");
@@ -145,6 +151,20 @@ fn fatal_json(line: &str) -> String {
     let message = line.strip_prefix("error: ").unwrap_or(line);
     json!({ "timestamp": timestamp, "level": "ERROR", "message": message, "target": "fatal" })
         .to_string()
+}
+
+/// Gives the fields of a JSON event the names and the levels of etcd's logger. The result has no
+/// newline.
+fn with_etcds_names(line: &[u8]) -> String {
+    let event: Map<String, Value> = serde_json::from_slice(line).unwrap_or_default();
+    let rename = |(name, value): (String, Value)| match (name.as_str(), value.as_str()) {
+        ("timestamp", _) => ("ts".to_owned(), value),
+        ("target", _) => ("caller".to_owned(), value),
+        ("message", _) => ("msg".to_owned(), value),
+        ("level", Some(level)) => (name, level.to_ascii_lowercase().into()),
+        _ => (name, value),
+    };
+    Value::from_iter(event.into_iter().map(rename)).to_string()
 }
 
 /// Parses the value of `RUST_LOG`. Modules that it does not cover log at level `info`.
@@ -188,7 +208,10 @@ struct DiagnosticWriter(Console);
 
 impl Write for DiagnosticWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.enqueue(Output::Stderr(line.to_vec()));
+        self.0.enqueue(Output::Stderr(match self.0.format {
+            LogFormat::Text | LogFormat::Json => line.to_vec(),
+            LogFormat::EtcdJson => (with_etcds_names(line) + "\n").into_bytes(),
+        }));
         Ok(line.len())
     }
 

@@ -150,7 +150,7 @@ pub(super) static TABLE: &[Row] = &[
     Row {
         flags: "log-level= log-format= warning-unary-request-duration=",
         treatment: Applied,
-        note: "The messages and fields are raft-kv's own",
+        note: "The messages are raft-kv's own, in etcd's fields level, ts, caller and msg",
     },
     Row {
         flags: "undo-retention=",

@@ -73,6 +73,7 @@ pub(super) fn apply(
         certificates_name_users,
         checks_peer_hosts: settings.switch("peer-skip-client-san-verification")? != Some(true),
         has_open_metrics: true,
+        has_text_probes: true,
         has_gateway: settings.switch("enable-grpc-gateway")?.unwrap_or(true),
         requires_allowed_host: !hosts.is_empty() && hosts.iter().all(|host| host != "*"),
         streams_max: settings

@@ -1,6 +1,6 @@
 //! `/livez` and `/readyz`, with the single checks that etcd has below them.
 
-use super::response::{HttpResponse, error_response, json};
+use super::response::{HttpResponse, content, error_response, json};
 use crate::api::Api;
 use axum::extract::State;
 use hyper::{StatusCode, Uri};
@@ -10,7 +10,7 @@ use raft_kv_core::store::alarm::AlarmKind;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::txn::Txn;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -22,12 +22,8 @@ const ADMISSION_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// `/livez`: whether the driver loop responds.
 pub(super) async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
-    match status(&api).await {
-        Ok(_) => json(StatusCode::OK, &json!({ "live": true })),
-        Err(reason) => {
-            json(StatusCode::SERVICE_UNAVAILABLE, &json!({ "live": false, "reason": reason }))
-        }
-    }
+    let result = status(&api).await.map(drop);
+    respond(&api, result.clone(), json!({ "live": result.is_ok() }))
 }
 
 /// `/readyz`: whether the node is [ready](raft_kv_core::raft::NotReady), and can serve a
@@ -42,7 +38,8 @@ pub(super) async fn readiness(State(api): State<Arc<Api>>, uri: Uri) -> HttpResp
         status.and_then(|it| if has("exclude=data_corruption") { Ok(()) } else { check_alarm(&it) })
     };
     if has("exclude=linearizable_read") {
-        return report(read(&api, Consistency::Local).await.and(check(status(&api).await)), &[]);
+        let read = read(&api, Consistency::Local).await;
+        return report(&api, read.and(check(status(&api).await)), &[]);
     }
     let read = read(&api, Consistency::Linearizable).await;
     if read.is_ok() {
@@ -51,9 +48,9 @@ pub(super) async fn readiness(State(api): State<Arc<Api>>, uri: Uri) -> HttpResp
     match status(&api).await {
         Ok(Status { not_ready, .. }) if !not_ready.is_empty() => {
             let reasons: Vec<String> = not_ready.iter().map(ToString::to_string).collect();
-            report(Err(reasons.join(". ")), &not_ready)
+            report(&api, Err(reasons.join(". ")), &not_ready)
         }
-        status => report(check(status).and(read), &[]),
+        status => report(&api, check(status).and(read), &[]),
     }
 }
 
@@ -74,7 +71,7 @@ pub(super) async fn single_check(State(api): State<Arc<Api>>, uri: Uri) -> HttpR
             return error_response(StatusCode::NOT_FOUND, "no_such_page", message);
         }
     };
-    report(result, &[])
+    report(&api, result, &[])
 }
 
 fn check_alarm(status: &Status) -> Result<(), String> {
@@ -104,8 +101,27 @@ async fn read(api: &Api, consistency: Consistency) -> Result<(), String> {
     }
 }
 
-fn report(result: Result<(), String>, codes: &[NotReady]) -> HttpResponse {
-    let Err(reason) = result else { return json(StatusCode::OK, &json!({ "ready": true })) };
-    let body = json!({ "ready": false, "reason": reason, "not_ready": codes });
-    json(StatusCode::SERVICE_UNAVAILABLE, &body)
+fn report(api: &Api, result: Result<(), String>, codes: &[NotReady]) -> HttpResponse {
+    let body = match result {
+        Ok(()) => json!({ "ready": true }),
+        Err(_) => json!({ "ready": false, "not_ready": codes }),
+    };
+    respond(api, result, body)
+}
+
+/// Answers with `body` and the reason for a failure, or else with etcd's text.
+fn respond(api: &Api, result: Result<(), String>, mut body: Value) -> HttpResponse {
+    let (status, text) = match result {
+        Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
+        Err(reason) => {
+            body["reason"] = json!(reason);
+            (StatusCode::SERVICE_UNAVAILABLE, format!("[-]failed: {reason}\n"))
+        }
+    };
+    if !api.settings.options.admission.has_text_probes {
+        return json(status, &body);
+    }
+    let mut response = content("text/plain; charset=utf-8", text);
+    *response.status_mut() = status;
+    response
 }
