@@ -156,10 +156,11 @@ class Chart:
 
     def check_helm_lint_passes_and_bad_values_are_refused(self):
         for values in "replicas=5", "maintenance=true", "restore.url=s3://a/b,restore.revision=1000000000007", \
-                "monitoring.enabled=true,monitoring.dashboard=true,archiver.url=s3://a/b,tls.nodeSecret=a,tls.rootSecret=b":
+                "monitoring.enabled=true,monitoring.dashboard=true,archiver.url=s3://a/b,bootstrap=true,tls.nodeSecret=a,tls.rootSecret=b":
             self.sh(f"helm lint --strict --kube-version 1.34.0 {CHART} --set {values}")
         for values, reason in [("replicas=2", "minimum"), ("tls.nodeSecret=a", "belong together"),
-                               ("restore.url=s3://a/b", "the same moment"), ("restore.time=10m", "pattern")]:
+                               ("restore.url=s3://a/b", "the same moment"), ("restore.time=10m", "pattern"),
+                               ("archiver.url=s3://a/b", "set restore.url")]:
             assert reason in self.fails(f"helm template --kube-version 1.34.0 {CHART} --set {values}"), values
 
     def check_api_server_enforces_restricted_pod_security(self):

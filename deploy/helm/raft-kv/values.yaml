@@ -15,8 +15,9 @@ clusterDomain: cluster.local
 # The number of nodes, from 3 to 5. A change adds or removes members.
 replicas: 3
 
-# Whether the installation creates a cluster. It does so only if all nodes are empty.
-bootstrap: true
+# Whether the installation creates a cluster. It does so only if all nodes are empty. The default is
+# true, but an installation with `archiver.url` must choose, because the archive may have its data.
+bootstrap: null
 
 # Further flags of raft-kv, without their dashes, such as `quota: 512MiB`. For IPv6, set `bind` to
 # "[::]:8001" and, with monitoring, `metrics-listen` to "[::]:8002".

@@ -49,7 +49,11 @@ spec:
 {{- $isNew = true }}
 {{- end }}
 {{- end }}
-{{- if and .Values.bootstrap $isNew }}
+{{- $isChosen := kindIs "bool" .Values.bootstrap }}
+{{- if and $isNew .Values.archiver.url (not $isChosen) }}
+{{- fail (printf "%s may have the data of an earlier cluster; to restore it, set restore.url; to create an empty cluster, set bootstrap=true; to continue with existing volumes, set bootstrap=false" .Values.archiver.url) }}
+{{- end }}
+{{- if and $isNew (or .Values.bootstrap (not $isChosen)) }}
 {{- $command := list (print "--cluster=" $all) "--timeout=10m" "$(SUBCOMMAND)" "--empty" }}
 {{- template "raft-kv.permit" list . "init" }}
 {{- template "raft-kv.job" dict "root" . "component" "init" "suffix" .Release.Revision "commands" (list $command) }}
