@@ -1,5 +1,5 @@
 //! Measures stores that extreme commands have built, and compares them with what the capacity
-//! counts. "The capacity" in docs/guarantees.md states the bounds. `--nocapture` prints the
+//! counts. "The quota" in docs/guarantees.md states the bounds. `--nocapture` prints the
 //! measurements.
 
 #[path = "common/heap.rs"]
