@@ -245,6 +245,7 @@ fn log_follows_wal_dir_through_a_conversion_a_move_and_a_restore() {
     let saved = members.cluster.dir().join("saved");
     copy(&data_dir, &saved);
     fs::remove_dir_all(&data_dir).unwrap();
+    assert_refused(&members, &second, "is its log");
     fs::rename(saved, &data_dir).unwrap();
     overwrite(&mut members, &first, "moved", "copied");
 

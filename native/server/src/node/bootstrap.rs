@@ -106,7 +106,7 @@ pub(crate) async fn bootstrap(
             force::new_cluster(options, initial.is_address_given, connect).await?;
         }
     }
-    let inspected = recovery::inspect(&options.data_dir)?.with_wal_dir(wal_dir);
+    let inspected = recovery::inspect(&options.data_dir)?.with_wal_dir(wal_dir.clone());
     inspected.check_cluster_version(options.cluster_version_max)?;
     inspected.check_commands()?;
     let labels = Labels::new(&options.profile.name, options.cluster_token.as_deref());
@@ -198,6 +198,11 @@ pub(crate) async fn bootstrap(
             );
             sleep(OTHER_CLUSTER_RETRY_DELAY).await;
         } else {
+            if let (Content::Empty, Origin::Bootstrapped(_), Some(wal_dir), false) =
+                (&inspected.content, &identity.origin, &wal_dir, is_welcome)
+            {
+                wal_dir::check_unused(&options.data_dir, wal_dir)?;
+            }
             break (identity, start);
         }
     };

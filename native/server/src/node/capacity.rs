@@ -78,7 +78,7 @@ pub(super) async fn measure_disk(
     loop {
         let (path, undo_before) = (layout::member(&settings.options.data_dir), undo.bytes());
         let disk = spawn_blocking(move || DiskSpace::measure(&path)).await.ok().flatten();
-        metrics.disk_free_bytes.send_replace(disk.map(|disk| disk.free));
+        metrics.disk_free_bytes.send_replace(disk.map(|disk| disk.least_free));
         if let Some(disk) = disk {
             // The undo files give way, so their space counts as free.
             let free = disk.free.saturating_add(undo_before.max(undo.bytes()));

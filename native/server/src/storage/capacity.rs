@@ -1,6 +1,6 @@
 //! How much memory the process may use, and how much disk space is free.
 
-use crate::storage::name::Name;
+use crate::storage::name::{Name, WAL_LINK};
 use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, getrlimit};
@@ -40,6 +40,8 @@ pub(crate) struct DiskSpace {
     pub(crate) free: u64,
     /// A lower and an upper bound on the node's own files, which change during the measurement.
     pub(crate) own: [u64; 2],
+    /// `free`, or that of the log's own disk if it has less.
+    pub(crate) least_free: u64,
 }
 
 impl DiskSpace {
@@ -49,7 +51,8 @@ impl DiskSpace {
         let (free, total) = free_and_total_bytes(data_dir)?;
         let own =
             before.zip(own_bytes(data_dir)).map_or([0, u64::MAX], |(a, b)| [a.min(b), a.max(b)]);
-        Some(Self { total, free, own })
+        let least_free = free_and_total_bytes(&data_dir.join(WAL_LINK)).map_or(free, |it| it.0);
+        Some(Self { total, free, own, least_free: least_free.min(free) })
     }
 }
 

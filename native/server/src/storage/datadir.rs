@@ -12,7 +12,7 @@
 //! | `spare-<number>.wal` | a preallocated segment |
 //! | `damaged-<name>` | a file of an earlier incarnation, kept until this one is a voter |
 //! | `raft-kv.history` | events and samples, see [`history_file`](super::history_file) |
-//! | `wal-dir` | a link to the segments, if they are on another disk, see [`wal_dir`](super::wal_dir) |
+//! | `wal-dir` | a link to the segments on another disk, see [`wal_dir`](super::wal_dir) |
 //! | `purged` | which purge is complete |
 //! | `undo/` | compacted changes, see [`undo`](super::undo) |
 //! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
@@ -164,13 +164,14 @@ impl DataDir {
         Ok(files.map(|(_, file)| file).collect())
     }
 
-    /// Writes the identity file. On a full disk, deletes one of `spares` to make space.
+    /// Writes the identity file. On a full disk, deletes one of `spares` if they are on it.
     pub(super) fn write_identity(
         &self,
         identity: &Identity,
         spares: &mut Vec<PathBuf>,
     ) -> io::Result<()> {
         let (file, text) = (self.path.join(IDENTITY), identity.encode());
+        let spares = if self.log.is_some() { &mut Vec::new() } else { spares };
         retry_if_full(spares, || self.store(&file, |file| file.write_all(text.as_bytes())))
     }
 

@@ -8,9 +8,9 @@ use crate::error::NodeError;
 use crate::identity::Identity;
 use crate::options::{InitialCluster, NodeOptions};
 use crate::storage::datadir::{DataDir, create_directory, io_error, sync_directory};
-use crate::storage::import;
 use crate::storage::layout::{self, SNAP, WAL, member};
 use crate::storage::name::{IDENTITY, own_files};
+use crate::storage::{import, wal_dir};
 use raft_kv_backup::{EtcdDirectory, EtcdMember, Progress};
 use raft_kv_core::id::NodeId;
 use raft_kv_net::address::{Addresses, Url};
@@ -39,8 +39,9 @@ fn is_etcds(member: &Path) -> bool {
     member.join(SNAP).is_dir() || has_entries(&member.join(WAL))
 }
 
+/// `member/wal` may lead to a `--wal-dir`, in which the node's own folders do not count.
 fn has_entries(dir: &Path) -> bool {
-    fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some())
+    fs::read_dir(dir).is_ok_and(|mut all| all.any(|it| !it.is_ok_and(|it| wal_dir::is_folder(&it))))
 }
 
 /// Converts the data directory of `options`, if it is etcd's. The revision and the history stay.

@@ -85,7 +85,7 @@ impl LiveFiles {
         record: Option<Fingerprint>,
     ) -> Option<&'a Path> {
         if dir.check_in_place().is_err() {
-            return Some(dir.path());
+            return Some(dir.log_path());
         }
         self.files.iter().find(|live| !live.is_intact(record)).map(|live| &*live.path)
     }

@@ -145,10 +145,10 @@ impl Inspected {
             dir.lock_member()?
         } else {
             let dir = dir.prepare_member()?;
-            match &wal_dir {
-                Some(wal_dir) if wal_dir::move_log(dir.path(), wal_dir)? => dir.lock_log()?,
-                _ => return Ok((path, dir, listing, content)),
+            if !wal_dir::place_log(dir.path(), wal_dir.as_deref())? {
+                return Ok((path, dir, listing, content));
             }
+            dir.lock_log()?
         };
         // What was read refers to the old paths.
         drop(content);
@@ -274,7 +274,8 @@ impl Inspected {
         let (mut identity, mut spares) = (identity, listing.spares.clone());
         if let Some(recovered) = &recovered {
             let sync = || recovered.sync(&dir, &listing);
-            retry_if_full(&mut spares, sync).map_err(|error| io_error("sync", &path, &error))?;
+            retry_if_full(&mut spares, sync)
+                .map_err(|error| io_error("sync", dir.log_path(), &error))?;
             identity.segment = recovered.last_segment();
         } else {
             // A recycled segment holds old records, which could pass as valid in a new log.

@@ -15,9 +15,11 @@ use crate::identity::random;
 use crate::storage::datadir::{DataDir, create_private, io_error, sync_directory};
 use crate::storage::layout::member;
 use crate::storage::name::{Name, WAL_LINK, own_files};
-use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::symlink;
+use std::ffi::OsString;
+use std::fs::{self, DirEntry, File};
+use std::io::{self, Write as _};
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use tracing::{info, warn};
 
@@ -30,74 +32,142 @@ const REPAIRED_LINK: &str = "wal-dir.tmp";
 /// The beginning of the name of a log's folder.
 const FOLDER_PREFIX: &str = "raft-kv-";
 
-/// Checks that the log of `member` is in one place, and that its disk is there.
+/// The file in a log's folder that has the path of its `member`. A copy of that `member` has the
+/// same link, and would destroy the original's log if it were started.
+const OWNER: &str = "owner";
+
+/// Checks that the log of `member` is its own and in one place, and that its disk is there.
 ///
 /// # Errors
-/// The reason, with advice. A missing log must not count as corruption: if no member had mounted
-/// its disk, all would give up their data at once.
+/// The reason, with advice.
 pub(super) fn check(member: &Path) -> Result<(), String> {
     let (link, name) = (member.join(WAL_LINK), member.display());
-    if member.join(NEW_LINK).is_symlink() {
-        return Err(format!("the log of {name} is being moved; start the node to finish that"));
-    }
     let is_beside = |(_, file): &(Name, PathBuf)| file.parent() == Some(member);
-    match fs::read_link(&link) {
-        Ok(folder) if !link.is_dir() => Err(format!(
-            "the log of {name} is in {}, which is missing; mount its disk, or give the --wal-dir \
-             that has this folder now; if the log is lost, move {name} away, and the other members \
-             refill this one",
-            folder.display()
-        )),
-        _ if link.is_dir() && log_files(member).is_ok_and(|it| it.iter().any(is_beside)) => {
-            Err(format!(
-                "{name} has log segments both in `{WAL_LINK}` and beside it, probably from a copy \
-                 of one `member` over another; replace it as a whole"
-            ))
-        }
-        _ => Ok(()),
+    check_present(member, WAL_LINK)?;
+    if member.join(NEW_LINK).is_symlink() {
+        Err(format!("the log of {name} is being moved; start the node to finish that"))
+    } else if let Some(original) = original_of(member) {
+        Err(format!(
+            "{name} is a copy of {}, and links to the log of that; copy the log's folder too, and \
+             give the --wal-dir that has the copy",
+            original.display()
+        ))
+    } else if link.is_dir() && log_files(member).is_ok_and(|it| it.iter().any(is_beside)) {
+        Err(format!(
+            "{name} has log segments both in `{WAL_LINK}` and beside it, probably from a copy of \
+             one `member` over another; replace it as a whole"
+        ))
+    } else {
+        Ok(())
     }
 }
 
+/// A missing folder must not count as corruption: if no member had mounted its disk, all would give
+/// up their data at once.
+fn check_present(member: &Path, link: &str) -> Result<(), String> {
+    let (link, name) = (member.join(link), member.display());
+    let Some(folder) = fs::read_link(&link).ok().filter(|_| !link.is_dir()) else { return Ok(()) };
+    Err(format!(
+        "the log of {name} is in {}, which is missing; mount its disk, or start the node with the \
+         --wal-dir that has this folder now; if the log is lost, move {name} away to have it \
+         refilled, or, without other members, delete {} and run raft-kv export --salvage",
+        folder.display(),
+        link.display()
+    ))
+}
+
+/// The other `member` that owns the log to which `member` links, and still links to it too.
+fn original_of(member: &Path) -> Option<PathBuf> {
+    let link = member.join(WAL_LINK);
+    let owner = owner_of(&link).filter(|owner| !is_same(owner, member))?;
+    is_same(&owner.join(WAL_LINK), &link).then_some(owner)
+}
+
+fn owner_of(folder: &Path) -> Option<PathBuf> {
+    Some(OsString::from_vec(fs::read(folder.join(OWNER)).ok()?).into())
+}
+
+fn record_owner(member: &Path, folder: &Path) -> io::Result<()> {
+    let member = member.canonicalize()?;
+    if owner_of(folder).as_ref() == Some(&member) {
+        return Ok(());
+    }
+    let mut file = create_private(&folder.join(OWNER))?;
+    file.write_all(member.as_os_str().as_bytes())?;
+    file.sync_all().and_then(|()| sync_directory(folder))
+}
+
+/// Whether both paths lead to the same existing file.
+fn is_same(first: &Path, second: &Path) -> bool {
+    let inode = |path: &Path| fs::metadata(path).map(|it| (it.dev(), it.ino())).ok();
+    inode(first).is_some_and(|first| Some(first) == inode(second))
+}
+
 /// Checks that the log of the data directory `root` is not in another `--wal-dir`. If its folder
-/// has been moved into `wal_dir`, makes the link lead there.
+/// has been moved into `wal_dir`, or copied there for a copy of `root`, makes the link lead there.
 ///
 /// # Errors
 /// The log is elsewhere, or the directory is in use or cannot be written.
 pub(crate) fn follow(root: &Path, wal_dir: &Path) -> Result<(), NodeError> {
     let (member, link) = (member(root), member(root).join(WAL_LINK));
     let Ok(folder) = fs::read_link(&link) else { return Ok(()) };
-    let wanted = wal_dir.join(folder.file_name().unwrap_or_default()).canonicalize();
-    match (link.canonicalize(), wanted) {
-        (Ok(current), Ok(wanted)) if current == wanted => Ok(()),
-        // This may be a copy of a data directory, which must not use the log of its original.
-        (Ok(_), _) => Err(NodeError::identity(format!(
+    let wanted = wal_dir.join(folder.file_name().unwrap_or_default());
+    if is_same(&link, &wanted) {
+        return Ok(());
+    } else if link.is_dir() && original_of(&member).is_none() {
+        return Err(NodeError::identity(format!(
             "the log of {} is in {}, which is not in --wal-dir; correct that flag, or move the \
              folder into {}",
             member.display(),
             folder.display(),
             wal_dir.display()
-        ))),
-        (Err(_), Ok(wanted)) => {
-            let (_lock, repaired) = (DataDir::lock(root)?, member.join(REPAIRED_LINK));
-            let _ = fs::remove_file(&repaired);
-            symlink(wanted, &repaired)
-                .and_then(|()| fs::rename(repaired, link))
-                .and_then(|()| sync_directory(&member))
-                .map_err(|error| io_error("write to", root, &error))
-        }
-        (Err(_), Err(_)) => Ok(()),
+        )));
     }
+    // Without the folder, the start fails in `check`.
+    let Ok(wanted) = wanted.canonicalize() else { return Ok(()) };
+    let (_lock, repaired) = (DataDir::lock(root)?, member.join(REPAIRED_LINK));
+    let _ = fs::remove_file(&repaired);
+    symlink(wanted, &repaired)
+        .and_then(|()| fs::rename(repaired, link))
+        .and_then(|()| sync_directory(&member))
+        .map_err(|error| io_error("write to", root, &error))
+}
+
+/// Checks that `wal_dir` has no log of the empty data directory `root`, before a node creates a
+/// cluster there. The disk of `root` may only be unmounted.
+///
+/// # Errors
+/// It has one.
+pub(crate) fn check_unused(root: &Path, wal_dir: &Path) -> Result<(), NodeError> {
+    let (member, mut folders) = (member(root), folders(wal_dir));
+    let is_own = |folder: &PathBuf| {
+        let has_segments = own_files(folder).is_ok_and(|mut it| it.any(|it| it.0 != Name::Spare));
+        has_segments && owner_of(folder).is_some_and(|it| resolve(&member).is_ok_and(|to| it == to))
+    };
+    folders.find(is_own).map_or(Ok(()), |folder| {
+        Err(NodeError::identity(format!(
+            "{} has no data, but {} is its log, and no other member answers; mount the data's \
+             disk, start the other members, or restore a backup; to create an empty cluster, \
+             delete that log",
+            member.display(),
+            folder.display()
+        )))
+    })
 }
 
 /// Moves the log of `member` into a new folder of `wal_dir`, unless it has one already. Returns
-/// whether it has moved. The caller holds the lock of the data directory.
+/// whether it has moved. The caller holds the lock of the data directory, and has [`check`]ed it.
 ///
 /// # Errors
 /// A directory cannot be written. The log is then whole in one of the two places.
-pub(super) fn move_log(member: &Path, wal_dir: &Path) -> Result<bool, NodeError> {
-    if member.join(WAL_LINK).is_symlink() {
+pub(super) fn place_log(member: &Path, wal_dir: Option<&Path>) -> Result<bool, NodeError> {
+    let link = member.join(WAL_LINK);
+    if link.is_symlink() {
+        record_owner(member, &link).map_err(|error| io_error("write to", &link, &error))?;
+        wal_dir.inspect(|wal_dir| warn_of_other_logs(wal_dir, &link));
         return Ok(false);
     }
+    let Some(wal_dir) = wal_dir else { return Ok(false) };
     let failed = |error: io::Error| {
         NodeError::other(format!(
             "cannot move the log into --wal-dir {} ({error}); check its permissions and free space",
@@ -110,9 +180,7 @@ pub(super) fn move_log(member: &Path, wal_dir: &Path) -> Result<bool, NodeError>
     if folder.starts_with(member.canonicalize().map_err(failed)?) {
         return Ok(false);
     }
-    warn_of_other_logs(wal_dir);
-    let _lock =
-        DataDir::create(&folder).map_err(|error| failed(io::Error::other(error.message)))?;
+    let _lock = DataDir::create(&folder).map_err(|it| failed(io::Error::other(it.message)))?;
     copy_log(member, &folder)
         .inspect_err(|_| drop(fs::remove_dir_all(&folder)))
         .and_then(|()| symlink(&folder, member.join(NEW_LINK)))
@@ -125,18 +193,30 @@ pub(super) fn move_log(member: &Path, wal_dir: &Path) -> Result<bool, NodeError>
 /// Finishes a move that a crash has interrupted, if there is one.
 ///
 /// # Errors
-/// The directory is in use or cannot be written.
+/// The copy is missing, or the directory is in use or cannot be written.
 pub(super) fn finish_move(root: &Path) -> Result<(), NodeError> {
-    if member(root).join(NEW_LINK).is_symlink() {
+    let member = member(root);
+    if member.join(NEW_LINK).is_symlink() {
         let _lock = DataDir::lock(root)?;
-        adopt_copy(&member(root)).map_err(|error| io_error("write to", root, &error))?;
+        check_present(&member, NEW_LINK).map_err(NodeError::identity)?;
+        adopt_copy(&member).map_err(|error| io_error("write to", root, &error))?;
     }
     Ok(())
+}
+
+/// Whether an entry of a `--wal-dir` is the folder of a node's log.
+pub(super) fn is_folder(entry: &DirEntry) -> bool {
+    entry.file_name().as_bytes().starts_with(FOLDER_PREFIX.as_bytes())
+}
+
+fn folders(wal_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(wal_dir).into_iter().flatten().flatten().filter(is_folder).map(|it| it.path())
 }
 
 /// Deletes the link of `member` and its folder, if that is empty.
 pub(super) fn delete_if_empty(member: &Path) {
     let link = member.join(WAL_LINK);
+    let _ = fs::remove_file(link.join(OWNER));
     let _ = fs::read_link(&link).and_then(fs::remove_dir).and_then(|()| fs::remove_file(link));
 }
 
@@ -171,6 +251,7 @@ fn adopt_copy(member: &Path) -> io::Result<()> {
         for (_, file) in own_files(&link)? {
             fs::rename(&file, member.join(file.file_name().unwrap_or_default()))?;
         }
+        let _ = fs::remove_file(link.join(OWNER));
         fs::remove_dir(&link)?;
     }
     sync_directory(member)?;
@@ -179,21 +260,20 @@ fn adopt_copy(member: &Path) -> io::Result<()> {
 }
 
 /// Only the operator knows whether their data directories still exist.
-fn warn_of_other_logs(wal_dir: &Path) {
-    for entry in fs::read_dir(wal_dir).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX) {
-            warn!(
-                "{} is the log of another or an earlier data directory; delete it if you no \
-                 longer need that data",
-                entry.path().display()
-            );
-        }
+fn warn_of_other_logs(wal_dir: &Path, own: &Path) {
+    for folder in folders(wal_dir).filter(|folder| !is_same(folder, own)) {
+        warn!(
+            "{} is the log of another or an earlier data directory; delete it if you no longer \
+             need that data",
+            folder.display()
+        );
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::process::Command;
 
     const SEGMENTS: [&str; 2] = ["segment-0000000000000001.wal", "segment-0000000000000002.wal"];
 
@@ -210,6 +290,12 @@ mod tests {
             SEGMENTS[..deleted].iter().for_each(|it| fs::remove_file(member.join(it)).unwrap());
             assert!(check(&member).unwrap_err().contains("being moved"));
 
+            let unmounted = dir.path().join("unmounted");
+            fs::rename(&folder, &unmounted).unwrap();
+            assert!(finish_move(&root).is_err());
+            assert_eq!(log_files(&member).unwrap().len(), SEGMENTS.len() - deleted);
+            fs::rename(unmounted, &folder).unwrap();
+
             finish_move(&root).unwrap();
             check(&member).unwrap();
             for name in SEGMENTS {
@@ -221,9 +307,35 @@ mod tests {
     }
 
     #[test]
+    fn copy_of_a_data_directory_uses_only_a_copy_of_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let [original, copy, moved, wal, copied_wal] =
+            ["original", "copy", "moved", "wal", "copied-wal"].map(|it| dir.path().join(it));
+        let copy_all = |from: &Path, to: &Path| {
+            assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+        };
+        fs::create_dir_all(member(&original)).unwrap();
+        fs::write(member(&original).join(SEGMENTS[0]), "").unwrap();
+        assert!(place_log(&member(&original), Some(&wal)).unwrap());
+        assert!(!place_log(&member(&original), Some(&wal)).unwrap());
+        copy_all(&original, &copy);
+        assert!(check(&member(&copy)).unwrap_err().contains("is a copy"));
+
+        copy_all(&wal, &copied_wal);
+        assert!(follow(&original, &copied_wal).is_err(), "the copy may be outdated");
+        follow(&copy, &copied_wal).unwrap();
+        check(&member(&copy)).unwrap();
+        assert!(fs::read_link(member(&copy).join(WAL_LINK)).unwrap().starts_with(copied_wal));
+
+        fs::rename(&original, &moved).unwrap();
+        check(&member(&moved)).unwrap();
+        assert!(check_unused(&original, &wal).is_err());
+    }
+
+    #[test]
     fn log_stays_in_member_if_the_flag_names_the_default() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(!move_log(dir.path(), &dir.path().join("wal")).unwrap());
+        assert!(!place_log(dir.path(), Some(&dir.path().join("wal"))).unwrap());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 }
