@@ -31,7 +31,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
             "port {port} is in use; stop the process that listens there, perhaps another demo"
         ));
     }
-    println!("The first build takes about 14 minutes on two cores, and later ones seconds.");
+    println!("The first build takes about 10 minutes on two cores, and later ones seconds.");
     println!("[1/3] Building raft-kv, raft-cli and the page");
     run::both(
         // Two progress bars would overwrite each other.
