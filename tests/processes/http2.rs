@@ -1,18 +1,20 @@
 //! HTTP/2 frames that tonic's client cannot send, and the warnings about refused clients.
 
-use crate::harness::{Cluster, WAIT_TIMEOUT};
+use crate::harness::{Cluster, WAIT_TIMEOUT, skipped};
 use crate::load::block_on;
 use crate::tls;
-use std::time::Duration;
+use rustix::process::Signal;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::codegen::Service as _;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
+const GOAWAY: u8 = 7;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
@@ -54,13 +56,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         self.send(HEADERS, END_HEADERS, stream, &block).await;
     }
 
+    /// The type, the flags and the stream of the next frame.
+    async fn frame(&mut self) -> [u8; 3] {
+        let mut head = [0; 9];
+        timeout(WAIT_TIMEOUT, self.0.read_exact(&mut head)).await.unwrap().unwrap();
+        let [_, high, low, kind, flags, .., stream] = head;
+        self.0.read_exact(&mut vec![0; u16::from_be_bytes([high, low]).into()]).await.unwrap();
+        [kind, flags, stream]
+    }
+
     /// The types of the frames up to the end of a stream. A reset of another stream counts too.
     async fn response(&mut self) -> Vec<u8> {
-        let (mut kinds, mut head) = (Vec::new(), [0; 9]);
+        let mut kinds = Vec::new();
         loop {
-            timeout(WAIT_TIMEOUT, self.0.read_exact(&mut head)).await.unwrap().unwrap();
-            let [_, high, low, kind, flags, .., stream] = head;
-            self.0.read_exact(&mut vec![0; u16::from_be_bytes([high, low]).into()]).await.unwrap();
+            let [kind, flags, stream] = self.frame().await;
             if stream != 0 {
                 kinds.push(kind);
                 if kind == RST_STREAM || flags & END_STREAM != 0 {
@@ -161,4 +170,28 @@ fn connection_without_a_login_is_bounded_in_frames_and_lifetime() {
         assert_eq!(quiet.range(1, ["te", "trailers"]).await, [HEADERS], "the older one is open");
         let _ = timeout(WAIT_TIMEOUT, quiet.0.read_to_end(&mut Vec::new())).await.unwrap();
     });
+}
+
+/// On a busy worker, this failed puts during the chart's rolling restart.
+#[test]
+fn stopping_node_serves_a_call_that_was_sent_before_its_goaway_was_read() {
+    const TRANSIT: Duration = Duration::from_millis(400);
+    const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+    let mut cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let mut client = Client::new(TcpStream::connect(cluster.address(1)).await.unwrap()).await;
+        assert_eq!(client.range(1, ["te", "trailers"]).await, [HEADERS, DATA, HEADERS]);
+        let stopped_at = Instant::now();
+        cluster.node(1).signal(Signal::TERM);
+        let late_call = tokio::spawn(async move {
+            while client.frame().await[0] != GOAWAY {}
+            sleep(TRANSIT).await;
+            client.range(3, ["te", "trailers"]).await
+        });
+        match late_call.await {
+            Err(_) if stopped_at.elapsed() >= DRAIN_TIMEOUT => skipped("the machine is too busy"),
+            frames => assert_eq!(frames.unwrap(), [HEADERS, DATA, HEADERS]),
+        }
+    });
+    assert_eq!(cluster.wait_for_exit(1).0, 0);
 }

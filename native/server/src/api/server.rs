@@ -413,6 +413,9 @@ async fn serve_connection(
     }
     // Streams never finish by themselves. Their clients resume at another node.
     let only_streams_remain = async {
+        // At shutdown they do finish, and the listener bounds the wait. A gRPC client sends calls
+        // until it has read the GOAWAY, and cannot retry one that a closed socket cuts off.
+        pending_unless(!(is_http2 && limits.is_shutting_down())).await;
         has_streams.wait().await;
         unanswered.closed().await;
         sleep(SHUTDOWN_GRACE).await;
