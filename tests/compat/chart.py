@@ -296,7 +296,7 @@ class Chart:
             assert not [it for it in self.get("jobs")["items"] if "init" in it["metadata"]["name"]]
             # Neither does the Job of a new installation, with or without that node.
             self.sh(f"""helm get values raft-kv --output yaml > values.yaml
-                helm template raft-kv {CHART} --values values.yaml |
+                helm template raft-kv {CHART} --values values.yaml --set bootstrap=true |
                     kubectl apply --server-side --force-conflicts -f - \\
                         --selector 'app.kubernetes.io/component in (init, permit)'""")
             assert_no_cluster([self.node(1), self.node(2)])
