@@ -189,7 +189,9 @@ fn purge_is_finished_after_a_crash_at_any_of_its_steps() {
         leak(&cluster);
         let fault = format!("{call}:signal=KILL:when={count}");
         let Some(tracer) = Tracer::attach(&cluster, 1, &fault) else { return };
-        let purge = Node::spawn(cli_command().envs(cluster.environment()).args(["purge", "--yes"]));
+        // On a busy machine, a traced node can take longer than the default timeout.
+        let arguments = ["--timeout=50", "purge", "--yes"];
+        let purge = Node::spawn(cli_command().envs(cluster.environment()).args(arguments));
         wait_until("the node is killed", || {
             std::net::TcpStream::connect(cluster.address(1)).is_err()
         });
