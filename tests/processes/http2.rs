@@ -147,7 +147,7 @@ fn early_error_follows_the_request_without_a_reset() {
         ] {
             client.start_call(stream, method, header).await;
             // The body is late, as it is behind a proxy.
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            sleep(Duration::from_millis(50)).await;
             client.send(DATA, END_STREAM, stream, RANGE).await;
             assert_eq!(client.response().await, [HEADERS], "{method}");
         }
