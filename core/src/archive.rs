@@ -22,7 +22,7 @@ use crate::wal::{ReplayError, Snapshot, command_of};
 use serde::{Deserialize, Serialize};
 
 /// The first byte of an encoded [`Segment`].
-const SEGMENT_VERSION: u8 = 1;
+const SEGMENT_VERSION: u8 = 2;
 
 /// The most entries in an encoded [`Segment`].
 const SEGMENT_ENTRIES_MAX: u64 = 1 << 18;

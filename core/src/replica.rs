@@ -53,7 +53,7 @@ pub use availability::Availability;
 pub use fetches::{Fetch, Fetched, LogRead};
 pub use jobs::{Job, JobResult};
 pub use message::{Envelope, PeerBody};
-pub use quota::QuotaMessage;
+pub use quota::{DiskCapacity, QuotaMessage};
 pub use repairs::RepairMessage;
 pub use state_check::{StateCheckId, StateCheckMessage};
 pub use undo::UndoInput;
@@ -192,11 +192,9 @@ pub enum Input {
     /// The capacity of this incarnation of a node, in bytes. The driver reports the node's own at
     /// startup, and a peer's whenever it connects. Without any report, the store has no capacity.
     Capacity(NodeId, Incarnation, u64),
-    /// The capacity in bytes for which this node's disk has space at present.
-    DiskCapacity(u64),
-    /// The bytes for which this node's disk would have space if it held nothing else. Without this
-    /// report, a leader does not [split](command::Write::SetLimits) the capacity.
-    DiskSize(u64),
+    /// How much data this node's disk can hold. The driver reports it at startup, and whenever it
+    /// changes much. A leader sets no limits before it knows its own disk.
+    DiskCapacity(DiskCapacity),
     /// The quota in bytes that this node was given, if any. The smallest among the voters applies.
     Quota(Option<u64>),
     /// The highest cluster version that a node supports, reported like its capacity. Without any
@@ -401,8 +399,7 @@ impl Replica {
             Input::Capacity(node, incarnation, bytes) => {
                 self.quotas.record(&self.state, node, incarnation, bytes);
             }
-            Input::DiskCapacity(bytes) => self.quotas.record_own_disk(&self.state, bytes),
-            Input::DiskSize(bytes) => self.quotas.record_own_disk_size(&self.state, bytes),
+            Input::DiskCapacity(disk) => self.quotas.record_own_disk(&self.state, disk),
             Input::Quota(bytes) => self.quotas.set_own_quota(bytes),
             Input::SupportedVersion(node, version) => {
                 self.versions.record(&self.state, node, version);

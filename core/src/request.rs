@@ -288,11 +288,10 @@ pub struct StoreStatus {
     /// set either.
     #[serde(default)]
     pub quota_bytes: Option<u64>,
-    /// The limit on `bytes`. It follows the nodes' disks, and also their memory if there is no
-    /// `memory_limit_bytes`.
+    /// The disk limit, which bounds `bytes`. `None` until a leader has set it.
     #[serde(default)]
     pub capacity_bytes: Option<u64>,
-    /// The limit that follows the nodes' memory. `None` until an upgrade from 0.3 is finalized.
+    /// The limit that follows the nodes' memory. `None` until a leader has set it.
     #[serde(default)]
     pub memory_limit_bytes: Option<u64>,
     /// What counts against that: the keys and leases without their large values.
@@ -359,7 +358,7 @@ impl StoreStatus {
     /// The size of the nearest limit in bytes.
     pub fn limit_bytes(&self) -> Option<u64> {
         match self.nearest_limit {
-            Limit::Capacity | Limit::Disk => self.capacity_bytes.or(self.quota_bytes),
+            Limit::Disk => self.capacity_bytes,
             Limit::Memory => self.memory_limit_bytes,
             Limit::Quota => self.quota_bytes,
         }

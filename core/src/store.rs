@@ -67,8 +67,9 @@ use crate::time::ClusterTime;
 use alarm::Alarm;
 use auth::Auth;
 use backups::Backups;
+use capacity::Capacity;
 use claims::Claims;
-use command::{Command, OWNERS_VERSION, Outcome, Settings, Write};
+use command::{Command, Outcome, Settings, Write};
 use digest::Digest;
 use failure::Failure;
 use key::Key;
@@ -101,9 +102,8 @@ pub struct Store {
     sessions: Sessions,
     settings: Settings,
     auth: Auth,
-    /// The limit on memory. Without a `disk_limit`, it counts the large values too.
-    capacity: Option<u64>,
-    disk_limit: Option<u64>,
+    /// `None` until the first leader has set it.
+    capacity: Option<Capacity>,
     quota: Option<u64>,
     alarms: BTreeSet<Alarm>,
     stamps: Stamps,
@@ -276,9 +276,8 @@ impl Store {
                 }
                 self.check_space_for_lease()?;
                 self.check_quota()?;
-                let has_owners = self.settings.cluster_version >= OWNERS_VERSION;
-                let (ttl, owner) = (TTL_MIN.max(*ttl), self.stamps.user().filter(|_| has_owners));
-                self.leases.grant(id, ttl, owner.cloned());
+                let ttl = TTL_MIN.max(*ttl);
+                self.leases.grant(id, ttl, self.stamps.user().cloned());
                 return Ok(Outcome::Lease { revision: self.revision(), id, ttl });
             }
             Write::KeepAlive { id } => {
@@ -305,9 +304,8 @@ impl Store {
                 self.settings = Settings { cluster_version, ..*settings };
             }
             Write::Auth(change) => self.auth.apply(change).map_err(Failure::Auth)?,
-            Write::SetCapacity { bytes } => (self.capacity, self.disk_limit) = (Some(*bytes), None),
             Write::SetLimits { memory, disk } => {
-                (self.capacity, self.disk_limit) = (Some(*memory), Some(*disk));
+                self.capacity = Some(Capacity { memory_bytes: *memory, disk_bytes: *disk });
             }
             Write::SetQuota { bytes } => self.quota = *bytes,
             Write::Raise(alarm) => self.raise(*alarm)?,
@@ -375,7 +373,6 @@ impl Store {
             settings: self.settings,
             auth: self.auth.clone(),
             capacity: self.capacity,
-            disk_limit: self.disk_limit,
             quota: self.quota,
             alarms: self.alarms.clone(),
             backups: self.backups,
@@ -399,7 +396,7 @@ impl Store {
     /// Does a bounded part of the work that lets the allocator free sparsely used pages. Returns
     /// `false` if there is none. The store must have no clone that lives on.
     pub(crate) fn defragment(&mut self, limits: &Limits) -> bool {
-        let is_due = self.mvcc.hole_bytes() > self.capacity.unwrap_or(u64::MAX) / HOLES_DIVISOR;
+        let is_due = self.mvcc.hole_bytes() > self.capacity().unwrap_or(u64::MAX) / HOLES_DIVISOR;
         if is_due {
             let work_max = limits.inline_work_max.saturating_mul(2);
             self.mvcc.defragment(work_max, &mut self.leases, &mut self.claims);
@@ -410,7 +407,7 @@ impl Store {
     /// Whether the store with its holes may take much more than its capacity.
     pub(crate) fn must_defragment(&self) -> bool {
         let excess = self.mvcc.hole_bytes().saturating_sub(self.unused_bytes());
-        self.capacity.is_some_and(|capacity| excess > capacity / HOLES_DIVISOR * 3 / 2)
+        self.capacity().is_some_and(|capacity| excess > capacity / HOLES_DIVISOR * 3 / 2)
     }
 
     /// When a [`Write::Tick`] can end the next lease, or `None` if there are no leases.

@@ -62,7 +62,6 @@ impl fmt::Display for DisplayRequest<'_> {
                     Write::Grant { ttl, .. } => write!(f, "grant a lease of {ttl} s"),
                     Write::KeepAlive { id } => write!(f, "renew lease {id}"),
                     Write::Revoke { id } => write!(f, "revoke lease {id}"),
-                    Write::SetCapacity { bytes } => write!(f, "set the capacity to {bytes} bytes"),
                     Write::SetLimits { memory, disk } => {
                         write!(f, "set the limits to {memory} and {disk} bytes")
                     }

@@ -80,8 +80,8 @@ pub(crate) struct State {
     pub(crate) compacted: Revision,
     /// The latest time of any command, and the author of the last one.
     stamp: Stamp,
-    capacity: Option<u64>,
-    disk_limit: Option<u64>,
+    /// The limits on memory and on the disks, in bytes.
+    capacity: Option<[(Limit, u64); 2]>,
     quota: Option<u64>,
     pub(crate) cluster_version: u32,
     alarms: BTreeSet<Alarm>,
@@ -232,12 +232,12 @@ impl Model {
                     self.check_space(state, limit)?;
                     // A grant makes no revision, so it cannot evict the newest one.
                     let bytes = self.used(state, limit) + self.own_bytes(state.revision);
-                    if state.has_version_3() && bytes >= quota.saturating_add(quota / 16) {
+                    if bytes >= quota.saturating_add(quota / 16) {
                         return Err(Error::QuotaExceeded { quota, limit });
                     }
                 }
                 self.check_space(state, Limit::Quota)?;
-                let owner = caller.name().filter(|_| state.has_version_3()).cloned();
+                let owner = caller.name().cloned();
                 return Ok(state.start_lease(id, TTL_MIN.max(*ttl), owner));
             }
             Write::KeepAlive { id } => {
@@ -281,11 +281,8 @@ impl Model {
             Write::Raise(alarm) => _ = state.alarms.insert(*alarm),
             Write::Disarm(alarm) => _ = state.alarms.remove(alarm),
             Write::RecordBackup(_) => {}
-            Write::SetCapacity { bytes } => {
-                (state.capacity, state.disk_limit) = (Some(*bytes), None);
-            }
             Write::SetLimits { memory, disk } => {
-                (state.capacity, state.disk_limit) = (Some(*memory), Some(*disk));
+                state.capacity = Some([(Limit::Memory, *memory), (Limit::Disk, *disk)]);
             }
             Write::SetQuota { bytes } => state.quota = *bytes,
             Write::Configure(settings) => {
@@ -345,7 +342,7 @@ impl Model {
     fn nearest_limit(&self, state: &State) -> Limit {
         let share = |(limit, of): &(Limit, u64)| self.used(state, *limit) as f64 / *of as f64;
         let nearest = state.limits().max_by(|a, b| share(a).total_cmp(&share(b)));
-        nearest.map_or(Limit::Capacity, |(limit, _)| limit)
+        nearest.map_or(Limit::Disk, |(limit, _)| limit)
     }
 
     /// What counts against `limit`.
@@ -354,7 +351,7 @@ impl Model {
         if limit == Limit::Quota {
             return (keys + state.leases.len() * ITEM_BYTES) as u64;
         }
-        let claimed = state.claims.keys().filter(|_| state.has_version_3()).map(|key| key.len());
+        let claimed = state.claims.keys().map(|key| key.len());
         let claims = state.claims.len() * CLAIM_BYTES + claimed.sum::<usize>();
         (keys + claims) as u64 + state.owners().iter().map(|it| it.quota_bytes).sum::<u64>()
     }
@@ -569,34 +566,12 @@ fn memory(bytes: &[u8]) -> usize {
 impl State {
     /// The limits that follow from the nodes, with their sizes.
     fn capacities(&self) -> impl Iterator<Item = (Limit, u64)> + use<> {
-        let limits = match self.disk_limit {
-            None => [self.capacity.map(|it| (Limit::Capacity, it)), None],
-            Some(disk) => [self.capacity.map(|it| (Limit::Memory, it)), Some((Limit::Disk, disk))],
-        };
-        limits.into_iter().flatten()
+        self.capacity.into_iter().flatten()
     }
 
     /// The same with the quota, in the order in which a write is checked against them.
     fn limits(&self) -> impl Iterator<Item = (Limit, u64)> + use<> {
         self.capacities().chain(self.quota.map(|it| (Limit::Quota, it)))
-    }
-
-    /// Whether leases get owners, and the capacity counts as it does from cluster version 3 on.
-    fn has_version_3(&self) -> bool {
-        self.cluster_version >= 3
-    }
-
-    /// Whether every build that may be in the cluster can apply `write`.
-    pub(crate) fn supports(&self, write: &Write) -> bool {
-        self.has_version_3()
-            || !matches!(
-                write,
-                Write::RevokeOwned(_)
-                    | Write::KeepAliveBatch(_)
-                    | Write::SetQuota { .. }
-                    | Write::SetLimits { .. }
-                    | Write::Purge
-            )
     }
 
     fn readable(&self, revision: Revision) -> Result<Revision, Error> {

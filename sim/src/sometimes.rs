@@ -227,7 +227,6 @@ points! {
     WaitedForSave 200: "a put waited, because too many values were unsaved",
     MemoryLimitExceeded 200: "a write was rejected because of the limit on memory",
     DiskLimitExceeded 1000: "a write was rejected because of the limit on the disks",
-    CapacityExceeded 20: "a write was rejected because the store had reached its capacity",
     QuotaExceeded 200: "a write was rejected because the store had reached its quota",
     SnapshotUnreferenced 10: "recovery found a snapshot that the log does not refer to",
     SegmentOpened 3: "a second log segment was opened",
@@ -385,7 +384,6 @@ points! {
     UpgradeFinalized 10: "an upgrade was finalized",
     FinalizeRefused 20: "an upgrade was not finalized because a member had the old build",
     OldBuildRefused 200: "a node was not added because it had the old build",
-    WriteNeededUpgrade 20: "a write was rejected because of the cluster version",
 
     // Faults right after an acknowledgement or a transition.
     FaultAfterWrite 10: "a fault followed an acknowledged write",

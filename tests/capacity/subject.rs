@@ -37,7 +37,7 @@ fn kind(write: &Write) -> usize {
         Write::Tick => 5,
         Write::Configure(_) => 6,
         Write::Auth(_) => 7,
-        Write::SetCapacity { .. } | Write::SetLimits { .. } | Write::SetQuota { .. } => 8,
+        Write::SetLimits { .. } | Write::SetQuota { .. } => 8,
         Write::RenewAll => 9,
         Write::Raise(_) => 10,
         Write::Disarm(_) => 11,
@@ -75,7 +75,7 @@ impl Subject {
         let mut subject = Self { heap_before: in_use(), ..Self::default() };
         let (cluster_version, sessions_max) = (CLUSTER_VERSION_MAX, SESSIONS_MAX);
         subject.write(Write::Configure(Settings { cluster_version, sessions_max }));
-        subject.write(Write::SetCapacity { bytes: CAPACITY });
+        subject.write(Write::SetLimits { memory: CAPACITY, disk: CAPACITY });
         subject
     }
 

@@ -12,7 +12,9 @@ use raft_kv_core::raft::{
     AppendResult, Body, Change, Configuration, DiskHealth, Entry, Event, Goal, Member, Message,
     NotReady, Payload, Profile, RoleName, SnapshotMeta, StepDownReason, VoteRejection,
 };
-use raft_kv_core::replica::{PeerBody, QuotaMessage, StateCheckId, StateCheckMessage};
+use raft_kv_core::replica::{
+    DiskCapacity, PeerBody, QuotaMessage, StateCheckId, StateCheckMessage,
+};
 use raft_kv_core::request::{
     Applied, Changed, Consistency, EntryContent, EntrySummary, FollowerProgress, FollowerStatus,
     LogExcerpt, Reply, Request, Resources, Response, StateCheckResult, StateCheckStatus, Status,
@@ -319,8 +321,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("withdraw".to_owned(), PeerBody::Withdraw { ticket: Ticket(12) }));
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
     bodies.push(("profile".to_owned(), PeerBody::Profile(profile())));
-    bodies.push(("disk quota".to_owned(), PeerBody::Quota(QuotaMessage::Disk(8192))));
-    let space = QuotaMessage::Space { size: 8192, available: 4096 };
+    let space = QuotaMessage::Disk(DiskCapacity { size: 8192, available: 4096 });
     bodies.push(("disk space".to_owned(), PeerBody::Quota(space)));
     bodies.push(("disk refusal".to_owned(), PeerBody::Quota(QuotaMessage::RefusedDisk(8192))));
     bodies.push(("own quota".to_owned(), PeerBody::Quota(QuotaMessage::Quota(Some(8192)))));
@@ -518,7 +519,6 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("grant with an ID", write(Write::Grant { id: Some(LEASE), ttl: 60 }, None)),
         ("keep alive", write(Write::KeepAlive { id: LEASE }, None)),
         ("revoke", write(Write::Revoke { id: LEASE }, None)),
-        ("set capacity", write(Write::SetCapacity { bytes: 8192 }, None)),
         ("set limits", write(Write::SetLimits { memory: 4096, disk: 8192 }, None)),
         ("purge", write(Write::Purge, None)),
         ("set quota", write(Write::SetQuota { bytes: Some(8192) }, None)),

@@ -284,7 +284,7 @@ fn option(encoded: Option<Vec<u8>>) -> Vec<u8> {
 }
 
 pub(super) fn snapshot_of(parts: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = b"RAFTKVS\x04".to_vec();
+    let mut bytes = b"RAFTKVS\x06".to_vec();
     for part in parts {
         bytes.extend((part.len() as u32).to_le_bytes());
         bytes.extend(*part);

@@ -241,7 +241,7 @@ fn decode_errors_name_their_cause() {
     let error = |bytes: &[u8]| decode(bytes).expect_err("the input is invalid").to_string();
     let mut bytes = encode(&meta(), &store());
     bytes[7] = 9;
-    assert_eq!(error(&bytes), "unsupported snapshot version 9, expected 4");
+    assert_eq!(error(&bytes), "unsupported snapshot version 9, expected 6");
     bytes[0] = 0;
     assert_eq!(error(&bytes), "not a snapshot");
     assert_eq!(error(&[]), "not a snapshot");
@@ -331,21 +331,12 @@ fn random_mutations_are_decoded_in_bounded_memory() {
 }
 
 #[test]
-fn a_lease_has_its_owner_only_from_cluster_version_3_on() {
-    let parts: [&[u8]; 2] = [b"\x06\0\0\0\x02\x07\x02\x82\x89z", b"\x0a\x07\x02\x82\x89z\x03ann"];
-    for (cluster_version, part) in (2..).zip(parts) {
-        let mut store = Store::default();
-        let settings = Settings { cluster_version, ..Settings::default() };
-        apply(&mut store, 1, &Command::new(None, Write::Configure(settings)));
-        let ann = Caller::User { name: "ann".into(), password_revision: None };
-        apply(
-            &mut store,
-            2,
-            &Command::of(ann, None, Write::Grant { id: Some(LeaseId(7)), ttl: 2 }),
-        );
-        let bytes = encode(&meta(), &store);
-        assert!(bytes[..bytes.len() - 8].ends_with(part), "{bytes:x?}");
-    }
+fn a_lease_is_stored_with_its_owner() {
+    let mut store = Store::default();
+    let ann = Caller::User { name: "ann".into(), password_revision: None };
+    apply(&mut store, 2, &Command::of(ann, None, Write::Grant { id: Some(LeaseId(7)), ttl: 2 }));
+    let bytes = encode(&meta(), &store);
+    assert!(bytes[..bytes.len() - 8].ends_with(b"\x09\x07\x02\x82\x89z\x03ann"), "{bytes:x?}");
 }
 
 /// Every kind of part, a session with a cached error, and compacted history that is not freed yet.

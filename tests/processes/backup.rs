@@ -110,22 +110,21 @@ pub(crate) async fn maintenance(cluster: &Cluster) -> MaintenanceClient<Channel>
     MaintenanceClient::new(channel(cluster).await)
 }
 
-/// raft-kv 0.2 wrote the file. It has compacted history, a lease, a user, and sessions with cached
-/// results and errors.
 #[test]
-fn backup_of_the_previous_format_is_restored() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("backup");
-    fs::write(&file, include_bytes!("../fixtures/raft-kv-0.2.backup")).unwrap();
-    let cluster = restored(1, &file);
-    let root = |arguments: &[&str]| {
-        parse(&cli(&cluster, &[&["--user", "root:secret"], arguments].concat()))
-    };
-    assert_eq!(root(&["get", "twice"])["value"], "2");
-    let leased = root(&["get", "leased"]);
-    assert_eq!(root(&["lease", "show", leased["lease"].as_str().unwrap()])["ttl"], 9000);
-    assert_eq!(root(&["set", "twice", "3", "--if-revision", "5"])["revision"], 7 + REVISION_BUMP);
-    assert_ne!(cli(&cluster, &["get", "twice"]).code, 0, "authentication is off");
+fn export_is_piped_into_a_restore() {
+    let (mut old, _) = filled();
+    let expected = items(&old);
+    old.kill(1);
+    let mut new = Cluster::with_size(1, 0);
+    let script = r#""$0" export --data-dir "$1" - |
+        "$0" restore - --id 1 --cluster "$2" --bump-revision 0 --data-dir "$3""#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).arg(binary("raft-kv"));
+    shell.arg(old.data_dir(1)).arg(new.list()).arg(new.data_dir(1));
+    let output = CommandOutput::run(&mut shell);
+    assert!(output.stderr.contains("Exported node 1 to standard output"), "{output:?}");
+    new.start_node(1);
+    assert_eq!(items(&new), expected);
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Rolling upgrades. A hidden flag makes a process act as a build without state checks, which
-//! supports cluster version 1.
+//! Rolling upgrades. A hidden flag makes a process act as an older build, which supports only
+//! cluster version 1.
 
 use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, wait_until};

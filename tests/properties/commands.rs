@@ -98,7 +98,6 @@ fn valid_command(tape: &mut Tape) -> Option<Command> {
         Write::Tick
             | Write::RenewAll
             | Write::Configure(_)
-            | Write::SetCapacity { .. }
             | Write::SetLimits { .. }
             | Write::SetQuota { .. }
     );

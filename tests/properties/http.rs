@@ -198,7 +198,7 @@ fn run(started: &mpsc::Sender<u16>) {
             origin: Origin::Bootstrapped(vec![ADDRESS.to_owned()]),
         };
         let settings = Settings {
-            disk_bytes: None,
+            disk_bytes: 1 << 30,
             options: NodeOptions::initial_member(1, &[ADDRESS], "unused"),
             identity,
             start: StartId::new(1, 1),

@@ -7,7 +7,7 @@ use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
 use raft_kv_core::raft::{Entry, HardState, Payload, Profile};
-use raft_kv_core::replica::{Envelope, Input, Replica};
+use raft_kv_core::replica::{DiskCapacity, Envelope, Input, Replica};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::Write;
@@ -114,12 +114,10 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let (id, bytes) = (args.node()?, parse(args.word("a number of bytes")?)?);
                 cluster.set_capacity(id, bytes)?;
                 let now = cluster.testbed.now;
-                if let Some(bytes) = args.named("size")? {
-                    cluster.replica(id)?.step(now, Input::DiskSize(bytes));
-                }
-                if let Some(bytes) = args.named("disk")? {
-                    cluster.replica(id)?.step(now, Input::DiskCapacity(bytes));
-                }
+                let size = args.named("size")?.unwrap_or(bytes);
+                let available = args.named("disk")?.unwrap_or(size);
+                let disk = DiskCapacity { size, available };
+                cluster.replica(id)?.step(now, Input::DiskCapacity(disk));
             }
             "supports" => {
                 cluster.set_supported_version(args.node()?, parse(args.word("a version")?)?);

@@ -199,7 +199,6 @@ fn change(write: &Write) -> String {
         Write::KeepAlive { id } => format!("renew lease {}", id.0),
         Write::Revoke { id } => format!("revoke lease {}", id.0),
         Write::Auth(change) => change.to_string(),
-        Write::SetCapacity { bytes } => format!("set_capacity {bytes}"),
         Write::SetLimits { memory, disk } => format!("set_limits {memory} {disk}"),
         Write::SetQuota { bytes } => format!("set_quota {bytes:?}"),
         Write::Tick => "tick".to_owned(),

@@ -5,7 +5,7 @@
 
 use crate::id::{ClusterId, Index, Revision};
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// The fields after the magic number and the version. Each takes 64 bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +42,11 @@ impl BackupHeader {
             self.committed_revision.0,
         ];
         [&Self::MAGIC[..], &[VERSION], fields.map(u64::to_le_bytes).as_flattened()].concat()
+    }
+
+    /// Whether `bytes` are the header of an earlier version than the one that this build reads.
+    pub fn is_older(bytes: &[u8; Self::BYTES]) -> bool {
+        bytes.starts_with(Self::MAGIC) && bytes[Self::MAGIC.len()] < VERSION
     }
 
     /// Decodes a header, or returns `None` if it has another magic number or version.

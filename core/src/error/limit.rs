@@ -7,11 +7,8 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Limit {
-    /// What the nodes can hold if all values are in memory, as in raft-kv 0.3. It applies in place
-    /// of [`Limit::Memory`] and [`Limit::Disk`] until an upgrade is finalized.
-    #[default]
-    Capacity,
     /// What the operator allows. A key counts for its name, its value and 32 bytes.
+    #[default]
     Quota,
     /// What the memory of the nodes can hold. A key counts without a value of over 128 bytes.
     Memory,
@@ -23,7 +20,6 @@ impl Limit {
     /// What raises the limit, as an instruction.
     pub fn remedy(self) -> &'static str {
         match self {
-            Self::Capacity => "give every node more memory or disk space",
             Self::Quota => "raise --quota or --quota-backend-bytes on every node",
             Self::Memory => "give every node more memory",
             Self::Disk => "give every node more disk space",
@@ -34,7 +30,6 @@ impl Limit {
 impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Capacity => "capacity",
             Self::Quota => "quota",
             Self::Memory => "memory limit",
             Self::Disk => "disk limit",

@@ -48,11 +48,10 @@ impl Maintenance {
             return Vec::new();
         }
         self.check_at = state.now + state.config.timing.heartbeat_interval / 2;
-        let cluster_version = versions.next_cluster_version(state);
         let command = |task| match task {
             _ if state.applied < self.proposed[task as usize] => None,
-            Task::Settings => next_settings(state, cluster_version),
-            Task::Capacity => quotas.capacity_correction(state, cluster_version),
+            Task::Settings => next_settings(state, versions.next_cluster_version(state)),
+            Task::Capacity => quotas.capacity_correction(state),
             Task::Quota => quotas.quota_correction(state),
             Task::Compaction => next_compaction(state),
         };

@@ -12,7 +12,7 @@
 
 use crate::id::{Incarnation, NodeId, Term};
 use crate::replica::state::State;
-use crate::store::command::{OWNERS_VERSION, Write};
+use crate::store::command::Write;
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -33,23 +33,26 @@ const DISK_TOLERANCE_DIVISOR: u64 = 32;
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_VALIDITY: Duration = Duration::from_secs(3);
 
+/// How much data a node's disk can hold, in the bytes that the
+/// [disk limit](crate::error::Limit::Disk) counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskCapacity {
+    /// What the disk could hold if it had no other files.
+    pub size: u64,
+    /// What it can hold at present, including the data that it has already.
+    pub available: u64,
+}
+
 /// A message about the capacity or the quota. Variant order is part of the wire format: only
 /// append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuotaMessage {
-    /// A follower's disk has space for only this many bytes of its capacity.
-    Disk(u64),
+    /// What a follower's disk can hold.
+    Disk(DiskCapacity),
     /// The leader refuses a learner, whose capacity is below this one of the cluster.
     Refused(u64),
     /// A follower's own quota in bytes, which is not that of the store.
     Quota(Option<u64>),
-    /// What a follower's disk allows, in bytes.
-    Space {
-        /// If it held nothing else.
-        size: u64,
-        /// At present.
-        available: u64,
-    },
     /// The leader refuses a learner whose disk cannot hold this many bytes, which the keys take.
     RefusedDisk(u64),
 }
@@ -68,12 +71,22 @@ pub(super) struct Quotas {
 struct Report {
     incarnation: Incarnation,
     bytes: u64,
-    /// What the node's disk would have space for if it held nothing else.
-    disk_size: Option<u64>,
-    /// What it has space for, and until when that is valid.
-    disk: Option<(u64, Instant)>,
+    /// What the node's disk can hold, and until when that is valid.
+    disk: Option<(DiskCapacity, Instant)>,
     /// The quota that a follower has reported, and until when that is valid.
     quota: Option<(Option<u64>, Instant)>,
+}
+
+impl Report {
+    /// What the node has last said about its disk, however long ago.
+    fn last_disk(&self) -> Option<DiskCapacity> {
+        self.disk.map(|(disk, _)| disk)
+    }
+
+    /// The same, unless the node has been silent for so long that it may be gone.
+    fn current_disk(&self, now: Instant) -> Option<DiskCapacity> {
+        self.disk.filter(|(_, until)| now < *until).map(|(disk, _)| disk)
+    }
 }
 
 fn is_too_small(bytes: u64, capacity: u64) -> bool {
@@ -94,7 +107,7 @@ impl Quotas {
             let members = &state.raft.configuration().members;
             reports.retain(|node, _| *node == state.config.id || members.contains_key(node));
         }
-        let new = Report { incarnation, bytes, disk_size: None, disk: None, quota: None };
+        let new = Report { incarnation, bytes, disk: None, quota: None };
         let report = reports.entry(node).or_insert(new);
         (report.incarnation, report.bytes) = (incarnation, bytes);
     }
@@ -103,18 +116,10 @@ impl Quotas {
         self.own_quota = bytes;
     }
 
-    /// Records the capacity in bytes for which this node's disk has space at present.
-    pub(super) fn record_own_disk(&mut self, state: &State, bytes: u64) {
+    /// Records what this node's disk can hold.
+    pub(super) fn record_own_disk(&mut self, state: &State, disk: DiskCapacity) {
         if let Some(own) = self.reports.get_mut(&state.config.id) {
-            let is_needed = bytes < own.bytes || own.disk_size.is_some();
-            own.disk = is_needed.then_some((bytes, Instant::MAX));
-        }
-    }
-
-    /// Records the bytes for which this node's disk would have space if it held nothing else.
-    pub(super) fn record_own_disk_size(&mut self, state: &State, bytes: u64) {
-        if let Some(own) = self.reports.get_mut(&state.config.id) {
-            own.disk_size = Some(bytes);
+            own.disk = Some((disk, Instant::MAX));
         }
     }
 
@@ -125,23 +130,19 @@ impl Quotas {
     /// Whether the disks have pushed the capacity far below the store's size. A put would then
     /// fail, and its entry would take space that deletes need.
     pub(super) fn is_short_of_disk(&self, state: &State) -> bool {
-        let mut disks = self.reports.values().filter_map(|report| report.disk);
-        let limit = state.store.disk_limit().or(state.store.capacity());
-        state.store.exceeds_disks() && disks.any(|(bytes, _)| Some(bytes) <= limit)
+        let mut disks = self.reports.values().filter_map(Report::last_disk);
+        let limit = state.store.disk_limit();
+        state.store.exceeds_disks() && disks.any(|disk| Some(disk.available) <= limit)
     }
 
     /// The messages for the leader that are due: about this node's disk, and about its quota if
     /// that is not the store's.
     pub(super) fn poll_reports(&mut self, state: &State) -> [Option<QuotaMessage>; 2] {
-        let disk = self.reports.get(&state.config.id).and_then(|own| {
-            let (available, _) = own.disk?;
-            let space = own.disk_size.map(|size| QuotaMessage::Space { size, available });
-            Some(space.unwrap_or(QuotaMessage::Disk(available)))
-        });
+        let disk = self.reports.get(&state.config.id).and_then(Report::last_disk);
         // A node that is loading does not know the store's quota.
         let may_differ = state.raft.inspect().is_loading() && !self.reports.is_empty();
         let quota = (may_differ || self.own_quota != state.store.quota()).then_some(self.own_quota);
-        let reports = [disk, quota.map(QuotaMessage::Quota)];
+        let reports = [disk.map(QuotaMessage::Disk), quota.map(QuotaMessage::Quota)];
         let (term, now) = (state.raft.term(), state.now);
         let is_due = reports != [None; 2]
             && state.remote_leader().is_some()
@@ -155,15 +156,9 @@ impl Quotas {
 
     pub(super) fn on_message(&mut self, state: &State, from: NodeId, message: QuotaMessage) {
         match message {
-            QuotaMessage::Disk(bytes) => {
+            QuotaMessage::Disk(disk) => {
                 if let Some(report) = self.reports.get_mut(&from) {
-                    report.disk = Some((bytes, state.now + REPORT_VALIDITY));
-                }
-            }
-            QuotaMessage::Space { size, available } => {
-                if let Some(report) = self.reports.get_mut(&from) {
-                    report.disk_size = Some(size);
-                    report.disk = Some((available, state.now + REPORT_VALIDITY));
+                    report.disk = Some((disk, state.now + REPORT_VALIDITY));
                 }
             }
             QuotaMessage::Quota(bytes) => {
@@ -174,7 +169,7 @@ impl Quotas {
             QuotaMessage::Refused(capacity) | QuotaMessage::RefusedDisk(capacity) => {
                 // The message may be meant for an earlier start with less memory or disk space.
                 let own = self.reports.get(&state.config.id).and_then(|own| match message {
-                    QuotaMessage::RefusedDisk(_) => own.disk_size,
+                    QuotaMessage::RefusedDisk(_) => own.last_disk().map(|disk| disk.size),
                     _ => Some(own.bytes),
                 });
                 if state.raft.leader() == Some(from)
@@ -200,25 +195,39 @@ impl Quotas {
             }
             // As a voter, it would lower the limit on the disks until the store is full.
             let used = state.store.disk_limit()?.min(state.store.used_bytes());
-            let disk = self.reports.get(&node)?.disk_size?;
-            return is_too_small(disk, used).then_some(QuotaMessage::RefusedDisk(used));
+            let disk = self.reports.get(&node)?.last_disk()?;
+            return is_too_small(disk.size, used).then_some(QuotaMessage::RefusedDisk(used));
         }
         None
     }
 
-    /// The capacity of a member. A node that returns without its data is not that member yet.
-    fn reported_capacity(&self, state: &State, node: NodeId) -> Option<u64> {
-        let (report, admitted) =
-            (self.reports.get(&node)?, state.raft.configuration().incarnation_of(node));
-        [report.incarnation, Incarnation::UNKNOWN].contains(&admitted).then_some(report.bytes)
+    /// The report of a member. A node that returns without its data is not that member yet.
+    fn member_report(&self, state: &State, node: NodeId) -> Option<&Report> {
+        let report = self.reports.get(&node)?;
+        let admitted = state.raft.configuration().incarnation_of(node);
+        [report.incarnation, Incarnation::UNKNOWN].contains(&admitted).then_some(report)
     }
 
-    /// The command that a leader should propose, if the store has the wrong capacity.
-    /// `cluster_version` is the one that the leader has in its log, or is about to propose.
-    pub(super) fn capacity_correction(&self, state: &State, cluster_version: u32) -> Option<Write> {
-        let (current, configuration) = (state.store.capacity(), state.raft.configuration());
+    fn reported_capacity(&self, state: &State, node: NodeId) -> Option<u64> {
+        self.member_report(state, node).map(|report| report.bytes)
+    }
+
+    /// The command that a leader should propose, if the store has the wrong limits.
+    pub(super) fn capacity_correction(&self, state: &State) -> Option<Write> {
+        let disk = self.disk_limit(state)?;
+        // The keys are on the disks too.
+        let memory = self.memory_limit(state)?.min(disk);
+        let is_right =
+            state.store.capacity() == Some(memory) && state.store.disk_limit() == Some(disk);
+        (!is_right).then_some(Write::SetLimits { memory, disk })
+    }
+
+    /// What the members' memory allows, if any has reported it.
+    fn memory_limit(&self, state: &State) -> Option<u64> {
+        let current = state.store.capacity();
+        let configuration = state.raft.configuration();
         let is_confirmed =
-            configuration.all_voters().any(|it| self.reported_capacity(state, it) >= current);
+            configuration.all_voters().any(|voter| self.reported_capacity(state, voter) >= current);
         let limit = |node: &NodeId| match (self.reported_capacity(state, *node), current) {
             (Some(bytes), Some(capacity))
                 if !configuration.is_voter(*node)
@@ -229,50 +238,30 @@ impl Quotas {
             // A member that has not reported may be the one with the least memory.
             (reported, _) => reported.or(current),
         };
-        let smallest = configuration.members.keys().filter_map(limit).min()?;
-        let disk = |node| {
-            let disk = self.reports.get(&node).and_then(|report| report.disk);
-            disk.filter(|(_, until)| state.now < *until).map_or(smallest, |it| it.0.min(smallest))
-        };
-        let fits = |bytes: &u64| configuration.has_quorum(|voter| disk(voter) >= *bytes);
-        let bytes = configuration.all_voters().map(disk).filter(fits).max()?;
-        if let Some(disk) = self.disk_limit(state).filter(|_| cluster_version >= OWNERS_VERSION) {
-            let memory = bytes.min(disk);
-            let is_right = (Some(memory), Some(disk)) == (current, state.store.disk_limit());
-            return (!is_right).then_some(Write::SetLimits { memory, disk });
-        }
-        // Until its upgrade is finalized, a cluster has only the one limit of raft-kv 0.3.
-        let quota = self.smallest_quota(state).filter(|_| cluster_version < OWNERS_VERSION);
-        let bytes = bytes.min(quota.unwrap_or(u64::MAX));
-        (Some(bytes) != current || state.store.disk_limit().is_some())
-            .then_some(Write::SetCapacity { bytes })
+        configuration.members.keys().filter_map(limit).min()
     }
 
     /// What the limit on the disks should be, if this node knows its own disk. A voter that has not
     /// reported counts as one whose free space allows the present limit.
     fn disk_limit(&self, state: &State) -> Option<u64> {
-        let (own, current) = (self.reports.get(&state.config.id)?, state.store.disk_limit());
-        let own_size = own.disk_size?;
-        let assumed = current.unwrap_or(own.disk.map_or(own_size, |(bytes, _)| bytes));
-        let reported = |node| {
-            let Report { disk_size, disk, .. } = self.reports.get(&node)?;
-            disk_size.zip(disk.filter(|(_, until)| state.now < *until).map(|(bytes, _)| bytes))
-        };
-        let available = |node| reported(node).map_or(assumed, |(_, available)| available);
+        let own = self.reports.get(&state.config.id)?.last_disk()?;
+        let current = state.store.disk_limit();
+        let assumed = current.unwrap_or(own.available);
+        let reported = |node| self.member_report(state, node)?.current_disk(state.now);
+        let available = |node| reported(node).map_or(assumed, |disk| disk.available);
         let configuration = state.raft.configuration();
         // A voter that is gone must not keep the limit low once the others have more space.
-        let sizes = configuration.all_voters().filter_map(reported).map(|(size, _)| size);
+        let sizes = configuration.all_voters().filter_map(reported).map(|disk| disk.size);
         let smallest = sizes.min().unwrap_or(assumed);
         let bytes = configuration.quorum_value(available)?.min(smallest);
-        let is_near = |it: &u64| it.abs_diff(bytes) <= it / DISK_TOLERANCE_DIVISOR;
+        let is_near = |limit: &u64| limit.abs_diff(bytes) <= limit / DISK_TOLERANCE_DIVISOR;
         current.filter(is_near).or(Some(bytes))
     }
 
     /// The command that a leader should propose, if the store has the wrong quota.
     pub(super) fn quota_correction(&self, state: &State) -> Option<Write> {
         let bytes = self.smallest_quota(state);
-        (bytes != state.store.quota() && state.cluster_version() >= OWNERS_VERSION)
-            .then_some(Write::SetQuota { bytes })
+        (bytes != state.store.quota()).then_some(Write::SetQuota { bytes })
     }
 
     fn smallest_quota(&self, state: &State) -> Option<u64> {

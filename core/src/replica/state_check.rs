@@ -23,9 +23,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The cluster version from which all members take part in checks, and compute the same hash.
-const CLUSTER_VERSION: u32 = 2;
-
 /// Periodic checks are this many times further apart than a hash takes: 1 % of a core.
 const PERIODIC_SPACING: u32 = 100;
 
@@ -160,7 +157,8 @@ impl StateChecks {
                 actions.push(Action::Request);
             }
         } else if is_due
-            && state.cluster_version() >= CLUSTER_VERSION
+            // The cluster version defines the hash, so the first leader must have chosen it.
+            && state.cluster_version() > 0
             && let Some(time) = state.raft.inspect().cluster_time(state.now)
         {
             let check = StateCheckId { index: state.raft.commit_index(), time };

@@ -68,8 +68,8 @@ impl Replica {
     pub fn store_status(&self) -> StoreStatus {
         let (store, (history_evictions, reach)) = (&self.state.store, self.early_evictions());
         let (oldest_revision, oldest_time) = self.undo.source().oldest(store);
-        let (capacity_bytes, nearest_limit) =
-            (store.disk_limit().or(store.capacity()), store.nearest_limit());
+        let capacity_bytes = store.disk_limit();
+        let nearest_limit = store.nearest_limit();
         let mut status = StoreStatus {
             revision: store.revision(),
             compact_revision: store.compact_revision(),
@@ -77,7 +77,7 @@ impl Replica {
             used_bytes: store.logical_bytes(),
             quota_bytes: store.quota().into_iter().chain(capacity_bytes).min(),
             capacity_bytes,
-            memory_limit_bytes: store.disk_limit().and(store.capacity()),
+            memory_limit_bytes: store.capacity(),
             memory_used_bytes: store.used_of(Limit::Memory),
             nearest_limit,
             leases: store.lease_count() as u64,

@@ -326,8 +326,7 @@ pub struct Auth {
     token_key: Option<Secret>,
     /// The auth revision, less one.
     changes: u64,
-    /// A snapshot stores it as a part of its own, which a backup of raft-kv 0.2 lacks.
-    #[serde(skip)]
+    /// The cost of the bcrypt hashes, if the cluster came from etcd.
     pub(super) bcrypt_cost: Option<u32>,
     users: Arc<BTreeMap<Name, User>>,
     roles: Arc<BTreeMap<Name, Arc<Role>>>,

@@ -2,8 +2,7 @@
 //! addition to any [quota](super::quota).
 //!
 //! The *disk limit* counts the current keys with their values, the leases and the claims. The
-//! *memory limit* counts the same without the [large values](super::values). A cluster of raft-kv
-//! 0.3 has a single limit for both, until its upgrade is finalized.
+//! *memory limit* counts the same without the [large values](super::values).
 //!
 //! Once a count reaches its limit, the store is *full* and rejects the writes that would add to it.
 //! That raises no [alarm](super::alarm), so none has to be disarmed.
@@ -18,12 +17,12 @@ use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Limit;
 use crate::store::Store;
 use crate::store::auth::Name;
-use crate::store::command::OWNERS_VERSION;
 use crate::store::failure::Failure;
 use crate::store::history::HISTORY_DIVISOR;
 use crate::store::key::Key;
 use crate::store::mvcc::{VERSION_OVERHEAD_BYTES, Version, allocated, large_bytes};
 use crate::store::txn::{Op, Put};
+use serde::{Deserialize, Serialize};
 
 /// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
 /// headers of allocations, and an entry in the index of leases. The rest is for its tombstone,
@@ -32,10 +31,7 @@ const KEY_OVERHEAD_BYTES: u64 = 256;
 
 /// What a lease counts for, in bytes. Half of it is for a copy, because one command renews all
 /// leases on a clone of the store.
-const LEASE_BYTES: u64 = 256;
-
-/// What a lease counts for before [`OWNERS_VERSION`].
-const OLD_LEASE_BYTES: u64 = 128;
+pub(super) const LEASE_BYTES: u64 = 256;
 
 /// What an owner of leases counts for apart from its name, in bytes.
 const OWNER_BYTES: u64 = 128;
@@ -76,6 +72,15 @@ pub fn write_bytes_max(capacity: Option<u64>) -> usize {
     bytes.clamp(REQUEST_BYTES_DEFAULT as u64, REQUEST_BYTES_CEILING as u64) as usize
 }
 
+/// The two limits that a leader replicates, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Capacity {
+    /// The size of [`Limit::Memory`].
+    pub(super) memory_bytes: u64,
+    /// The size of [`Limit::Disk`].
+    pub(super) disk_bytes: u64,
+}
+
 /// A limit of the capacity, with its size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bound {
@@ -85,10 +90,7 @@ pub(super) struct Bound {
 
 impl Bound {
     fn exceeded(self) -> Failure {
-        match self.limit {
-            Limit::Capacity => Failure::CapacityExceeded { capacity: self.bytes },
-            limit => Failure::LimitExceeded { limit, bytes: self.bytes },
-        }
+        Failure::LimitExceeded { limit: self.limit, bytes: self.bytes }
     }
 }
 
@@ -109,24 +111,28 @@ pub(super) fn owner_bytes(owner: Option<&Name>) -> u64 {
     owner.map_or(0, |name| OWNER_BYTES + name.len() as u64)
 }
 
+/// What `count` claims count for, whose keys have this total length.
+fn claim_bytes(count: usize, key_bytes: usize) -> u64 {
+    count as u64 * CLAIM_BYTES + key_bytes as u64
+}
+
 impl Store {
     /// The replicated limit on memory in bytes, or `None` if no leader has set one. A leader never
     /// sets it above the [one on the disks](Store::disk_limit).
     pub fn capacity(&self) -> Option<u64> {
-        self.capacity
+        self.capacity.map(|capacity| capacity.memory_bytes)
     }
 
-    /// The replicated limit on the disks in bytes. Without one, the [capacity](Store::capacity)
-    /// counts the large values too.
+    /// The replicated limit on the disks in bytes, or `None` if no leader has set one.
     pub fn disk_limit(&self) -> Option<u64> {
-        self.disk_limit
+        self.capacity.map(|capacity| capacity.disk_bytes)
     }
 
-    /// The limits of the capacity. The first is for the memory, and the last counts everything.
+    /// The limits of the capacity: first the one on memory, then the one on the disks.
     pub(super) fn bounds(&self) -> impl Iterator<Item = Bound> + use<> {
-        let limit = if self.disk_limit.is_some() { Limit::Memory } else { Limit::Capacity };
-        let memory = self.capacity.map(|bytes| Bound { limit, bytes });
-        memory.into_iter().chain(self.disk_limit.map(|bytes| Bound { limit: Limit::Disk, bytes }))
+        let memory = self.capacity().map(|bytes| Bound { limit: Limit::Memory, bytes });
+        let disk = self.disk_limit().map(|bytes| Bound { limit: Limit::Disk, bytes });
+        memory.into_iter().chain(disk)
     }
 
     /// The bytes that count against `limit`.
@@ -139,17 +145,17 @@ impl Store {
 
     /// The memory that the keys and the history leave for the cache, in bytes.
     pub(crate) fn cache_room(&self) -> u64 {
-        let memory = self.capacity.filter(|_| self.disk_limit.is_some());
-        memory.map_or(u64::MAX, |bytes| self.unused_bytes().saturating_add(bytes / CACHE_DIVISOR))
+        let Some(memory_limit) = self.capacity() else { return u64::MAX };
+        self.unused_bytes().saturating_add(memory_limit / CACHE_DIVISOR)
     }
 
     /// The approximate memory that the keys, leases and claims would take with all their values.
     pub fn used_bytes(&self) -> u64 {
         self.mvcc.live_bytes() as u64
             + self.len() as u64 * KEY_OVERHEAD_BYTES
-            + self.lease_count() as u64 * self.lease_bytes()
+            + self.lease_count() as u64 * LEASE_BYTES
             + self.leases.owner_bytes()
-            + self.claim_bytes(self.claims.by_key().len(), self.claims.key_bytes())
+            + claim_bytes(self.claims.by_key().len(), self.claims.key_bytes())
     }
 
     /// An upper bound on the heap of the whole store, without its clones and the allocator's holes.
@@ -170,26 +176,10 @@ impl Store {
             + self.stamps.known_bytes as u64
     }
 
-    /// Whether the capacity counts as the quota of raft-kv 0.3, whose logs must keep their results.
-    fn has_old_counts(&self) -> bool {
-        self.settings.cluster_version < OWNERS_VERSION
-    }
-
-    /// What one lease counts for.
-    pub(super) fn lease_bytes(&self) -> u64 {
-        if self.has_old_counts() { OLD_LEASE_BYTES } else { LEASE_BYTES }
-    }
-
-    /// What `count` claims count for, whose keys have this total length.
-    fn claim_bytes(&self, count: usize, key_bytes: usize) -> u64 {
-        count as u64 * CLAIM_BYTES + if self.has_old_counts() { 0 } else { key_bytes as u64 }
-    }
-
     /// How far the newest revision exceeds the history's own part of `capacity`. Only a later
     /// revision can evict its tombstones, so a write that makes none must leave room for them.
     fn unevictable_bytes(&self, capacity: u64) -> u64 {
-        let bytes = if self.has_old_counts() { 0 } else { self.mvcc.newest_bytes() };
-        bytes.saturating_sub(capacity / HISTORY_DIVISOR)
+        self.mvcc.newest_bytes().saturating_sub(capacity / HISTORY_DIVISOR)
     }
 
     /// The approximate memory of the history in bytes, including garbage. It differs between nodes.
@@ -241,7 +231,7 @@ impl Store {
         // Most writes fit even if they replace nothing, which saves the lookups.
         let most = |op: &Op| match op {
             Op::Put(put) => size(put),
-            Op::Claim { key, .. } => self.claim_bytes(1, key.len()),
+            Op::Claim { key, .. } => claim_bytes(1, key.len()),
             _ => 0,
         };
         if self.check_space(bound).is_ok() && Some(operations.iter().map(most).sum()) <= room {
@@ -271,13 +261,13 @@ impl Store {
     /// After how many bytes of log a node must save a snapshot. The disk must hold that log, and
     /// even a write that changes nothing adds to it.
     pub(crate) fn log_bytes_max(&self, limits: &Limits) -> usize {
-        let bytes = self.capacity.map(|capacity| limits.backlog_bytes_min.max(capacity / 2));
+        let bytes = self.capacity().map(|capacity| limits.backlog_bytes_min.max(capacity / 2));
         bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
     }
 
     /// The limit on sessions that a leader should replicate.
     pub(crate) fn sessions_max(&self, limits: &Limits) -> u32 {
-        let fitting = self.capacity.unwrap_or(u64::MAX) / CAPACITY_BYTES_PER_SESSION;
+        let fitting = self.capacity().unwrap_or(u64::MAX) / CAPACITY_BYTES_PER_SESSION;
         fitting.max(SESSIONS_MIN).min(limits.sessions_max as u64).try_into().unwrap_or(u32::MAX)
     }
 }

@@ -20,13 +20,12 @@ use crate::text;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
-/// The highest cluster version that this build supports. Version 2 adds state checks, and version 3
-/// is [`OWNERS_VERSION`].
+/// The highest cluster version that this build supports, and the one that a new cluster has.
+///
+/// No behaviour depends on the version yet: the next release that adds a command, or changes what
+/// one does, raises this number. The lower numbers were never published, so tests of rolling
+/// upgrades use them to stand for an older build.
 pub const CLUSTER_VERSION_MAX: u32 = 3;
-
-/// The cluster version from which leases have owners. It also adds the quota, splits the
-/// capacity, and changes what that counts for leases, claims and tombstones.
-pub const OWNERS_VERSION: u32 = 3;
 
 /// Identifies a write within a client session, for deduplication. See [`crate::store::session`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,10 +74,12 @@ pub enum Write {
     Configure(Settings),
     /// Changes users, roles or permissions.
     Auth(AuthChange),
-    /// Sets the store's capacity, which raft-kv 0.3 called its quota. Only leaders propose it.
-    SetCapacity {
-        /// The limit on [`Store::used_bytes`](crate::store::Store::used_bytes).
-        bytes: u64,
+    /// Sets the store's limits on memory and on disk space. Only leaders propose it.
+    SetLimits {
+        /// The size of [`Limit::Memory`](crate::error::Limit::Memory) in bytes.
+        memory: u64,
+        /// The size of [`Limit::Disk`](crate::error::Limit::Disk) in bytes.
+        disk: u64,
     },
     /// Gives every lease its full time to live again, after an outage. Only leaders propose it.
     RenewAll,
@@ -98,14 +99,6 @@ pub enum Write {
     SetQuota {
         /// The limit on [`Store::logical_bytes`](crate::store::Store::logical_bytes), if any.
         bytes: Option<u64>,
-    },
-    /// Splits the store's capacity into a limit for the memory and one for the disks, until the
-    /// next [`Write::SetCapacity`]. Only leaders propose it.
-    SetLimits {
-        /// The size of [`Limit::Memory`](crate::error::Limit::Memory) in bytes.
-        memory: u64,
-        /// The size of [`Limit::Disk`](crate::error::Limit::Disk) in bytes.
-        disk: u64,
     },
     /// Discards all history, and has every node remove its bytes from its files, including the undo
     /// history and the log. That takes a while; see
@@ -291,7 +284,8 @@ impl Command {
 }
 
 impl Write {
-    /// The cluster version that introduced this write.
+    /// The lowest cluster version at which a node accepts this write. Every build can apply the
+    /// writes of version 1. A variant that a later release adds must name that release's version.
     pub fn version(&self) -> u32 {
         match self {
             Self::Txn(_)
@@ -299,18 +293,18 @@ impl Write {
             | Self::Grant { .. }
             | Self::KeepAlive { .. }
             | Self::Revoke { .. }
-            | Self::SetCapacity { .. }
             | Self::Tick
-            | Self::RenewAll
             | Self::Configure(_)
+            | Self::Auth(_)
+            | Self::SetLimits { .. }
+            | Self::RenewAll
             | Self::Raise(_)
             | Self::Disarm(_)
             | Self::RecordBackup(_)
-            | Self::Auth(_) => 1,
-            Self::RevokeOwned(_) | Self::SetQuota { .. } | Self::SetLimits { .. } | Self::Purge => {
-                OWNERS_VERSION
-            }
-            Self::KeepAliveBatch(_) => LeaseBatch::VERSION,
+            | Self::RevokeOwned(_)
+            | Self::KeepAliveBatch(_)
+            | Self::SetQuota { .. }
+            | Self::Purge => 1,
         }
     }
 
@@ -324,7 +318,7 @@ impl Write {
             Self::KeepAlive { .. } | Self::KeepAliveBatch(_) => "renew",
             Self::Revoke { .. } | Self::RevokeOwned(_) => "revoke",
             Self::SetQuota { .. } => "quota",
-            Self::SetCapacity { .. } | Self::SetLimits { .. } => "capacity",
+            Self::SetLimits { .. } => "capacity",
             Self::Tick => "tick",
             Self::Raise(_) => "alarm",
             Self::Disarm(_) => "disarm",
@@ -385,7 +379,6 @@ impl Write {
             Self::Tick
             | Self::RenewAll
             | Self::Configure(_)
-            | Self::SetCapacity { .. }
             | Self::SetLimits { .. }
             | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")

@@ -14,7 +14,6 @@ pub(crate) enum Failure {
     FutureRevision { revision: Revision },
     LeaseNotFound,
     LeaseExists,
-    CapacityExceeded { capacity: u64 },
     Auth(AuthError),
     Alarm(AlarmKind),
     QuotaExceeded { quota: u64 },
@@ -31,9 +30,6 @@ impl From<Failure> for Error {
             Failure::LeaseNotFound => Self::LeaseNotFound,
             Failure::LeaseExists => Self::LeaseExists,
             Failure::QuotaExceeded { quota } => Self::QuotaExceeded { quota, limit: Limit::Quota },
-            Failure::CapacityExceeded { capacity } => {
-                Self::QuotaExceeded { quota: capacity, limit: Limit::Capacity }
-            }
             Failure::LimitExceeded { limit, bytes } => Self::QuotaExceeded { quota: bytes, limit },
             Failure::TooManyComparisons => Self::TooManyOperations,
             Failure::Auth(reason) => Self::Auth { reason },

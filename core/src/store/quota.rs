@@ -35,7 +35,7 @@ impl Store {
             u128::from(self.used_of(it.limit)) * u128::from(other.bytes)
         };
         let nearest = self.bounds().chain(quota).max_by(|a, b| share(a, b).cmp(&share(b, a)));
-        nearest.map_or(Limit::Capacity, |bound| bound.limit)
+        nearest.map_or(Limit::Disk, |bound| bound.limit)
     }
 
     /// Fails if the store has reached its quota.

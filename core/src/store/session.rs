@@ -127,11 +127,6 @@ impl Sessions {
         self.evicted_up_to
     }
 
-    /// Records that a session that was last used at `index` is not in the table.
-    pub(crate) fn mark_evicted(&mut self, index: Index) {
-        self.evicted_up_to = self.evicted_up_to.max(index);
-    }
-
     /// Iterates over the sessions after `client` (all if `None`), in client ID order.
     pub(crate) fn after(
         &self,

@@ -19,7 +19,7 @@ const AUTHOR_BYTES: usize = 96;
 /// The time and the author of a revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stamp {
-    /// When the leader proposed it. 0 if it comes from etcd or from raft-kv 0.2.
+    /// When the leader proposed it. 0 if it comes from etcd.
     pub time: UnixTime,
     /// `None` for a client with neither a log-in nor a certificate, or if the author is unknown.
     pub author: Option<Arc<Author>>,

@@ -9,6 +9,7 @@ use crate::id::{ClaimId, ClientId, Incarnation, Index, LeaseId, Revision};
 use crate::store::alarm::Alarm;
 use crate::store::auth::{Auth, Name};
 use crate::store::backups::Backups;
+use crate::store::capacity::Capacity;
 use crate::store::command::Settings;
 use crate::store::key::Key;
 use crate::store::lease::{Lease, LeaseClock, Leases};
@@ -65,12 +66,10 @@ pub(crate) enum Part {
     Session(ClientId, CachedResponse),
     /// The users and roles, unless there have never been any.
     Auth(Auth),
-    /// The capacity in bytes, if there is one. It precedes all other parts.
-    Capacity(u64),
+    /// The limits on memory and disk, if a leader has set them. It precedes all other parts.
+    Capacity(Capacity),
     /// In key order.
     Claim(Key, ClaimId),
-    /// [`Auth::bcrypt_cost`], if there is one. It precedes the claims.
-    BcryptCost(u32),
     /// In ascending order, between the provenance and the keys.
     Alarm(Alarm),
     /// It follows the limits, unless all its fields are unset.
@@ -79,8 +78,6 @@ pub(crate) enum Part {
     OwnedLease(LeaseId, Lease, Name),
     /// The quota in bytes, if there is one. It follows the capacity.
     Quota(u64),
-    /// The limit on the disks in bytes, if there is one. It follows the quota.
-    DiskLimit(u64),
     /// The latest purge, if there has been one. It follows the limits.
     Purge(Purge),
 }
@@ -152,7 +149,6 @@ pub(crate) enum Cursor {
     Start,
     Capacity,
     Quota,
-    DiskLimit,
     Purge,
     Provenance,
     Alarm(Alarm),
@@ -161,7 +157,6 @@ pub(crate) enum Cursor {
     Lease(LeaseId),
     Session(ClientId),
     Auth,
-    BcryptCost,
     Claim(Key),
 }
 
@@ -195,13 +190,10 @@ impl Store {
         let (index, history) = (self.mvcc.index(), self.mvcc.history());
 
         let capacity = self.capacity.filter(|_| *cursor == Cursor::Start);
-        let capacity = capacity.map(|bytes| (Cursor::Capacity, Some(Part::Capacity(bytes))));
+        let capacity = capacity.map(|limits| (Cursor::Capacity, Some(Part::Capacity(limits))));
         let quota = self.quota.filter(|_| *cursor < Cursor::Quota);
         let limits =
             capacity.into_iter().chain(quota.map(|it| (Cursor::Quota, Some(Part::Quota(it)))));
-        let disk_limit = self.disk_limit.filter(|_| *cursor < Cursor::DiskLimit);
-        let limits =
-            limits.chain(disk_limit.map(|it| (Cursor::DiskLimit, Some(Part::DiskLimit(it)))));
 
         let has_purge = *cursor < Cursor::Purge && self.last_purge != Purge::default();
         let limits =
@@ -243,7 +235,7 @@ impl Store {
 
         let leases = match cursor {
             Cursor::Lease(last) => Some(self.leases.by_id().iter_after(Some(last))),
-            Cursor::Session(_) | Cursor::Auth | Cursor::BcryptCost | Cursor::Claim(_) => None,
+            Cursor::Session(_) | Cursor::Auth | Cursor::Claim(_) => None,
             _ => Some(self.leases.by_id().iter()),
         };
         let leases = leases.into_iter().flatten();
@@ -257,17 +249,15 @@ impl Store {
 
         let sessions = match cursor {
             Cursor::Session(last) => Some(self.sessions.after(Some(*last))),
-            Cursor::Auth | Cursor::BcryptCost | Cursor::Claim(_) => None,
+            Cursor::Auth | Cursor::Claim(_) => None,
             _ => Some(self.sessions.after(None)),
         };
         let sessions = sessions.into_iter().flatten().map(|(client, cached)| {
             (Cursor::Session(client), Some(Part::Session(client, cached.clone())))
         });
 
-        let has_auth = *cursor < Cursor::Auth && self.auth.generation() > 0;
+        let has_auth = *cursor < Cursor::Auth && self.auth != Auth::default();
         let auth = has_auth.then(|| (Cursor::Auth, Some(Part::Auth(self.auth.clone()))));
-        let cost = self.auth.bcrypt_cost.filter(|_| *cursor < Cursor::BcryptCost);
-        let cost = cost.map(|cost| (Cursor::BcryptCost, Some(Part::BcryptCost(cost))));
 
         let last_claim = if let Cursor::Claim(last) = cursor { Some(last) } else { None };
         let claims = self
@@ -276,7 +266,7 @@ impl Store {
             .iter_after(last_claim)
             .map(|(key, id)| (Cursor::Claim(key.clone()), Some(Part::Claim(key.clone(), *id))));
         let data = limits.chain(provenance).chain(alarms).chain(keys).chain(changes);
-        data.chain(leases).chain(sessions).chain(auth).chain(cost).chain(claims)
+        data.chain(leases).chain(sessions).chain(auth).chain(claims)
     }
 
     /// The CRC-32 of the encoded header and parts, with each value replaced by its length and its
@@ -401,7 +391,6 @@ impl Builder {
         let cursor = match &part {
             Part::Capacity(_) => Cursor::Capacity,
             Part::Quota(_) => Cursor::Quota,
-            Part::DiskLimit(_) => Cursor::DiskLimit,
             Part::Purge(_) => Cursor::Purge,
             Part::Provenance(_) => Cursor::Provenance,
             Part::Alarm(alarm) => Cursor::Alarm(*alarm),
@@ -410,7 +399,6 @@ impl Builder {
             Part::Lease(id, _) | Part::OwnedLease(id, ..) => Cursor::Lease(*id),
             Part::Session(client, _) => Cursor::Session(*client),
             Part::Auth(_) => Cursor::Auth,
-            Part::BcryptCost(_) => Cursor::BcryptCost,
             Part::Claim(key, _) => Cursor::Claim(key.clone()),
         };
         if cursor <= self.last {
@@ -418,13 +406,8 @@ impl Builder {
         }
         self.last = cursor;
         match part {
-            Part::BcryptCost(cost) => self.store.auth.bcrypt_cost.replace(cost).is_none(),
-            Part::Capacity(bytes) => self.store.capacity.replace(bytes).is_none(),
+            Part::Capacity(capacity) => self.store.capacity.replace(capacity).is_none(),
             Part::Quota(bytes) => self.store.quota.replace(bytes).is_none(),
-            Part::DiskLimit(bytes) => {
-                self.store.disk_limit = Some(bytes);
-                self.store.capacity.is_some()
-            }
             Part::Purge(purge) => {
                 self.store.last_purge = purge;
                 purge != Purge::default() && purge.revision <= self.store.compact_revision()
@@ -462,7 +445,7 @@ impl Builder {
             }
             Part::Auth(auth) => {
                 self.store.auth = auth;
-                self.store.auth.generation() > 0
+                self.store.auth != Auth::default()
             }
         }
     }
@@ -484,17 +467,6 @@ impl Builder {
         }
         let has_stamp = part.versions().any(|version| version.stamp != Stamp::default());
         has_stamp && stamps.is_empty() && self.push(part)
-    }
-
-    /// Adds the next encoded part of a snapshot of raft-kv 0.2. Its sessions have no digests, so
-    /// they count as evicted: a retry is rejected, and never applied twice.
-    pub(crate) fn push_legacy(&mut self, part: &[u8]) -> bool {
-        const SESSION_TAG: u8 = 3;
-        if let [SESSION_TAG, session @ ..] = part {
-            let start = postcard::from_bytes::<(ClientId, Index)>(session);
-            return start.map(|(_, last_used)| self.store.sessions.mark_evicted(last_used)).is_ok();
-        }
-        self.push_encoded(part)
     }
 
     fn push_base(&mut self, version: Arc<Version>) -> bool {

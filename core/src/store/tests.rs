@@ -231,14 +231,19 @@ fn retention_by_revision_keeps_that_many_and_compacts_in_batches() {
     assert_eq!([22, 23, 50].map(&mut target_at), [None, Some(Revision(3)), Some(Revision(30))]);
 }
 
-fn capacity_exceeded(capacity: u64) -> Error {
-    Failure::CapacityExceeded { capacity }.into()
+/// Sets the limits on memory and on disk to the same size.
+fn set_limits(bytes: u64) -> Write {
+    Write::SetLimits { memory: bytes, disk: bytes }
+}
+
+fn disk_limit_exceeded(bytes: u64) -> Error {
+    Error::QuotaExceeded { quota: bytes, limit: Limit::Disk }
 }
 
 #[test]
 fn quota_counts_logical_bytes_and_evicts_no_history() {
     let mut it = Fixture::default();
-    it.write(Write::SetCapacity { bytes: 1 << 20 }).unwrap();
+    it.write(set_limits(1 << 20)).unwrap();
     it.write(Write::SetQuota { bytes: Some(100) }).unwrap();
     it.write(Write::Grant { id: None, ttl: 3 }).unwrap();
     it.txn(put("a", "12")).unwrap();
@@ -250,8 +255,8 @@ fn quota_counts_logical_bytes_and_evicts_no_history() {
     assert_eq!(it.write(Write::Grant { id: None, ttl: 3 }).err(), full);
     it.txn(put("a", "34")).unwrap();
     it.txn(delete(key("b"))).unwrap();
-    assert_eq!(it.txn(put("c", &"x".repeat(3 << 20))).err(), Some(capacity_exceeded(1 << 20)));
-    it.write(Write::SetCapacity { bytes: 1 << 30 }).unwrap();
+    assert_eq!(it.txn(put("c", &"x".repeat(3 << 20))).err(), Some(disk_limit_exceeded(1 << 20)));
+    it.write(set_limits(1 << 30)).unwrap();
     assert_eq!(it.txn(put("c", &"x".repeat(3 << 20))).err(), full, "far beyond the quota");
     assert_eq!(
         (it.store.compact_revision(), it.store.nearest_limit()),
@@ -263,11 +268,11 @@ fn quota_counts_logical_bytes_and_evicts_no_history() {
 fn a_full_store_rejects_only_the_writes_that_add_to_it() {
     let mut it = Fixture::default();
     let (id, large) = (LeaseId(7), "x".repeat(1_000));
-    it.write(Write::SetCapacity { bytes: 2_500 }).unwrap();
+    it.write(set_limits(2_500)).unwrap();
     it.write(Write::Grant { id: Some(id), ttl: 3 }).unwrap();
     it.txn(put("a", &large)).unwrap();
     it.txn(put("b", &large)).unwrap();
-    let full = Some(capacity_exceeded(2_500));
+    let full = Some(disk_limit_exceeded(2_500));
     assert_eq!(it.txn(ops([delete(key("a")), put("c", "")])).err(), full);
     assert_eq!(it.txn(put("a", &large.repeat(2))).err(), full);
     assert_eq!(it.write(Write::Grant { id: None, ttl: 3 }).err(), full);
@@ -280,18 +285,15 @@ fn a_full_store_rejects_only_the_writes_that_add_to_it() {
 }
 
 #[test]
-fn tombstones_limit_leases_until_the_next_revision_but_not_in_an_old_log() {
-    for (cluster_version, counts) in [(2, [1_250, 0]), (3, [117, 507])] {
-        let mut it = Fixture::default();
-        it.write(Write::Configure(Settings { cluster_version, ..Settings::default() })).unwrap();
-        it.write(Write::SetCapacity { bytes: 160_000 }).unwrap();
-        (0..125).for_each(|number| _ = it.txn(put(&format!("{number:1000}"), "")));
-        it.txn(delete(all())).unwrap();
-        for count in counts {
-            let grants = (0..).map_while(|_| it.write(Write::Grant { id: None, ttl: 3 }).ok());
-            assert_eq!(grants.count(), count, "version {cluster_version}");
-            let _ = it.txn(put("a", ""));
-        }
+fn tombstones_limit_leases_until_the_next_revision() {
+    let mut it = Fixture::default();
+    it.write(set_limits(160_000)).unwrap();
+    (0..125).for_each(|number| _ = it.txn(put(&format!("{number:1000}"), "")));
+    it.txn(delete(all())).unwrap();
+    for count in [117, 507] {
+        let grants = (0..).map_while(|_| it.write(Write::Grant { id: None, ttl: 3 }).ok());
+        assert_eq!(grants.count(), count);
+        let _ = it.txn(put("a", ""));
     }
 }
 
@@ -341,7 +343,7 @@ fn reload(store: &Store) -> (Store, usize) {
 fn every_state_fits_its_capacity_in_a_snapshot_and_evicts_alike_after_a_restart() {
     let (mut it, mut restarted) = (Fixture::default(), Fixture::default());
     let long = "x".repeat(10_000);
-    it.write(Write::SetCapacity { bytes: 100_000 }).unwrap();
+    it.write(set_limits(100_000)).unwrap();
     it.txn(ops([put("a", &long), put("b", &long)])).unwrap();
     let txns = [ops([touch("a"), touch("b")]), ops([put(&long, "")]), ops([delete(key(&long))])];
     for txn in txns.iter().cycle().take(60) {
@@ -358,14 +360,14 @@ fn every_state_fits_its_capacity_in_a_snapshot_and_evicts_alike_after_a_restart(
 fn no_transaction_leaves_the_store_far_beyond_its_capacity() {
     let mut it = Fixture::default();
     let (large, capacity) = ("x".repeat(1 << 20), 1 << 20);
-    it.write(Write::SetCapacity { bytes: capacity }).unwrap();
+    it.write(set_limits(capacity)).unwrap();
     let puts = ["a", "b", "c"].map(|key| put(key, &large));
-    assert_eq!(it.txn(ops(&puts[..])), Err(capacity_exceeded(capacity)));
+    assert_eq!(it.txn(ops(&puts[..])), Err(disk_limit_exceeded(capacity)));
     it.txn(ops(&puts[..2])).unwrap();
     it.txn(ops(&puts[..2])).unwrap();
-    it.write(Write::SetCapacity { bytes: 1 }).unwrap();
+    it.write(Write::SetLimits { memory: capacity, disk: 1 }).unwrap();
     for op in [touch("a"), Op::Claim { key: "a".into(), id: ClaimId(1) }] {
-        assert_eq!(it.txn(op), Err(capacity_exceeded(1)));
+        assert_eq!(it.txn(op), Err(disk_limit_exceeded(1)));
     }
     it.txn(delete(all())).unwrap();
 }
@@ -538,7 +540,7 @@ fn placeholder_keeps_everything_but_the_data() {
     for write in [
         Write::Configure(Settings { cluster_version: 1, sessions_max: 9 }),
         Write::Auth(auth::AuthChange::AddRole { role: "app".into() }),
-        Write::SetCapacity { bytes: 1 << 20 },
+        set_limits(1 << 20),
         Write::Raise(Alarm { kind: alarm::AlarmKind::NoSpace, node: NodeId(1) }),
         Write::RecordBackup(backups::BackupRecord { index, revision, time, is_continuous: true }),
     ] {

@@ -14,7 +14,6 @@ use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
 use crate::store::capacity::counted;
-use crate::store::command::OWNERS_VERSION;
 use crate::store::failure::Failure;
 use crate::store::key::Key;
 use crate::store::mvcc::{Change, Position, VERSION_OVERHEAD_BYTES, Version, large_bytes};
@@ -691,7 +690,7 @@ impl Store {
                 |it, budget| {
                     is_empty = false;
                     let is_decided = !succeeded && (plan.txns > 0 || plan.conflict.is_some());
-                    self.count_compared(compare.compared_value(it).filter(|_| !is_decided), plan)?;
+                    Self::count_compared(compare.compared_value(it).filter(|_| !is_decided), plan)?;
                     if !is_decided && !compare.holds_for(self, Some(it), budget)? {
                         succeeded = false;
                         if plan.txns == 0 {
@@ -719,10 +718,9 @@ impl Store {
     }
 
     /// Counts a value that a comparison is about to read, whether it is cold or not.
-    fn count_compared(&self, value: Option<&Value>, plan: &mut Plan<'_>) -> Result<(), Failure> {
+    fn count_compared(value: Option<&Value>, plan: &mut Plan<'_>) -> Result<(), Failure> {
         let large = value.map(Value::len).filter(|bytes| *bytes > SMALL_BYTES_MAX);
-        let counted = large.filter(|_| self.settings.cluster_version >= OWNERS_VERSION);
-        plan.compared_bytes += counted.map_or(0, |bytes| bytes.max(COMPARED_BYTES_MIN));
+        plan.compared_bytes += large.map_or(0, |bytes| bytes.max(COMPARED_BYTES_MIN));
         if plan.compared_bytes > COMPARED_BYTES_MAX {
             Err(Failure::TooManyComparisons)
         } else {

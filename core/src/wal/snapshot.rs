@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const MAGIC: &[u8; 7] = b"RAFTKVS";
-const VERSION: u8 = 4;
-const LOCAL_VERSION: u8 = 5;
+const VERSION: u8 = 6;
+const LOCAL_VERSION: u8 = 7;
 const HEADER_BYTES: usize = MAGIC.len() + 1;
 
 /// A zero length, which terminates the sequence of parts.

@@ -46,7 +46,7 @@ use std::sync::Arc;
 const DESCRIPTOR: &str = "raft-kv-archive.json";
 
 /// The version of the names and the envelope.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// An archive at one URL.
 #[derive(Clone, Debug)]
@@ -113,9 +113,13 @@ impl Archive {
     async fn descriptor(&self) -> Result<Option<Descriptor>, BackupError> {
         let Some(json) = self.bucket.get(DESCRIPTOR).await? else { return Ok(None) };
         let json: serde_json::Value = serde_json::from_slice(&json).unwrap_or_default();
-        if json["format"].as_u64().is_some_and(|format| format > FORMAT.into()) {
-            return Err(BackupError::unsupported(&self.bucket.url));
+        let url = &self.bucket.url;
+        match json["format"].as_u64() {
+            Some(format) if format < FORMAT.into() => {
+                Err(BackupError::older_version("archive", url))
+            }
+            Some(format) if format > FORMAT.into() => Err(BackupError::unsupported(url)),
+            _ => Ok(serde_json::from_value(json).ok()),
         }
-        Ok(serde_json::from_value(json).ok())
     }
 }

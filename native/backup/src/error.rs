@@ -25,7 +25,7 @@ pub enum ErrorKind {
     Storage,
     /// The archive belongs to another cluster.
     Foreign,
-    /// A newer version has written it.
+    /// Another version of raft-kv has written it.
     Unsupported,
     /// A file or an object is missing or damaged, or does not lead to the state that the cluster
     /// had.
@@ -43,7 +43,25 @@ impl ErrorKind {
     }
 }
 
+/// Tells how to bring over the data of raft-kv 0.3 or earlier, whose formats this version does not
+/// read. `source` is the flag of `raft-kv export` that names that data, as in `--from FILE`.
+pub fn advice_for_older_version(source: &str) -> String {
+    format!(
+        "to bring its data over, run `raft-kv export --format etcd {source} snapshot.db` with the \
+         old version, and then restore snapshot.db with this one, into new data directories"
+    )
+}
+
 impl BackupError {
+    /// The error for a backup or an archive at `location` whose format is older than this build's.
+    pub(crate) fn older_version(what: &str, location: &str) -> Self {
+        let advice = advice_for_older_version(&format!("--from {location}"));
+        ErrorKind::Unsupported.because(format!(
+            "{what} {location} was written by an older version of raft-kv, and was left as it is; \
+             {advice}"
+        ))
+    }
+
     #[cfg(feature = "archive")]
     pub(crate) fn unsupported(what: &str) -> Self {
         ErrorKind::Unsupported.because(format!(

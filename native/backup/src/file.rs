@@ -220,6 +220,7 @@ fn read_error(path: &Path, error: &FormatError) -> BackupError {
         _ => ErrorKind::Damaged,
     };
     kind.because(match error {
+        FormatError::Older => return BackupError::older_version("backup", &path.to_string()),
         FormatError::NotABackup => format!(
             "{path} is not a raft-kv backup or a snapshot of etcd; give a file from raft-cli \
              backup, raft-kv export or etcdctl snapshot save"

@@ -36,7 +36,7 @@ mod restore;
 mod scratch;
 
 pub use content::{Backup, Source, Summary, Uncommitted};
-pub use error::{BackupError, ErrorKind};
+pub use error::{BackupError, ErrorKind, advice_for_older_version};
 pub use etcd_directory::{EtcdDirectory, EtcdMember};
 pub use format::{Checksum, Chunk, Chunks, Format};
 pub use progress::{Progress, Size};

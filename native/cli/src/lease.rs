@@ -74,7 +74,7 @@ pub(super) struct OwnerArgs {
     /// The leases that this user has granted, even if the user is deleted
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
-    /// The leases that were granted without a log-in, by etcd or by raft-kv 0.3
+    /// The leases that were granted without a log-in, or by etcd
     #[arg(long, conflicts_with = "owner")]
     no_owner: bool,
 }

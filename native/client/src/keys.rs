@@ -159,7 +159,7 @@ impl Client {
     /// revision at which the history now starts. A node's status says when it has finished.
     ///
     /// # Errors
-    /// The caller is not an administrator, or an upgrade from 0.3 is not finalized.
+    /// The caller is not an administrator.
     pub async fn purge(&self) -> Result<Revision, ClientError> {
         self.call(Write::Purge).await
     }

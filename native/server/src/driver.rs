@@ -323,7 +323,7 @@ impl Driver {
                     self.replica
                         .step(now, Input::SupportedVersion(peer.node, peer.cluster_version_max));
                 }
-                Inbound::DiskCapacity(bytes) => self.replica.step(now, Input::DiskCapacity(bytes)),
+                Inbound::DiskCapacity(disk) => self.replica.step(now, Input::DiskCapacity(disk)),
                 Inbound::Peer(input) => self.replica.step(now, input),
                 Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
                 Inbound::Room(holder, charge) => {
@@ -516,15 +516,16 @@ impl Driver {
     fn stop_if_too_small(&self) {
         if let Some(capacity) = self.replica.refused_for_capacity() {
             let Settings { capacity_bytes: own, disk_bytes, .. } = *self.shared.settings;
-            let reason = match disk_bytes.filter(|disk| *disk < capacity) {
-                Some(disk) => format!(
-                    "its disk can hold {disk} bytes, and the cluster needs {capacity}; give it a \
-                     disk of four times that size"
-                ),
-                None => format!(
+            let reason = if disk_bytes < capacity {
+                format!(
+                    "its disk can hold {disk_bytes} bytes, and the cluster needs {capacity}; give \
+                     it a disk of four times that size"
+                )
+            } else {
+                format!(
                     "its capacity is {own} bytes, and the cluster's is {capacity}; give it more \
                      memory, or first restart a voter with as little"
-                ),
+                )
             };
             self.fatal.set(NodeError::other(format!("this node is too small to join: {reason}")));
         }

@@ -5,7 +5,7 @@ use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_core::wal::{Owner, Unsupported};
 
 /// The format version of the whole data directory, stored on the first line.
-pub(super) const VERSION: u32 = 6;
+pub(super) const VERSION: u32 = 7;
 
 /// The content of the `identity` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,7 +161,7 @@ mod tests {
             [(identity(), "founded-by localhost:8001,localhost:8002"), (joined, "joined")]
         {
             let lines = format!(
-                "raft-kv 6\ncluster 0123456789abcdef\nnode 2\nincarnation 000000000000002a\n\
+                "raft-kv 7\ncluster 0123456789abcdef\nnode 2\nincarnation 000000000000002a\n\
                  salt 1a2b3c4d\nstarts 7\nsegment 12\n{last}\ncrc32 "
             );
             assert!(identity.encode().starts_with(&lines), "{}", identity.encode());

@@ -18,7 +18,7 @@ use raft_kv_core::error::Error;
 use raft_kv_core::fair::Holder;
 use raft_kv_core::id::{EntryId, Ticket};
 use raft_kv_core::replica::UndoInput;
-use raft_kv_core::replica::{Fetched, Input, JobResult};
+use raft_kv_core::replica::{DiskCapacity, Fetched, Input, JobResult};
 use raft_kv_core::request::{Request, Response};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::watch::WatchRequest;
@@ -41,7 +41,7 @@ pub enum Inbound {
     /// This process of a peer has a new link, or is about to start.
     PeerProcess(PeerId),
     /// The disk has space for a capacity of this many bytes.
-    DiskCapacity(u64),
+    DiskCapacity(DiskCapacity),
     /// A peer's message, or news of its link.
     Peer(Input),
     /// Requests from one caller.
@@ -194,10 +194,10 @@ mod tests {
         let (inbox, mut inputs) = Inbox::new(Timing::default(), Limits::default());
         let client = || Inbound::Watch(Ticket(0), Caller::Anonymous, WatchRequest::Close, None);
         (0..2 * CLIENT_INPUTS_MAX).for_each(|_| inbox.send_for_client(client()));
-        assert!(inbox.send(Inbound::DiskCapacity(0)).now_or_never().is_some());
+        assert!(inbox.send(Inbound::Peer(Input::Wake)).now_or_never().is_some());
         let mut batch = Vec::new();
         inputs.take_ready(&mut batch);
-        assert!(matches!(batch[0], Inbound::DiskCapacity(_)));
+        assert!(matches!(batch[0], Inbound::Peer(Input::Wake)));
         assert_eq!(batch.len(), 1 + CLIENT_INPUTS_MAX);
     }
 }

@@ -44,7 +44,7 @@ use raft_kv_core::config::{Config, Extensions, Limits};
 use raft_kv_core::id::{Incarnation, Process};
 use raft_kv_core::link;
 use raft_kv_core::raft::{Configuration, Member};
-use raft_kv_core::replica::{Input, Replica};
+use raft_kv_core::replica::{DiskCapacity, Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::values::ValueLimits;
@@ -225,10 +225,8 @@ async fn run_incarnation(
         clock.now(),
         Input::Capacity(options.id, settings.identity.incarnation, capacity_bytes),
     );
-    if let Some(bytes) = own.disk_bytes {
-        replica.step(clock.now(), Input::DiskSize(bytes));
-        replica.step(clock.now(), Input::DiskCapacity(own.available_bytes));
-    }
+    let disk = DiskCapacity { size: own.disk_bytes, available: own.available_bytes };
+    replica.step(clock.now(), Input::DiskCapacity(disk));
     replica.step(clock.now(), Input::Quota(options.quota_bytes));
     replica.step(clock.now(), Input::Profile(options.profile.clone()));
     threads.writer = Some(thread);
@@ -378,7 +376,7 @@ fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
 /// Warns if the flags ask for more memory or file descriptors than the process may use.
 fn warn_if_overcommitted(options: &NodeOptions, api: &Api) {
     let (capacity, clients) = (api.settings.capacity_bytes, api.limits.clients_max());
-    let disk = api.settings.disk_bytes.unwrap_or(capacity);
+    let disk = api.settings.disk_bytes;
     if let Some(quota) = options.quota_bytes.filter(|quota| *quota > disk) {
         warn!(
             "this node can hold only {disk} bytes, less than its quota of {quota}; to reach the \

@@ -20,8 +20,8 @@ pub struct Settings {
     pub tls: Tls,
     /// This node's capacity in bytes. The smallest among the members applies.
     pub capacity_bytes: u64,
-    /// What the node's disk could hold if it had nothing else, unless a test has set the capacity.
-    pub disk_bytes: Option<u64>,
+    /// What the node's disk could hold if it had nothing else, in bytes.
+    pub disk_bytes: u64,
     /// The other members as known at startup, from the data directory, the flags or `--join`.
     pub startup_members: Vec<(NodeId, String)>,
     /// The addresses of the cluster as known at startup.
@@ -57,8 +57,6 @@ impl Tls {
 impl Settings {
     /// The smaller of this node's quota and its capacity, in bytes.
     pub(crate) fn limit_bytes(&self) -> u64 {
-        self.disk_bytes
-            .unwrap_or(self.capacity_bytes)
-            .min(self.options.quota_bytes.unwrap_or(u64::MAX))
+        self.disk_bytes.min(self.options.quota_bytes.unwrap_or(u64::MAX))
     }
 }

@@ -217,9 +217,7 @@ fn export(arguments: &Export, progress: &Progress) -> Result<Report, ExitError> 
     let (node, backup) = if let Some(url) = archive::url(archive, source, moment.moment())? {
         (None, archive::read(url, archive, moment.moment(), progress)?.backup)
     } else if from.is_some() {
-        let (mut backup, _) = file::read(source, check.skip_hash_check, progress)?;
-        // A backup of raft-kv 0.2 has it.
-        backup.snapshot.store.withhold_token_key();
+        let (backup, _) = file::read(source, check.skip_hash_check, progress)?;
         (None, backup)
     } else {
         data_dir::read(source, *salvage, progress).map(|(node, backup)| (Some(node), backup))?

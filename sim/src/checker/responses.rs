@@ -106,13 +106,6 @@ impl Responses {
             pending.earliest = pending.earliest.prev();
         }
         let Pending { node, ref caller, ref request, earliest, .. } = pending;
-        // A node judges by the cluster version that it has applied.
-        if let (Request::Write { write, .. }, Err(Error::Invalid { .. })) = (request, response)
-            && !model.state(pending.applied).supports(write)
-        {
-            sometimes.hit(Point::WriteNeededUpgrade);
-            return Ok(());
-        }
         let flaws = request_flaws(request, view.limits);
         // The limit on a reply is no verdict on the request. The model's response decides it below.
         let is_reply_too_large = matches!(response, Err(Error::TooLarge { limit, .. })

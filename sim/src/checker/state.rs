@@ -89,9 +89,6 @@ impl Reference {
     ) -> Result<bool, CheckFailure> {
         let (index, before) =
             (self.model.last().next(), self.model.state(self.model.last()).revision);
-        ensure(self.model.state(index.prev()).supports(&command.write), Property::Model, || {
-            format!("entry {index} needs a higher cluster version: {:?}", command.write)
-        })?;
         let evictions = self.store.evictions();
         let (_, result) = self.store.apply(index, entry.time, command);
         sometimes.hit_if(self.store.evictions() != evictions, Point::HistoryEvicted);
@@ -105,7 +102,6 @@ impl Reference {
         sometimes.hit_if(expected == Err(Error::SessionExpired), Point::SessionExpired);
         if let Err(Error::QuotaExceeded { limit, .. }) = expected {
             sometimes.hit(match limit {
-                Limit::Capacity => Point::CapacityExceeded,
                 Limit::Quota => Point::QuotaExceeded,
                 Limit::Memory => Point::MemoryLimitExceeded,
                 Limit::Disk => Point::DiskLimitExceeded,

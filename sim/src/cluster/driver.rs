@@ -17,7 +17,7 @@ use raft_kv_core::config::Config;
 use raft_kv_core::fair::{Holder, Share};
 use raft_kv_core::id::{Index, NodeId, Process};
 use raft_kv_core::raft::{Configuration, Durable, Event as RaftEvent, LogSize, Profile};
-use raft_kv_core::replica::{Effects, Input, Replica, UndoInput};
+use raft_kv_core::replica::{DiskCapacity, Effects, Input, Replica, UndoInput};
 use raft_kv_core::store::Accounts;
 use raft_kv_core::store::undo::UndoTask;
 use raft_kv_core::time::{Instant, UnixTime};
@@ -201,16 +201,11 @@ impl Sim {
                     ),
                 );
             }
-            // Half of the seeds have disks that hold more than the memory.
-            let is_split = mix(self.options.seed).is_multiple_of(2);
-            let bytes = if is_split { bytes.saturating_add(bytes / 2) } else { bytes };
-            if is_split {
-                replica.step(now, Input::DiskSize(bytes));
-            }
+            let size = bytes.saturating_add(bytes / 2);
             // Nodes with odd IDs are short of disk space, so the capacity changes with the quorum.
             let is_short = node.id.0 % 2 == 1 && !self.is_recovering;
-            replica
-                .step(now, Input::DiskCapacity(if is_short { bytes - bytes / 8 } else { bytes }));
+            let available = if is_short { size - size / 8 } else { size };
+            replica.step(now, Input::DiskCapacity(DiskCapacity { size, available }));
             replica.step(now, Input::Quota(quota));
         }
     }

@@ -7,8 +7,7 @@ use raft_kv_core::store::lease::{LeasePage, LeaseUsage, ListedLease, OwnerFilter
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// What the capacity counts for a lease, before and from version 3, and for an owner.
-const OLD_LEASE_BYTES: u64 = 128;
+/// What the capacity counts for a lease, and for an owner.
 const LEASE_BYTES: u64 = 256;
 const OWNER_BYTES: u64 = 128;
 
@@ -17,10 +16,9 @@ impl State {
     pub(super) fn owners(&self) -> Vec<OwnerUsage> {
         let mut counts = BTreeMap::new();
         self.leases.values().for_each(|lease| *counts.entry(&lease.owner).or_insert(0) += 1);
-        let each = if self.has_version_3() { LEASE_BYTES } else { OLD_LEASE_BYTES };
         let owners = counts.into_iter().map(|(owner, leases)| {
             let own = owner.as_ref().map_or(0, |name| OWNER_BYTES + name.len() as u64);
-            OwnerUsage { owner: owner.clone(), leases, quota_bytes: own + leases * each }
+            OwnerUsage { owner: owner.clone(), leases, quota_bytes: own + leases * LEASE_BYTES }
         });
         owners.collect()
     }

@@ -155,7 +155,6 @@ impl<'a> Review<'a> {
             Write::Tick
             | Write::RenewAll
             | Write::Configure(_)
-            | Write::SetCapacity { .. }
             | Write::SetLimits { .. }
             | Write::SetQuota { .. } => {
                 self.flaws.push(Flaw::LeaderOnly);

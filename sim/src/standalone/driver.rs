@@ -12,7 +12,7 @@ use raft_kv_core::error::Error;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, NodeId, Ticket};
 use raft_kv_core::raft::{Configuration, Durable, HardState, Member};
-use raft_kv_core::replica::{Input, Replica, UndoInput, ValueInput};
+use raft_kv_core::replica::{DiskCapacity, Input, Replica, UndoInput, ValueInput};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::Caller;
@@ -113,12 +113,9 @@ impl<'a> Driver<'a> {
         }
         if let Some(bytes) = self.capacity_bytes {
             self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, bytes));
-            let is_split = self.config.seed.is_multiple_of(2);
-            let bytes = if is_split { bytes + bytes / 8 } else { bytes };
-            if is_split {
-                self.replica.step(self.now, Input::DiskSize(bytes));
-            }
-            self.replica.step(self.now, Input::DiskCapacity(bytes));
+            let size = bytes + bytes / 8;
+            self.replica
+                .step(self.now, Input::DiskCapacity(DiskCapacity { size, available: size }));
         }
         self.replica.step(self.now, Input::Quota(self.quota_bytes));
         if let Some(snapshot) = snapshot {

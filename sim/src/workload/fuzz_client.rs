@@ -14,7 +14,7 @@ use raft_kv_core::request::{Consistency, Request};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::alarm::{Alarm, AlarmKind};
 use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::{OWNERS_VERSION, Read, Session, Write};
+use raft_kv_core::store::command::{Read, Session, Write};
 use raft_kv_core::store::lease::{LeaseBatch, OwnedLeases, OwnerFilter};
 use raft_kv_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
 use std::collections::BTreeSet;
@@ -93,8 +93,7 @@ impl FuzzClient {
             self.last = Some((self.caller(replica.store()), self.request(replica, limits)));
             burst.extend(self.last.clone());
         }
-        let has_owners = replica.cluster_version() >= OWNERS_VERSION;
-        if self.random.chance(if has_owners && !self.is_alone { 500_000 } else { 100_000 }) {
+        if self.random.chance(if self.is_alone { 100_000 } else { 250_000 }) {
             burst.extend(self.owner_requests(replica));
         }
         // An alarm stops the other clients too, so it is rare and ends with a later burst.
@@ -120,12 +119,10 @@ impl FuzzClient {
         let mut burst: Vec<_> = (2..=random.between(2, 5)).map(grant).collect();
         burst.push((random.pick(&[holder, other.clone()]), page.into()));
         burst.push((other.clone(), Read::LeaseUsage.into()));
-        if replica.cluster_version() >= OWNERS_VERSION || random.chance(500_000) {
-            let caller = random.pick(&[other, access::root()]);
-            let batch = LeaseBatch::new((0..3).map(|_| LeaseId(random.between(1, 4))).collect());
-            burst.extend(batch.map(|it| (caller.clone(), Write::KeepAliveBatch(it).into())));
-            burst.push((caller, Write::RevokeOwned(OwnedLeases { owner, first, last }).into()));
-        }
+        let caller = random.pick(&[other, access::root()]);
+        let batch = LeaseBatch::new((0..3).map(|_| LeaseId(random.between(1, 4))).collect());
+        burst.extend(batch.map(|batch| (caller.clone(), Write::KeepAliveBatch(batch).into())));
+        burst.push((caller, Write::RevokeOwned(OwnedLeases { owner, first, last }).into()));
         burst
     }
 

@@ -183,8 +183,7 @@ impl Link {
             "at" => self.moment = Some(Moment::parse(value)?),
             "clock" => self.moment.as_mut()?.clock = Some(Instant(value.parse().ok()?)),
             "end" => self.moment.as_mut()?.end = Some(parse_steps(value)?),
-            // Links from earlier versions have `pick`.
-            "select" | "pick" => self.selection = Some(Selection::parse(value)?),
+            "select" => self.selection = Some(Selection::parse(value)?),
             _ => match extras.iter().chain(&[SPAN]).find(|extra| **extra == name) {
                 Some(extra) => self.set_extra(extra, value.to_owned()),
                 None => self.session.set_field(name, value)?,

@@ -193,8 +193,7 @@ impl Session {
             "checkquorum" if is_flag => self.extensions.check_quorum = value == "1",
             "timing" => self.timing = Timing::parse(value)?,
             "batch" if value == "1" => self.single_entry_appends = true,
-            // Links from earlier versions use the second name.
-            "bug" | "mistake" => self.bug = Some(bugs::named(value)?),
+            "bug" => self.bug = Some(bugs::named(value)?),
             "setup" => self.setup = value.parse().ok()?,
             "do" => self.commands = parse_timed(value)?,
             _ => return None,

@@ -49,11 +49,6 @@ fn escaped_tildes_and_trailing_punctuation_are_accepted() {
 }
 
 #[test]
-fn earlier_field_names_are_accepted() {
-    assert_eq!(reformat("v1.mistake=half.pick=node-1"), reformat("v1.bug=half.select=node-1"));
-}
-
-#[test]
 fn selections_round_trip() {
     let (a, b) = (NodeId(1), NodeId(3));
     for selection in [

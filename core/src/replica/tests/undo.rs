@@ -69,6 +69,8 @@ fn node_stops_applying_instead_of_losing_history_that_it_cannot_write_fast_enoug
     let mut replica = with_undo();
     replica.state.config.limits.backlog_bytes_min = 0;
     replica.step(replica.state.now, Input::Capacity(NodeId(1), Incarnation(1), 4_000));
+    let disk = DiskCapacity { size: 4_000, available: 4_000 };
+    replica.step(replica.state.now, Input::DiskCapacity(disk));
     let mut tasks = Vec::new();
     for _ in 0..40 {
         submit(&mut replica, set("key"));

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::id::{EntryId, Index, Revision};
 use crate::raft::SnapshotMeta;
 use crate::request::Reply;
-use crate::store::command::{Command, Condition, OWNERS_VERSION, Read, Settings, Write};
+use crate::store::command::{Command, Condition, Read, Write};
 use crate::store::range::{KeyRange, Range, SortBy};
 use crate::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use crate::store::value::Value;
@@ -147,14 +147,14 @@ fn length_of_a_whole_snapshot_is_known_without_its_values() {
 #[test]
 fn only_a_nodes_own_decoder_accepts_a_local_snapshot_or_a_handle() {
     let mut bytes = Fixture::cold(3).local_snapshot();
-    assert_eq!(snapshot::decode(&bytes), Err(snapshot::SnapshotError::Version(5)));
+    assert_eq!(snapshot::decode(&bytes), Err(snapshot::SnapshotError::Version(7)));
     assert!(Decoder::verifying().push(&bytes).is_err());
     // Without the list of files, it claims to be a whole snapshot.
     let length_at =
         |at: usize| 4 + u32::from_le_bytes(*bytes[at..].first_chunk().unwrap()) as usize;
     let manifest = 8 + length_at(8)..8 + length_at(8) + length_at(8 + length_at(8));
     bytes.drain(manifest);
-    bytes[7] = 4;
+    bytes[7] = 6;
     assert_eq!(Decoder::default().push(&bytes), Err(snapshot::SnapshotError::Corrupt));
 }
 
@@ -438,8 +438,6 @@ fn comparisons_and_sorts_read_a_bounded_amount_of_large_values() {
         let txn = Txn { compare: vec![Compare { keys, relation, target }], ..Txn::default() };
         store.clone().apply(Index(99), ClusterTime(0), &Command::new(None, Write::Txn(txn))).1.err()
     };
-    assert_eq!(compare(&it.store, 5), None, "an entry of raft-kv 0.3 keeps its result");
-    it.write(Write::Configure(Settings { cluster_version: OWNERS_VERSION, sessions_max: 1 }));
     assert_eq!(
         [4, 5].map(|count| compare(&it.store, count)),
         [None, Some(Error::TooManyOperations)]

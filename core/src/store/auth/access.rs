@@ -164,7 +164,6 @@ impl Store {
             | Write::Disarm(_)
             | Write::RecordBackup(_)
             | Write::Configure(_)
-            | Write::SetCapacity { .. }
             | Write::SetLimits { .. }
             | Write::SetQuota { .. }
             | Write::Auth(_) => Err(AuthError::PermissionDenied),

@@ -14,9 +14,6 @@ impl LeaseBatch {
     /// The most IDs in a batch.
     pub const LEN_MAX: usize = 64;
 
-    /// The first cluster version that has batches.
-    pub const VERSION: u32 = 3;
-
     /// Returns `None` if there are no IDs, or too many.
     pub fn new(ids: Vec<LeaseId>) -> Option<Self> {
         (1..=Self::LEN_MAX).contains(&ids.len()).then_some(Self(ids))

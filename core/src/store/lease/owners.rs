@@ -7,7 +7,7 @@ use crate::config::Limits;
 use crate::error::Limit;
 use crate::id::{LeaseId, Revision};
 use crate::store::auth::Name;
-use crate::store::capacity::owner_bytes;
+use crate::store::capacity::{LEASE_BYTES, owner_bytes};
 use crate::store::lease::{Lease, Leases};
 use crate::store::quota::ITEM_BYTES;
 use crate::store::{Budget, ReadError, Store};
@@ -59,7 +59,7 @@ pub struct ListedLease {
     pub ttl: u64,
     /// The whole seconds left without a renewal.
     pub remaining: u64,
-    /// `None` if it was granted anonymously, by etcd, or before cluster version 3.
+    /// `None` if it was granted anonymously, or by etcd.
     pub owner: Option<Name>,
 }
 
@@ -141,9 +141,7 @@ impl Store {
             owner: owner.as_deref().cloned(),
             leases,
             quota_bytes: match self.nearest_limit() {
-                Limit::Capacity | Limit::Memory | Limit::Disk => {
-                    leases * self.lease_bytes() + owner_bytes(owner.as_deref())
-                }
+                Limit::Memory | Limit::Disk => leases * LEASE_BYTES + owner_bytes(owner.as_deref()),
                 Limit::Quota => leases * ITEM_BYTES,
             },
         });

@@ -185,7 +185,7 @@ fn a_state_check_reads_a_value_in_one_of_its_rounds() {
 #[test]
 fn survivors_of_a_large_delete_are_moved() {
     let (mut it, limits) = (Fixture::default(), Limits::default());
-    it.write(Write::SetCapacity { bytes: 64 << 10 }).unwrap();
+    it.write(set_limits(64 << 10)).unwrap();
     it.put_all(0..100);
     assert!(!it.store.defragment(&limits));
     let revision = it.txn(delete(between(1, 100))).unwrap().revision;

@@ -2,12 +2,10 @@
 
 use crate::checksum::crc32;
 use crate::config::REQUEST_BYTES_CEILING;
-use crate::id::{EntryId, Incarnation, NodeId};
-use crate::raft::{Goal, Member, SnapshotMeta};
+use crate::raft::SnapshotMeta;
 use crate::store::Store;
 use crate::store::state::Builder;
 use crate::store::values::{Manifest, MemoryValues, ValueDirectory, ValueLimits, Values};
-use crate::time::ClusterTime;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{
     FirstPart, HEADER_BYTES, LENGTH_BYTES, LOCAL_VERSION, MAGIC, SnapshotError, VERSION,
@@ -16,9 +14,6 @@ use crate::wal::snapshot::{
 /// The maximum size of a part, which can hold two versions of a key. Without it, one flipped bit in
 /// a length could make the decoder buffer the rest of the input.
 const PART_BYTES_MAX: usize = 2 * REQUEST_BYTES_CEILING + (1 << 20);
-
-/// The version that raft-kv 0.2 wrote. It differs only in its sessions and its configuration.
-const LEGACY_VERSION: u8 = 3;
 
 /// Builds a store incrementally from snapshot chunks. Apart from the store, it buffers only the
 /// current incomplete part.
@@ -30,8 +25,6 @@ pub struct Decoder {
     /// The checksum of all decoded input.
     crc: u32,
     decoded: Option<Decoded>,
-    /// Whether the snapshot may be of [`LEGACY_VERSION`] or, after the header, whether it is.
-    is_legacy: bool,
     /// Whether only the first part is decoded.
     skips_data: bool,
     /// Whether the snapshot may be a local one or, after the header, whether it is.
@@ -58,12 +51,6 @@ enum Next {
 }
 
 impl Decoder {
-    /// A decoder that also accepts a snapshot of raft-kv 0.2, without its sessions. No log entries
-    /// of that version may be applied to the result.
-    pub fn for_backup() -> Self {
-        Self { is_legacy: true, ..Self::default() }
-    }
-
     /// A decoder for a snapshot in a node's own directory, which may be a local one. The store gets
     /// these `limits`. It must end with [`Decoder::finish_in`].
     pub fn for_node(limits: ValueLimits) -> Self {
@@ -97,9 +84,8 @@ impl Decoder {
         let mut consumed = 0;
         if self.next == Next::Header {
             let Some(header) = self.rest.first_chunk() else { return Ok(()) };
-            self.is_legacy &= header.strip_prefix(MAGIC) == Some(&[LEGACY_VERSION]);
             self.is_local &= header.strip_prefix(MAGIC) == Some(&[LOCAL_VERSION]);
-            if !self.is_legacy && !self.is_local {
+            if !self.is_local {
                 check_header(header)?;
             }
             self.next = Next::Part;
@@ -118,9 +104,9 @@ impl Decoder {
                 self.next = Next::Checksum;
             } else if !is_skipped {
                 let is_valid = match &mut self.decoded {
-                    Some(decoded) => decoded.push(part, self.is_legacy, self.is_local),
+                    Some(decoded) => decoded.push(part, self.is_local),
                     None => {
-                        self.decoded = Decoded::new(part, self.is_legacy, self.limits);
+                        self.decoded = Decoded::new(part, self.limits);
                         self.decoded.is_some()
                     }
                 };
@@ -175,9 +161,7 @@ fn check_header(header: &[u8; HEADER_BYTES]) -> Result<(), SnapshotError> {
 
 impl Decoded {
     /// Decodes the first part. Returns `None` if it is malformed.
-    fn new(part: &[u8], is_legacy: bool, limits: ValueLimits) -> Option<Self> {
-        let upgraded = is_legacy.then(|| upgrade_first_part(part).unwrap_or_default());
-        let part = upgraded.as_deref().unwrap_or(part);
+    fn new(part: &[u8], limits: ValueLimits) -> Option<Self> {
         let Ok((FirstPart { meta, header }, [])) = postcard::take_from_bytes(part) else {
             return None;
         };
@@ -186,23 +170,12 @@ impl Decoded {
     }
 
     /// Adds a later part. Returns `false` if it is malformed or out of order.
-    fn push(&mut self, part: &[u8], is_legacy: bool, is_local: bool) -> bool {
+    fn push(&mut self, part: &[u8], is_local: bool) -> bool {
         if is_local && self.manifest.is_none() {
             let Ok((manifest, [])) = postcard::take_from_bytes(part) else { return false };
             self.store.expect_files(self.manifest.insert(manifest))
-        } else if is_legacy {
-            self.store.push_legacy(part)
         } else {
             self.store.push_encoded(part)
         }
     }
-}
-
-/// Inserts the fields that a configuration of [`LEGACY_VERSION`] lacks: no profiles, and 0 as the
-/// highest id. A restore replaces the configuration anyway.
-fn upgrade_first_part(part: &[u8]) -> Option<Vec<u8>> {
-    type Members = ([Vec<NodeId>; 2], Vec<(NodeId, Goal)>, Vec<(NodeId, Member)>);
-    type Meta = (EntryId, ClusterTime, Members, Incarnation, Vec<Incarnation>);
-    let (_, header) = postcard::take_from_bytes::<Meta>(part).ok()?;
-    Some([&part[..part.len() - header.len()], &[0, 0], header].concat())
 }

@@ -176,7 +176,7 @@ impl Archive {
         full: &Full,
         progress: &Progress,
     ) -> Result<(BackupHeader, Snapshot), Failure> {
-        let (mut loader, mut done) = (Loader::new(Decoder::for_backup()), 0);
+        let (mut loader, mut done) = (Loader::new(Decoder::default()), 0);
         let mut scratch = Scratch::new(None);
         let mut contents = pin!(self.read_all(full.parts.values()));
         let unsupported = || BackupError::unsupported(&self.bucket.url);

@@ -77,8 +77,12 @@ pub(super) fn decode(
     scratch: &mut Scratch,
     progress: &Progress,
 ) -> Result<Backup, FormatError> {
-    let header = BackupHeader::decode(&read_header(file)?).ok_or(FormatError::Unsupported)?;
-    let mut decoder = Decoder::for_backup();
+    let header = read_header(file)?;
+    if BackupHeader::is_older(&header) {
+        return Err(FormatError::Older);
+    }
+    let header = BackupHeader::decode(&header).ok_or(FormatError::Unsupported)?;
+    let mut decoder = Decoder::default();
     read_chunks(file, header.snapshot_bytes, "Loading", progress, |chunk| {
         decoder.push(chunk).map_err(|_| FormatError::Unsupported)?;
         Ok(decoder.store_mut().map_or(Ok(()), |store| scratch.spill(store))?)
@@ -170,7 +174,7 @@ mod tests {
         let Snapshot { meta, store } = backup(1).snapshot;
         let snapshot = snapshot::encode(&meta, &store);
         let fields = [snapshot.len() as u64, 1, 1_000, 9, 1, 2].map(u64::to_le_bytes);
-        let start = [b"RAFTKVB\x01", fields.as_flattened(), &snapshot].concat();
+        let start = [b"RAFTKVB\x02", fields.as_flattened(), &snapshot].concat();
         assert!(encode(backup(1)).starts_with(&start));
     }
 
@@ -178,8 +182,9 @@ mod tests {
     fn damage_is_detected_and_not_taken_for_another_version() {
         let bytes = encode(backup(1));
         let is_damaged = |bytes: &[u8]| {
-            read(bytes)
-                .is_err_and(|it| !matches!(it, FormatError::Unsupported | FormatError::Io(_)))
+            read(bytes).is_err_and(|error| {
+                !matches!(error, FormatError::Older | FormatError::Unsupported | FormatError::Io(_))
+            })
         };
         assert!(is_damaged(&[&bytes[..], &[0]].concat()));
         for at in 0..bytes.len() {
@@ -187,6 +192,13 @@ mod tests {
             flipped[at] ^= 1 << (at % 8);
             assert!(is_damaged(&flipped) && is_damaged(&bytes[..at]), "byte {at}");
         }
+    }
+
+    #[test]
+    fn earlier_version_is_told_from_a_later_one() {
+        let mut bytes = encode(backup(1));
+        bytes[BackupHeader::MAGIC.len()] -= 1;
+        assert!(matches!(read(&with_new_checksum(&bytes)), Err(FormatError::Older)));
     }
 
     #[test]

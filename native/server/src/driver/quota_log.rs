@@ -28,7 +28,7 @@ impl QuotaLog {
         budget: &MemoryBudget,
     ) {
         let Some(capacity) = store.capacity_bytes else { return };
-        let memory = store.memory_limit_bytes.unwrap_or(capacity);
+        let Some(memory) = store.memory_limit_bytes else { return };
         let own = settings.capacity_bytes.min(settings.limit_bytes());
         if self.capacity.replace(memory) != Some(memory) && memory < own {
             info!(

@@ -8,7 +8,7 @@ use crate::settings::Settings;
 use crate::storage::capacity::DiskSpace;
 use crate::storage::layout;
 use crate::storage::undo::{self, UndoFiles};
-use raft_kv_core::replica::UndoInput;
+use raft_kv_core::replica::{DiskCapacity, UndoInput};
 use raft_kv_core::wal::SEGMENT_BYTES;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +38,8 @@ pub(super) struct Own {
     /// Its capacity, without large values.
     pub(super) memory_bytes: u64,
     /// With them. It follows the size of the disk and not its free space, because a voter that
-    /// starts on a full disk must not lower the limit of the others. `None` in some tests.
-    pub(super) disk_bytes: Option<u64>,
+    /// starts on a full disk must not lower the limit of the others.
+    pub(super) disk_bytes: u64,
     /// What the free space allows at the start.
     pub(super) available_bytes: u64,
 }
@@ -47,7 +47,7 @@ pub(super) struct Own {
 impl Own {
     pub(super) fn measure(plan: MemoryPlan, options: &NodeOptions) -> Self {
         if let Some(bytes) = options.capacity_bytes {
-            return Self { memory_bytes: bytes, disk_bytes: None, available_bytes: bytes };
+            return Self { memory_bytes: bytes, disk_bytes: bytes, available_bytes: bytes };
         }
         let path = layout::member(&options.data_dir);
         let disk = DiskSpace::measure(&path);
@@ -56,11 +56,7 @@ impl Own {
             disk.free.saturating_add(disk.own[1]).saturating_add(undo::bytes_in(&path))
         };
         let available_bytes = disk.map_or(size, |disk| fitting(usable(disk)).min(size));
-        Self {
-            memory_bytes: plan.capacity_bytes().min(size),
-            disk_bytes: Some(size),
-            available_bytes,
-        }
+        Self { memory_bytes: plan.capacity_bytes().min(size), disk_bytes: size, available_bytes }
     }
 }
 
@@ -74,7 +70,7 @@ pub(super) async fn measure_disk(
     inbox: Inbox,
 ) {
     let (mut capacity, mut is_short) = (own.available_bytes, false);
-    let (memory, own) = (own.memory_bytes, own.disk_bytes.unwrap_or(own.memory_bytes));
+    let (memory, own) = (own.memory_bytes, own.disk_bytes);
     loop {
         let (path, undo_before) = (layout::member(&settings.options.data_dir), undo.bytes());
         let disk = spawn_blocking(move || DiskSpace::measure(&path)).await.ok().flatten();
@@ -89,7 +85,8 @@ pub(super) async fn measure_disk(
             let has_grown = low > capacity && (low == own || low - capacity > capacity / 16);
             if has_grown || high < capacity - capacity / 16 {
                 capacity = if has_grown { low } else { high };
-                inbox.send(Inbound::DiskCapacity(capacity)).await;
+                let report = DiskCapacity { size: own, available: capacity };
+                inbox.send(Inbound::DiskCapacity(report)).await;
             }
             if !std::mem::replace(&mut is_short, capacity < memory) && is_short {
                 warn!(

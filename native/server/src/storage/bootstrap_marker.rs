@@ -47,7 +47,7 @@ pub(crate) fn record_archive(dir: &DataDir, url: Option<&String>) {
 /// # Errors
 /// The directory cannot be read or written, or its node has an archive, unless `ignores_archive`.
 pub fn create(dir: &Path, ignores_archive: bool) -> Result<bool, NodeError> {
-    match fs::read_to_string(layout::files(dir).join(IDENTITY)) {
+    match fs::read_to_string(layout::member(dir).join(IDENTITY)) {
         Ok(text) if Identity::decode(&text).is_ok_and(|identity| identity.segment == 0) => {}
         Ok(_) => return Ok(false),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -220,7 +220,7 @@ impl DataDir {
             create_directory(&layout::member(&self.path)).map_err(|it| failed(&self.path, it))?;
             self.lock_member()?
         };
-        layout::keep_others_out(&member.path).map_err(|it| failed(&member.path, it))?;
+        layout::keep_etcd_out(&member.path).map_err(|it| failed(&member.path, it))?;
         Ok(member)
     }
 

@@ -128,7 +128,7 @@ fn move_etcds_files(member: &Path) -> io::Result<()> {
         if has_entries(&member.join(name)) {
             fs::rename(member.join(name), kept.join(name))?;
         }
-        layout::keep_others_out(member)?;
+        layout::keep_etcd_out(member)?;
         sync_directory(&kept)?;
     }
     Ok(())

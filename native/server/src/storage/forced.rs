@@ -2,7 +2,7 @@
 
 use crate::error::NodeError;
 use crate::storage::datadir::{DataDir, create_marker, io_error};
-use crate::storage::layout::files;
+use crate::storage::layout::member;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -11,7 +11,7 @@ const MARKER: &str = "forced";
 
 /// The path of the marker of the data directory `dir`.
 pub(crate) fn marker(dir: &Path) -> PathBuf {
-    files(dir).join(MARKER)
+    member(dir).join(MARKER)
 }
 
 /// Durably records whether this start has the flag.

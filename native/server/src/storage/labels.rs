@@ -8,7 +8,7 @@
 use crate::error::NodeError;
 use crate::storage::datadir::{DataDir, io_error};
 use crate::storage::layout;
-use crate::storage::recovery::{Content, Inspected};
+use crate::storage::recovery::Inspected;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -39,14 +39,14 @@ impl Labels {
         if inspected.has_no_log() {
             return Ok(self);
         }
-        let file = layout::files(dir).join(FILE);
+        let file = layout::member(dir).join(FILE);
         let text = match fs::read(&file) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             Err(error) => return Err(io_error("read", &file, &error)),
         };
         let field = |key| text.lines().rev().find_map(|it| it.strip_prefix(key)).map(str::to_owned);
-        let name = field("name=").or_else(|| published_name(inspected)).filter(|it| !it.is_empty());
+        let name = field("name=").filter(|name| !name.is_empty());
         for (key, given, recorded) in
             [("name", &mut self.name, name), ("token", &mut self.token, field("token="))]
         {
@@ -75,15 +75,8 @@ impl Labels {
     }
 }
 
-/// The member's name in its cluster's configuration. A directory of 0.3 records no other.
-fn published_name(inspected: &Inspected) -> Option<String> {
-    let Content::Intact(recovered) = &inspected.content else { return None };
-    let profile = recovered.configuration()?.profiles.get(&recovered.identity.node)?;
-    Some(Labels::new(&profile.name, None).name)
-}
-
 fn mismatch(dir: &Path, key: &str, given: &str, recorded: &str) -> NodeError {
-    let file = layout::files(dir).join(FILE);
+    let file = layout::member(dir).join(FILE);
     let (dir, label) = (dir.display(), if key == "name" { key } else { "cluster token" });
     NodeError::identity(format!(
         "data directory {dir} belongs to a member with the {label} \"{recorded}\", not \

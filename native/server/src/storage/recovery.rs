@@ -46,8 +46,6 @@ pub struct Inspected {
     path: PathBuf,
     /// `None` if the directory does not exist yet.
     dir: Option<DataDir>,
-    /// Whether the files have yet to be moved into `member`.
-    is_flat: bool,
     listing: Listing,
     /// Where the log is to be once the directory is opened, if not where it is.
     wal_dir: Option<PathBuf>,
@@ -106,13 +104,11 @@ pub fn inspect(path: &Path) -> Result<Inspected, NodeError> {
         return Ok(Inspected::empty(path, None));
     }
     let root = DataDir::lock(path)?;
-    let is_flat = layout::check(path)?;
+    layout::check(path)?;
     etcd_directory::check(path)?;
     wal_dir::check(&layout::member(path)).map_err(NodeError::identity)?;
-    if is_flat {
-        Inspected::read(path, root, true)
-    } else if layout::member(path).symlink_metadata().is_ok() {
-        Inspected::read(path, root.lock_member()?, false)
+    if layout::member(path).symlink_metadata().is_ok() {
+        Inspected::read(path, root.lock_member()?)
     } else {
         Ok(Inspected::empty(path, Some(root)))
     }
@@ -121,14 +117,14 @@ pub fn inspect(path: &Path) -> Result<Inspected, NodeError> {
 impl Inspected {
     fn empty(path: &Path, dir: Option<DataDir>) -> Self {
         let (listing, content) = (Listing::default(), Content::Empty);
-        Self { path: path.to_owned(), dir, is_flat: false, listing, wal_dir: None, content }
+        Self { path: path.to_owned(), dir, listing, wal_dir: None, content }
     }
 
-    fn read(path: &Path, dir: DataDir, is_flat: bool) -> Result<Self, NodeError> {
+    fn read(path: &Path, dir: DataDir) -> Result<Self, NodeError> {
         import::check_finished(path)?;
         let listing = Listing::read(dir.path()).map_err(|error| io_error("read", path, &error))?;
         let content = Content::read(&dir, &listing)?;
-        Ok(Self { path: path.to_owned(), dir: Some(dir), is_flat, listing, wal_dir: None, content })
+        Ok(Self { path: path.to_owned(), dir: Some(dir), listing, wal_dir: None, content })
     }
 
     /// Has the log moved into [that directory](wal_dir) when this one is opened.
@@ -136,23 +132,18 @@ impl Inspected {
         Self { wal_dir, ..self }
     }
 
-    /// Creates what is missing of the directory, and moves the files that are not in their place.
+    /// Creates what is missing of the directory, and moves the log if it is not in its place.
     fn prepare(self) -> Result<(PathBuf, DataDir, Listing, Content), NodeError> {
-        let Self { path, dir, is_flat, listing, wal_dir, content } = self;
+        let Self { path, dir, listing, wal_dir, content } = self;
         let dir = dir.map_or_else(|| DataDir::create(&path), Ok)?;
-        let dir = if is_flat {
-            layout::move_into_member(&path)?;
-            dir.lock_member()?
-        } else {
-            let dir = dir.prepare_member()?;
-            if !wal_dir::place_log(dir.path(), wal_dir.as_deref())? {
-                return Ok((path, dir, listing, content));
-            }
-            dir.lock_log()?
-        };
+        let dir = dir.prepare_member()?;
+        if !wal_dir::place_log(dir.path(), wal_dir.as_deref())? {
+            return Ok((path, dir, listing, content));
+        }
+        let dir = dir.lock_log()?;
         // What was read refers to the old paths.
         drop(content);
-        Self::read(&path, dir, false)?.with_wal_dir(wal_dir).prepare()
+        Self::read(&path, dir)?.with_wal_dir(wal_dir).prepare()
     }
 
     /// Checks that every command in the log can be applied. The log stores commands as opaque

@@ -8,7 +8,7 @@
 use crate::error::NodeError;
 use crate::storage::bootstrap_marker::ARCHIVE;
 use crate::storage::datadir::{DataDir, create_directory, io_error, sync_directory};
-use crate::storage::layout::{self, MEMBER, OTHER_FLAT_FILES, SNAP, WAL, member};
+use crate::storage::layout::{self, MEMBER, SNAP, WAL, member};
 use crate::storage::name::{IDENTITY, Name, own_files};
 use crate::storage::{import, undo, wal_dir};
 use raft_kv_backup::Progress;
@@ -20,6 +20,10 @@ use std::{fs, io};
 
 /// The folder in which the new `member` is written.
 const STAGING: &str = "member.replacement";
+
+/// The files of `member` that have no [`Name`], and say nothing without a log.
+const MARKERS: [&str; 7] =
+    ["labels", "raft-kv.history", "superseded", "diverged", "restoring", SNAP, ARCHIVE];
 
 /// Does as [`create`](import::create), but moves any data in `path` [aside](move_aside). Returns
 /// where that is.
@@ -67,22 +71,23 @@ pub(super) fn delete_if_empty(aside: &Path) -> bool {
     if files.iter().any(|(name, _)| *name == Name::Quarantined) {
         return false;
     }
-    let others = OTHER_FLAT_FILES.iter().chain(&[SNAP, ARCHIVE]).map(|name| member.join(name));
+    let others = MARKERS.map(|name| member.join(name));
     for file in files.into_iter().map(|(_, file)| file).chain(others) {
         let _ = fs::remove_file(file);
     }
     wal_dir::delete_if_empty(&member);
     // Without a log, there are no changes to undo.
     let _ = fs::remove_dir_all(member.join(undo::FOLDER));
-    [&*member.join(WAL), &*member, aside].into_iter().try_for_each(fs::remove_dir).is_ok()
+    // A conversion from etcd may have left this folder empty.
+    let _ = fs::remove_dir(member.join(WAL));
+    [&*member, aside].into_iter().try_for_each(fs::remove_dir).is_ok()
 }
 
-/// Finishes or undoes a replacement or a [move](layout) that a crash has interrupted.
+/// Finishes or undoes a replacement or a [move of the log](wal_dir) that a crash has interrupted.
 ///
 /// # Errors
 /// The directory is in use or cannot be written.
 pub(crate) fn settle(path: &Path) -> Result<(), NodeError> {
-    layout::finish_move(path)?;
     wal_dir::finish_move(path)?;
     if path.join(STAGING).exists() {
         let _lock = DataDir::lock(path)?;
@@ -105,12 +110,10 @@ fn settle_locked(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Locks `path`, and makes sure that all its data is in `member`.
+/// Locks `path`, and checks that all its data is in `member`.
 fn lock(path: &Path) -> Result<DataDir, NodeError> {
     let dir = DataDir::lock(path)?;
-    if layout::check(path)? {
-        layout::move_into_member(path)?;
-    }
+    layout::check(path)?;
     Ok(dir)
 }
 

@@ -5,7 +5,7 @@
 
 use crate::error::NodeError;
 use crate::storage::datadir::create_marker;
-use crate::storage::layout::files;
+use crate::storage::layout::member;
 use raft_kv_core::id::NodeId;
 use std::path::Path;
 use tracing::error;
@@ -16,7 +16,7 @@ const MARKER: &str = "superseded";
 /// Durably marks `dir`, because node `by` belongs to an older cluster. Returns the error to exit
 /// with.
 pub(crate) fn mark(dir: &Path, by: NodeId) -> NodeError {
-    if let Err(error) = create_marker(&files(dir), MARKER) {
+    if let Err(error) = create_marker(&member(dir), MARKER) {
         error!(%error, "cannot mark the data directory as superseded; do not restart this node");
     }
     refusal(dir, &format!("node {by} belongs to an older cluster"))
@@ -27,7 +27,7 @@ pub(crate) fn mark(dir: &Path, by: NodeId) -> NodeError {
 /// # Errors
 /// It is marked.
 pub(crate) fn check(dir: &Path) -> Result<(), NodeError> {
-    if files(dir).join(MARKER).is_file() {
+    if member(dir).join(MARKER).is_file() {
         return Err(refusal(dir, "an earlier run found an older cluster"));
     }
     Ok(())
@@ -39,6 +39,6 @@ fn refusal(dir: &Path, evidence: &str) -> NodeError {
          accident; move that directory away and start with --no-bootstrap to rejoin the older \
          cluster, or, to keep this one, stop the older cluster's nodes and delete {}",
         dir.display(),
-        files(dir).join(MARKER).display()
+        member(dir).join(MARKER).display()
     ))
 }

@@ -169,8 +169,6 @@ fn with_etcds_names(line: &[u8]) -> String {
 
 /// Parses the value of `RUST_LOG`. Modules that it does not cover log at level `info`.
 fn parse_filter(directives: &str) -> Result<Targets, ParseError> {
-    // The name of the server's crate up to version 0.3.
-    let directives = directives.replace("raft_server", "raft_kv_server");
     let filter = if directives.is_empty() { Targets::new() } else { directives.parse()? };
     let default = filter.default_level().unwrap_or(Level::INFO.into());
     Ok(filter.with_default(default))

@@ -41,7 +41,7 @@ impl Generator<'_> {
                 Write::Tick,
                 Write::RenewAll,
                 Write::Configure(Settings::default()),
-                Write::SetCapacity { bytes: 0 },
+                Write::SetLimits { memory: 0, disk: 0 },
             ]),
             1 => Write::Grant {
                 id: self.one_in(2).then(|| self.lease()),

@@ -3,6 +3,7 @@
 use super::listing::Listing;
 use super::read_prefix;
 use crate::error::NodeError;
+use raft_kv_backup::advice_for_older_version;
 use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::wal::snapshot::{Decoder, FormatCheck};
 use raft_kv_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
@@ -14,23 +15,17 @@ use std::path::Path;
 /// How much of a snapshot is decoded before the node starts. Decoding takes milliseconds.
 const SNAPSHOT_PREFIX_BYTES: u64 = 1 << 20;
 
-/// How to move the data of an older version.
-const MIGRATION: &str = "to move its data, run `raft-cli backup` or `raft-kv export` of \
-    raft-kv 0.2, then this version's `raft-kv restore` with a new --data-dir; docs/operations.md \
-    has the steps";
-
 /// The error for a file or directory of another version.
 pub(crate) fn unsupported_error(path: &Path, format: Unsupported) -> NodeError {
     let (age, advice) = if format.found < format.supported {
-        ("an older", MIGRATION)
+        ("an older", advice_for_older_version("--data-dir DIR"))
     } else {
-        ("a newer", "start that version or a later one")
+        ("a newer", "start that version or a later one".to_owned())
     };
     NodeError::identity(format!(
-        "{} was written by {age} version of raft-kv than {} ({format}); the data is intact and was \
-         left as it is; {advice}",
+        "{} was written by {age} version of raft-kv ({format}); the data is intact and was left as \
+         it is; {advice}",
         path.display(),
-        env!("CARGO_PKG_VERSION"),
     ))
 }
 

@@ -40,9 +40,9 @@ fn next_incarnation() -> Identity {
 
 /// The content of every file in the directory.
 fn content(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let files = fs::read_dir(layout::files(path)).into_iter().flatten();
+    let files = fs::read_dir(layout::member(path)).into_iter().flatten();
     let files = files.map(|entry| entry.unwrap().path());
-    let files = files.filter(|file| !file.ends_with(layout::SNAP) && !file.ends_with(layout::WAL));
+    let files = files.filter(|file| !file.ends_with(layout::SNAP));
     files.map(|file| (file.clone(), fs::read(file).unwrap())).collect()
 }
 
@@ -543,7 +543,7 @@ fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
     files.iter().for_each(|file| assert_eq!(fs::read(file).unwrap(), b"mine"));
     assert_eq!(
         fs::read_dir(path).unwrap().count(),
-        files.len() + others.len() + [IDENTITY, layout::SNAP, layout::WAL].len()
+        files.len() + others.len() + [IDENTITY, layout::SNAP].len()
     );
 }
 

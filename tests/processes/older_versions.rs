@@ -1,0 +1,52 @@
+//! The data of raft-kv 0.3 and earlier is refused untouched, with the way to bring it over.
+
+use crate::backup::{assert_fails, offline, restore_from, text};
+use crate::files::contents;
+use crate::harness::{Cluster, CommandOutput};
+use std::fs;
+
+/// The exit code for data of another version.
+const VERSION_MISMATCH: i32 = 9;
+
+#[test]
+fn data_directory_of_an_older_version_is_refused_untouched() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    assert_eq!(cluster.cli(["--timeout", "50", "set", "key", "value"]).code, 0);
+    let backup = cluster.dir().join("backup");
+    assert_eq!(cluster.cli(["--timeout", "50", "backup", text(&backup)]).code, 0);
+    cluster.kill(1);
+
+    // Version 0.3 kept its files in the data directory itself.
+    let dir = cluster.data_dir(1);
+    let moved = cluster.dir().join("moved");
+    fs::rename(dir.join("member"), &moved).unwrap();
+    fs::remove_file(moved.join("snap")).unwrap();
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(moved, &dir).unwrap();
+
+    let before = contents(&dir);
+    let advice = format!("raft-kv export --format etcd --data-dir {}", dir.display());
+    let started = CommandOutput::run(&mut cluster.command(1));
+    assert_fails(&started, VERSION_MISMATCH, &advice);
+    assert_fails(&offline(&["inspect", text(&dir)]), VERSION_MISMATCH, &advice);
+    let replaced = restore_from(&cluster, 1, &[text(&backup), "--replace"]);
+    assert_eq!(replaced.code, VERSION_MISMATCH, "{replaced:?}");
+    assert!(contents(&dir) == before, "the data directory has changed");
+}
+
+#[test]
+fn archive_of_an_older_version_is_neither_read_nor_continued() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let archive = cluster.dir().join("archive");
+    fs::create_dir(&archive).unwrap();
+    let descriptor = r#"{"format":1,"first_cluster":"714a33da3754d60d"}"#;
+    fs::write(archive.join("raft-kv-archive.json"), descriptor).unwrap();
+
+    let before = contents(&archive);
+    let url = format!("file://{}", archive.display());
+    let advice = format!("raft-kv export --format etcd --from {url}");
+    assert_fails(&offline(&["inspect", &url]), VERSION_MISMATCH, &advice);
+    let archiver = cluster.cli(["--timeout", "50", "backup", "--follow", &url]);
+    assert!(archiver.code != 0 && archiver.stderr.contains(&advice), "{archiver:?}");
+    assert!(contents(&archive) == before, "the archive has changed");
+}
