@@ -152,6 +152,7 @@ struct TrackedNode {
     disk_is_full: bool,
     /// Whether it has yet to load a leader's snapshot.
     is_installing: bool,
+    transfers: bounds::Transfers,
     log: TrackedLog,
     disk: DiskModel,
 }
@@ -291,6 +292,7 @@ impl Checker {
             last: base,
             disk_is_full: false,
             is_installing: false,
+            transfers: bounds::Transfers::new(),
             log: TrackedLog::starting_at(base, &self.chains)?,
             disk: std::mem::take(&mut tracked.disk),
         };
@@ -332,6 +334,7 @@ impl Checker {
                 }
             }
         }
+        self.nodes.entry(view.node).or_default().transfers = bounds::transfers(view);
         for (ticket, response) in &effects.reply {
             let receipt = response.as_ref().ok().and_then(Reply::receipt);
             promises::check_response(view, receipt.map(|it| it.index), self.committed())?;
@@ -854,13 +857,13 @@ impl Checker {
 
     /// Checks an outgoing message, and records it if it grants a vote.
     fn check_message(&mut self, view: &View<'_>, to: NodeId, message: &Message) -> Check {
-        let Some(TrackedNode { disk, incarnation, .. }) =
+        let Some(TrackedNode { disk, incarnation, transfers, .. }) =
             self.nodes.get(&view.node).map(|tracked| &**tracked)
         else {
             return Ok(());
         };
         promises::check_message(view, disk, to, message)?;
-        bounds::check_message(view, to, message, &self.limits)?;
+        bounds::check_message(view, transfers, to, message, &self.limits)?;
         if let Body::RequestVoteReply {
             election_term: term,
             pre_vote: false,

@@ -4,9 +4,22 @@ use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_kv_core::config::Limits;
-use raft_kv_core::id::{Index, NodeId};
+use raft_kv_core::id::{EntryId, Index, NodeId};
 use raft_kv_core::raft::{Body, Entry, Message, Mode, Payload, Progress};
 use raft_kv_core::wal::Write;
+use std::collections::BTreeMap;
+
+/// For each follower that is receiving a snapshot: its last entry, and the acknowledged bytes.
+pub(super) type Transfers = BTreeMap<NodeId, (EntryId, u64)>;
+
+/// The snapshot transfers of a node, which are none unless it is a leader.
+pub(super) fn transfers(view: &View<'_>) -> Transfers {
+    let transfer = |(follower, progress): (&NodeId, &Progress)| match progress.mode {
+        Mode::Snapshot { last, chunks } => Some((*follower, (last, chunks.acked))),
+        Mode::Probe { .. } | Mode::Replicate => None,
+    };
+    view.followers.into_iter().flatten().filter_map(transfer).collect()
+}
 
 /// Checks the log's growth since the last snapshot. The threshold grows with `store_bytes`, the
 /// largest that a store has been.
@@ -56,9 +69,11 @@ pub(super) fn check_uncommitted(view: &View<'_>, limits: &Limits) -> Check {
     })
 }
 
-/// Checks the size of a message, and the bytes in flight to its recipient.
+/// Checks the size of a message, and the bytes in flight to its recipient. `before` are the node's
+/// transfers before the step that has produced the message.
 pub(super) fn check_message(
     view: &View<'_>,
+    before: &Transfers,
     to: NodeId,
     message: &Message,
     limits: &Limits,
@@ -93,7 +108,11 @@ pub(super) fn check_message(
             if let Some(Mode::Snapshot { last, chunks }) = mode
                 && last == meta.last
             {
-                let in_flight = offset.saturating_sub(chunks.acked);
+                // A later input of the same step may have told the leader that the follower has
+                // lost its chunks. This one was within the window when it left (seed 83011382).
+                let earlier = before.get(&to).filter(|(snapshot, _)| *snapshot == last);
+                let acked = chunks.acked.max(earlier.map_or(0, |(_, acked)| *acked));
+                let in_flight = offset.saturating_sub(acked);
                 ensure(in_flight <= limits.inflight_bytes_max as u64, Property::Bounds, || {
                     format!(
                         "leader {node} exceeds its window with {in_flight} snapshot bytes in \

@@ -92,6 +92,10 @@ pub(crate) enum Exemption {
     /// Without pre-vote, stability is not checked: a node that misses heartbeats raises its term,
     /// and the leader has to step down (thesis §9.6).
     NoPreVote,
+    /// Without pre-vote, a node that has missed its own removal can depose every leader (thesis
+    /// §4.2.3). If the cluster has not recovered, the operator stops such nodes, and it gets one
+    /// more recovery period (seed 82010620).
+    RemovedNodeWithoutPreVote,
     /// Without CheckQuorum, a leader need not step down when no quorum responds.
     NoCheckQuorum,
     /// Unless both extensions are on, one partly connected node can block the cluster for good. A

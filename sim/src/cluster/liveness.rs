@@ -115,6 +115,14 @@ impl Sim {
             self.begin_recovery_period();
             return Ok(());
         }
+        let has_disruptor = (0..self.nodes.len()).any(|index| self.is_disruptive(index));
+        if Exemption::RemovedNodeWithoutPreVote.applies_if(has_disruptor) {
+            self.begin_recovery_period();
+            return self.for_each_node(Self::is_disruptive, |sim, index| {
+                sim.nodes[index].abandoned = true;
+                sim.crash(index)
+            });
+        }
         if self.has_converged() {
             if let Some((at, wait)) = self.wait() {
                 let facts =
@@ -130,6 +138,16 @@ impl Sim {
             self.describe_nodes()
         );
         Err(CheckFailure { property: Property::Liveness, facts })
+    }
+
+    /// Whether a removed node still takes itself for a voter, and has no pre-vote to hold it back.
+    fn is_disruptive(&self, index: usize) -> bool {
+        let node = &self.nodes[index];
+        let is_voter = |replica: &Replica| replica.raft().configuration().is_voter(node.id);
+        let mut configurations = self.checker.configurations();
+        !self.options.extensions.pre_vote
+            && node.replica().is_some_and(is_voter)
+            && configurations.all(|configuration| !configuration.members.contains_key(&node.id))
     }
 
     /// Returns how far the lowest commit index among members trails the most up-to-date log.
