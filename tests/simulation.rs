@@ -10,6 +10,8 @@ mod histories;
 
 use raft_kv_core::id::{NodeId, Term};
 use raft_kv_core::raft::Goal;
+use raft_kv_core::replica::Replica;
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::checker::Property;
 use raft_kv_sim::options::{NetworkOptions, TargetedFaults};
@@ -27,6 +29,46 @@ fn assert_passed(scenario: &Scenario, outcome: &Outcome) {
     if let Some(failure) = &outcome.failure {
         panic!("{failure}\nhttp://localhost:8001/#sandbox/{}", scenario.link());
     }
+}
+
+/// What even the smallest sample of seeds must reach: the limits, a repair, a purge, and a crash
+/// during each kind of file write.
+const STORAGE_POINTS: [Point; 11] = [
+    Point::MemoryLimitExceeded,
+    Point::DiskLimitExceeded,
+    Point::ValueFileRepaired,
+    Point::HistoryPurged,
+    Point::InstallDuringCheckpoint,
+    Point::CrashDuringLogWrite,
+    Point::CrashDuringNewSegment,
+    Point::CrashDuringReceivedChunk,
+    Point::CrashDuringValueFiles,
+    Point::CrashAfterCheckpointFile,
+    Point::UndoWriteInterrupted,
+];
+
+#[test]
+fn seeds_run_the_shipped_configuration() {
+    let seeds = sweep::size(10, 50);
+    let is_shipped = |replica: &Replica| {
+        let store = replica.store();
+        replica.cluster_version() == CLUSTER_VERSION_MAX
+            && store.capacity().is_some()
+            && store.disk_limit().is_some()
+            && replica.undo_history().is_some()
+    };
+    let becomes_shipped = |seed: &u64| {
+        let mut sim = Sim::new(Options::swarm(*seed));
+        while sim.step() {
+            if sim.nodes().filter_map(Node::replica).any(is_shipped) {
+                return true;
+            }
+        }
+        false
+    };
+    // The others begin with an older build, and may never finalize their upgrade.
+    let shipped = (0..seeds).filter(becomes_shipped).count() as u64;
+    assert!(shipped >= seeds * 8 / 10, "only {shipped} of {seeds} seeds");
 }
 
 #[test]
@@ -56,6 +98,8 @@ fn swarm_seeds_pass() {
     assert!(total.lost > seeds && total.operations > 10 * seeds, "{total:?}");
     assert!(total.standalone_requests > 100 * seeds, "{total:?}");
     assert_eq!(Vec::from_iter(rates.too_rare()), []);
+    let missed = Vec::from_iter(STORAGE_POINTS.iter().filter(|point| rates.reached(**point) == 0));
+    assert!(missed.is_empty(), "no seed has reached {missed:?}");
     // So few seeds cannot judge the rate of a rare point, but they reach nearly all of them.
     let never = Vec::from_iter(Point::ALL.iter().filter(|point| rates.reached(**point) == 0));
     assert!(never.len() < Point::ALL.len() / sweep::size(6, 30), "{never:?}");

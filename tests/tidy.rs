@@ -4,6 +4,7 @@
 mod imports;
 
 use imports::Import;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -196,6 +197,29 @@ fn only_the_driver_owns_the_replica() {
         &outside(naming, &["node.rs", "driver.rs", "view.rs"]),
         "only the driver owns the replica; send it an input",
     );
+}
+
+#[test]
+fn the_simulator_gives_the_core_every_kind_of_input_that_a_real_node_does() {
+    let simulated = core_inputs_named_in("sim/src");
+    let real = core_inputs_named_in("native/server/src");
+    assert!(real.contains("ValueInput::Saved"), "the search has found too little: {real:?}");
+    let missing: Vec<String> = real.difference(&simulated).cloned().collect();
+    assert_none(&missing, "have the simulated driver give this input too, so that seeds test it");
+}
+
+/// The variants of the core's input enums that the code in `dir` names, such as `Input::Wake`.
+fn core_inputs_named_in(dir: &str) -> BTreeSet<String> {
+    let enums = ["Input", "ValueInput", "UndoInput", "Fetched"];
+    let mut names = BTreeSet::new();
+    for line in code_lines(dir, |line| line.contains("::")) {
+        for path in line.split(|character| !is_in_word(character) && character != ':') {
+            if path.split_once("::").is_some_and(|(name, _)| enums.contains(&name)) {
+                names.insert(path.to_owned());
+            }
+        }
+    }
+    names
 }
 
 #[test]

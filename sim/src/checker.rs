@@ -38,6 +38,7 @@ mod responses;
 mod state;
 mod undo;
 mod validity;
+mod value_files;
 mod view;
 mod violation;
 mod watches;
@@ -401,9 +402,9 @@ impl Checker {
         };
         let reports_damage = effects.watch.iter().any(ends)
             || effects.reply.iter().any(|(_, response)| *response == Err(Error::Damaged));
-        ensure(!reports_damage || self.rotten.contains(&view.node), Property::Model, || {
-            format!("node {} cannot read a value, although its disk is intact", view.node)
-        })?;
+        if reports_damage {
+            self.check_damage(view.node)?;
+        }
         let model = &self.reference.model;
         for reply in &effects.reply {
             if let Some(pending) = self.responses.pending.get(&reply.0) {
@@ -540,6 +541,16 @@ impl Checker {
         self.nodes.entry(node).or_default().disk.synced(node, seq)
     }
 
+    /// Records that a node appends the record of a background checkpoint to its log.
+    pub(crate) fn on_checkpoint_submitted(&mut self, node: NodeId, last: EntryId) {
+        self.nodes.entry(node).or_default().disk.checkpoint = Some(last);
+    }
+
+    /// Records that this record is durable. Fails if the node's log lacks the entry `last`.
+    pub(crate) fn on_checkpoint_logged(&mut self, node: NodeId, last: EntryId) -> Check {
+        self.nodes.entry(node).or_default().disk.checkpoint_logged(node, last)
+    }
+
     /// Records that a linearizable read arrived at a node.
     pub fn on_read_request(&mut self, read: Ticket) {
         let pending = PendingRead { arrived: self.evidence.tick(), committed: self.committed() };
@@ -572,6 +583,7 @@ impl Checker {
         let tracked = self.nodes.entry(node).or_default();
         tracked.log.verify(node, view.log)?;
         tracked.disk.clone().restarted(node, found)?;
+        value_files::check_readable(node, state)?;
         self.reference.check_recovery(node, found, state)
     }
 

@@ -1,5 +1,6 @@
 //! The simulator's event loop: the nodes, the event queue and simulated time.
 
+mod checkpoints;
 mod clients;
 mod commands;
 mod counters;
@@ -12,9 +13,11 @@ mod link_phase;
 mod links;
 mod liveness;
 mod operator;
+mod repair_drill;
 mod scripted_clients;
 mod sick_node;
 mod stability;
+mod storage;
 mod targeted;
 mod telemetry;
 #[cfg(test)]
@@ -32,6 +35,7 @@ use crate::clock::Clocks;
 use crate::cluster::clients::Clients;
 use crate::cluster::link_phase::LinkPhase;
 use crate::cluster::operator::Operator;
+use crate::cluster::repair_drill::RepairDrill;
 use crate::cluster::sick_node::SickPhase;
 use crate::cluster::stability::StabilityPhase;
 use crate::cluster::targeted::Targeted;
@@ -81,6 +85,7 @@ pub struct Sim {
     nodes: Vec<Node>,
     disk_random: Random,
     fetch_random: Random,
+    storage_random: Random,
     network: Network,
     /// Unused unless the network has connections.
     connections: Connections,
@@ -109,6 +114,7 @@ pub struct Sim {
     recovery_deadline: Instant,
     /// The slowest member's lag, in entries, at the start of each recovery period.
     lags: Vec<u64>,
+    repair_drill: RepairDrill,
     /// Set once the cluster has converged.
     stability: Option<StabilityPhase>,
     /// How often the stability phase has been restarted.
@@ -182,6 +188,7 @@ impl Sim {
             random: Random::new(seed, Purpose::Schedule),
             disk_random: Random::new(seed, Purpose::Disk),
             fetch_random: Random::new(seed, Purpose::Fetches),
+            storage_random: Random::new(seed, Purpose::Storage),
             members,
             options,
             now: Instant(0),
@@ -194,6 +201,7 @@ impl Sim {
             is_recovering: false,
             recovery_deadline: Instant(0),
             lags: Vec::new(),
+            repair_drill: RepairDrill::NotStarted,
             stability: None,
             stability_restarts: 0,
             sick_phase: None,
@@ -210,6 +218,7 @@ impl Sim {
             sim.queue.at(sim.now, Event::Upgrade);
         }
         sim.schedule_change();
+        sim.schedule_storage_event();
         sim
     }
 
@@ -435,6 +444,9 @@ impl Sim {
                 self.on_undo_done(id, start);
                 Ok(())
             }
+            Event::CheckpointWritten(id) => self.on_checkpoint_written(id),
+            Event::PollPurge(id, start) => self.poll_purge(id, start),
+            Event::Storage => self.on_storage_event(),
             Event::Fetched(id, start, fetch) => self.finish_fetch(id, start, *fetch),
             Event::Client(client) => self.poll_client(client),
             // A late repair from the fault plan must not cure the sick node.

@@ -11,7 +11,8 @@ mod old_entries;
 mod pages;
 mod values;
 
-pub(crate) use values::{Rot, ValueFiles, with_rot};
+pub(crate) use files::Checkpoint;
+pub(crate) use values::{MISSING, Rot, ValueFiles, lacks_a_file, with_rot};
 
 use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
@@ -19,7 +20,7 @@ use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::id::{EntryId, Incarnation, Index, WriteSeq};
 use raft_kv_core::raft::{Durable, SnapshotMeta};
 use raft_kv_core::store::undo::{UndoHistory, UndoWrite};
-use raft_kv_core::store::values::{SavedValues, ValueLimits};
+use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{
@@ -43,10 +44,10 @@ pub(crate) struct Disk {
     synced: Files,
     /// The operations issued since the last sync, in order.
     unsynced: Vec<Op>,
-    /// The latest write that the sync in flight covers, if there is such a sync.
-    syncing: Option<WriteSeq>,
-    /// Writes queued for the next sync.
-    waiting: Vec<Write>,
+    /// The sync in flight.
+    syncing: Option<Batch>,
+    /// The work that is queued for the next sync.
+    waiting: Vec<Append>,
     /// The operations that were unsynced at the last crash.
     interrupted: Vec<Op>,
     /// A pending [`Op::Retire`], executed with the next sync or sync marker.
@@ -68,6 +69,26 @@ pub(crate) struct Disk {
     pub(crate) rot: Rot,
     /// How the node stores the values of a state that it loads.
     pub(crate) value_limits: ValueLimits,
+}
+
+/// Something that a driver appends to the log.
+#[derive(Clone, Debug)]
+pub(crate) enum Append {
+    /// A write of the replica.
+    Write(Box<Write>),
+    /// A checkpoint that was prepared in the background. Its files are stored, and then logged.
+    Checkpoint(Box<Snapshot>),
+    /// The first record of a new segment, with which a purge begins.
+    NewSegment,
+}
+
+/// What one sync makes durable.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Batch {
+    /// The replica's latest write, if the batch has any.
+    pub(crate) write: Option<WriteSeq>,
+    /// The last entry of the background checkpoint, if the batch logs one.
+    pub(crate) checkpoint: Option<EntryId>,
 }
 
 /// The result of reading a data directory without modifying it.
@@ -180,8 +201,15 @@ impl Disk {
         Ok(Found { durable, snapshot, replayed, index })
     }
 
-    /// Reads the snapshot that the log describes as `meta`.
+    /// Reads the snapshot that the log describes as `meta`. All its value files must be there.
     pub(crate) fn read_snapshot(&self, meta: &SnapshotMeta) -> Result<Snapshot, String> {
+        let snapshot = self.decode_snapshot(meta)?;
+        let unreadable = snapshot.store.saved_values().unreadable().next();
+        unreadable.map_or(Ok(snapshot), |damage| Err(damage.to_string()))
+    }
+
+    /// Like [`Disk::read_snapshot`], but the store may list files that could not be opened.
+    pub(crate) fn decode_snapshot(&self, meta: &SnapshotMeta) -> Result<Snapshot, String> {
         let last = meta.last;
         let file = self.synced.snapshots.get(&last);
         let file = file.ok_or_else(|| format!("snapshot {last} is missing"))?;
@@ -192,8 +220,7 @@ impl Disk {
         if snapshot.meta != *meta {
             return Err(format!("snapshot {last} does not match its log record"));
         }
-        let unreadable = snapshot.store.saved_values().unreadable().next();
-        unreadable.map_or(Ok(snapshot), |damage| Err(damage.to_string()))
+        Ok(snapshot)
     }
 
     /// Moves the values of a state that the node is loading into files, if they are many.
@@ -203,14 +230,40 @@ impl Disk {
         sometimes.hit_if(loaded.store.unsaved_bytes() < before, Point::ValuesSpilled);
     }
 
-    /// Takes the last entry and the files of a local snapshot that has become durable.
-    pub(crate) fn take_saved(&mut self) -> Option<(Index, SavedValues)> {
+    /// Takes the local snapshot that has become durable since the last call, if any.
+    pub(crate) fn take_checkpoint(&mut self) -> Option<Checkpoint> {
         self.synced.unreported.take()
+    }
+
+    /// Gives every later checkpoint room for all its rewrites.
+    pub(crate) fn end_shortages(&mut self) {
+        self.synced.always_has_room = true;
+    }
+
+    /// Writes the value files of a checkpoint that then fails, so that no snapshot lists them.
+    pub(crate) fn fail_checkpoint(&mut self, snapshot: &Snapshot) {
+        self.synced.save_values(&mut snapshot.clone());
+    }
+
+    /// Lets the [crash](Disk::crash) that follows interrupt a checkpoint in the background. Its
+    /// value files and its snapshot may be stored, but it is not logged.
+    pub(crate) fn interrupt_checkpoint(&mut self, snapshot: Box<Snapshot>) {
+        self.unsynced.push(Op::StoreSnapshot(snapshot));
+    }
+
+    /// The latest purge that this directory records as complete.
+    pub(crate) fn purged(&self) -> Index {
+        self.synced.purged
+    }
+
+    /// Durably records that the purge of entry `index` is complete.
+    pub(crate) fn record_purge(&mut self, index: Index) {
+        self.synced.purged = index;
     }
 
     /// Applies the log up to entry `last` to the `saved` snapshot. See [`Rebuild`] for the rest.
     pub(crate) fn rebuild(
-        &self,
+        &mut self,
         mut saved: Snapshot,
         last: Index,
         undo: Option<UndoHistory>,
@@ -220,6 +273,8 @@ impl Disk {
         let mut rebuild = Rebuild::new(self.salt(), saved, last, undo);
         for (number, segment) in &self.synced.segments {
             rebuild.push(*number, &segment.read(), save)?;
+            let spilled = rebuild.store_mut().spill_values(&mut self.synced.values);
+            spilled.expect("the disk has space");
         }
         rebuild.finish()
     }
@@ -274,28 +329,42 @@ impl Disk {
             .is_ok_and(|replayed| replayed.tail.offset > tail.offset + length)
     }
 
-    /// Queues a write for the next sync.
-    pub(crate) fn write(&mut self, write: Write) {
-        self.waiting.push(write);
+    /// Queues work for the next sync.
+    pub(crate) fn append(&mut self, work: Append) {
+        self.waiting.push(work);
     }
 
-    /// Starts a sync of all queued writes. Returns false if there are none or a sync is in flight.
+    /// Starts a sync of all queued work. Returns false if there is none or a sync is in flight.
     pub(crate) fn begin_sync(&mut self, sometimes: &mut Sometimes) -> bool {
-        let (None, Some(last)) = (self.syncing, self.waiting.last()) else { return false };
-        self.syncing = Some(last.seq);
+        if self.syncing.is_some() || self.waiting.is_empty() {
+            return false;
+        }
         sometimes.hit_if(self.waiting.len() > 1, Point::GroupCommit);
         self.retire(sometimes);
         let wal = self.wal.as_mut().expect("only a running node writes");
-        for write in self.waiting.drain(..) {
-            let ops = wal.append(&write);
-            self.index.add_write(&write, &ops);
-            self.unsynced.extend(ops);
+        let batch = self.syncing.insert(Batch::default());
+        for work in self.waiting.drain(..) {
+            match work {
+                Append::Write(write) => {
+                    batch.write = Some(write.seq);
+                    let ops = wal.append(&write);
+                    self.index.add_write(&write, &ops);
+                    self.unsynced.extend(ops);
+                }
+                Append::Checkpoint(snapshot) => {
+                    batch.checkpoint = Some(snapshot.meta.last);
+                    let ops = wal.append_stored_snapshot(snapshot.meta.clone());
+                    self.unsynced.push(Op::StoreSnapshot(snapshot));
+                    self.unsynced.extend(ops);
+                }
+                Append::NewSegment => self.unsynced.extend(wal.append_new_segment()),
+            }
         }
         true
     }
 
-    /// Completes the sync in flight and returns the latest write that is now durable.
-    pub(crate) fn finish_sync(&mut self, now: Instant, sometimes: &mut Sometimes) -> WriteSeq {
+    /// Completes the sync in flight, and returns what is now durable.
+    pub(crate) fn finish_sync(&mut self, now: Instant, sometimes: &mut Sometimes) -> Batch {
         self.persist(sometimes);
         self.idle_since = now;
         self.syncing.take().expect("a sync is in flight")
@@ -355,7 +424,7 @@ impl Disk {
     }
 
     /// Simulates a power failure. Unsynced data is lost, kept or partly kept, at random.
-    pub(crate) fn crash(&mut self, random: &mut Random) {
+    pub(crate) fn crash(&mut self, random: &mut Random, sometimes: &mut Sometimes) {
         self.wal = None;
         self.syncing = None;
         self.waiting.clear();
@@ -375,6 +444,17 @@ impl Disk {
         let torn = random.below(issued as u64) as usize;
         // A save may have written its value files, and not yet its snapshot.
         let unfinished = ops.get(issued).cloned();
+        for (number, op) in ops.iter().enumerate() {
+            match op {
+                Op::Write { .. } => sometimes.hit(Point::CrashDuringLogWrite),
+                Op::OpenSegment { .. } => sometimes.hit(Point::CrashDuringNewSegment),
+                Op::Receive { .. } => sometimes.hit(Point::CrashDuringReceivedChunk),
+                Op::StoreSnapshot(_) => {
+                    sometimes.hit_if(number < issued, Point::CrashAfterCheckpointFile);
+                }
+                Op::StoreReceived(_) | Op::Retire { .. } => {}
+            }
+        }
         for (number, op) in ops.into_iter().take(issued).enumerate() {
             match (mode, &op) {
                 // Files are retired only after the sync, which never finished. A snapshot has its
@@ -400,6 +480,7 @@ impl Disk {
             }
         }
         if let Some(Op::StoreSnapshot(mut snapshot)) = unfinished {
+            sometimes.hit_if(snapshot.store.unsaved_bytes() > 0, Point::CrashDuringValueFiles);
             self.synced.save_values(&mut snapshot);
         }
     }
@@ -432,7 +513,8 @@ mod tests {
         disk.open(Instant(0), found, &mut Sometimes::default());
         for term in [1, 2] {
             let hard_state = Some(HardState { term: Term(term), vote: None });
-            disk.write(Write { seq: WriteSeq(term), hard_state, ..Write::default() });
+            let write = Write { seq: WriteSeq(term), hard_state, ..Write::default() };
+            disk.append(Append::Write(Box::new(write)));
         }
         disk.begin_sync(&mut Sometimes::default());
         disk.interrupted = std::mem::take(&mut disk.unsynced);

@@ -36,6 +36,7 @@
 //! [`standalone`] tests the store without a cluster.
 
 pub mod checker;
+mod checkpoints;
 mod client;
 mod clock;
 mod cluster;

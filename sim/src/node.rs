@@ -1,6 +1,7 @@
 //! A simulated node: a replica with its disk, clock and inbox.
 
 use crate::checker::{Check, check_assertions};
+use crate::checkpoints::Checkpoints;
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::memory::Memory;
@@ -30,6 +31,7 @@ pub struct Node {
     pub(crate) disk: Disk,
     /// Its undo files, and the incarnation that they belong to.
     pub(crate) undo: Option<(Incarnation, UndoDisk)>,
+    pub(crate) checkpoints: Checkpoints,
     pub(crate) clock: Clock,
     /// The node is configured with the cluster's initial members, as opposed to joining later.
     pub(crate) has_initial_members: bool,
@@ -48,6 +50,10 @@ pub struct Node {
     pub(crate) peer_processes: BTreeMap<NodeId, Process>,
     /// The disk has no free space for new commands.
     pub(crate) disk_is_full: bool,
+    /// How many eighths of its disk other programs have taken.
+    pub(crate) disk_eighths_taken: u64,
+    /// The node is short of memory, and has been told to empty its cache.
+    pub(crate) is_short_of_memory: bool,
     /// The node fails permanently when the fault phase ends.
     pub(crate) abandoned: bool,
     /// When the current pause began.
@@ -80,6 +86,7 @@ impl Node {
             replica: None,
             links: None,
             undo: None,
+            checkpoints: Checkpoints::default(),
             clock,
             has_initial_members: disk.is_initial_member(),
             cluster_version_max,
@@ -89,6 +96,9 @@ impl Node {
             stale_response_term: Term::default(),
             peer_processes: BTreeMap::new(),
             disk_is_full: false,
+            // Some disks are short from the start, so that the limit depends on the quorum.
+            disk_eighths_taken: id.0 % 2,
+            is_short_of_memory: false,
             abandoned: false,
             disk,
             paused: None,
@@ -255,6 +265,8 @@ impl Node {
     pub(crate) fn clear_memory(&mut self) {
         self.replica = None;
         self.loading = None;
+        self.checkpoints = Checkpoints::default();
+        self.is_short_of_memory = false;
         self.spools.clear();
         self.spooled_at = None;
         self.paused = None;

@@ -2,8 +2,11 @@
 
 mod focus;
 pub(crate) mod limits;
+mod storage;
 
 pub use focus::Focus;
+pub(crate) use storage::ROOMY_BYTES;
+pub use storage::{StorageEvent, StorageOptions};
 
 use crate::random::{Purpose, Random, mix};
 use raft_kv_core::config::{Extensions, Limits, Timing};
@@ -54,8 +57,10 @@ pub struct Options {
     pub native_fast_paths: bool,
     /// Whether nodes are told that a peer has crashed, and sometimes falsely.
     pub reports_crashes: bool,
-    /// Whether nodes publish a profile, which changes at every other restart.
+    /// Whether nodes publish a profile, as real nodes do.
     pub has_profiles: bool,
+    /// Whether that profile changes at every other restart.
+    pub profiles_change: bool,
     /// Whether nodes have wall clocks, which differ and jump in both directions.
     pub has_wall_clocks: bool,
     /// Whether nodes start with a build for the previous cluster version. The operator restarts
@@ -73,6 +78,10 @@ pub struct Options {
     pub network: NetworkOptions,
     /// Disk behaviour.
     pub disk: DiskOptions,
+    /// The limits, the undo history and the background checkpoints that real nodes have. With
+    /// `None`, as in the playground, the nodes have none of these and report no cluster version, so
+    /// that their logs hold only the entries that a lesson explains.
+    pub storage: Option<StorageOptions>,
     /// Random fault injection. With `None`, only commands inject faults and the run never ends.
     pub faults: Option<FaultOptions>,
     /// Random client load. With `None`, only commands issue requests.
@@ -324,8 +333,6 @@ pub struct StoreOptions {
     pub job_max: Duration,
     /// Gives some nodes other limits for the store and for requests than [`Options::limits`].
     pub limits_differ: bool,
-    /// The nodes' capacity in bytes. It is lifted when the faults end, so that all writes complete.
-    pub capacity_bytes: Option<u64>,
     /// Makes the first client an administrator, who turns authentication on and keeps changing the
     /// permissions. The others then act as random users.
     pub has_auth: bool,
@@ -383,6 +390,7 @@ impl Options {
             native_fast_paths: false,
             reports_crashes: false,
             has_profiles: false,
+            profiles_change: false,
             has_wall_clocks: false,
             has_upgrade: false,
             load_max: Duration::ZERO,
@@ -407,6 +415,7 @@ impl Options {
                 segment_bytes: 16 << 10,
                 old_entries: None,
             },
+            storage: None,
             faults: None,
             workload: None,
         }
@@ -442,14 +451,16 @@ impl Options {
             clock_skew_ppm,
             requires_read_confirmation: true,
             disk: disk(random, &timing),
+            storage: None,
             faults: Some(faults(random, &timing)),
             workload: Some(workload(random, &timing)),
             network,
             reports_crashes: mix(seed).is_multiple_of(2),
-            has_profiles: mix(seed).is_multiple_of(7),
-            has_wall_clocks: !mix(seed).is_multiple_of(3),
+            has_profiles: true,
+            profiles_change: mix(seed).is_multiple_of(7),
+            has_wall_clocks: true,
             has_upgrade: false,
-            native_fast_paths: random.chance(500_000),
+            native_fast_paths: random.chance(800_000),
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,
         };
@@ -462,6 +473,7 @@ impl Options {
             .with_fuzz_client(focus)
             .with_client_kinds(focus)
             .with_focused_faults(focus)
+            .with_storage(focus)
             .with_timely_messages()
     }
 
@@ -483,8 +495,6 @@ impl Options {
             (fuzz.bulk_keys, fuzz.leases) =
                 random.pick(&[(300, 1_050), (600, 80), (1_600, 10), (1_600, 80), (3_600, 10)]);
             fuzz.watches = random.pick(&[6, 200]);
-            store.capacity_bytes =
-                store.capacity_bytes.map(|it| it * u64::from(fuzz.bulk_keys) / 10);
             store.think_max = store.think_max.max(self.timing.election_timeout_max);
             store.limits_differ = false;
             self.network.kib_time /= 16;
@@ -511,8 +521,6 @@ impl Options {
             store.contenders = random.pick(&[2, 3, 3, 4]);
             // Each may leave its key behind, and the next then waits for that lease to expire.
             faults.recovery_timeout += Duration::from_secs(2 * TTL_MAX) * store.contenders.into();
-            // A full store has no room for their keys.
-            store.capacity_bytes.take_if(|_| random.chance(750_000));
             // The other clients slow down, so that the seed costs about the same.
             store.think_max *= 2;
             workload.think_max *= 2;
@@ -559,7 +567,6 @@ impl Options {
             acknowledge_ppm: random.pick(&[50_000, 500_000, 1_000_000]),
             job_max: heartbeat_interval * random.pick(&[1, 5, 20]) / 10,
             limits_differ: random.chance(500_000),
-            capacity_bytes: random.pick(&[None, None, Some(6_000), Some(1_500), Some(3_000)]),
             contenders: 0,
             has_readers: false,
             has_undoer: false,
@@ -570,8 +577,10 @@ impl Options {
     }
 
     /// For half of the seeds with store clients, adds an administrator and frequent state checks.
+    /// The other seeds check their states a few times in a run.
     fn with_auth_and_state_checks(mut self) -> Self {
         let random = &mut Random::new(self.seed, Purpose::AuthOptions);
+        self.timing.state_check_interval = Some(self.timing.election_timeout_max * 20);
         let store = self.workload.as_mut().and_then(|workload| workload.store.as_mut());
         if let Some(store) = store.filter(|_| random.chance(500_000)) {
             (store.has_auth, store.clients) = (true, store.clients + 1);
@@ -584,13 +593,6 @@ impl Options {
     /// Returns the options of the store clients, if there are any.
     pub(crate) fn store(&self) -> Option<&StoreOptions> {
         self.workload.as_ref()?.store.as_ref()
-    }
-
-    /// Returns the quota of one node. Some seeds with a capacity have quotas, and all their nodes
-    /// have different ones. It is a limit of its own only once an upgrade is finalized.
-    pub(crate) fn quota_of(&self, node: NodeId) -> Option<u64> {
-        let capacity = self.store()?.capacity_bytes?;
-        (self.has_upgrade || mix(self.seed).is_multiple_of(8)).then_some(capacity / 8 + node.0)
     }
 
     /// Returns the limits of one node.

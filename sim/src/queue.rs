@@ -26,6 +26,12 @@ pub(crate) enum Event {
     Synced(NodeId),
     /// A node finishes loading its snapshot.
     Loaded(NodeId),
+    /// A node's background checkpoint has written its files, or has failed.
+    CheckpointWritten(NodeId),
+    /// A node's driver looks after a purge, in the start with this number.
+    PollPurge(NodeId, u64),
+    /// The next of the seed's storage events happens.
+    Storage,
     /// A job finishes that a node began in its start with this number.
     JobDone(NodeId, u64, Job),
     /// The next undo task finishes that a node began in its start with this number.

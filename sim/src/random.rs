@@ -33,6 +33,8 @@ pub(crate) enum Purpose {
     AuthOptions = 51,
     Extensions = 53,
     Undo = 70,
+    StorageOptions = 71,
+    Storage = 72,
 }
 
 #[derive(Clone, Debug)]

@@ -253,7 +253,8 @@ impl FromStr for Scenario {
             return Err(ParseError::Corrupt);
         }
         let scenario: Self = postcard::from_bytes(bytes).map_err(|_| ParseError::Corrupt)?;
-        let Options { nodes, spares, workload, disk, timing, network, .. } = &scenario.options;
+        let Options { nodes, spares, workload, disk, timing, network, storage, .. } =
+            &scenario.options;
         let fits_clients = |w: &WorkloadOptions| {
             w.clients <= CLIENTS_MAX
                 && w.keys <= KEYS_MAX
@@ -271,6 +272,8 @@ impl FromStr for Scenario {
             network.delay_max,
             scenario.options.input_delay_max,
             scenario.options.load_max,
+            storage.as_ref().map(|storage| storage.checkpoint_max).unwrap_or_default(),
+            storage.as_ref().map(|storage| storage.event_interval_max).unwrap_or_default(),
             disk.old_entries.map(|it| it.read_max).unwrap_or_default(),
             scenario
                 .options

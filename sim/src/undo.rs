@@ -2,6 +2,7 @@
 
 use crate::random::{Purpose, Random, mix};
 use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::blocks::NoSpace;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Incarnation, Index, Revision};
 use raft_kv_core::replica::UndoInput;
@@ -25,6 +26,8 @@ pub(crate) struct UndoDisk {
     fault_ppm: u32,
     /// Whether the retention and the space are so short that the node may drop any history.
     is_short: bool,
+    /// Whether the disk has no space for another file.
+    pub(crate) is_full: bool,
     /// The files that were removed since the directory was last synced.
     removed: Vec<(Revision, Bytes)>,
     damaged: BTreeSet<Revision>,
@@ -60,6 +63,7 @@ impl UndoDisk {
             is_on: false,
             fault_ppm: random.pick(&[0, 0, 20_000, 80_000]),
             is_short,
+            is_full: false,
             removed: Vec::new(),
             damaged: BTreeSet::new(),
             written: Revision(0),
@@ -125,12 +129,12 @@ impl UndoDisk {
         self.written = self.written.max(last);
         let result = write.run(&self.files, &mut |block| {
             bytes.extend_from_slice(block);
-            Ok(())
+            if self.is_full { Err(NoSpace) } else { Ok(()) }
         });
         let file = match result {
             Ok(file) => file,
             Err(failure) => {
-                if let UndoFailure::Damaged(_) = failure {
+                if self.is_full || matches!(failure, UndoFailure::Damaged(_)) {
                     self.excuse(last);
                 }
                 return UndoInput::Failed(last, failure);

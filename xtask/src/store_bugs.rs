@@ -1,4 +1,5 @@
-//! `cargo xtask store-bugs`: checks that the simulator catches bugs that other stores have shipped.
+//! `cargo xtask store-bugs`: checks that the simulator catches bugs that other stores have shipped,
+//! and bugs that are planted in our own storage.
 
 use crate::run::{self, Result, cargo, file_error};
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ usage: cargo xtask store-bugs [--seeds COUNT] [BUG]...
 
 Applies the patches in tests/store-bugs to a copy of the source, builds the
 simulator once, enables the bugs one at a time, and prints which check caught
-each and after how many seeds. Exits 1 if a bug is not caught within COUNT
+each, and in which seed. Exits 1 if a bug is not caught within COUNT
 seeds (default: 2000), or if a patch no longer applies. A BUG is the name of a
 patch, such as S08; without one, all are tried.
 ";
@@ -48,7 +49,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
             return Err(format!("seed {seed} fails without a bug too; fix that first: {failure}"));
         }
         let check = failure.split_once(" is violated").map_or("a panic", |(check, _)| check);
-        println!("     caught by {check} after {} seeds", seed + 1);
+        println!("     caught by {check} in seed {seed}");
     }
     if missed.is_empty() {
         return Ok(());

@@ -85,7 +85,7 @@ impl SavedValues {
     }
 
     /// The total length of the values in the files before compression, including dead ones.
-    pub(crate) fn value_bytes(&self) -> u64 {
+    pub fn value_bytes(&self) -> u64 {
         self.files.iter().map(|file| file.entry.value_bytes).sum()
     }
 
@@ -109,7 +109,8 @@ impl SavedValues {
         self.origin
     }
 
-    pub(crate) fn needs_save(&self) -> bool {
+    /// Whether another save should follow soon, because this one has left work undone.
+    pub fn needs_save(&self) -> bool {
         self.needs_save
     }
 

@@ -3,6 +3,7 @@
 
 use crate::checker::state::Reference;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
+use crate::disk::lacks_a_file;
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::archive::{self, LogPage, Replay, Segment};
@@ -30,9 +31,10 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    /// Starts with a backup of `replica`, unless that has no complete state.
+    /// Starts with a backup of `replica`, unless that has no complete state, or lacks a value file.
     pub(crate) fn new(replica: &Replica) -> Option<Self> {
-        let mut backup = replica.clone_state().filter(|_| replica.has_complete_state())?;
+        let is_whole = replica.has_complete_state() && !lacks_a_file(replica.store());
+        let mut backup = replica.clone_state().filter(|_| is_whole)?;
         backup.store.withhold_token_key();
         let (node, end) = (replica.raft().id(), archive::Point::of(&backup));
         Some(Self { node, backup, entries: Vec::new(), end, hashes: BTreeMap::new() })

@@ -20,6 +20,8 @@ pub(super) struct DiskModel {
     /// A lower bound of the commit index that the disk records.
     pub(super) commit: Index,
     in_flight: Queue<WriteSeq, Pending>,
+    /// The last entry of a background checkpoint whose record is not durable yet.
+    pub(super) checkpoint: Option<EntryId>,
     /// The highest durable log index in each of the node's terms. Needed because a delayed
     /// acknowledgement may refer to an earlier term.
     highest_index: BTreeMap<Term, Index>,
@@ -72,6 +74,20 @@ impl DiskModel {
         Ok(())
     }
 
+    /// Makes the background checkpoint durable. It follows the writes that have its entries.
+    pub(super) fn checkpoint_logged(&mut self, node: NodeId, last: EntryId) -> Check {
+        self.checkpoint = None;
+        ensure(self.holds(last), Property::Recovery, || {
+            format!("node {node} logs a checkpoint of {last}, but its disk holds {self}")
+        })?;
+        // A leader's snapshot may have followed it in the same sync.
+        if last.index > self.base.index {
+            self.terms.drain(..(last.index.0 - self.base.index.0) as usize);
+            self.base = last;
+        }
+        Ok(())
+    }
+
     fn apply(&mut self, node: NodeId, pending: Pending) -> Check {
         let Pending { hard_state, snapshot, first, terms, commit } = pending;
         self.commit = self.commit.max(commit);
@@ -116,7 +132,15 @@ impl DiskModel {
     ) -> Result<Restart, CheckFailure> {
         let synced = self.to_string();
         let in_flight = self.in_flight.len();
-        while !self.matches(found) {
+        let found_base = found.snapshot.as_ref().map(|meta| meta.last);
+        let mut kept_checkpoint = self.checkpoint.take().filter(|last| Some(*last) == found_base);
+        loop {
+            if let Some(last) = kept_checkpoint.take_if(|last| self.holds(*last)) {
+                self.checkpoint_logged(node, last)?;
+            }
+            if self.matches(found) {
+                break;
+            }
             let Some((_, pending)) = self.in_flight.pop_front() else {
                 let recovered = Self::of(found);
                 let facts = format!(

@@ -73,6 +73,10 @@ pub(crate) enum Exemption {
     /// unknown, or for a follower that lost its data, whose progress is about to be reset.
     UnknownMatchIndex,
 
+    /// The checker cannot read the values of a node that has started without one of its value
+    /// files. Until the repair, it compares their checksums, and the responses of that node.
+    UnopenedValueFile,
+
     /// A node that has failed permanently need not converge, and its final state is not checked.
     AbandonedNode,
     /// A node that reaches no other voter counts as isolated, and still takes calls. It asks only

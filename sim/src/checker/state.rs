@@ -3,8 +3,10 @@
 //! store is compared with both.
 
 use crate::checker::access;
+use crate::checker::exemption::Exemption;
 use crate::checker::fingerprint::fingerprint;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
+use crate::disk::lacks_a_file;
 use crate::linearizability::certificate::Effect;
 use crate::linearizability::{Call, Operation, Outcome};
 use crate::model::Model;
@@ -175,6 +177,9 @@ impl Reference {
     /// Checks State Machine Safety: a node has the model's keys at the same index. A large store is
     /// compared in full only at intervals, and otherwise by the keys of its last revision.
     pub(super) fn check_keys(&self, node: NodeId, applied: Index, store: &Store) -> Check {
+        if Exemption::UnopenedValueFile.applies_if(lacks_a_file(store)) {
+            return Ok(());
+        }
         let revision = self.model.state(applied).revision;
         let keys = self.model.keys(revision);
         let is_same = if applied.0.is_multiple_of(1 + keys.len() as u64 / KEYS_PER_SKIPPED_CHECK) {
@@ -211,6 +216,9 @@ impl Reference {
     /// Checks that such a store answers as the model does, also where it relies on indexes that it
     /// has rebuilt.
     pub(super) fn check_answers(&self, node: NodeId, applied: Index, store: &Store) -> Check {
+        if Exemption::UnopenedValueFile.applies_if(lacks_a_file(store)) {
+            return Ok(());
+        }
         let state = self.model.state(applied);
         let (oldest, newest) = (state.compacted.0.max(1), state.revision.0);
         let ranges = [oldest - 1, oldest, oldest.midpoint(newest), newest].map(|revision| {

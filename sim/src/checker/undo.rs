@@ -1,6 +1,7 @@
 //! Compares a node's undo history with the model, beyond what its clients happen to read.
 
-use crate::checker::{Check, Checker, Property, ensure};
+use crate::checker::{Check, Checker, Exemption, Property, ensure};
+use crate::disk::lacks_a_file;
 use crate::sometimes::{Point, Sometimes};
 use crate::undo::UndoDisk;
 use raft_kv_core::bytes::Bytes;
@@ -31,7 +32,9 @@ impl Checker {
     ) -> Check {
         let (model, status) = (&self.reference.model, replica.store_status());
         let (oldest, compacted) = (status.oldest_revision, status.compact_revision);
-        if oldest.max(Revision(1)) >= compacted {
+        if oldest.max(Revision(1)) >= compacted
+            || Exemption::UnopenedValueFile.applies_if(lacks_a_file(replica.store()))
+        {
             return Ok(());
         }
         let since = Revision(disk.random.between(oldest.0.max(1), compacted.0 - 1));

@@ -79,11 +79,14 @@ pub enum Property {
     /// A node's undo history has the changes of the model, and loses none without a fault. An
     /// undo or a revert plans what the model does, and writes only what its preview has shown.
     Undo,
+    /// Value files keep every live value, give up the dead and the purged ones, and are repaired
+    /// while another member has the values.
+    ValueFiles,
 }
 
 impl Property {
     /// All properties, starting with those of Figure 3.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::ElectionSafety,
         Self::LeaderAppendOnly,
         Self::LogMatching,
@@ -117,6 +120,7 @@ impl Property {
         Self::Lock,
         Self::Availability,
         Self::Undo,
+        Self::ValueFiles,
     ];
 }
 
@@ -155,6 +159,7 @@ impl fmt::Display for Property {
             Self::Access => "Access",
             Self::Lock => "Lock",
             Self::Undo => "Undo",
+            Self::ValueFiles => "Value Files",
             Self::Availability => "Availability",
         })
     }

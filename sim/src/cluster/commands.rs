@@ -223,9 +223,10 @@ impl Sim {
         let writes = node.disk.has_writes_in_flight();
         self.idle_disk(index);
         self.coverage.on_crash(self.now, &self.nodes, id, writes);
+        self.interrupt_checkpoint(index);
         let node = &mut self.nodes[index];
         node.clear_memory();
-        node.disk.crash(&mut self.disk_random);
+        node.disk.crash(&mut self.disk_random, &mut self.coverage.sometimes);
         let wake = node.wake.take().map(|(_, key)| key);
         let keys = [node.run.take(), wake, node.synced.take(), node.loaded.take()];
         keys.into_iter().for_each(|key| self.queue.cancel(key));
@@ -477,6 +478,9 @@ impl Sim {
         self.nodes.iter_mut().for_each(|node| node.sync_fails = false);
         self.for_each_node(|_, _| true, Self::reset_clock_rate)?;
         self.release_held_messages();
+        // Corruption heals now, but a node opens its value files only when it starts.
+        self.nodes.iter_mut().for_each(|node| node.disk.rot.clear());
+        self.for_each_node(Self::lacks_value_file, Self::crash)?;
         self.for_each_node(|sim, index| !sim.nodes[index].abandoned, Self::restart)?;
         self.for_each_node(|_, _| true, Self::resume)?;
         if self.options.faults.is_some() && !self.is_recovering {

@@ -5,7 +5,7 @@ use crate::checker::{
     ensure,
 };
 use crate::cluster::Sim;
-use crate::disk::with_rot;
+use crate::disk::{Append, lacks_a_file, with_rot};
 use crate::memory::Memory;
 use crate::network::{Endpoint, Packet};
 use crate::queue::Event;
@@ -17,12 +17,24 @@ use raft_kv_core::config::Config;
 use raft_kv_core::fair::{Holder, Share};
 use raft_kv_core::id::{Index, NodeId, Process};
 use raft_kv_core::raft::{Configuration, Durable, Event as RaftEvent, LogSize, Profile};
-use raft_kv_core::replica::{DiskCapacity, Effects, Input, Replica, UndoInput};
+use raft_kv_core::replica::{Effects, Input, Replica, UndoInput};
 use raft_kv_core::store::Accounts;
 use raft_kv_core::store::undo::UndoTask;
 use raft_kv_core::time::{Instant, UnixTime};
-use raft_kv_core::wal::Snapshot;
+use raft_kv_core::wal::{ReplayError, Snapshot};
 use std::time::Duration;
+
+/// What a starting node measures of its disk for the undo files, in bytes: plenty.
+const UNDO_DISK_BYTES: u64 = 1 << 40;
+
+/// How a starting node applies the committed entries that follow its snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Replay {
+    /// While it loads its state, so that they are never all in memory.
+    WhileLoading,
+    /// Through the replica, which can get a copy of a damaged value that an entry compares.
+    ThroughReplica,
+}
 
 /// A wall clock jumps this often, and by up to twice as much.
 const WALL_CLOCK_JUMP_US: u64 = 500_000;
@@ -31,6 +43,15 @@ impl Sim {
     /// Starts a node from its disk, as the native node does: it reads the data directory, probes
     /// its peers, and becomes a new incarnation if the directory is corrupt or stale.
     pub(super) fn start(&mut self, index: usize) -> Check {
+        let replay = if self.options.native_fast_paths {
+            Replay::WhileLoading
+        } else {
+            Replay::ThroughReplica
+        };
+        self.start_with(index, replay)
+    }
+
+    fn start_with(&mut self, index: usize, replay: Replay) -> Check {
         self.checker.on_true_time(self.now);
         if !self.nodes.iter().any(|node| node.is_up()) {
             self.checker.on_blackout();
@@ -102,10 +123,26 @@ impl Sim {
         let Durable { snapshot, entries, .. } = &recovered.durable;
         let base = snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
         let undo = self.open_undo(index, Index(base + entries.len() as u64));
-        let mut undo_inputs = Vec::from_iter(undo.clone().map(|it| UndoInput::Opened(it.into())));
+        let mut undo_inputs = Vec::new();
+        if let Some(history) = undo.clone() {
+            let space =
+                UndoInput::Space { disk_bytes: UNDO_DISK_BYTES, available_bytes: UNDO_DISK_BYTES };
+            undo_inputs = vec![UndoInput::Opened(history.into()), space];
+        }
         let node = &mut self.nodes[index];
+        // A sole member refuses to start without a value file, so its files always open.
+        let meta = recovered.durable.snapshot.as_ref();
+        if let Some(meta) = meta.filter(|meta| meta.configuration.members.len() > 1)
+            && !node.disk.rot.is_empty()
+        {
+            let snapshot = with_rot(node.disk.rot.clone(), || node.disk.decode_snapshot(meta));
+            let snapshot = snapshot.map_err(|error| cannot_load(node.id, error))?;
+            let lacks_file = lacks_a_file(&snapshot.store);
+            self.coverage.sometimes.hit_if(lacks_file, Point::StartedWithoutValueFile);
+            recovered.snapshot = Some(snapshot);
+        }
         let mut skipped = LogSize::default();
-        if self.options.native_fast_paths {
+        if replay == Replay::WhileLoading {
             skipped = recovered.durable.skip_committed(config.limits.log_keep_bytes);
         }
         if let Some(meta) = recovered.durable.snapshot.as_ref().filter(|_| skipped.entries > 0) {
@@ -124,7 +161,15 @@ impl Sim {
                 empty.meta.configuration = Configuration::initial(&config.initial_members);
                 empty
             });
-            let rebuilt = node.disk.rebuild(saved, meta.last.index, undo, &mut save);
+            let rot = node.disk.rot.clone();
+            let rebuilt =
+                with_rot(rot, || node.disk.rebuild(saved, meta.last.index, undo, &mut save));
+            if let Err(ReplayError::Value(_)) = rebuilt {
+                self.checker.check_damage(node.id)?;
+                self.coverage.sometimes.hit(Point::RestartedForRepair);
+                node.disk.crash(&mut self.disk_random, &mut self.coverage.sometimes);
+                return self.start_with(index, Replay::ThroughReplica);
+            }
             recovered.snapshot = Some(rebuilt.map_err(|error| cannot_load(node.id, error))?);
         }
         if is_checked && let Some(Snapshot { meta, store }) = &recovered.snapshot {
@@ -135,7 +180,8 @@ impl Sim {
         replica.set_skipped(skipped);
         undo_inputs.into_iter().for_each(|it| replica.step(silent_since, Input::Undo(it)));
         if self.options.has_profiles {
-            let name = format!("start-{}", node.starts / 2);
+            let generation = if self.options.profiles_change { node.starts / 2 } else { 0 };
+            let name = format!("start-{generation}");
             replica.step(silent_since, Input::Profile(Profile { name, client_urls: Vec::new() }));
         }
         let (term, last) = (replica.raft().term(), replica.raft().log().last());
@@ -156,6 +202,7 @@ impl Sim {
             node.receive(Input::DiskFull(true));
         }
         self.report_builds(index);
+        (0..self.nodes.len()).for_each(|index| self.report_limits(index));
         self.start_links(index);
         if let Some(snapshot) = recovered.snapshot {
             self.begin_load(index, snapshot);
@@ -177,36 +224,6 @@ impl Sim {
             node.loaded = Some(self.queue.at(self.now + latency, Event::Loaded(node.id)));
         } else if !node.load_hangs {
             node.load(self.now);
-        }
-    }
-
-    /// Tells a node the capacity of every node, as their hellos would, and its own quota.
-    fn report_quotas(&mut self, index: usize) {
-        let Some(capacity) = self.options.store().and_then(|it| it.capacity_bytes) else { return };
-        let bytes = if self.is_recovering { u64::MAX } else { capacity };
-        let quota = self.options.quota_of(self.nodes[index].id).filter(|_| !self.is_recovering);
-        let nodes: Vec<_> = self.nodes.iter().map(|node| (node.id, node.incarnation())).collect();
-        let node = &mut self.nodes[index];
-        let now = node.time(self.now);
-        if let Some(replica) = &mut node.replica {
-            for (id, incarnation) in nodes {
-                // The capacity rises only with a report from every member, even one that is gone.
-                let admitted = replica.raft().configuration().incarnation_of(id);
-                replica.step(
-                    now,
-                    Input::Capacity(
-                        id,
-                        if self.is_recovering { admitted } else { incarnation },
-                        bytes,
-                    ),
-                );
-            }
-            let size = bytes.saturating_add(bytes / 2);
-            // Nodes with odd IDs are short of disk space, so the capacity changes with the quorum.
-            let is_short = node.id.0 % 2 == 1 && !self.is_recovering;
-            let available = if is_short { size - size / 8 } else { size };
-            replica.step(now, Input::DiskCapacity(DiskCapacity { size, available }));
-            replica.step(now, Input::Quota(quota));
         }
     }
 
@@ -236,7 +253,10 @@ impl Sim {
 
     /// Processes some or all of the node's queued inputs, then its timer if `wake` is set.
     pub(super) fn run(&mut self, index: usize, wake: bool) -> Check {
-        self.report_quotas(index);
+        if self.is_recovering {
+            self.nodes[index].disk.end_shortages();
+            self.report_limits(index);
+        }
         self.retain_log(index);
         let node = &mut self.nodes[index];
         if node.is_paused() {
@@ -273,6 +293,7 @@ impl Sim {
             self.checker.is_mid_step = false;
         }
         self.execute_effects(index, Replica::effects_within)?;
+        self.follow_purge(index);
         self.refill_if_needed(index)?;
         self.replace_if_superseded(index)
     }
@@ -287,13 +308,14 @@ impl Sim {
         let now = node.time(self.now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
         let mut effects = take(replica, now, &mut node.memory);
-        while replica.defragment(false) {}
+        while replica.defragment(!node.checkpoints.is_idle()) {}
         self.schedule_reading(index);
         if let Some(recorder) = &mut self.recorder {
             recorder.add(index, &effects);
         }
         self.report(index);
         self.trigger_on_effects(self.nodes[index].id, &effects);
+        self.divert_checkpoint(index, &mut effects);
         let Some(replica) = &self.nodes[index].replica else { return Ok(()) };
         let id = self.nodes[index].id;
         for event in &effects.events {
@@ -328,9 +350,7 @@ impl Sim {
         self.coverage.on_step(&self.nodes, id, self.network.has_cuts(), &effects);
         self.nodes[index].disk.note_commit(self.now, commit);
         if let Some(write) = effects.write {
-            self.idle_disk(index);
-            self.nodes[index].disk.write(write);
-            self.begin_sync(index);
+            self.append(index, Append::Write(Box::new(write)));
         }
         for job in effects.jobs {
             self.coverage.sometimes.hit(Point::JobStarted);
@@ -459,6 +479,13 @@ impl Sim {
         }
     }
 
+    /// Appends to a node's log, and starts a sync unless one is in flight.
+    pub(super) fn append(&mut self, index: usize, work: Append) {
+        self.idle_disk(index);
+        self.nodes[index].disk.append(work);
+        self.begin_sync(index);
+    }
+
     fn begin_sync(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         if node.disk.begin_sync(&mut self.coverage.sometimes) {
@@ -480,16 +507,20 @@ impl Sim {
         }
         let (id, rot) = (node.id, self.rot_of(index));
         let (disk, sometimes) = (&mut self.nodes[index].disk, &mut self.coverage.sometimes);
-        let seq = with_rot(rot, || disk.finish_sync(self.now, sometimes));
-        self.report_save(index);
+        let batch = with_rot(rot, || disk.finish_sync(self.now, sometimes));
         self.counters.syncs += 1;
-        self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Synced(seq));
-        if self.violation.is_none() {
-            self.checker.on_sync(id, seq)?;
+        if let Some(seq) = batch.write {
+            self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Synced(seq));
+            self.coverage.on_sync(id, seq);
         }
-        self.coverage.on_sync(id, seq);
+        if self.violation.is_none() {
+            batch.write.map_or(Ok(()), |seq| self.checker.on_sync(id, seq))?;
+            batch.checkpoint.map_or(Ok(()), |last| self.checker.on_checkpoint_logged(id, last))?;
+        }
+        self.report_checkpoint(index)?;
         self.begin_sync(index);
-        self.deliver(id, Input::Persisted(seq))
+        // Waking the replica is harmless, and lets it see the report of the checkpoint.
+        self.deliver(id, batch.write.map_or(Input::Wake, Input::Persisted))
     }
 }
 

@@ -6,10 +6,11 @@ use crate::cluster::Sim;
 use crate::linearizability::certificate::{Effect, certify};
 use crate::linearizability::{self, Operation};
 use crate::network::Endpoint;
+use crate::node::Node;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
-use raft_kv_core::id::NodeId;
+use raft_kv_core::id::{NodeId, Revision};
 use raft_kv_core::raft::{Goal, Log, Member};
 use raft_kv_core::replica::Replica;
 use raft_kv_core::request::StateCheckResult;
@@ -35,6 +36,7 @@ impl Sim {
             && !self.is_compaction_pending()
             && self.wait().is_none()
             && self.check_store_settled().is_ok()
+            && !self.begin_repair_drill()?
         {
             self.begin_stability_phase()
         } else {
@@ -42,8 +44,8 @@ impl Sim {
         }
     }
 
-    /// Checks what must hold some time after the clients have stopped: every lease has ended, and
-    /// every watch has delivered what its node has applied.
+    /// Checks what must hold some time after the clients have stopped: every lease has ended, every
+    /// watch has delivered what its node has applied, and the members' storage has no work left.
     fn check_store_settled(&self) -> Check {
         for node in &self.nodes {
             let is_settled = !node.is_up() || self.checker.have_watches_caught_up(node.id);
@@ -52,7 +54,16 @@ impl Sim {
             })?;
         }
         let leases = self.leader().map_or(0, |leader| leader.store().lease_count());
-        ensure(leases == 0, Property::Lease, || format!("{leases} abandoned leases never end"))
+        ensure(leases == 0, Property::Lease, || format!("{leases} abandoned leases never end"))?;
+        self.check_repaired()?;
+        self.healthy_members().try_for_each(check_storage_settled)
+    }
+
+    /// The members of the leader's configuration that have not failed permanently.
+    pub(super) fn healthy_members(&self) -> impl Iterator<Item = &Node> {
+        let members = self.leader().map(|leader| &leader.raft().configuration().members);
+        let is_member = move |id| members.is_some_and(|members| members.contains_key(&id));
+        self.nodes.iter().filter(move |node| !node.abandoned && is_member(node.id))
     }
 
     /// A request that a running node has not answered, or else what a client still waits for.
@@ -298,6 +309,26 @@ impl Sim {
         }
         describe_nodes
     }
+}
+
+/// Checks that a node has finished its checkpoints and its purge, and has left no undo file behind.
+fn check_storage_settled(node: &Node) -> Check {
+    let Some(replica) = node.replica() else { return Ok(()) };
+    let id = node.id;
+    ensure(node.checkpoints.is_idle(), Property::ValueFiles, || {
+        format!("node {id} never stops taking checkpoints")
+    })?;
+    ensure(!replica.store_status().values.is_purging, Property::ValueFiles, || {
+        format!("node {id} never completes the purge of {:?}", replica.store().last_purge())
+    })?;
+    let (Some(history), Some((_, disk))) = (replica.undo_history(), &node.undo) else {
+        return Ok(());
+    };
+    let is_unused = |last: &&Revision| history.files().iter().all(|file| file.last() != **last);
+    let unused = disk.files.keys().find(is_unused);
+    ensure(unused.is_none(), Property::Undo, || {
+        format!("node {id} never removes the undo file that ends with {unused:?}")
+    })
 }
 
 #[cfg(test)]

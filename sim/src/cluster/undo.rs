@@ -15,9 +15,9 @@ use std::time::Duration;
 const AUDIT_PPM: u32 = 4_000;
 
 impl Sim {
-    /// Opens the undo history of a starting node. Only seeds with store clients have one.
+    /// Opens the undo history of a starting node. The playground has none.
     pub(super) fn open_undo(&mut self, index: usize, log_end: Index) -> Option<UndoHistory> {
-        self.options.store()?;
+        self.options.storage.as_ref()?;
         let node = &mut self.nodes[index];
         let incarnation = node.incarnation();
         node.undo.take_if(|(owner, _)| *owner != incarnation);
@@ -25,23 +25,30 @@ impl Sim {
         node.undo.get_or_insert_with(new).1.open(log_end, &mut self.coverage.sometimes)
     }
 
-    /// Queues the undo tasks in `effects`. A snapshot makes them all finish at once.
+    /// Queues the undo tasks in `effects`. A snapshot that is part of their write makes them all
+    /// finish at once.
     pub(super) fn start_undo_tasks(&mut self, index: usize, effects: &mut Effects) {
         let node = &mut self.nodes[index];
         let Some((_, undo)) = &mut node.undo else { return };
         let was_idle = undo.tasks.is_empty();
         undo.tasks.extend(effects.undo.drain(..));
         if effects.write.as_ref().is_some_and(|write| write.snapshot.is_some()) {
-            while self.execute_undo_task(index) {}
+            self.finish_undo_tasks(index);
         } else if was_idle {
             self.schedule_undo_task(index);
         }
     }
 
+    /// Executes all of a node's undo tasks, because it is about to log a checkpoint.
+    pub(super) fn finish_undo_tasks(&mut self, index: usize) {
+        while self.execute_undo_task(index) {}
+    }
+
     fn schedule_undo_task(&mut self, index: usize) {
+        let longest = self.checkpoint_max().max(self.options.disk.sync_max);
         let node = &mut self.nodes[index];
         if let Some((_, undo)) = node.undo.as_mut().filter(|(_, undo)| !undo.tasks.is_empty()) {
-            let latency = undo.random.duration(Duration::ZERO, self.options.disk.sync_max);
+            let latency = undo.random.duration(Duration::ZERO, longest);
             self.queue.at(self.now + latency, Event::UndoDone(node.id, node.starts));
         }
     }
@@ -60,6 +67,7 @@ impl Sim {
         let (rot, node) = (self.rot_of(index), &mut self.nodes[index]);
         let Some((_, undo)) = &mut node.undo else { return false };
         let Some(task) = undo.tasks.pop_front() else { return false };
+        undo.is_full = node.disk_is_full;
         for input in with_rot(rot, || undo.execute(task, &mut self.coverage.sometimes)) {
             node.receive(Input::Undo(input));
         }

@@ -14,7 +14,7 @@ use std::time::Duration;
 impl Sim {
     /// Chooses the build of a node that is starting, and tells all nodes, as its hellos would.
     pub(super) fn report_builds(&mut self, index: usize) {
-        if !self.options.has_upgrade && self.options.timing.state_check_interval.is_none() {
+        if self.options.storage.is_none() && !self.options.has_upgrade {
             return;
         }
         let node = &mut self.nodes[index];

@@ -1,9 +1,9 @@
-//! Runs the nodes' jobs on disks that rot, and reports their saves.
+//! Runs the nodes' jobs on disks that rot, and stands in for the backups that find the rot.
 
 use crate::checker::Check;
 use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
-use crate::disk::{Rot, with_rot};
+use crate::disk::{MISSING, Rot, lacks_a_file, with_rot};
 use crate::sometimes::Point;
 use raft_kv_core::error::Error;
 use raft_kv_core::replica::{Effects, Input, Job, Replica, ValueInput};
@@ -17,7 +17,7 @@ impl Sim {
     /// What a node's disk reads wrongly. It heals when the faults end, because the last copy of a
     /// value may have been hit.
     pub(super) fn rot_of(&self, index: usize) -> Rot {
-        if self.is_recovering { Rot::new() } else { self.nodes[index].disk.rot.clone() }
+        self.nodes[index].disk.rot.clone()
     }
 
     /// Runs a job, perhaps after another byte of a value file has rotted.
@@ -39,14 +39,16 @@ impl Sim {
         self.deliver(node.id, Input::JobDone(result))
     }
 
-    fn add_rot(&mut self, index: usize) {
+    /// Flips a bit in one of the node's value files, or loses the whole file.
+    pub(super) fn add_rot(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let Some(replica) = &node.replica else { return };
         let files = Vec::from_iter(replica.store().saved_values().files());
         node.disk.rot.retain(|(file, _)| files.iter().any(|(number, _)| number == file));
         if !files.is_empty() && node.disk.rot.len() < ROT_MAX {
             let (number, file) = self.fetch_random.pick(&files);
-            node.disk.rot.insert((number, self.fetch_random.below(file.length())));
+            let offset = self.fetch_random.below(file.length());
+            node.disk.rot.insert((number, self.fetch_random.pick(&[offset, offset, MISSING])));
             self.checker.on_rot(node.id);
         }
     }
@@ -65,29 +67,23 @@ impl Sim {
         }
     }
 
-    /// Tells a node about the files of the snapshot that its disk has just stored, if any.
-    pub(super) fn report_save(&mut self, index: usize) {
-        let node = &mut self.nodes[index];
-        let (Some((last, files)), Some(replica)) = (node.disk.take_saved(), &mut node.replica)
-        else {
-            return;
+    /// Reads all values from a clone of a node's state, as a backup does, and reports any damage.
+    pub(super) fn back_up_values(&mut self, index: usize) -> Check {
+        let node = &self.nodes[index];
+        let Some(snapshot) = node.replica().and_then(Replica::clone_state) else { return Ok(()) };
+        let Err(damage) = with_rot(self.rot_of(index), || snapshot.store.verify_values()) else {
+            return Ok(());
         };
-        let (store, sometimes) = (replica.store(), &mut self.coverage.sometimes);
-        let is_gone = |file: &(u64, _)| files.files().all(|(number, _)| number != file.0);
-        let mut gone = store.saved_values().files().filter(is_gone).peekable();
-        sometimes.hit_if(gone.peek().is_some(), Point::ValueFileReplaced);
-        let is_rotten = |(number, _)| node.disk.rot.iter().any(|(file, _)| *file == number);
-        let is_repaired = gone.any(is_rotten) && replica.store_status().values.damaged_files > 0;
-        sometimes.hit_if(is_repaired, Point::ValueFileRepaired);
-        drop(gone);
-        sometimes.hit_if(files.purged().0 > 0, Point::HistoryPurged);
-        let input = Input::Values(ValueInput::Saved { last, files });
-        if self.options.store().is_some() {
-            node.receive(input);
-        } else {
-            // An input in the queue would change the runs that the page shows.
-            replica.step(node.clock.read(self.now), input);
-        }
+        self.checker.check_damage(node.id)?;
+        self.deliver(node.id, Input::Values(ValueInput::Damaged(damage)))
+    }
+
+    /// Whether a node has started without one of its value files, and has not repaired it yet.
+    pub(super) fn lacks_value_file(&self, index: usize) -> bool {
+        let node = &self.nodes[index];
+        let loading = node.loading.as_ref().map(|snapshot| &snapshot.store);
+        let mut stores = node.replica().map(Replica::store).into_iter().chain(loading);
+        stores.any(lacks_a_file)
     }
 
     /// Records the coverage points for the values in a node's `effects`, and for its waits.

@@ -28,9 +28,23 @@ pub(super) struct Files {
     pub(super) received: Vec<Bytes>,
     pub(super) spares: Vec<Pages>,
     pub(super) values: ValueFiles,
-    /// The files of the running node's latest save, and the same until it is told of them.
+    /// The files of the running node's latest checkpoint.
     pub(super) saved: Option<SavedValues>,
-    pub(super) unreported: Option<(Index, SavedValues)>,
+    /// That checkpoint, until the node is told of it.
+    pub(super) unreported: Option<Checkpoint>,
+    /// Whether the faults have ended, so that no checkpoint is short of space.
+    pub(super) always_has_room: bool,
+    /// The latest purge that is recorded as complete.
+    pub(super) purged: Index,
+}
+
+/// A local snapshot that has been stored with its value files.
+#[derive(Clone, Debug)]
+pub(crate) struct Checkpoint {
+    /// Its store lists those files.
+    pub(crate) snapshot: Arc<Snapshot>,
+    /// Whether the disk had room for every rewrite.
+    pub(crate) had_room: bool,
 }
 
 /// A snapshot file, which is encoded only when it is read. Most are never read, and an unencoded
@@ -103,22 +117,25 @@ impl Files {
         Ok(replay)
     }
 
-    /// Writes the value files for a local snapshot. Every other save has little room for rewrites.
-    pub(super) fn save_values(&mut self, Snapshot { meta, store }: &mut Snapshot) {
+    /// Writes the value files for a local snapshot. While there are faults, every other one has
+    /// little room for rewrites. Returns whether this one had enough.
+    pub(super) fn save_values(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
         self.saved.iter().for_each(|files| store.adopt_saved(files.clone()));
-        let is_short = meta.last.index.0 % 2 == 1;
-        let free_bytes = if is_short { store.save_bytes() + 1_000 } else { u64::MAX };
+        let has_room = self.always_has_room || meta.last.index.0.is_multiple_of(2);
+        let free_bytes = if has_room { u64::MAX } else { store.save_bytes() + 1_000 };
         store.save_values(&mut self.values, free_bytes).expect("the disk has space");
+        has_room
     }
 
     pub(super) fn execute(&mut self, op: Op) {
         match op {
             Op::StoreSnapshot(mut snapshot) => {
-                self.save_values(&mut snapshot);
+                let had_room = self.save_values(&mut snapshot);
                 let files = self.saved.insert(snapshot.store.saved_values().clone());
                 self.values.on_stored(files);
-                self.unreported = Some((snapshot.meta.last.index, files.clone()));
-                self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.into()));
+                let snapshot: Arc<Snapshot> = snapshot.into();
+                self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.clone()));
+                self.unreported = Some(Checkpoint { snapshot, had_room });
             }
             Op::Receive { offset: 0, bytes } => self.received = vec![bytes],
             Op::Receive { bytes, .. } => self.received.push(bytes),

@@ -6,6 +6,7 @@
 
 use raft_kv_core::blocks::{Damaged, NoSpace, Sealed, Sink};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::store::Store;
 use raft_kv_core::store::values::{MemoryValues, SavedValues, SharedFile, ValueDirectory};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,6 +14,9 @@ use std::sync::Arc;
 
 /// The bytes that read wrongly, each as the number of its file and its offset.
 pub(crate) type Rot = BTreeSet<(u64, u64)>;
+
+/// In place of an offset: no byte of the file can be read.
+pub(crate) const MISSING: u64 = u64::MAX;
 
 thread_local! {
     static ROT: RefCell<Rot> = const { RefCell::new(Rot::new()) };
@@ -24,6 +28,12 @@ pub(crate) fn with_rot<T>(rot: Rot, work: impl FnOnce() -> T) -> T {
     let result = work();
     ROT.take();
     result
+}
+
+/// Whether `store` was loaded without one of its files. The simulator cannot read its values then,
+/// not even outside [`with_rot`], until the node has repaired that file.
+pub(crate) fn lacks_a_file(store: &Store) -> bool {
+    store.saved_values().unreadable().next().is_some()
 }
 
 /// The files that are on the disk.
@@ -77,6 +87,9 @@ impl Sealed for File {
     }
 
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+        if ROT.with_borrow(|rot| rot.contains(&(self.number, MISSING))) {
+            return Err(Damaged);
+        }
         let mut read = self.bytes.read(offset, bytes)?;
         let range = (self.number, offset)..(self.number, offset + bytes as u64);
         ROT.with_borrow(|rot| {

@@ -116,7 +116,7 @@ impl Options {
             }
             Focus::Store | Focus::Coordination | Focus::Recovery => {}
         }
-        self.has_upgrade = random.chance(250_000);
+        self.has_upgrade = random.chance(150_000);
         self
     }
 }

@@ -5,8 +5,8 @@ use raft_kv_core::config::{Limits, Retention};
 use raft_kv_core::store::values::ValueLimits;
 use std::time::Duration;
 
-/// Draws the limits of a run. A seed without store clients leaves those of the store and of the
-/// request path at their defaults.
+/// Draws the limits of a run. A seed without store clients leaves those of queries, watches
+/// and the request path at their defaults.
 ///
 /// The result names every field, so that a new limit does not compile until it has its choices.
 /// Give it to `vary!`: another draw from `raft` would change the runs that the page shows.
@@ -57,7 +57,11 @@ pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: boo
         prefetch_keys_min: vary!(prefetch_keys_min: 0),
         backlog_bytes_min: vary!(backlog_bytes_min: 0, 1 << 10),
         log_bytes_max: vary!(log_bytes_max: 2 << 10, 16 << 10),
-        values: if has_store_clients { values(store) } else { default.values },
+        values: if has_store_clients || store.chance(600_000) {
+            values(store)
+        } else {
+            default.values
+        },
         paced_bytes_min: default.paced_bytes_min,
         scrub_pause_min: default.scrub_pause_min,
     }

@@ -2,7 +2,7 @@
 
 use crate::checker::{Check, CheckFailure, Checker, Property, Report, View, ensure};
 use crate::disk::ValueFiles;
-use crate::options::{FuzzOptions, limits};
+use crate::options::{FuzzOptions, ROOMY_BYTES, limits};
 use crate::random::{Random, mix};
 use crate::sometimes::{Point, Sometimes};
 use crate::undo::UndoDisk;
@@ -39,7 +39,7 @@ pub(super) struct Driver<'a> {
     config: Config,
     undo: UndoDisk,
     values: ValueFiles,
-    capacity_bytes: Option<u64>,
+    capacity_bytes: u64,
     quota_bytes: Option<u64>,
     cluster_version_max: u32,
     last_reply: Option<Reply>,
@@ -83,9 +83,9 @@ impl<'a> Driver<'a> {
             undo: UndoDisk::new(config.seed, incarnation),
             values: ValueFiles::default(),
             config,
-            capacity_bytes: random.chance(300_000).then_some(tight),
+            capacity_bytes: if random.chance(300_000) { tight } else { ROOMY_BYTES },
             quota_bytes: random.chance(150_000).then_some(tight / 8),
-            cluster_version_max: CLUSTER_VERSION_MAX - random.pick(&[0, 0, 1]),
+            cluster_version_max: CLUSTER_VERSION_MAX - u32::from(random.chance(150_000)),
             last_reply: None,
             trace,
         }
@@ -111,12 +111,10 @@ impl<'a> Driver<'a> {
         if let Some(history) = self.undo.open(self.replica.applied_index(), &mut self.sometimes) {
             self.replica.step(self.now, Input::Undo(UndoInput::Opened(history.into())));
         }
-        if let Some(bytes) = self.capacity_bytes {
-            self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, bytes));
-            let size = bytes + bytes / 8;
-            self.replica
-                .step(self.now, Input::DiskCapacity(DiskCapacity { size, available: size }));
-        }
+        let memory_bytes = self.capacity_bytes;
+        let size = memory_bytes + memory_bytes / 8;
+        self.replica.step(self.now, Input::Capacity(NODE, self.config.incarnation, memory_bytes));
+        self.replica.step(self.now, Input::DiskCapacity(DiskCapacity { size, available: size }));
         self.replica.step(self.now, Input::Quota(self.quota_bytes));
         if let Some(snapshot) = snapshot {
             self.replica.step(self.now, Input::SnapshotLoaded(Box::new(snapshot)));

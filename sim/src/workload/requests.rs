@@ -5,6 +5,7 @@
 mod boundaries;
 mod bulk;
 
+use crate::disk::lacks_a_file;
 use crate::model::contains;
 use crate::model::validity::conflict;
 use crate::options::{FuzzOptions, TTL_MAX};
@@ -186,7 +187,8 @@ impl<'a> Generator<'a> {
         };
         let relation = self.random.pick(&[Equal, NotEqual, Greater, Less]);
         let keys = self.keys();
-        let item = self.store.get(keys.start()).filter(|_| self.one_in(2));
+        let item = if lacks_a_file(self.store) { None } else { self.store.get(keys.start()) };
+        let item = item.filter(|_| self.one_in(2));
         Compare { keys, relation, target: item.map_or(target, |item| self.target_near(item)) }
     }
 

@@ -60,6 +60,12 @@ impl Store {
         live
     }
 
+    /// The total length of the large values that any version uses, in bytes. It visits every
+    /// version.
+    pub fn live_value_bytes(&self) -> u64 {
+        total_bytes(&self.live_values())
+    }
+
     /// An upper bound on what a save has to write, in bytes.
     pub fn save_bytes(&self) -> u64 {
         self.index_bytes() + self.unsaved_bytes()

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// The interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// When a batch ends, unless a seed fails first.
+/// When a batch ends, unless a failing seed ends it first.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
     /// After this many seeds.
@@ -28,8 +28,9 @@ pub(crate) struct Batch {
     pub(crate) seeds: u64,
     pub(crate) counters: Counters,
     pub(crate) rates: Rates,
-    /// The failed seeds. The first failure ends the batch, so only concurrent runs can add more.
+    /// The failed seeds. Unless the batch keeps going, only concurrent runs can add a second one.
     pub(crate) failed: BTreeMap<u64, Failure>,
+    keeps_going: bool,
     next: u64,
     started_seeds: u64,
     started: Instant,
@@ -44,6 +45,7 @@ impl Batch {
             started_seeds: 0,
             rates: Rates::default(),
             failed: BTreeMap::new(),
+            keeps_going: false,
             next: seed_from,
             started: Instant::now(),
             progress_at: Instant::now() + PROGRESS_INTERVAL,
@@ -58,14 +60,16 @@ impl Batch {
     }
 
     /// Runs the seeds from `seed_from` on, or only those with `focus`.
-    /// `scenario_for` builds the run for a seed.
+    /// `scenario_for` builds the run for a seed. If the batch `keeps_going`, it prints each failure
+    /// at once instead of ending.
     pub(crate) fn run(
         seed_from: u64,
         until: Until,
         focus: Option<Focus>,
+        keeps_going: bool,
         scenario_for: fn(u64) -> Scenario,
     ) -> Self {
-        let batch = Mutex::new(Self::new(seed_from));
+        let batch = Mutex::new(Self { keeps_going, ..Self::new(seed_from) });
         let lock = || batch.lock().expect("no worker panics while it holds the lock");
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
         quietly(|| {
@@ -88,7 +92,7 @@ impl Batch {
             Until::Seeds(seeds) => self.started_seeds >= seeds,
             Until::Minutes(minutes) => self.started.elapsed() >= Duration::from_secs(60 * minutes),
         };
-        if is_over || !self.failed.is_empty() {
+        if is_over || !(self.keeps_going || self.failed.is_empty()) {
             return None;
         }
         let seed = (self.next..).find(|seed| focus.is_none_or(|it| it == Focus::of(*seed)))?;
@@ -100,7 +104,12 @@ impl Batch {
         self.seeds += 1;
         self.counters.add(&outcome.counters);
         self.rates.add(&outcome.sometimes);
-        self.failed.extend(outcome.failure.map(|failure| (seed, failure)));
+        if let Some(failure) = outcome.failure {
+            if self.keeps_going {
+                println!("seed {seed}: {failure}");
+            }
+            self.failed.insert(seed, failure);
+        }
         if Instant::now() >= self.progress_at {
             self.progress_at = Instant::now() + PROGRESS_INTERVAL;
             eprintln!("{self}");

@@ -29,6 +29,7 @@ compares the store with the model in a standalone run, without a cluster.
   --beyond        allow data loss on a majority, after which the cluster must halt
   --points        print how many seeds of a batch reached each coverage point
   --brief         for a failing batch: print only the seed and the failure, without shrinking
+  --keep-going    go on after a failing seed of a batch; print each failure, without shrinking
   --help          print this help
 
 The first failing seed ends the batch and is shrunk to fewer commands, nodes, clients and kinds of
@@ -57,6 +58,7 @@ struct Args {
     beyond: bool,
     points: bool,
     brief: bool,
+    keep_going: bool,
     help: bool,
 }
 
@@ -88,7 +90,8 @@ fn main() -> ExitCode {
         }
         (None, Some(scenario), None) => run_one(scenario, &args),
         (None, None, Some(until)) if !args.trace && !args.json => {
-            let batch = Batch::run(args.seed_from, until, args.focus, scenario_for);
+            let batch =
+                Batch::run(args.seed_from, until, args.focus, args.keep_going, scenario_for);
             if let Some((seed, failure)) = batch.failed.first_key_value().filter(|_| args.brief) {
                 println!("seed {seed}: {failure}");
                 return ExitCode::FAILURE;
@@ -131,6 +134,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
             "--trace" => args.trace = true,
             "--json" => args.json = true,
             "--beyond" => args.beyond = true,
+            "--keep-going" => args.keep_going = true,
             "--brief" => args.brief = true,
             "--points" => args.points = true,
             "--help" | "-h" => args.help = true,
@@ -194,11 +198,10 @@ fn print_trace(scenario: &Scenario) -> std::io::Result<()> {
 
 fn summarize(batch: &Batch, scenario_for: fn(u64) -> Scenario, args: &Args) -> ExitCode {
     let Args { points, beyond, brief, focus, .. } = *args;
-    let mut passed = true;
-    if let Some((seed, failure)) = batch.failed.first_key_value() {
+    let mut passed = batch.failed.is_empty();
+    if let Some((seed, failure)) = batch.failed.first_key_value().filter(|_| !args.keep_going) {
         eprintln!("seed {seed} has the focus {}", Focus::of(*seed));
         report(&scenario_for(*seed), failure, true);
-        passed = false;
     }
     if points {
         Point::ALL.iter().for_each(|point| println!("{}", describe_rate(batch, *point)));

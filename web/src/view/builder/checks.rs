@@ -115,6 +115,7 @@ const GROUPS: [(&str, &[Property]); 7] = [
             Property::Lease,
             Property::Access,
             Property::Undo,
+            Property::ValueFiles,
         ],
     ),
     (
@@ -216,6 +217,7 @@ fn status(property: Property, sim: &Sim) -> Status {
         | Property::Stability
         | Property::Availability
         | Property::Undo
+        | Property::ValueFiles
         | Property::Lock
         | Property::NoLoss
         | Property::Determinism => Status::TestsOnly,
@@ -259,6 +261,7 @@ fn description(property: Property) -> &'static str {
         Property::Lease => "A lease expires on time, and never early.",
         Property::Access => "Users can do exactly what their permissions allow.",
         Property::Lock => "A lock has one holder, however its calls are canceled or retried.",
+        Property::ValueFiles => "Files keep every live value, and give up the dead ones.",
         Property::Undo => "A node keeps every compacted change, or says how far back it reaches.",
         Property::Availability => "While a majority is healthy, one sick node blocks no client.",
     }

@@ -1,0 +1,76 @@
+//! Checks what a checkpoint leaves in a node's value files: every live value, few dead ones, and
+//! none that a purge has removed.
+
+use crate::checker::{Check, CheckFailure, Checker, Property, ensure};
+use crate::disk::Checkpoint;
+use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::id::{Index, NodeId, Revision};
+use raft_kv_core::store::Store;
+use raft_kv_core::store::values::ValueLimits;
+
+impl Checker {
+    /// Checks a checkpoint that `node` has stored under these `limits`.
+    pub(crate) fn check_checkpoint(
+        &self,
+        node: NodeId,
+        checkpoint: &Checkpoint,
+        limits: ValueLimits,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        let store = &checkpoint.snapshot.store;
+        let last = checkpoint.snapshot.meta.last;
+        let files = store.saved_values();
+        let stored_bytes = files.value_bytes();
+
+        // A file is rewritten once more than half of it is dead, unless it cannot be read.
+        if checkpoint.had_room && !files.needs_save() && !self.rotten.contains(&node) {
+            let live_bytes = store.live_value_bytes();
+            ensure(stored_bytes <= 2 * live_bytes, Property::ValueFiles, || {
+                format!(
+                    "the checkpoint {last} of node {node} keeps {stored_bytes} bytes of values, of \
+                     which only {live_bytes} are live"
+                )
+            })?;
+        }
+
+        let purge = files.purged();
+        if purge > Index(0) {
+            sometimes.hit(Point::HistoryPurged);
+            let purged_at = self.reference.model.state(purge).revision;
+            let allowed_bytes = self.value_bytes_since(purged_at, store.revision(), limits);
+            ensure(stored_bytes <= allowed_bytes, Property::ValueFiles, || {
+                format!(
+                    "the checkpoint {last} of node {node} completes the purge of entry {purge}, \
+                     but keeps {stored_bytes} bytes of values, where {allowed_bytes} were not purged"
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a node which cannot read a value has had a fault that explains it.
+    pub(crate) fn check_damage(&self, node: NodeId) -> Check {
+        ensure(self.rotten.contains(&node), Property::ValueFiles, || {
+            format!("node {node} cannot read a value, although its disk is intact")
+        })
+    }
+
+    /// The total length of the large values that were current at revision `first`, or were written
+    /// after it and up to revision `last`.
+    fn value_bytes_since(&self, first: Revision, last: Revision, limits: ValueLimits) -> u64 {
+        let model = &self.reference.model;
+        let changes = (first.next().0..=last.0).flat_map(|number| model.changes(Revision(number)));
+        let items = model.keys(first).values().chain(changes.map(|change| &change.item));
+        let lengths = items.map(|item| item.value.as_ref().map_or(0, |value: &Bytes| value.len()));
+        lengths.filter(|length| *length > limits.inline_bytes_max).sum::<usize>() as u64
+    }
+}
+
+/// Checks that the files of `node` have every value of `store`, which it has read from its disk.
+pub(super) fn check_readable(node: NodeId, store: &Store) -> Check {
+    store.verify_values().map_err(|damage| CheckFailure {
+        property: Property::ValueFiles,
+        facts: format!("the snapshot of node {node} lacks a value: {damage}"),
+    })
+}
