@@ -17,6 +17,7 @@ mod repair_drill;
 mod scripted_clients;
 mod sick_node;
 mod stability;
+mod startup;
 mod storage;
 mod targeted;
 mod telemetry;

@@ -42,7 +42,7 @@ impl Checker {
             ensure(stored_bytes <= allowed_bytes, Property::ValueFiles, || {
                 format!(
                     "the checkpoint {last} of node {node} completes the purge of entry {purge}, \
-                     but keeps {stored_bytes} bytes of values, where {allowed_bytes} were not purged"
+                     but keeps {stored_bytes} bytes of values, of which {allowed_bytes} may stay"
                 )
             })?;
         }

@@ -1,232 +1,27 @@
-//! The simulated node driver: starts replicas, feeds them inputs and executes their effects.
+//! The simulated driver of a running node: feeds the replica its inputs, and executes its effects.
 
-use crate::checker::{
-    Check, CheckFailure, Exemption, Property, View, check_foreign_leader, check_quorum_active,
-    ensure,
-};
+use crate::checker::{Check, Exemption, Property, View, check_quorum_active, ensure};
 use crate::cluster::Sim;
-use crate::disk::{Append, lacks_a_file, with_rot};
-use crate::memory::Memory;
+use crate::cluster::startup::cannot_load;
+use crate::disk::{Append, with_rot};
 use crate::network::{Endpoint, Packet};
 use crate::queue::Event;
 use crate::random::mix;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::fuzz_client::FuzzClient;
-use raft_kv_core::config::Config;
 use raft_kv_core::fair::{Holder, Share};
-use raft_kv_core::id::{Index, NodeId, Process};
-use raft_kv_core::raft::{Configuration, Durable, Event as RaftEvent, LogSize, Profile};
-use raft_kv_core::replica::{Effects, Input, Replica, UndoInput};
+use raft_kv_core::id::NodeId;
+use raft_kv_core::raft::Event as RaftEvent;
+use raft_kv_core::replica::{Effects, Input, Replica};
 use raft_kv_core::store::Accounts;
-use raft_kv_core::store::undo::UndoTask;
 use raft_kv_core::time::{Instant, UnixTime};
-use raft_kv_core::wal::{ReplayError, Snapshot};
 use std::time::Duration;
-
-/// What a starting node measures of its disk for the undo files, in bytes: plenty.
-const UNDO_DISK_BYTES: u64 = 1 << 40;
-
-/// How a starting node applies the committed entries that follow its snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Replay {
-    /// While it loads its state, so that they are never all in memory.
-    WhileLoading,
-    /// Through the replica, which can get a copy of a damaged value that an entry compares.
-    ThroughReplica,
-}
 
 /// A wall clock jumps this often, and by up to twice as much.
 const WALL_CLOCK_JUMP_US: u64 = 500_000;
 
 impl Sim {
-    /// Starts a node from its disk, as the native node does: it reads the data directory, probes
-    /// its peers, and becomes a new incarnation if the directory is corrupt or stale.
-    pub(super) fn start(&mut self, index: usize) -> Check {
-        let replay = if self.options.native_fast_paths {
-            Replay::WhileLoading
-        } else {
-            Replay::ThroughReplica
-        };
-        self.start_with(index, replay)
-    }
-
-    fn start_with(&mut self, index: usize, replay: Replay) -> Check {
-        self.checker.on_true_time(self.now);
-        if !self.nodes.iter().any(|node| node.is_up()) {
-            self.checker.on_blackout();
-        }
-        if self.is_file_damaged() {
-            self.nodes[index].disk.damage_retired(&mut self.fetch_random);
-        }
-        self.nodes[index].disk.value_limits = self.options.limits_of(self.nodes[index].id).values;
-        let node = &self.nodes[index];
-        let found = match node.disk.read() {
-            Err(error) if node.disk.is_corrupt() => {
-                self.coverage.sometimes.hit(Point::CorruptionDetected);
-                return self.start_new_incarnation(index, &error);
-            }
-            Err(error) => {
-                let facts = format!("after a crash, node {} cannot start: {error}", node.id);
-                return Err(CheckFailure { property: Property::Recovery, facts });
-            }
-            Ok(_) if self.atlas().is_stale_start_detected(index, node.disk.starts() + 1) => {
-                return self.start_new_incarnation(index, Process::OLDER_COPY);
-            }
-            Ok(found) => found,
-        };
-        let (serves_old_entries, node) = (self.serves_old_entries(), &mut self.nodes[index]);
-        self.coverage.sometimes.hit_if(node.disk.is_corrupt(), Point::CorruptionHarmless);
-        let mut recovered = node.disk.open(self.now, found, &mut self.coverage.sometimes);
-        if recovered.has_stale_record {
-            let facts = format!("node {} has a torn write that could reappear", node.id);
-            return Err(CheckFailure { property: Property::Recovery, facts });
-        }
-        self.counters.torn_tails += u64::from(recovered.torn);
-        let is_checked = self.violation.is_none();
-        let restart =
-            is_checked.then(|| self.checker.on_start(node.id, &recovered.durable)).transpose()?;
-        node.starts += 1;
-        node.clock = node.clock.restarted(self.now, self.clocks.origin(self.now));
-        if let Some(restart) = restart {
-            self.coverage.on_start(self.now, node, &recovered.durable, restart);
-        }
-        if !serves_old_entries {
-            recovered.durable.earlier_terms.clear();
-        }
-        let restores_commit = self.options.restores_commit;
-        if !restores_commit {
-            recovered.durable.commit = Index(0);
-        }
-        let config = Config {
-            id: node.id,
-            incarnation: node.incarnation(),
-            initial_members: if node.disk.is_initial_member() {
-                self.members.clone()
-            } else {
-                Vec::new()
-            },
-            bootstrap_delay: None,
-            is_restored: false,
-            no_duplicates: self.options.network.no_duplicates,
-            seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),
-            extensions: self.options.extensions,
-            timing: self.options.timing.clone(),
-            limits: self.options.limits_of(node.id),
-        };
-        let now = node.clock.read(self.now);
-        let silent_since = if self.options.native_fast_paths {
-            config.timing.election_timer_start(recovered.durable.hard_state.term, now)
-        } else {
-            now
-        };
-        let Durable { snapshot, entries, .. } = &recovered.durable;
-        let base = snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
-        let undo = self.open_undo(index, Index(base + entries.len() as u64));
-        let mut undo_inputs = Vec::new();
-        if let Some(history) = undo.clone() {
-            let space =
-                UndoInput::Space { disk_bytes: UNDO_DISK_BYTES, available_bytes: UNDO_DISK_BYTES };
-            undo_inputs = vec![UndoInput::Opened(history.into()), space];
-        }
-        let node = &mut self.nodes[index];
-        // A sole member refuses to start without a value file, so its files always open.
-        let meta = recovered.durable.snapshot.as_ref();
-        if let Some(meta) = meta.filter(|meta| meta.configuration.members.len() > 1)
-            && !node.disk.rot.is_empty()
-        {
-            let snapshot = with_rot(node.disk.rot.clone(), || node.disk.decode_snapshot(meta));
-            let snapshot = snapshot.map_err(|error| cannot_load(node.id, error))?;
-            let lacks_file = lacks_a_file(&snapshot.store);
-            self.coverage.sometimes.hit_if(lacks_file, Point::StartedWithoutValueFile);
-            recovered.snapshot = Some(snapshot);
-        }
-        let mut skipped = LogSize::default();
-        if replay == Replay::WhileLoading {
-            skipped = recovered.durable.skip_committed(config.limits.log_keep_bytes);
-        }
-        if let Some(meta) = recovered.durable.snapshot.as_ref().filter(|_| skipped.entries > 0) {
-            self.coverage.sometimes.hit(Point::StateRebuilt);
-            let mut save = |write| {
-                let (points, task) =
-                    (&mut self.coverage.sometimes, UndoTask::Write(Box::new(write)));
-                points.hit(Point::UndoWrittenAtStart);
-                let (_, disk) = node.undo.as_mut().expect("the node has an undo history");
-                undo_inputs.extend(disk.execute(task, points));
-            };
-            let saved = recovered.snapshot.unwrap_or_else(|| {
-                // These members may know each other's incarnations from the start. Then no entry
-                // admits them, and the rebuild would keep no undo history (seed 82008204).
-                let mut empty = Snapshot::default();
-                empty.meta.configuration = Configuration::initial(&config.initial_members);
-                empty
-            });
-            let rot = node.disk.rot.clone();
-            let rebuilt =
-                with_rot(rot, || node.disk.rebuild(saved, meta.last.index, undo, &mut save));
-            if let Err(ReplayError::Value(_)) = rebuilt {
-                self.checker.check_damage(node.id)?;
-                self.coverage.sometimes.hit(Point::RestartedForRepair);
-                node.disk.crash(&mut self.disk_random, &mut self.coverage.sometimes);
-                return self.start_with(index, Replay::ThroughReplica);
-            }
-            recovered.snapshot = Some(rebuilt.map_err(|error| cannot_load(node.id, error))?);
-        }
-        if is_checked && let Some(Snapshot { meta, store }) = &recovered.snapshot {
-            self.checker.on_snapshot_read(node.id, meta.last.index, store)?;
-        }
-        let mut replica = Replica::restore(config, recovered.durable, silent_since)
-            .map_err(|error| cannot_load(node.id, error))?;
-        replica.set_skipped(skipped);
-        undo_inputs.into_iter().for_each(|it| replica.step(silent_since, Input::Undo(it)));
-        if self.options.has_profiles {
-            let generation = if self.options.profiles_change { node.starts / 2 } else { 0 };
-            let name = format!("start-{generation}");
-            replica.step(silent_since, Input::Profile(Profile { name, client_urls: Vec::new() }));
-        }
-        let (term, last) = (replica.raft().term(), replica.raft().log().last());
-        self.trace.record(
-            self.now,
-            Some(Endpoint::Node(node.id)),
-            TraceEvent::Started { term, last },
-        );
-        if is_checked && restores_commit && self.checker.knows_cluster_incarnation(node.id) {
-            check_foreign_leader(&replica, silent_since)?;
-        }
-        node.replica = Some(replica);
-        let capacities = [Some(4 << 10), Some(64 << 10), None];
-        let capacity = capacities[(mix(self.options.seed ^ node.starts << 32) % 3) as usize];
-        let has_store_clients = self.options.store().is_some_and(|store| store.clients > 0);
-        node.memory = Memory::new(capacity.filter(|_| has_store_clients), FuzzClient::owns);
-        if node.disk_is_full {
-            node.receive(Input::DiskFull(true));
-        }
-        self.report_builds(index);
-        (0..self.nodes.len()).for_each(|index| self.report_limits(index));
-        self.start_links(index);
-        if let Some(snapshot) = recovered.snapshot {
-            self.begin_load(index, snapshot);
-        }
-        self.run(index, false)
-    }
-
-    /// Gives a node its snapshot, at once or after a random delay.
-    fn begin_load(&mut self, index: usize, mut snapshot: Snapshot) {
-        let (node, load_max) = (&mut self.nodes[index], self.options.load_max);
-        node.disk.spill(&mut snapshot, &mut self.coverage.sometimes);
-        self.coverage.sometimes.hit_if(node.loading.is_some(), Point::LoadedObsoleteSnapshot);
-        self.queue.cancel(node.loaded.take());
-        // An earlier load may finish just before it is cancelled.
-        node.load(self.now);
-        node.loading = Some(snapshot);
-        if !load_max.is_zero() && !node.load_hangs {
-            let latency = self.disk_random.duration(Duration::ZERO, load_max);
-            node.loaded = Some(self.queue.at(self.now + latency, Event::Loaded(node.id)));
-        } else if !node.load_hangs {
-            node.load(self.now);
-        }
-    }
-
     /// Queues an input for a node, which processes it at once or after a random batching delay.
     pub(super) fn deliver(&mut self, node: NodeId, input: Input) -> Check {
         let index = self.index_of(node);
@@ -522,9 +317,4 @@ impl Sim {
         // Waking the replica is harmless, and lets it see the report of the checkpoint.
         self.deliver(id, batch.write.map_or(Input::Wake, Input::Persisted))
     }
-}
-
-fn cannot_load(node: NodeId, error: impl std::fmt::Display) -> CheckFailure {
-    let facts = format!("node {node} cannot load its state: {error}");
-    CheckFailure { property: Property::Recovery, facts }
 }

@@ -1,0 +1,271 @@
+//! Starts a simulated node from its disk, in the steps of a real one: it opens the data directory
+//! and the undo history, rebuilds its state from the snapshot and the log, and restores its Raft.
+
+use crate::checker::{Check, CheckFailure, Property, check_foreign_leader};
+use crate::cluster::Sim;
+use crate::disk::{Found, Recovered, lacks_a_file, with_rot};
+use crate::memory::Memory;
+use crate::network::Endpoint;
+use crate::queue::Event;
+use crate::random::mix;
+use crate::sometimes::Point;
+use crate::trace::TraceEvent;
+use crate::workload::fuzz_client::FuzzClient;
+use raft_kv_core::config::Config;
+use raft_kv_core::id::{Index, NodeId, Process};
+use raft_kv_core::raft::{Configuration, Durable, LogSize, Profile};
+use raft_kv_core::replica::{Input, Replica, UndoInput};
+use raft_kv_core::store::undo::{UndoHistory, UndoTask};
+use raft_kv_core::wal::{ReplayError, Snapshot};
+use std::time::Duration;
+
+/// What a starting node measures of its disk for the undo files, in bytes: plenty.
+const UNDO_DISK_BYTES: u64 = 1 << 40;
+
+/// How a starting node applies the committed entries that follow its snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Replay {
+    /// While it loads its state, so that they are never all in memory.
+    WhileLoading,
+    /// Through the replica, which can get a copy of a damaged value that an entry compares.
+    ThroughReplica,
+}
+
+/// What a node has prepared for its replica.
+struct Prepared {
+    config: Config,
+    durable: Durable,
+    /// The state that the replica will load, unless it starts from an empty one.
+    snapshot: Option<Snapshot>,
+    /// The committed entries that this state includes, although no stored snapshot does.
+    skipped: LogSize,
+    undo_inputs: Vec<UndoInput>,
+}
+
+impl Sim {
+    /// Starts a node from its disk. It becomes a new incarnation if the directory is corrupt, or if
+    /// a peer knows that it is stale.
+    pub(super) fn start(&mut self, index: usize) -> Check {
+        if self.options.native_fast_paths {
+            self.start_with(index, Replay::WhileLoading)
+        } else {
+            self.start_with(index, Replay::ThroughReplica)
+        }
+    }
+
+    fn start_with(&mut self, index: usize, replay: Replay) -> Check {
+        self.checker.on_true_time(self.now);
+        if !self.nodes.iter().any(|node| node.is_up()) {
+            self.checker.on_blackout();
+        }
+        if self.is_file_damaged() {
+            self.nodes[index].disk.damage_retired(&mut self.fetch_random);
+        }
+        let id = self.nodes[index].id;
+        self.nodes[index].disk.value_limits = self.options.limits_of(id).values;
+        let disk = &self.nodes[index].disk;
+        let found = match disk.read() {
+            Err(error) if disk.is_corrupt() => {
+                self.coverage.sometimes.hit(Point::CorruptionDetected);
+                return self.start_new_incarnation(index, &error);
+            }
+            Err(error) => {
+                let facts = format!("after a crash, node {id} cannot start: {error}");
+                return Err(CheckFailure { property: Property::Recovery, facts });
+            }
+            Ok(_) if self.atlas().is_stale_start_detected(index, disk.starts() + 1) => {
+                return self.start_new_incarnation(index, Process::OLDER_COPY);
+            }
+            Ok(found) => found,
+        };
+        let Recovered { durable, snapshot, .. } = self.open_directory(index, found)?;
+        let base = durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
+        let undo = self.open_undo(index, Index(base + durable.entries.len() as u64));
+        let mut prepared = Prepared {
+            config: self.config_of(index),
+            durable,
+            snapshot,
+            skipped: LogSize::default(),
+            undo_inputs: undo.clone().map(opening_inputs).unwrap_or_default(),
+        };
+        if replay == Replay::WhileLoading {
+            match self.rebuild_state(index, &mut prepared, undo) {
+                Ok(()) => {}
+                Err(ReplayError::Value(_)) => {
+                    self.checker.check_damage(id)?;
+                    self.coverage.sometimes.hit(Point::RestartedForRepair);
+                    let disk = &mut self.nodes[index].disk;
+                    disk.crash(&mut self.disk_random, &mut self.coverage.sometimes);
+                    return self.start_with(index, Replay::ThroughReplica);
+                }
+                Err(error) => return Err(cannot_load(id, error)),
+            }
+        }
+        self.restore_replica(index, prepared)
+    }
+
+    /// Opens the log for writing, counts the start, and checks what the node has recovered.
+    fn open_directory(&mut self, index: usize, found: Found) -> Result<Recovered, CheckFailure> {
+        let serves_old_entries = self.serves_old_entries();
+        let node = &mut self.nodes[index];
+        self.coverage.sometimes.hit_if(node.disk.is_corrupt(), Point::CorruptionHarmless);
+        let mut recovered = node.disk.open(self.now, found, &mut self.coverage.sometimes);
+        if recovered.has_stale_record {
+            let facts = format!("node {} has a torn write that could reappear", node.id);
+            return Err(CheckFailure { property: Property::Recovery, facts });
+        }
+        self.counters.torn_tails += u64::from(recovered.torn);
+        node.starts += 1;
+        node.clock = node.clock.restarted(self.now, self.clocks.origin(self.now));
+        if self.violation.is_none() {
+            let restart = self.checker.on_start(node.id, &recovered.durable)?;
+            self.coverage.on_start(self.now, node, &recovered.durable, restart);
+        }
+        if !serves_old_entries {
+            recovered.durable.earlier_terms.clear();
+        }
+        if !self.options.restores_commit {
+            recovered.durable.commit = Index(0);
+        }
+        // A sole member refuses to start without a value file, so its files always open.
+        if let Some(meta) = &recovered.durable.snapshot
+            && meta.configuration.members.len() > 1
+            && !node.disk.rot.is_empty()
+        {
+            let snapshot = with_rot(node.disk.rot.clone(), || node.disk.decode_snapshot(meta));
+            let snapshot = snapshot.map_err(|error| cannot_load(node.id, error))?;
+            let sometimes = &mut self.coverage.sometimes;
+            sometimes.hit_if(lacks_a_file(&snapshot.store), Point::StartedWithoutValueFile);
+            recovered.snapshot = Some(snapshot);
+        }
+        Ok(recovered)
+    }
+
+    fn config_of(&self, index: usize) -> Config {
+        let node = &self.nodes[index];
+        let initial_members =
+            if node.disk.is_initial_member() { self.members.clone() } else { Vec::new() };
+        Config {
+            id: node.id,
+            incarnation: node.incarnation(),
+            initial_members,
+            bootstrap_delay: None,
+            is_restored: false,
+            no_duplicates: self.options.network.no_duplicates,
+            seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),
+            extensions: self.options.extensions,
+            timing: self.options.timing.clone(),
+            limits: self.options.limits_of(node.id),
+        }
+    }
+
+    /// Takes the committed entries out of the prepared log, and applies them to the prepared state.
+    fn rebuild_state(
+        &mut self,
+        index: usize,
+        prepared: &mut Prepared,
+        undo: Option<UndoHistory>,
+    ) -> Result<(), ReplayError> {
+        prepared.skipped = prepared.durable.skip_committed(prepared.config.limits.log_keep_bytes);
+        let has_skipped = prepared.skipped.entries > 0;
+        let Some(meta) = prepared.durable.snapshot.as_ref().filter(|_| has_skipped) else {
+            return Ok(());
+        };
+        let node = &mut self.nodes[index];
+        let sometimes = &mut self.coverage.sometimes;
+        sometimes.hit(Point::StateRebuilt);
+        let mut save = |write| {
+            sometimes.hit(Point::UndoWrittenAtStart);
+            let (_, disk) = node.undo.as_mut().expect("the node has an undo history");
+            prepared.undo_inputs.extend(disk.execute(UndoTask::Write(Box::new(write)), sometimes));
+        };
+        let stored = prepared.snapshot.take().unwrap_or_else(|| {
+            // These members may know each other's incarnations from the start. Then no entry admits
+            // them, and the rebuild would keep no undo history (seed 82008204).
+            let mut empty = Snapshot::default();
+            empty.meta.configuration = Configuration::initial(&prepared.config.initial_members);
+            empty
+        });
+        let rot = node.disk.rot.clone();
+        let rebuilt = with_rot(rot, || node.disk.rebuild(stored, meta.last.index, undo, &mut save));
+        prepared.snapshot = Some(rebuilt?);
+        Ok(())
+    }
+
+    /// Creates the replica, gives it the inputs of a start, and lets it take its first step.
+    fn restore_replica(&mut self, index: usize, prepared: Prepared) -> Check {
+        let Prepared { config, durable, snapshot, skipped, undo_inputs } = prepared;
+        let node = &mut self.nodes[index];
+        let is_checked = self.violation.is_none();
+        if is_checked && let Some(Snapshot { meta, store }) = &snapshot {
+            self.checker.on_snapshot_read(node.id, meta.last.index, store)?;
+        }
+        let now = node.clock.read(self.now);
+        let silent_since = if self.options.native_fast_paths {
+            config.timing.election_timer_start(durable.hard_state.term, now)
+        } else {
+            now
+        };
+        let mut replica = Replica::restore(config, durable, silent_since)
+            .map_err(|error| cannot_load(node.id, error))?;
+        replica.set_skipped(skipped);
+        undo_inputs.into_iter().for_each(|input| replica.step(silent_since, Input::Undo(input)));
+        if self.options.has_profiles {
+            let generation = if self.options.profiles_change { node.starts / 2 } else { 0 };
+            let name = format!("start-{generation}");
+            replica.step(silent_since, Input::Profile(Profile { name, client_urls: Vec::new() }));
+        }
+        let started =
+            TraceEvent::Started { term: replica.raft().term(), last: replica.raft().log().last() };
+        self.trace.record(self.now, Some(Endpoint::Node(node.id)), started);
+        let knows_cluster = self.checker.knows_cluster_incarnation(node.id);
+        if is_checked && self.options.restores_commit && knows_cluster {
+            check_foreign_leader(&replica, silent_since)?;
+        }
+        node.replica = Some(replica);
+
+        let capacities = [Some(4 << 10), Some(64 << 10), None];
+        let capacity = capacities[(mix(self.options.seed ^ node.starts << 32) % 3) as usize];
+        let has_store_clients = self.options.store().is_some_and(|store| store.clients > 0);
+        node.memory = Memory::new(capacity.filter(|_| has_store_clients), FuzzClient::owns);
+        if node.disk_is_full {
+            node.receive(Input::DiskFull(true));
+        }
+        self.report_builds(index);
+        (0..self.nodes.len()).for_each(|peer| self.report_limits(peer));
+        self.start_links(index);
+        if let Some(snapshot) = snapshot {
+            self.begin_load(index, snapshot);
+        }
+        self.run(index, false)
+    }
+
+    /// Gives a node its snapshot, at once or after a random delay.
+    pub(super) fn begin_load(&mut self, index: usize, mut snapshot: Snapshot) {
+        let (node, load_max) = (&mut self.nodes[index], self.options.load_max);
+        node.disk.spill(&mut snapshot, &mut self.coverage.sometimes);
+        self.coverage.sometimes.hit_if(node.loading.is_some(), Point::LoadedObsoleteSnapshot);
+        self.queue.cancel(node.loaded.take());
+        // An earlier load may finish just before it is cancelled.
+        node.load(self.now);
+        node.loading = Some(snapshot);
+        if !load_max.is_zero() && !node.load_hangs {
+            let latency = self.disk_random.duration(Duration::ZERO, load_max);
+            node.loaded = Some(self.queue.at(self.now + latency, Event::Loaded(node.id)));
+        } else if !node.load_hangs {
+            node.load(self.now);
+        }
+    }
+}
+
+/// What a node tells its replica about the undo history that it has opened.
+fn opening_inputs(history: UndoHistory) -> Vec<UndoInput> {
+    let space = UndoInput::Space { disk_bytes: UNDO_DISK_BYTES, available_bytes: UNDO_DISK_BYTES };
+    vec![UndoInput::Opened(history.into()), space]
+}
+
+/// The failure of a node that cannot load a state from an intact disk.
+pub(super) fn cannot_load(node: NodeId, error: impl std::fmt::Display) -> CheckFailure {
+    let facts = format!("node {node} cannot load its state: {error}");
+    CheckFailure { property: Property::Recovery, facts }
+}
