@@ -130,24 +130,36 @@ impl DataDir {
     }
 
     /// Creates or replaces `path` atomically and durably, with the content that `write` produces.
+    ///
+    /// # Errors
+    /// After an error, `path` may have its old content or the new one, and a crash may still change
+    /// which. The caller must keep whatever either of them refers to.
     pub fn store(
         &self,
         path: &Path,
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<()> {
+        let temporary = self.write_temporary(path, write)?;
+        fs::rename(&temporary, path).inspect_err(|_| _ = fs::remove_file(&temporary))?;
+        self.sync()
+    }
+
+    /// Writes and fsyncs the next content of `path` under a temporary name, and returns that name.
+    /// Recovery deletes such a file without reading it.
+    pub(super) fn write_temporary(
+        &self,
+        path: &Path,
+        write: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> io::Result<PathBuf> {
         self.check_in_place()?;
         let temporary = path.with_added_extension("tmp");
-        let stored = create_private(&temporary).and_then(|mut file| {
+        let written = create_private(&temporary).and_then(|mut file| {
             write(&mut file)?;
-            file.sync_all()?;
-            fs::rename(&temporary, path)
+            file.sync_all()
         });
-        if stored.is_err() {
-            // Free the partial file's space, since the disk may be full.
-            let _ = fs::remove_file(&temporary);
-        }
-        stored?;
-        self.sync()
+        // Free the partial file's space, since the disk may be full.
+        written.inspect_err(|_| _ = fs::remove_file(&temporary))?;
+        Ok(temporary)
     }
 
     /// Records in the identity file that the first segment exists, so that recovery can tell a lost

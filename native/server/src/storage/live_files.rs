@@ -63,11 +63,6 @@ impl LiveFiles {
         Ok(())
     }
 
-    /// Stops tracking a file that the node is about to replace.
-    pub(super) fn forget(&mut self, name: Name) {
-        self.files.retain(|live| live.name != name);
-    }
-
     /// Stops tracking the segments before `first_needed`, and all snapshots except `snapshot`.
     pub(super) fn retire(&mut self, first_needed: u64, snapshot: Option<EntryId>) {
         self.files.retain(|live| match live.name {

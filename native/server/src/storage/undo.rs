@@ -74,7 +74,8 @@ impl UndoQueue {
         let _ = self.0.send(Message::Task(task));
     }
 
-    /// Blocks until all tasks so far are done and reported.
+    /// Blocks until all tasks so far are done and reported, or until one has failed. In that case,
+    /// the node's [`Fatal`] is set before this returns.
     pub(crate) fn wait(&self) {
         let (sender, receiver) = channel();
         drop(self.0.send(Message::Barrier(sender)));
@@ -229,16 +230,17 @@ impl UndoWriter {
         report: impl Fn(UndoInput) + Send + 'static,
         fatal: Fatal,
     ) -> io::Result<JoinHandle<()>> {
-        let run = move || {
-            for message in &tasks.0 {
-                if let Message::Task(task) = message {
-                    self.execute(task)?.into_iter().for_each(&report);
-                }
-            }
-            Ok(())
-        };
         background::spawn("undo", move || {
-            let result: Option<Result<(), (PathBuf, io::Error)>> = fatal.catch_panic(run);
+            // The closure only borrows `tasks`. Dropping them ends every `UndoQueue::wait`, which
+            // must not happen before a failure is known.
+            let result: Option<Result<(), (PathBuf, io::Error)>> = fatal.catch_panic(|| {
+                for message in &tasks.0 {
+                    if let Message::Task(task) = message {
+                        self.execute(task)?.into_iter().for_each(&report);
+                    }
+                }
+                Ok(())
+            });
             if let Some(Err((path, error))) = result {
                 fatal.set(disk_error("write", &path, &error));
             }

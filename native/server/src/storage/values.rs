@@ -1,8 +1,9 @@
 //! A node's [value files](raft_kv_core::store::values), which are named `values-<number>.val`.
 //!
 //! A file is deleted once nothing holds it. Every clone of the store holds its own files, and this
-//! module holds those that the snapshot on disk lists. A backup can therefore read a file that a
+//! module holds those that the committed snapshot lists. A backup can therefore read a file that a
 //! later save has replaced, and a file that a crash has left behind goes after the next start.
+//! Only the writer thread deletes them. It also commits checkpoints, and stops if a commit fails.
 //!
 //! A file is opened for each read, so any number of them takes no descriptors.
 
@@ -38,8 +39,8 @@ struct State {
     last_number: u64,
     /// The files that were there at the start, until it is known which of them are needed.
     found: BTreeMap<u64, Arc<ValueFile>>,
-    /// The files of each snapshot that a restart may load.
-    listed: Vec<SavedValues>,
+    /// The files of the latest checkpoint that this process has committed.
+    committed: SavedValues,
     /// What the driver has yet to pass to the replica.
     reports: Vec<ValueInput>,
 }
@@ -102,15 +103,11 @@ impl ValueFiles {
         *found = listed.files().filter_map(|(number, _)| found.remove_entry(&number)).collect();
     }
 
-    /// Holds the files of a snapshot that has got its name.
-    pub(super) fn on_stored(&self, listed: SavedValues) {
-        self.state().listed.push(listed);
-    }
-
-    /// Holds only the files of the snapshot that the log has durably named.
-    pub(super) fn on_logged(&self, listed: SavedValues) {
-        let state = &mut *self.state();
-        (state.found, state.listed) = (BTreeMap::new(), vec![listed]);
+    /// Holds the files of a snapshot that has been committed, and releases those of the one before.
+    pub(super) fn on_committed(&self, listed: SavedValues) {
+        let mut state = self.state();
+        state.found.clear();
+        state.committed = listed;
     }
 
     /// Takes the files that nothing holds. The caller deletes them.
@@ -172,13 +169,17 @@ impl<F: FnMut(usize) -> bool> Session<'_, F> {
         self.failure.take().unwrap_or_else(|| ErrorKind::StorageFull.into())
     }
 
+    /// Writes a new file durably, and returns its length in bytes.
     fn fill(
         &mut self,
         mut file: File,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
-    ) -> io::Result<()> {
-        let (mut unsynced, mut result) = (0, Ok(()));
+    ) -> io::Result<u64> {
+        let mut length = 0;
+        let mut unsynced = 0;
+        let mut result = Ok(());
         let written = write(&mut |block| {
+            length += block.len() as u64;
             unsynced += block.len();
             result = file.write_all(block);
             // An early fsync delays no later one of the log, but is of no use while the log waits.
@@ -189,7 +190,8 @@ impl<F: FnMut(usize) -> bool> Session<'_, F> {
         });
         result.and(written.map_err(|NoSpace| ErrorKind::StorageFull.into()))?;
         file.sync_all()?;
-        descriptors::retry(|| sync_directory(&self.files.path))
+        descriptors::retry(|| sync_directory(&self.files.path))?;
+        Ok(length)
     }
 }
 
@@ -208,8 +210,8 @@ impl<F: FnMut(usize) -> bool> ValueDirectory for Session<'_, F> {
     ) -> Result<(u64, SharedFile), NoSpace> {
         let created = self.files.create().and_then(|(number, path, file)| {
             // The partial file's space is freed at once, since the disk may be full.
-            self.fill(file, write).inspect_err(|_| _ = fs::remove_file(&path))?;
-            Ok((number, Arc::new(ValueFile::at(path))))
+            let length = self.fill(file, write).inspect_err(|_| _ = fs::remove_file(&path))?;
+            Ok((number, Arc::new(ValueFile { path, length })))
         });
         match created {
             Ok((number, file)) => {

@@ -190,9 +190,9 @@ pub(crate) fn start(
         retired,
         retired_snapshot: None,
         retained_at: Instant::now(),
+        fatal,
     };
-    let thread =
-        thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&fatal))?;
+    let thread = thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run())?;
     Ok((handle, state, thread))
 }
 
@@ -238,10 +238,12 @@ struct Writer {
     retired_snapshot: Option<EntryId>,
     /// When it was last checked that they are needed and have space.
     retained_at: Instant,
+    fatal: Fatal,
 }
 
 impl Writer {
-    fn run(mut self, fatal: &Fatal) {
+    fn run(mut self) {
+        let fatal = self.fatal.clone();
         match fatal.catch_panic(|| self.run_batches()) {
             Some(Ok(())) => self.preallocator.stop(),
             Some(Err(error)) => {
@@ -380,7 +382,8 @@ impl Writer {
     fn append(&mut self, mut write: Write) -> Result<(), Failure> {
         if write.installed.is_some() {
             // A local snapshot in progress is older than the leader's, so it is never logged.
-            self.saves.abandon()?;
+            let abandoned = self.saves.abandon()?;
+            self.preallocator.remove(Vec::from_iter(abandoned));
             self.has_installed = true;
             self.preallocator.end_loan();
         } else if let Some(snapshot) = write.snapshot.take() {
@@ -503,7 +506,7 @@ impl Writer {
         }
         self.wal.on_synced();
         if std::mem::take(&mut self.has_installed) {
-            self.values.on_logged(SavedValues::default());
+            self.values.on_committed(SavedValues::default());
         }
         while self.segments.len() > 1 {
             self.segments.pop_first();

@@ -1,4 +1,15 @@
-//! Saves local snapshots in the background, and writes the chunks of a leader's snapshot.
+//! Saves local snapshots, and writes the chunks of a leader's snapshot.
+//!
+//! A *checkpoint* is a local snapshot together with the value files that it lists. It is saved in
+//! two phases:
+//!
+//! 1. A background thread *prepares* it: new value files, and the snapshot under a temporary name.
+//!    Recovery uses none of these files, so after a failure they can all be deleted.
+//! 2. The writer thread *commits* it, in [`Writer::commit_checkpoint`]. Nothing else changes which
+//!    checkpoint a restart loads, or releases the files of the previous one.
+//!
+//! If a commit fails, a restart may load either checkpoint. The writer then stops, and since it is
+//! the only thread that has value files deleted, the files of both stay.
 
 use super::{Failure, Writer};
 use crate::background;
@@ -17,6 +28,7 @@ use raft_kv_core::wal::snapshot::Encoder;
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -40,18 +52,29 @@ pub(super) struct Saves {
 }
 
 /// A failure returns the snapshot for a retry.
-type Running = JoinHandle<Result<(SnapshotMeta, SavedValues), (Box<Snapshot>, Failure)>>;
+type Running = JoinHandle<Result<Prepared, (Box<Snapshot>, Failure)>>;
+
+/// A checkpoint whose files are durable, but which recovery does not use yet.
+struct Prepared {
+    meta: SnapshotMeta,
+    /// The snapshot file.
+    temporary: PathBuf,
+    /// The value files that it lists.
+    files: SavedValues,
+}
 
 impl Saves {
     pub(super) fn is_idle(&self) -> bool {
         self.running.is_none() && self.waiting.is_none()
     }
 
-    /// Waits for the running save, and forgets all snapshots without logging them.
-    pub(super) fn abandon(&mut self) -> Result<(), Failure> {
+    /// Waits for the running save, and forgets all snapshots without committing them. Returns the
+    /// temporary file that is left to delete, if there is one.
+    pub(super) fn abandon(&mut self) -> Result<Option<PathBuf>, Failure> {
         match std::mem::take(self).running.map(JoinHandle::join) {
-            Some(Ok(Err((_, failure)))) => failure.ignore_if_full(),
-            _ => Ok(()),
+            Some(Ok(Ok(prepared))) => Ok(Some(prepared.temporary)),
+            Some(Ok(Err((_, failure)))) => failure.ignore_if_full().map(|()| None),
+            Some(Err(_)) | None => Ok(None),
         }
     }
 }
@@ -83,13 +106,17 @@ impl Writer {
     pub(super) fn store_received(&mut self, last: EntryId) -> Result<(), Failure> {
         self.sync_received()?;
         self.incoming = None;
+        self.rename_snapshot(&self.dir.incoming_snapshot(), last)
+    }
+
+    /// Durably gives a complete `temporary` file the name of the snapshot that ends with `last`.
+    fn rename_snapshot(&mut self, temporary: &Path, last: EntryId) -> Result<(), Failure> {
         let path = self.dir.snapshot(last);
         let failed = |error| Failure::new(&path, error);
         self.retry_while_full(|Self { dir, .. }| {
-            dir.check_in_place()
-                .and_then(|()| fs::rename(dir.incoming_snapshot(), &path))
-                .map_err(failed)
+            dir.check_in_place().and_then(|()| fs::rename(temporary, &path)).map_err(failed)
         })?;
+        self.live_files.track(Name::Snapshot(last), path.clone()).map_err(failed)?;
         self.dir.sync().map_err(failed)
     }
 
@@ -99,18 +126,16 @@ impl Writer {
         let is_due = |it: &mut (_, Instant)| running.is_none() && it.1 <= Instant::now();
         let Some((mut snapshot, _)) = waiting.take_if(is_due) else { return };
         files.iter().for_each(|files| snapshot.store.adopt_saved(files.clone()));
-        self.live_files.forget(Name::Snapshot(snapshot.meta.last));
         let (dir, allowance) = (self.dir.clone(), self.pacer.register(&snapshot.store));
         let (fsyncs, undo, values) = (self.fsyncs.clone(), self.undo.clone(), self.values.clone());
         let save = move || {
-            match store_snapshot(&dir, &values, &snapshot, &allowance, &fsyncs) {
-                Ok(files) => {
-                    let Snapshot { meta, store } = *snapshot;
+            match prepare_checkpoint(&dir, &values, &snapshot, &allowance, &fsyncs) {
+                Ok(prepared) => {
                     // The store is large, so it is dropped here, off the critical path.
-                    drop((store, allowance));
+                    drop((snapshot, allowance));
                     // Only the log has the compacted changes, until they are in undo files.
                     undo.wait();
-                    Ok((meta, files))
+                    Ok(prepared)
                 }
                 Err(failure) => Err((snapshot, failure)),
             }
@@ -135,24 +160,16 @@ impl Writer {
         self.start_save();
     }
 
-    /// Logs a snapshot whose save has finished, and starts the next. On shutdown, waits for the
+    /// Commits a checkpoint that has been prepared, and starts the next. On shutdown, waits for the
     /// running save instead.
     pub(super) fn poll_snapshot_save(&mut self, is_shutdown: bool) -> Result<(), Failure> {
         let ended = self.saves.running.take_if(|it| is_shutdown || it.is_finished());
         match ended.map(|it| it.join().expect("the snapshot thread does not panic")) {
             None => {}
-            Some(Ok((meta, files))) => {
-                let last = meta.last;
-                let ops = self.wal.append_stored_snapshot(meta);
-                self.execute(ops)?;
-                self.sync()?;
-                self.values.on_logged(files.clone());
-                self.on_save_logged(last, &files)
-                    .map_err(|it| Failure::new(self.dir.path(), it))?;
-                self.saves.files = Some(files.clone());
-                self.report_values(ValueInput::Saved { last: last.index, files });
-                self.preallocator.end_loan();
-            }
+            // The failure may be that of the undo thread. The log then has the only copy of some
+            // compacted changes, and a commit would retire it.
+            Some(Ok(_)) if self.fatal.check().is_err() => {}
+            Some(Ok(prepared)) => self.commit_checkpoint(prepared)?,
             Some(Err((failed, failure))) => {
                 failure.ignore_if_full()?;
                 self.report_values(ValueInput::SaveFailed);
@@ -176,24 +193,44 @@ impl Writer {
         }
         Ok(())
     }
+
+    /// Makes a prepared checkpoint the one that a restart loads.
+    fn commit_checkpoint(&mut self, prepared: Prepared) -> Result<(), Failure> {
+        let Prepared { meta, temporary, files } = prepared;
+        let last = meta.last;
+        // If no entry was applied since the previous checkpoint, both snapshots have the same name,
+        // and the log has that name already. The rename is therefore part of the commit.
+        self.rename_snapshot(&temporary, last)?;
+        let ops = self.wal.append_stored_snapshot(meta);
+        self.execute(ops)?;
+        self.sync()?;
+        self.values.on_committed(files.clone());
+
+        self.on_save_logged(last, &files).map_err(|error| Failure::new(self.dir.path(), error))?;
+        self.saves.files = Some(files.clone());
+        self.report_values(ValueInput::Saved { last: last.index, files });
+        self.preallocator.end_loan();
+        Ok(())
+    }
 }
 
 /// Saves the values, and then writes the snapshot in chunks, so that it is never in memory as a
-/// whole. Returns the files that it lists.
-fn store_snapshot(
+/// whole.
+fn prepare_checkpoint(
     dir: &DataDir,
     values: &ValueFiles,
     snapshot: &Snapshot,
     allowance: &Allowance,
     fsyncs: &Fsyncs,
-) -> Result<SavedValues, Failure> {
+) -> Result<Prepared, Failure> {
     let (path, mut snapshot) = (dir.snapshot(snapshot.meta.last), snapshot.clone());
     let free_bytes = free_and_total_bytes(dir.path()).map_or(u64::MAX, |(free, _)| free);
     let mut session = values.session(|bytes| allowance.advance(bytes));
     let saved = snapshot.store.save_values(&mut session, free_bytes);
     saved.map_err(|_| Failure::new(dir.path(), session.take_failure()))?;
     let files = snapshot.store.saved_values().clone();
-    let stored = dir.store(&path, |file| {
+    let meta = snapshot.meta.clone();
+    let written = dir.write_temporary(&path, |file| {
         let (mut encoder, mut offset) = (Encoder::local(snapshot, CHUNK_BYTES), 0);
         loop {
             let chunk = encoder.chunk(offset).expect("a local snapshot reads no value");
@@ -211,7 +248,6 @@ fn store_snapshot(
             }
         }
     });
-    stored.map_err(|error| Failure::new(&path, error))?;
-    values.on_stored(files.clone());
-    Ok(files)
+    let temporary = written.map_err(|error| Failure::new(&path, error))?;
+    Ok(Prepared { meta, temporary, files })
 }

@@ -145,6 +145,20 @@ fn shutdown_finishes_and_logs_a_snapshot_in_progress() {
     assert_eq!(entries(directory.path()), [0; 0]);
 }
 
+/// If it is the undo thread that has failed, the log has the only copy of the compacted changes.
+#[test]
+fn snapshot_is_not_committed_after_another_thread_has_failed() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut running = Running::start(directory.path());
+    running.fatal.set(NodeError::other("cannot write an undo file".to_owned()));
+    running.disk.write(Write { snapshot: snapshot(1), ..append(1) });
+    running.wait_for(1);
+    drop(running.disk);
+    running.thread.join().unwrap();
+    assert_eq!(snapshot_in(directory.path()), None);
+    assert_eq!(entries(directory.path()), [1]);
+}
+
 #[test]
 fn older_local_snapshot_does_not_override_the_leaders() {
     let directory = tempfile::tempdir().unwrap();
