@@ -268,6 +268,18 @@ pub fn create_empty(path: &Path) -> Result<(), NodeError> {
     if path.exists() { Ok(()) } else { DataDir::create(path).map(drop) }
 }
 
+/// Whether a file, a directory or a link has the name `path`. Unlike [`Path::exists`], this does
+/// not take an error for absence, so a caller may replace or delete data if it returns `false`.
+pub(super) fn is_present(path: &Path) -> io::Result<bool> {
+    match path.symlink_metadata() {
+        Ok(_) => Ok(true),
+        Err(error) => match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Ok(false),
+            _ => Err(error),
+        },
+    }
+}
+
 /// The path of a value file among the node's files in `dir`.
 pub(super) fn value_file(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("values-{number:016x}.val"))

@@ -98,9 +98,13 @@ pub(crate) fn convert(options: &NodeOptions, initial: &InitialCluster) -> Result
 
 /// Whether `dir` has a node's files, other than those of an interrupted conversion.
 fn has_run(dir: &DataDir) -> io::Result<bool> {
-    let Ok(text) = fs::read_to_string(dir.path().join(IDENTITY)) else {
-        let is_marked = dir.path().join(import::RESTORED).exists();
-        return Ok(!is_marked && own_files(dir.path())?.next().is_some());
+    let text = match fs::read_to_string(dir.path().join(IDENTITY)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let is_marked = dir.path().join(import::RESTORED).exists();
+            return Ok(!is_marked && own_files(dir.path())?.next().is_some());
+        }
+        // Any other error must stop the conversion, which deletes the node's files.
+        read => read?,
     };
     Ok(!Identity::decode(&text).is_ok_and(|identity| identity.starts == 0))
 }

@@ -22,7 +22,7 @@ pub(crate) use stored::StoredState;
 
 use crate::error::NodeError;
 use crate::identity::{Identity, IdentityError, VERSION};
-use crate::storage::datadir::{DataDir, io_error, retry_if_full};
+use crate::storage::datadir::{DataDir, io_error, is_present, retry_if_full};
 use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
 use crate::storage::old_entries::FoundLog;
 use crate::storage::{etcd_directory, import, layout, wal_dir};
@@ -107,7 +107,7 @@ pub fn inspect(path: &Path) -> Result<Inspected, NodeError> {
     layout::check(path)?;
     etcd_directory::check(path)?;
     wal_dir::check(&layout::member(path)).map_err(NodeError::identity)?;
-    if layout::member(path).symlink_metadata().is_ok() {
+    if is_present(&layout::member(path)).map_err(|error| io_error("read", path, &error))? {
         Inspected::read(path, root.lock_member()?)
     } else {
         Ok(Inspected::empty(path, Some(root)))

@@ -7,7 +7,7 @@
 
 use crate::error::NodeError;
 use crate::storage::bootstrap_marker::ARCHIVE;
-use crate::storage::datadir::{DataDir, create_directory, io_error, sync_directory};
+use crate::storage::datadir::{DataDir, create_directory, io_error, is_present, sync_directory};
 use crate::storage::layout::{self, MEMBER, SNAP, WAL, member};
 use crate::storage::name::{IDENTITY, Name, own_files};
 use crate::storage::{import, undo, wal_dir};
@@ -89,7 +89,7 @@ pub(super) fn delete_if_empty(aside: &Path) -> bool {
 /// The directory is in use or cannot be written.
 pub(crate) fn settle(path: &Path) -> Result<(), NodeError> {
     wal_dir::finish_move(path)?;
-    if path.join(STAGING).exists() {
+    if is_present(&path.join(STAGING)).map_err(|error| io_error("read", path, &error))? {
         let _lock = DataDir::lock(path)?;
         settle_locked(path).map_err(|error| io_error("write to", path, &error))?;
     }
@@ -98,8 +98,8 @@ pub(crate) fn settle(path: &Path) -> Result<(), NodeError> {
 
 fn settle_locked(path: &Path) -> io::Result<()> {
     let (staging, staged) = (path.join(STAGING), member(&path.join(STAGING)));
-    let is_whole = staged.join(IDENTITY).exists() && import::check_finished(&staging).is_ok();
-    if is_whole && member(path).symlink_metadata().is_err() {
+    let is_whole = is_present(&staged.join(IDENTITY))? && import::check_finished(&staging).is_ok();
+    if is_whole && !is_present(&member(path))? {
         fs::rename(staged, member(path))?;
         sync_directory(path)?;
     }
