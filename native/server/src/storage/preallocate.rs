@@ -144,15 +144,16 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Takes a spare.
+    /// Renames a spare to `segment`.
     ///
     /// The last one is handed out only once it is known whether there is space for another, so that
     /// a full disk is detected in time. This blocks only if segments fill up faster than zeros can
     /// be written.
     ///
     /// # Errors
-    /// `StorageFull` if there is no spare and no space for one, or the error of a failed task.
-    pub(super) fn take(&mut self) -> io::Result<PathBuf> {
+    /// `StorageFull` if there is no spare and no space for one, or the error of a failed task
+    /// or of the rename.
+    pub(super) fn take_as(&mut self, segment: &Path) -> io::Result<()> {
         if self.is_lending && self.ready.len() < SPARES_MIN {
             self.end_loan();
         }
@@ -165,10 +166,14 @@ impl Preallocator {
             self.finish_task(done)?;
             self.schedule();
         }
-        let spare = self.ready.pop().ok_or(io::ErrorKind::StorageFull)?;
+        let spare = self.ready.last().ok_or(io::ErrorKind::StorageFull)?;
+        self.dir.check_in_place()?;
+        // The rename comes first, because the next spare may be created under the same name.
+        fs::rename(spare, segment)?;
+        self.ready.pop();
         self.taken_at = Instant::now();
         self.schedule();
-        Ok(spare)
+        Ok(())
     }
 
     /// Whether the reserve is incomplete and there is no space to refill it.
@@ -199,12 +204,6 @@ impl Preallocator {
     /// Whether there is outstanding work, so that [`Self::poll`] should be called again soon.
     pub(super) fn needs_polling(&self) -> bool {
         self.running.is_some() || !self.obsolete.is_empty() || self.retry_at.is_some()
-    }
-
-    /// Returns a spare that was taken but not used.
-    pub(super) fn put_back(&mut self, spare: PathBuf) {
-        self.ready.push(spare);
-        self.clear_full_if_refilled();
     }
 
     /// Gives the `kept` segments their names as retired ones, recycles or deletes those before
@@ -483,7 +482,7 @@ mod tests {
         let dir = Arc::new(opened.dir);
         create_spare(&dir.spare(1)).unwrap();
         let mut spares = Preallocator::start(&dir, vec![dir.spare(1)]).unwrap();
-        spares.take().unwrap();
+        spares.take_as(&dir.segment(1)).unwrap();
         assert_eq!(spares.ready.len(), 1);
         spares.stop();
     }

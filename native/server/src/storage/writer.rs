@@ -27,7 +27,7 @@ use raft_kv_core::store::values::SavedValues;
 use raft_kv_core::wal::{Op, Wal, Write};
 use saves::Saves;
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -460,9 +460,7 @@ impl Writer {
     fn open(&mut self, number: u64, header: &[u8], bytes: u64) -> Result<(), Failure> {
         let path = self.dir.segment(number);
         let mut open = || {
-            let spare = self.preallocator.take()?;
-            self.dir.check_in_place()?;
-            fs::rename(&spare, &path).inspect_err(|_| self.preallocator.put_back(spare))?;
+            self.preallocator.take_as(&path)?;
             let file = descriptors::retry(|| File::options().write(true).open(&path))?;
             file.write_all_at(header, 0)?;
             // One entry can be larger than a spare. The length must be final before it is tracked.

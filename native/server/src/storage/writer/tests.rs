@@ -7,6 +7,7 @@ use raft_kv_core::raft::{Entry, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot};
+use std::fs;
 use std::io::Write as _;
 
 const VALUE_BYTES: usize = 1 << 20;
