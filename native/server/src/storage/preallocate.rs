@@ -386,7 +386,9 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
         // The node has not depended on a retired segment, so it may be unreadable or gone.
         if !is_retained && path == dir.retired(number) {
             let obsolete = spare.with_added_extension("tmp");
-            done.obsolete.extend(fs::rename(path, &obsolete).ok().map(|()| obsolete));
+            // It must go even if it cannot be renamed, because a purge waits for that.
+            let is_renamed = fs::rename(&path, &obsolete).is_ok();
+            done.obsolete.push(if is_renamed { obsolete } else { path });
             continue;
         }
         if path != spare {
