@@ -7,6 +7,9 @@
 //!
 //! The writes come from runs of a small cluster with fixed seeds. A [sample](sweep) has one run,
 //! and a full sweep 16.
+//!
+//! `images/errors.rs` takes its images from the node's real code instead, after it has made one
+//! file operation fail.
 
 #[path = "common/cluster.rs"]
 mod cluster;
@@ -16,11 +19,20 @@ mod corruption;
 mod crash;
 #[path = "images/directory.rs"]
 mod directory;
+#[cfg(all(feature = "nodes", target_os = "linux", target_env = "gnu"))]
+#[path = "images/errors.rs"]
+mod errors;
+#[cfg(all(feature = "nodes", target_os = "linux", target_env = "gnu"))]
+#[path = "images/faulty_disk.rs"]
+mod faulty_disk;
 #[cfg(feature = "nodes")]
 #[path = "images/native.rs"]
 mod native;
 #[path = "images/recording.rs"]
 mod recording;
+#[cfg(all(feature = "nodes", target_os = "linux", target_env = "gnu"))]
+#[path = "images/syscalls.rs"]
+mod syscalls;
 #[path = "common/tape.rs"]
 mod tape;
 

@@ -90,6 +90,7 @@ pub mod testing {
     pub use crate::net::listener::Listener;
     pub use crate::settings::Settings;
     pub use crate::storage::recovery::{Content, RecoveryError, StoredSnapshot, inspect};
+    pub use crate::storage::standalone::StandaloneStorage;
     pub use crate::transport::PEER_PATH;
     pub use raft_kv_net::clock::Clock;
 }

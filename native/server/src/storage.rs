@@ -31,6 +31,7 @@ pub(crate) mod process;
 pub(crate) mod recovery;
 pub(crate) mod replace;
 pub(crate) mod spool;
+pub(crate) mod standalone;
 pub(crate) mod superseded;
 pub(crate) mod undo;
 pub(crate) mod upload;

@@ -1,0 +1,112 @@
+//! A node's storage without a replica, for tests that choose the writes and checkpoints themselves.
+
+use crate::error::NodeError;
+use crate::fatal::Fatal;
+use crate::identity::Identity;
+use crate::storage::recovery::{self, StoredState};
+use crate::storage::undo::UndoQueue;
+use crate::storage::writer::{self, DiskState, WriterHandle};
+use raft_kv_core::id::WriteSeq;
+use raft_kv_core::raft::SnapshotMeta;
+use raft_kv_core::replica::ValueInput;
+use raft_kv_core::store::values::{SavedValues, ValueLimits};
+use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot, Wal, Write};
+use std::path::Path;
+use std::thread::JoinHandle;
+use tokio::runtime::{self, Runtime};
+use tokio::sync::watch;
+
+/// A data directory with its writer thread. All methods block.
+#[derive(Debug)]
+pub struct StandaloneStorage {
+    writer: WriterHandle,
+    progress: watch::Receiver<DiskState>,
+    thread: JoinHandle<()>,
+    fatal: Fatal,
+    last_write: WriteSeq,
+    /// Only waits for `progress`.
+    runtime: Runtime,
+}
+
+impl StandaloneStorage {
+    /// Creates or recovers the data directory at `path`, as a starting node does.
+    ///
+    /// # Errors
+    /// The directory is corrupt, or cannot be read or written.
+    pub fn open(path: &Path, identity: Identity) -> Result<Self, NodeError> {
+        let runtime = runtime::Builder::new_current_thread().build();
+        let runtime = runtime.map_err(NodeError::cannot_start)?;
+        let recovery::Opened { dir, identity, replayed, log, spares, .. } =
+            recovery::inspect(path)?.open(identity)?;
+        let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
+        let current = replayed.tail.segments.last().map(|(number, _)| *number);
+        let fatal = Fatal::default();
+        let (undo, _) = UndoQueue::new();
+        let fsyncs = Default::default();
+        let (writer, progress, thread) =
+            writer::start(dir, (wal, log), current, spares, 1, fsyncs, undo, fatal.clone())
+                .map_err(NodeError::cannot_start)?;
+        Ok(Self { writer, progress, thread, fatal, last_write: WriteSeq(0), runtime })
+    }
+
+    /// Loads the snapshot that the log names as `meta`, as a sole member does.
+    ///
+    /// # Errors
+    /// The snapshot or one of its value files cannot be read.
+    pub fn load(&self, meta: SnapshotMeta, limits: ValueLimits) -> Result<Snapshot, NodeError> {
+        // The report of an earlier checkpoint would keep its files from being deleted.
+        self.writer.values.take_reports();
+        let mut state = StoredState::of(&self.writer.dir, meta);
+        state.is_sole_member = true;
+        let loaded = state.read(&self.writer.values, limits, || true);
+        loaded.map_err(|error| NodeError::other(format!("cannot load the snapshot: {error:?}")))
+    }
+
+    /// Makes `write` durable. If it has a local snapshot, that checkpoint is only started.
+    ///
+    /// # Errors
+    /// The writer has stopped after a failure.
+    pub fn write(&mut self, write: Write) -> Result<(), NodeError> {
+        self.last_write.0 += 1;
+        self.writer.write(Write { seq: self.last_write, ..write });
+        while self.progress.borrow_and_update().durable < self.last_write {
+            self.wait_for_progress()?;
+        }
+        Ok(())
+    }
+
+    /// Saves `snapshot` as a checkpoint, and returns its value files once it is committed.
+    ///
+    /// # Errors
+    /// The writer has stopped after a failure.
+    pub fn checkpoint(&mut self, snapshot: Snapshot) -> Result<SavedValues, NodeError> {
+        let index = snapshot.meta.last.index;
+        self.write(Write { snapshot: Some(Box::new(snapshot)), ..Write::default() })?;
+        loop {
+            for report in self.writer.values.take_reports() {
+                if let ValueInput::Saved { last, files } = report
+                    && last == index
+                {
+                    return Ok(files);
+                }
+            }
+            self.wait_for_progress()?;
+        }
+    }
+
+    /// Shuts the writer down, and releases the directory.
+    ///
+    /// # Errors
+    /// The writer has failed, before or during the shutdown.
+    pub fn stop(self) -> Result<(), NodeError> {
+        drop(self.writer);
+        let _ = self.thread.join();
+        self.fatal.check()
+    }
+
+    fn wait_for_progress(&mut self) -> Result<(), NodeError> {
+        // The channel closes only when the writer exits, and it sets `fatal` before that.
+        let _ = self.runtime.block_on(self.progress.changed());
+        self.fatal.check()
+    }
+}
