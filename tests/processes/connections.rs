@@ -1,7 +1,7 @@
 //! Invalid and hostile traffic on a node's port. The node reports the error, closes the connection
 //! and keeps serving.
 
-use crate::harness::{Cluster, is_committed, skipped};
+use crate::harness::{Cluster, WAIT_TIMEOUT, is_committed};
 use crate::load::block_on;
 use futures_util::future::{Either, join_all};
 use futures_util::{SinkExt, StreamExt};
@@ -14,12 +14,13 @@ use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::wire::{
     Frame, Hello, Lane, Packet, Part, PeerId, Prefix, VERSION, VERSION_MIN, client_frame_bytes_max,
 };
-use raft_kv_net::websocket::HANDSHAKE_TIMEOUT;
 use raft_kv_server::testing::PEER_PATH;
+use rustix::process::Signal;
 use std::future::ready;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::http::HeaderValue;
 use tokio_tungstenite::tungstenite::{self, Message};
@@ -194,35 +195,27 @@ fn non_http_bytes_and_stalled_handshakes_are_disconnected() {
     assert_still_serving(&cluster);
 }
 
+/// A pending connection also closes when its handshake times out, so this test looks for the
+/// warning that comes with an eviction. `net/limits.rs` tests the slots themselves, without timers.
 #[test]
 fn many_pending_handshakes_neither_block_nor_evict_connections() {
-    let cluster = Cluster::start();
+    let mut cluster = Cluster::start();
     block_on(async {
         for is_upgraded in [false, true] {
-            let began = Instant::now();
-            // If the node ran out of slots, it would evict this oldest connection.
-            let mut first = TcpStream::connect(cluster.address(1)).await.unwrap();
             let pending = (0..200).map(async |_| match is_upgraded {
                 true => Either::Left(dial(cluster.address(1), PEER_PATH).await),
                 false => Either::Right(TcpStream::connect(cluster.address(1)).await.unwrap()),
             });
             let _pending = join_all(pending).await;
             connect_client(cluster.address(1)).await;
-            let _ = first.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await;
-            let mut response = String::new();
-            let _ = first.read_to_string(&mut response).await;
-            if !response.contains(" 200 ") {
-                assert!(
-                    began.elapsed() >= HANDSHAKE_TIMEOUT,
-                    "upgraded: {is_upgraded}: {response}"
-                );
-                skipped(
-                    "pending handshakes: the machine is too busy to open them before they time out",
-                );
-            }
         }
     });
     assert_still_serving(&cluster);
+    cluster.node(1).signal(Signal::TERM);
+    let (_, _, diagnostics) = cluster.wait_for_exit(1);
+    for eviction in ["too many connections", "closing connections of"] {
+        assert!(!diagnostics.concat().contains(eviction), "{diagnostics:#?}");
+    }
 }
 
 #[test]
@@ -295,16 +288,22 @@ fn empty_fragment_flood_is_disconnected_before_and_after_the_handshake() {
             assert!(gets_response(&mut dial(address, path).await, 100, &hello).await, "{path}");
             assert!(!gets_response(&mut dial(address, path).await, 10_000, &hello).await, "{path}");
         }
-        // Valid requests in between do not reset the read limit. It is renewed every 15 seconds,
-        // and 20 of these rounds exceed it twice.
-        let (mut socket, mut responses) = (connect_client(address).await, 0);
-        let began = Instant::now();
-        while gets_response(&mut socket, 100_000, &request(2)).await {
-            responses += 1;
-            if began.elapsed() >= Duration::from_secs(15) {
-                return skipped("flood of fragments: the machine is too busy to exceed the limit");
+        // Valid requests in between do not reset the read limit, which 10 of these rounds exceed.
+        // The node renews the limit only when it sends a ping.
+        let mut socket = connect_client(address).await;
+        let round = [empty_fragments(100_000), fragment(FINAL, &request(2))].concat();
+        let mut responses = 0;
+        let mut responses_since_ping = 0;
+        let _ = socket.get_mut().write_all(&round).await;
+        while let Some(Ok(message)) = timeout(WAIT_TIMEOUT, socket.next()).await.unwrap() {
+            if message.is_ping() {
+                responses_since_ping = 0;
+            } else if message.is_binary() {
+                responses += 1;
+                responses_since_ping += 1;
+                assert!(responses_since_ping <= 10, "the connection is still served");
+                let _ = socket.get_mut().write_all(&round).await;
             }
-            assert!(responses < 20, "the connection is still served");
         }
         assert!(responses > 0);
     });
@@ -493,7 +492,7 @@ async fn assert_goodbye(socket: &mut Socket, what: &str, code: &str) {
 async fn assert_closed(stream: &mut TcpStream) {
     let mut rest = Vec::new();
     let closed = stream.read_to_end(&mut rest);
-    let in_time = tokio::time::timeout(Duration::from_secs(20), closed).await;
+    let in_time = timeout(Duration::from_secs(20), closed).await;
     assert!(in_time.is_ok(), "the connection is still open: {:?}", Bytes::from(rest));
 }
 

@@ -1,10 +1,10 @@
 //! HTTP/2 frames that tonic's client cannot send, and the warnings about refused clients.
 
-use crate::harness::{Cluster, WAIT_TIMEOUT, skipped};
+use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::load::block_on;
 use crate::tls;
-use rustix::process::Signal;
-use std::time::{Duration, Instant};
+use raft_kv_server::{Node, NodeOptions};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -175,23 +175,24 @@ fn connection_without_a_login_is_bounded_in_frames_and_lifetime() {
 /// On a busy worker, this failed puts during the chart's rolling restart.
 #[test]
 fn stopping_node_serves_a_call_that_was_sent_before_its_goaway_was_read() {
+    // Longer than the node waits for a connection that only has streams. A longer wait is harmless.
     const TRANSIT: Duration = Duration::from_millis(400);
-    const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-    let mut cluster = Cluster::start_with_size(1, 0);
+    // The node runs in this process, because no flag sets its drain timeout.
+    let cluster = Cluster::with_size(1, 0);
+    let mut options = NodeOptions::initial_member(1, cluster.addresses(), cluster.data_dir(1));
+    options.drain_timeout = WAIT_TIMEOUT;
     block_on(async {
-        let mut client = Client::new(TcpStream::connect(cluster.address(1)).await.unwrap()).await;
+        let node = Node::start(options).await.unwrap();
+        node.client(WAIT_TIMEOUT).set("a", "1").await.unwrap();
+        let mut client = Client::new(TcpStream::connect(node.address()).await.unwrap()).await;
         assert_eq!(client.range(1, ["te", "trailers"]).await, [HEADERS, DATA, HEADERS]);
-        let stopped_at = Instant::now();
-        cluster.node(1).signal(Signal::TERM);
-        let late_call = tokio::spawn(async move {
+        let late_call = async move {
             while client.frame().await[0] != GOAWAY {}
             sleep(TRANSIT).await;
             client.range(3, ["te", "trailers"]).await
-        });
-        match late_call.await {
-            Err(_) if stopped_at.elapsed() >= DRAIN_TIMEOUT => skipped("the machine is too busy"),
-            frames => assert_eq!(frames.unwrap(), [HEADERS, DATA, HEADERS]),
-        }
+        };
+        let (stopped, frames) = tokio::join!(node.shutdown(), late_call);
+        assert_eq!(frames, [HEADERS, DATA, HEADERS]);
+        stopped.unwrap();
     });
-    assert_eq!(cluster.wait_for_exit(1).0, 0);
 }

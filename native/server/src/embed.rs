@@ -80,7 +80,8 @@ impl Node {
         self.control.fatal.wait().await
     }
 
-    /// Stops the node. A leader transfers its leadership, and requests in flight get up to 2 s.
+    /// Stops the node. A leader transfers its leadership, and requests in flight get up to
+    /// [`NodeOptions::drain_timeout`].
     ///
     /// When this returns, the port and the data directory are free, and the node's threads have
     /// ended. Only work that cannot be cancelled and writes no log or snapshot, such as a DNS

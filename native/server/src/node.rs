@@ -319,7 +319,7 @@ async fn run_incarnation(
     let report_stopping = OptionFuture::from(notifies_systemd.then(systemd::report_stopping));
     let shut_down = async {
         tokio::join!(report_stopping, transfer_leadership(inbox));
-        listener.close(&api.limits).await;
+        listener.close(&api.limits, options.drain_timeout).await;
     };
     tokio::select! {
         () = shut_down => {}

@@ -98,6 +98,8 @@ pub struct NodeOptions {
     /// The version that the etcd API reports, as `MAJOR.MINOR.PATCH`. Clients enable features by
     /// it. It does not change how the node behaves.
     pub etcd_version: String,
+    /// How long the requests in flight may take to finish at shutdown. The default is 2 s.
+    pub drain_timeout: Duration,
     /// Further names of this node.
     pub allowed_hosts: Vec<HostPattern>,
     /// The highest cluster version that the node supports. Tests lower it to act as an older build.
@@ -199,6 +201,7 @@ impl NodeOptions {
             txn_ops_max: TXN_OPS_DEFAULT,
             watch_progress_interval: WATCH_PROGRESS_INTERVAL,
             etcd_version: Self::ETCD_VERSION.to_owned(),
+            drain_timeout: Duration::from_secs(2),
             allowed_hosts: Vec::new(),
             cluster_version_max: CLUSTER_VERSION_MAX,
         }

@@ -573,6 +573,15 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn many_pending_connections_neither_wait_nor_evict_each_other() {
+        let limits = Arc::new(ConnectionLimits::new(1, 0));
+        // `connect` panics if it would have to wait for a slot.
+        let pending = [(); 200].map(|()| connect(&limits, 1));
+        assert!(connect(&limits, 1).admit_as_client());
+        assert!(pending.iter().all(|permit| !permit.usage().is_evicted()));
+    }
+
+    #[test]
     fn growth_closes_connections_without_a_login_and_then_those_of_the_largest_tenant() {
         let limits = Arc::new(ConnectionLimits::new(8, 100 << 20));
         let all = [0, 1, 2, 2, 2].map(|tenant| {

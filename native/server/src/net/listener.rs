@@ -22,9 +22,6 @@ const SHED_COUNT: usize = 32;
 /// The listen backlog. All peers and many clients may reconnect at once.
 const BACKLOG: u32 = 4_096;
 
-/// How long requests in flight may take to finish at shutdown.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// Ports that are bound at startup, but listened on only once the node serves.
 ///
 /// In between, connections are refused immediately, so nodes that start together do not wait for
@@ -149,11 +146,11 @@ impl Listener {
         self.0.clear();
     }
 
-    /// Closes the ports, so that new clients fail over at once, and waits up to 2 s for the
-    /// requests in flight.
-    pub async fn close(&mut self, limits: &ConnectionLimits) {
+    /// Closes the ports, so that new clients fail over at once, and waits up to `drain_timeout` for
+    /// the requests in flight.
+    pub async fn close(&mut self, limits: &ConnectionLimits, drain_timeout: Duration) {
         self.stop_listening();
-        let _ = timeout(DRAIN_TIMEOUT, limits.drain()).await;
+        let _ = timeout(drain_timeout, limits.drain()).await;
     }
 }
 
