@@ -7,7 +7,7 @@ use raft_kv_client::Client;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 #[test]
@@ -240,6 +240,22 @@ impl Tracer {
         let call = inject.split(':').next().unwrap();
         let options = ["-e", &format!("trace={call}"), "-e", &format!("inject={inject}")];
         Self::start(cluster, id, &options, Path::new("/dev/null"))
+    }
+
+    /// Kills the node when it first makes the system call `call` on one of `files`, and writes that
+    /// call to `output`. Returns `None` as [`Self::attach`] does.
+    pub(crate) fn kill_at(
+        cluster: &Cluster,
+        id: u64,
+        call: &str,
+        files: &[PathBuf],
+        output: &Path,
+    ) -> Option<Self> {
+        let trace = format!("trace={call}");
+        let inject = format!("inject={call}:signal=KILL");
+        let mut options = vec!["-e", &trace, "-e", &inject];
+        options.extend(files.iter().flat_map(|file| ["-P", file.to_str().unwrap()]));
+        Self::start(cluster, id, &options, output)
     }
 
     /// Ends the tracer of a node that has been killed. It may never manage to detach from that.

@@ -9,7 +9,9 @@ use crate::limits::{start_with_memory, with_memory};
 use crate::load::{block_on, set};
 use crate::monitoring::metric;
 use raft_kv_client::Client;
+use rustix::process::Signal;
 use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// It has no repetition, so compression leaves it readable.
@@ -180,32 +182,87 @@ fn purge_needs_root_and_a_confirmation_and_names_the_node_that_it_has_not_reache
     assert!(ok(&cluster, "get kept").starts_with(&large("kept")));
 }
 
-/// strace counts the calls of each thread, so these stop the new segment, the value file, the
-/// snapshot, and the removal of the old files.
+/// The steps of a purge, in order. Each happens only after the purge is in the log, and no purge
+/// completes without it, so a crash at a step always interrupts a purge.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum PurgeStep {
+    OpenSegment,
+    WriteValues,
+    CommitSnapshot,
+    RetireOldSnapshot,
+    DeleteOldValues,
+    RecordCompletion,
+}
+
+impl PurgeStep {
+    /// The system call that begins this step of the next purge in `dir`, and its possible files.
+    fn system_call(self, dir: &Path) -> (&'static str, Vec<PathBuf>) {
+        let path = |name: String| dir.join("member").join(name);
+        // The hexadecimal numbers in the name of the newest file of a kind.
+        let newest = |prefix: &str| -> Vec<u64> {
+            let file = files(dir, prefix).pop().unwrap();
+            let parts = file.file_name().unwrap().to_str().unwrap().split(['-', '.']);
+            parts.filter_map(|part| u64::from_str_radix(part, 16).ok()).collect()
+        };
+        match self {
+            Self::OpenSegment => {
+                let next = newest("segment-")[0] + 1;
+                ("pwrite64", vec![path(format!("segment-{next:016x}.wal"))])
+            }
+            Self::WriteValues => {
+                let next = newest("values-")[0] + 1;
+                ("fsync", vec![path(format!("values-{next:016x}.val"))])
+            }
+            Self::CommitSnapshot => {
+                let [term, index] = newest("snapshot-")[..] else { panic!("not a snapshot") };
+                // The test adds only a few entries between two snapshots.
+                let name = |index| path(format!("snapshot-{term:016x}-{index:016x}.snap.tmp"));
+                ("rename", (index + 1..index + 100).map(name).collect())
+            }
+            Self::RetireOldSnapshot => ("rename", files(dir, "snapshot-")),
+            Self::DeleteOldValues => ("unlink", files(dir, "values-")),
+            Self::RecordCompletion => ("rename", vec![path("purged.tmp".to_owned())]),
+        }
+    }
+}
+
 #[test]
 fn purge_is_finished_after_a_crash_at_any_of_its_steps() {
     let mut cluster = without_a_cache(1);
-    for (call, count) in [("fsync", 1), ("fsync", 2), ("fsync", 3), ("fsync", 4), ("unlink", 2)] {
+    let dir = cluster.data_dir(1);
+    let last_purge = || fs::read_to_string(dir.join("member/purged")).unwrap();
+    for step in [
+        PurgeStep::OpenSegment,
+        PurgeStep::WriteValues,
+        PurgeStep::CommitSnapshot,
+        PurgeStep::RetireOldSnapshot,
+        PurgeStep::DeleteOldValues,
+        PurgeStep::RecordCompletion,
+    ] {
         leak(&cluster);
-        let fault = format!("{call}:signal=KILL:when={count}");
-        let Some(tracer) = Tracer::attach(&cluster, 1, &fault) else { return };
+        let earlier_purge = last_purge();
+        let (call, targets) = step.system_call(&dir);
+        let trace = cluster.dir().join(format!("{step:?}.trace"));
+        let Some(tracer) = Tracer::kill_at(&cluster, 1, call, &targets, &trace) else { return };
         // On a busy machine, a traced node can take longer than the default timeout.
         let arguments = ["--timeout=50", "purge", "--yes"];
         let purge = Node::spawn(cli_command().envs(cluster.environment()).args(arguments));
-        wait_until("the node is killed", || {
-            std::net::TcpStream::connect(cluster.address(1)).is_err()
+        wait_until(&format!("the node reaches {step:?}"), || {
+            fs::read_to_string(&trace).is_ok_and(|calls| calls.contains(call))
         });
         drop(purge);
+        // strace may print the call before it sends its signal, and must not let the node go.
+        cluster.node(1).signal(Signal::KILL);
         tracer.kill();
         cluster.kill(1);
+        assert_eq!(last_purge(), earlier_purge, "{step:?} has not interrupted the purge");
+        assert_eq!(has_secret(&cluster, 1), step != PurgeStep::RecordCompletion, "{step:?}");
+
         cluster.start_node(1);
-        assert_eq!(ok(&cluster, "get kept").trim(), large("kept"), "{fault}");
-        // The crash may have come before the purge was logged.
-        if cli(&cluster, "history leaked").code == 3 {
-            wait_until("the secret is gone", || !has_secret(&cluster, 1));
-            wait_until("one value file is left", || {
-                files(&cluster.data_dir(1), "values-").len() == 1
-            });
-        }
+        assert_eq!(ok(&cluster, "get kept").trim(), large("kept"), "{step:?}");
+        assert_eq!(cli(&cluster, "history leaked").code, 3, "{step:?} has lost the purge");
+        wait_until("the node completes the purge", || last_purge() != earlier_purge);
+        assert!(!has_secret(&cluster, 1), "{step:?}");
+        assert_eq!(files(&dir, "values-").len(), 1, "{step:?}");
     }
 }
