@@ -236,6 +236,16 @@ fn every_golden_script_begins_with_its_claim() {
 }
 
 #[test]
+fn checks_skip_only_through_the_helpers_that_fail_in_ci() {
+    let helpers = ["tests/launcher/src/lib.rs", "xtask/src/run.rs", "tests/compat/stores.py"];
+    // Split in two, so that this file does not match.
+    let label = concat!("SKIP", "PED:");
+    let mut found = find(&["rs", "py", "sh", "js"], |line| line.contains(label));
+    found.retain(|line| !helpers.iter().any(|helper| line.starts_with(helper)));
+    assert_none(&found, &format!("call `skipped` of one of {helpers:?}"));
+}
+
+#[test]
 fn lines_fit_100_columns() {
     // rustfmt does not wrap comments or string literals.
     let long = find(&["rs"], |line| line.chars().count() > 100);

@@ -4,6 +4,7 @@
 use crate::command::run;
 use crate::hosts::Host;
 use crate::volume::{Kind, Volume};
+use raft_kv_launcher::skipped;
 use std::fmt::Write as _;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -80,8 +81,15 @@ impl Machine {
             (false, true) => Kind::Memory,
             (false, false) => Kind::Directory,
         };
-        let wall = "it is shared by the whole machine, and nodes do not use it";
-        report("jumps of the wall clock", &Err(wall.to_owned()));
+        if !(has_links && has_clocks && has_images && has_tmpfs && can_trace) {
+            let missing = lines.lines().filter_map(|line| line.strip_prefix("  no   "));
+            skipped(&format!("some faults ({})", Vec::from_iter(missing).join("; ")));
+        }
+        let _ = writeln!(
+            lines,
+            "  no   jumps of the wall clock: it is shared by the whole machine, and nodes do not \
+             use it"
+        );
         (Self { has_links, has_clocks, volumes, can_trace }, lines)
     }
 }

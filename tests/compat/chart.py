@@ -12,7 +12,7 @@ from archive import BUCKET, Minio
 from containers import SECONDS, assert_no_cluster, directory, unpack
 from kubelet import ADDRESS, Worker
 from kubernetes import Kubernetes
-from stores import Store, fetch, main, output, program, same, until
+from stores import Store, fetch, main, output, program, same, skipped, until
 
 NAMESPACE, CHART = "store", "deploy/helm/raft-kv"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
@@ -374,4 +374,4 @@ if __name__ == "__main__":
         sandbox.enter()
         main(Chart, seconds=3600, starts_store=False)
     else:
-        print("SKIPPED: the checks of the chart need root, for namespaces and cgroups")
+        skipped("the checks of the chart need root, for namespaces and cgroups")

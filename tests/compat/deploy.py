@@ -8,7 +8,7 @@ import json, os, re, shlex, shutil, socket, sys, threading
 from pathlib import Path
 from archive import BUCKET, Minio, create_identity
 from containers import BRIDGE, SECONDS, Container, Image, Network, artifact, assert_no_cluster, directory, isolate, unpack
-from stores import fetch, main, output, program, same, until
+from stores import fetch, main, output, program, same, skipped, until
 
 DEPLOY, IDS = Path(__file__).resolve().parents[2] / "deploy", (1, 2, 3)
 UNIT, ARCHIVER_UNIT = DEPLOY / "systemd/raft-kv.service", DEPLOY / "systemd/raft-kv-archiver.service"
@@ -247,4 +247,4 @@ if __name__ == "__main__":
         isolate()
         main(Deploy, seconds=1200, starts_store=False)
     else:
-        print("SKIPPED: the checks of deploy/ need root, for network namespaces")
+        skipped("the checks of deploy/ need root, for network namespaces")

@@ -35,6 +35,13 @@ def output(*argv, timeout=30, **options):
     return done.stdout.strip()
 
 
+def skipped(what):
+    """Reports that a check cannot run on this machine. With the variable CI set, that is a failure."""
+    if os.environ.get("CI"):
+        sys.exit(f"with CI set, no check may be skipped: {what}")
+    print(f"SKIPPED: {what}")
+
+
 def same(got, want):
     assert got == want, f"got {repr(got)[:300]}, want {repr(want)[:300]}"
 

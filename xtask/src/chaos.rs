@@ -29,8 +29,9 @@ With --stale-reads, reads through gRPC are local, so the run should fail.
 
 As root it runs in private namespaces and leaves nothing behind. Each node has
 a network namespace of its own, and faults apply to its IP packets. With fewer
-privileges it skips some faults and lists them. On a failure it exits 1 and
-names the directory with the histories and the nodes' output.
+privileges it skips some faults and lists them, or fails if the variable CI is
+set. On a failure it exits 1 and names the directory with the histories and the
+nodes' output.
 
   cargo xtask chaos --minutes 10
   cargo xtask chaos --minutes 2 --seed 7                repeat a fault sequence

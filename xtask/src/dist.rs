@@ -173,8 +173,8 @@ fn build_image(stage: &Path, archive: &Path) -> Result {
 
     if !tools::has_buildah()? {
         let context = context.display();
-        println!("SKIPPED: the image needs buildah; or run `docker build -t {tag} {context}`");
-        return Ok(());
+        let advice = format!("the image needs buildah; or run `docker build -t {tag} {context}`");
+        return run::skipped(&advice);
     }
     // Private storage needs no daemon and no overlay file system.
     let buildah = || {

@@ -1,7 +1,6 @@
 //! The project's address and contacts, which only the workspace's Cargo.toml names.
 
-use crate::run::{self, Result, cargo};
-use serde_json::Value;
+use crate::run::{self, Result};
 
 /// Each field is `None` until the owner has set it.
 pub(crate) struct Project {
@@ -12,9 +11,7 @@ pub(crate) struct Project {
 
 impl Project {
     pub(crate) fn read() -> Result<Self> {
-        let metadata = run::output(&mut cargo(["metadata", "--no-deps", "--format-version", "1"]));
-        let metadata: Option<Value> = metadata.and_then(|text| serde_json::from_str(&text).ok());
-        let metadata = metadata.ok_or("`cargo metadata` failed; run it to see why")?;
+        let metadata = run::workspace_metadata()?;
         let field = |name: &str| {
             let value = metadata["metadata"]["project"][name].as_str()?;
             (!value.is_empty()).then(|| value.trim_end_matches('/').to_owned())

@@ -1,5 +1,6 @@
 //! Helpers for running other programs.
 
+use serde_json::Value;
 use std::io::{self, ErrorKind};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
@@ -60,6 +61,25 @@ pub(crate) fn run(command: &mut Command) -> Result {
 pub(crate) fn output(command: &mut Command) -> Option<String> {
     let output = command.output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Returns what `cargo metadata` says about the workspace and its own packages.
+pub(crate) fn workspace_metadata() -> Result<Value> {
+    let text = output(&mut cargo(["metadata", "--no-deps", "--format-version", "1"]));
+    let metadata = text.and_then(|text| serde_json::from_str(&text).ok());
+    Ok(metadata.ok_or("`cargo metadata` failed; run it to see why")?)
+}
+
+/// Reports that a check cannot run on this machine.
+///
+/// # Errors
+/// The variable `CI` is set and not empty, because nobody reads the output of a passing run.
+pub(crate) fn skipped(what: &str) -> Result {
+    if env::var_os("CI").is_some_and(|value| !value.is_empty()) {
+        return Err(format!("with CI set, no check may be skipped: {what}"));
+    }
+    println!("SKIPPED: {what}");
+    Ok(())
 }
 
 /// Returns cargo's target directory, relative to the repository root if it is inside it.

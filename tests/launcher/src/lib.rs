@@ -27,7 +27,12 @@ pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reports that a test cannot run on this machine. Bypasses the test harness's output capture, so
 /// that the message is always visible.
+///
+/// # Panics
+/// If the variable `CI` is set and not empty, because nobody reads the output of a passing run.
 pub fn skipped(what: &str) {
+    let is_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
+    assert!(!is_ci, "with CI set, no test may be skipped: {what}");
     let _ = writeln!(std::io::stderr(), "SKIPPED: {what}");
 }
 
