@@ -34,17 +34,19 @@ Each step installs what it needs; only the last two need wasm or a browser. The
 wasm target comes from rustup. wasm-bindgen, wasm-pack and axe-core go into
 target/tools. As root on Debian it also installs Chromium, npm, curl, strace and
 iproute2; elsewhere it names what is missing. A test that needs privileges it
-does not have prints SKIPPED.
+does not have prints SKIPPED, or fails if the variable CI is set.
 
   cargo xtask test
   cargo xtask test format lints
 ";
 
 pub(crate) const VERIFY_HELP: &str = "\
-usage: cargo xtask verify [STEP]...
+usage: cargo xtask verify [--list | STEP...]
 
 Runs the long checks and stops at the first step that fails. Run it after a
-change to the core, and before a release.
+change to the core. The workflow Verify runs it every night, and for a release.
+A check that needs privileges it does not have prints SKIPPED, or fails if the
+variable CI is set. --list prints the names of the steps as a JSON array.
 
   licences        licences, duplicates and sources of the dependencies
   docs            rustdoc without warnings
@@ -52,7 +54,7 @@ change to the core, and before a release.
   wasm-lints      clippy for wasm
   macos-lints     clippy for macOS; nothing is linked or run
   fuzz-targets    the fuzz targets compile
-  sweeps          in full, the seeds, states and crash points that `test` samples
+  sweeps          in full, the seeds, states and disk faults that `test` samples
   seeds           2 minutes of simulated seeds
   explore         1 minute of the large explorations
   injected-bugs   the simulator and the page catch every injected bug
@@ -127,6 +129,10 @@ pub(crate) fn test(arguments: &[&str]) -> Result {
 }
 
 pub(crate) fn verify(arguments: &[&str]) -> Result {
+    if arguments == ["--list"] {
+        println!("{}", serde_json::Value::from_iter(VERIFY.iter().map(|step| step.name)));
+        return Ok(());
+    }
     run_steps(VERIFY, arguments)
 }
 
@@ -193,20 +199,13 @@ fn docs() -> Result {
     run::run(cargo(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
+/// Packages each member of the workspace that may be published.
 fn packages() -> Result {
-    let libraries = [
-        "consensus",
-        "core",
-        "check",
-        "sim",
-        "etcd-api",
-        "net",
-        "client",
-        "backup",
-        "server",
-        "cli",
-    ];
-    let selection = libraries.map(|name| format!("--package=raft-kv-{name}"));
+    let metadata = run::workspace_metadata()?;
+    let members = metadata["packages"].as_array().into_iter().flatten();
+    let libraries = members.filter(|package| package["publish"].is_null());
+    let names = libraries.filter_map(|package| package["name"].as_str());
+    let selection = names.map(|name| format!("--package={name}"));
     run::run(cargo(["package", "--locked", "--allow-dirty"]).args(selection))
 }
 
@@ -228,5 +227,6 @@ fn full_sweeps() -> Result {
 }
 
 fn full_store() -> Result {
+    run::run(&mut run::build_binaries())?;
     run::run(cargo_test().args(["--test", "processes", "--", "--ignored", "full_store::"]))
 }
