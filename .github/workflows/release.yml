@@ -22,6 +22,10 @@ jobs:
     needs: check
     uses: ./.github/workflows/test.yml
 
+  verify:
+    needs: check
+    uses: ./.github/workflows/verify.yml
+
   artifacts:
     needs: check
     strategy:
@@ -38,7 +42,7 @@ jobs:
           if-no-files-found: error
 
   release:
-    needs: [test, artifacts]
+    needs: [test, verify, artifacts]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -16,6 +16,11 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    # The tests mount disks and trace processes, and fail in CI if they may not. As root on Debian,
+    # xtask also installs the tools that they need.
+    container:
+      image: rust:1-bookworm
+      options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
       - run: cargo xtask test
