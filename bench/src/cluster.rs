@@ -4,7 +4,7 @@ use crate::calls::TIMEOUT;
 use crate::grpc::WINDOW_BYTES;
 use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_kv_etcd_api::etcdserverpb::{StatusRequest, StatusResponse};
-use raft_kv_launcher::{LoggedNode, Port, Process, member_flags};
+use raft_kv_launcher::{Cluster, Port, Process, member_flags};
 use raft_kv_net::certificates::{self, CA, CertificatePaths, NODE, certificate_path, key_path};
 use raft_kv_net::tls::issue::Authority;
 use raft_kv_net::tls::{Connector, TlsError};
@@ -66,16 +66,15 @@ pub(crate) struct Programs {
 }
 
 /// A running cluster. Dropping it kills the nodes and deletes their data.
-pub(crate) struct Cluster {
+pub(crate) struct MeasuredCluster {
     system: System,
     layout: Layout,
     programs: Programs,
-    dir: PathBuf,
-    /// Each node's ports for gRPC, peers and HTTP. raft-kv uses only the first.
-    ports: Vec<(Port, Port, Port)>,
+    /// The further ports of each node of etcd, for peers and for HTTP.
+    etcd_ports: Vec<(Port, Port)>,
     /// Set if clients and peers use TLS, with certificates on both sides.
     tls: Option<Connector>,
-    nodes: Vec<LoggedNode>,
+    nodes: Cluster,
 }
 
 impl System {
@@ -88,7 +87,7 @@ impl System {
     }
 }
 
-impl Cluster {
+impl MeasuredCluster {
     /// Bootstraps a cluster in an emptied subdirectory of `root` and waits for all nodes.
     pub(crate) async fn start(
         system: System,
@@ -112,14 +111,15 @@ impl Cluster {
         // Flush dirty pages, so that this cluster does not pay for the previous one's writes.
         sync();
         let size = if layout == Layout::Single { 1 } else { NODES };
-        let ports = (0..size).map(|_| (Port::claim(), Port::claim(), Port::claim())).collect();
+        let etcd_ports = (0..size).map(|_| (Port::claim(), Port::claim())).collect();
         let tls = (layout == Layout::Tls).then(|| issue_certificates(&dir.join("certs")));
         let tls = tls.transpose().map_err(|error| error.0)?;
-        let nodes = (0..size).map(|node| {
-            LoggedNode::new(dir.join(format!("data-{node}")), dir.join(format!("node-{node}.log")))
-        });
-        let (nodes, programs) = (nodes.collect(), programs.clone());
-        let mut cluster = Self { system, layout, programs, dir, ports, tls, nodes };
+        let mut nodes = Cluster::in_directory(&dir, size, 0);
+        if system == System::Etcd {
+            nodes.set_host("127.0.0.1");
+        }
+        let mut cluster =
+            Self { system, layout, programs: programs.clone(), etcd_ports, tls, nodes };
         for node in 0..size {
             cluster.start_node(node)?;
         }
@@ -129,22 +129,19 @@ impl Cluster {
 
     /// Starts or restarts a node.
     pub(crate) fn start_node(&mut self, node: usize) -> Result<(), String> {
-        let mut command = match self.system {
+        let command = match self.system {
             System::RaftKv => self.raft_kv_command(node),
             System::Etcd => self.etcd_command(node),
         };
-        self.nodes[node].start(&mut command)
+        self.nodes.try_start_as(id_of(node), command)
     }
 
     fn raft_kv_command(&self, node: usize) -> Command {
         let mut command = Command::new(&self.programs.ours);
-        command.args(member_flags(
-            node as u64 + 1,
-            &self.addresses().join(","),
-            &self.nodes[node].data_dir,
-        ));
+        let id = id_of(node);
+        command.args(member_flags(id, &self.nodes.list(), &self.nodes.data_dir(id)));
         if self.tls.is_some() {
-            command.arg("--certs-dir").arg(self.dir.join("certs"));
+            command.arg("--certs-dir").arg(self.nodes.certs_dir());
         }
         command
     }
@@ -152,10 +149,11 @@ impl Cluster {
     fn etcd_command(&self, node: usize) -> Command {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let url = |port: &Port| format!("{scheme}://127.0.0.1:{}", port.number());
-        let members: Vec<String> = (0..self.nodes.len())
-            .map(|other| format!("node-{other}={}", url(&self.ports[other].1)))
+        let members: Vec<String> = (0..self.size())
+            .map(|other| format!("node-{other}={}", url(&self.etcd_ports[other].0)))
             .collect();
-        let (client, peer) = (url(&self.ports[node].0), url(&self.ports[node].1));
+        let client = format!("{scheme}://{}", self.addresses()[node]);
+        let peer = url(&self.etcd_ports[node].0);
         let mut command = Command::new(&self.programs.etcd);
         command
             .args(["--name", &format!("node-{node}"), "--initial-cluster", &members.join(",")])
@@ -163,15 +161,15 @@ impl Cluster {
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             // The benchmarks would exceed the default quota of 2 GiB.
             .args(["--log-level", "error", "--quota-backend-bytes", "8589934592", "--data-dir"])
-            .arg(&self.nodes[node].data_dir);
+            .arg(self.nodes.data_dir(id_of(node)));
         if self.layout == Layout::Single {
             // kubeadm sets this. By default, etcd 3.5 keeps ten times as many entries in memory.
             command.args(["--snapshot-count", "10000"]);
         }
         if self.tls.is_some() {
             // If gRPC shares a TLS port with HTTP, etcd serves it through a slower HTTP/2 server.
-            command.args(["--listen-client-http-urls", &url(&self.ports[node].2)]);
-            let certs = self.dir.join("certs");
+            command.args(["--listen-client-http-urls", &url(&self.etcd_ports[node].1)]);
+            let certs = self.nodes.certs_dir();
             for side in ["--", "--peer-"] {
                 command.arg(format!("{side}client-cert-auth"));
                 command.arg(format!("{side}trusted-ca-file")).arg(certificate_path(&certs, CA));
@@ -184,8 +182,7 @@ impl Cluster {
 
     /// Each node's client address.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        let host = if self.system == System::RaftKv { "localhost" } else { "127.0.0.1" };
-        self.ports.iter().map(|(port, ..)| format!("{host}:{}", port.number())).collect()
+        self.nodes.addresses().to_vec()
     }
 
     /// A new gRPC connection to a node. It is opened on first use, and again after it breaks.
@@ -204,7 +201,7 @@ impl Cluster {
     pub(crate) async fn leader(&self) -> Result<usize, String> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            for node in 0..self.nodes.len() {
+            for node in 0..self.size() {
                 if let Some(StatusResponse { header: Some(header), leader, .. }) =
                     self.status(node).await
                     && header.member_id == leader
@@ -216,7 +213,7 @@ impl Cluster {
                 return Err(format!(
                     "{} has no leader; see {}",
                     self.system.name(),
-                    self.dir.display()
+                    self.nodes.dir().display()
                 ));
             }
             sleep(Duration::from_millis(50)).await;
@@ -240,7 +237,7 @@ impl Cluster {
         let deadline = Instant::now() + TIMEOUT;
         let target =
             self.applied(self.leader().await?).await.ok_or("the leader does not respond")?;
-        for node in 0..self.nodes.len() {
+        for node in 0..self.size() {
             while self.applied(node).await < Some(target) {
                 if Instant::now() > deadline {
                     return Err("timed out waiting for a node to catch up".to_owned());
@@ -265,7 +262,7 @@ impl Cluster {
 
     /// The indexes of all nodes except `node`.
     pub(crate) fn others(&self, node: usize) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|other| *other != node).collect()
+        (0..self.size()).filter(|other| *other != node).collect()
     }
 
     /// A node's applied index, or `None` if it does not respond.
@@ -285,7 +282,7 @@ impl Cluster {
                 .map_err(|error| format!("cannot read {} ({error})", dir.display()))?;
             Ok(bytes as f64 / MIB)
         };
-        self.nodes.iter().map(|node| mib(&node.data_dir)).collect()
+        (0..self.size()).map(|node| mib(&self.nodes.data_dir(id_of(node)))).collect()
     }
 
     /// Each running node's number of open file descriptors.
@@ -301,12 +298,15 @@ impl Cluster {
 
     /// What the nodes have printed, one after another.
     pub(crate) fn output(&self) -> String {
-        self.nodes.iter().map(LoggedNode::output).collect()
+        (0..self.size()).map(|node| self.nodes.output(id_of(node))).collect()
     }
 
     /// The process IDs of the running nodes.
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().flat_map(|node| &node.process).map(Process::id).collect()
+        (0..self.size())
+            .filter_map(|node| self.nodes.process(id_of(node)))
+            .map(Process::id)
+            .collect()
     }
 
     /// Total CPU time of the running nodes since they started.
@@ -345,22 +345,31 @@ impl Cluster {
 
     /// Each running node's value for such a `field`, in MiB.
     pub(crate) fn memories_mib(&self, field: &str) -> Result<Vec<f64>, String> {
-        let running = self.nodes.iter().filter(|node| node.process.is_some());
-        let mib = running.map(|node| Some(node.memory_kib(field)? as f64 / 1_024.0));
+        let running = self.nodes.running().into_iter();
+        let mib = running.map(|id| Some(self.nodes.memory_kib(id, field)? as f64 / 1_024.0));
         mib.collect::<Option<_>>().ok_or_else(|| format!("a node has no {field}; has it exited?"))
     }
 
     /// Kills a node with SIGKILL, and waits for its exit.
     pub(crate) fn kill(&mut self, node: usize) {
-        self.nodes[node].kill();
+        self.nodes.kill(id_of(node));
+    }
+
+    fn size(&self) -> usize {
+        self.nodes.addresses().len()
     }
 }
 
-impl Drop for Cluster {
+impl Drop for MeasuredCluster {
     fn drop(&mut self) {
-        (0..self.nodes.len()).for_each(|node| self.kill(node));
-        let _ = fs::remove_dir_all(&self.dir);
+        (0..self.size()).for_each(|node| self.kill(node));
+        let _ = fs::remove_dir_all(self.nodes.dir());
     }
+}
+
+/// The ID of the node at this index.
+fn id_of(node: usize) -> u64 {
+    node as u64 + 1
 }
 
 /// Writes the certificates of a CA, the nodes and a client to `dir`. Returns its connector.

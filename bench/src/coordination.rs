@@ -2,7 +2,7 @@
 //! client, on their leader.
 
 use crate::calls::{self, in_time};
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::measure::{Protocol, fill_through};
 use crate::results::Samples;
 use futures_util::future::try_join_all;
@@ -34,7 +34,7 @@ const LEASE_STREAMS: usize = 10;
 
 /// Measures the time from the first of a burst of writes until every watcher has every event.
 pub(crate) async fn watchers(
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     value_bytes: usize,
     repetitions: u8,
 ) -> Result<Samples, String> {
@@ -74,7 +74,7 @@ async fn receive_events(mut responses: Streaming<WatchResponse>) -> Result<(), S
 }
 
 /// Grants many leases, and measures how fast all of them can be renewed once.
-pub(crate) async fn leases(cluster: &Cluster, repetitions: u8) -> Result<Samples, String> {
+pub(crate) async fn leases(cluster: &MeasuredCluster, repetitions: u8) -> Result<Samples, String> {
     let channels = connect(cluster, LEASE_STREAMS).await?;
     let grant = |(id, channel): (i64, &Channel)| {
         let mut client = LeaseClient::new(channel.clone());
@@ -113,7 +113,7 @@ async fn renew(channel: Channel, ids: Vec<i64>) -> Result<(), Status> {
 }
 
 /// Returns `count` connections to the leader.
-async fn connect(cluster: &Cluster, count: usize) -> Result<Vec<Channel>, String> {
+async fn connect(cluster: &MeasuredCluster, count: usize) -> Result<Vec<Channel>, String> {
     let leader = cluster.leader().await?;
     Ok((0..count).map(|_| cluster.channel(leader)).collect())
 }

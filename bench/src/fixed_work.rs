@@ -5,7 +5,7 @@
 //! the client compacts after each round to the revision at which that round began.
 
 use crate::calls::{self, TIMEOUT, in_time, object_key};
-use crate::cluster::{Cluster, MIB};
+use crate::cluster::{MIB, MeasuredCluster};
 use crate::mix::{self, LIMIT, Object, STRIDE, WRITERS};
 use crate::results::{Samples, ms};
 use crate::values::Values;
@@ -43,7 +43,7 @@ const HEAP_FIELD: &str = "RssAnon";
 
 /// Stores `count` objects in a cluster of one node, makes twice as many updates, and restarts it.
 pub(crate) async fn run(
-    cluster: &mut Cluster,
+    cluster: &mut MeasuredCluster,
     values: Values,
     count: usize,
 ) -> Result<Samples, String> {
@@ -117,7 +117,7 @@ async fn write(channel: &Channel, own: &mut [Object], steps: Range<usize>) -> Re
 }
 
 /// Kills the node, and returns the time from its start until it serves the `latest` update.
-async fn restart(cluster: &mut Cluster, latest: &Object) -> Result<Duration, String> {
+async fn restart(cluster: &mut MeasuredCluster, latest: &Object) -> Result<Duration, String> {
     cluster.kill(0);
     let start = Instant::now();
     cluster.start_node(0)?;

@@ -2,7 +2,7 @@
 //! each answer has the same size in every store. All calls go to the idle leader.
 
 use crate::calls::{self, BATCH, OBJECTS, PAGE_KEYS, below, object_key, time_steps, write_all};
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 use crate::results::{Outcome, Samples};
 use bytes::Bytes;
 use raft_kv_etcd_api::etcdserverpb::request_op::Request;
@@ -28,7 +28,7 @@ const REPEAT_FOR: Duration = Duration::from_millis(500);
 
 /// Fills the store with `keys` keys, and measures each operation for at most `limit`.
 pub(crate) async fn run(
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     keys: usize,
     limit: Duration,
 ) -> Result<Samples, String> {

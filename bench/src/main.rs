@@ -20,7 +20,7 @@ mod targets;
 mod values;
 
 use clap::Parser;
-use cluster::{Cluster, Layout, Programs, System};
+use cluster::{Layout, MeasuredCluster, Programs, System};
 use measure::{Protocol, Row, Workload, fill, measure};
 use raft_kv_cli::load::Operation;
 use report::Machine;
@@ -131,7 +131,8 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
     for repetition in 1..=rounds {
         let mut clusters = Vec::new();
         for &system in arguments.systems() {
-            let cluster = Cluster::start(system, &programs, &arguments.dir, Layout::Plain).await?;
+            let cluster =
+                MeasuredCluster::start(system, &programs, &arguments.dir, Layout::Plain).await?;
             fill(&cluster, system, arguments.keys, arguments.value_bytes).await?;
             clusters.push((system, cluster));
         }

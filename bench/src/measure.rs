@@ -1,6 +1,6 @@
 //! Runs one workload on a cluster and measures throughput, latency and resource use.
 
-use crate::cluster::{Cluster, System};
+use crate::cluster::{MeasuredCluster, System};
 use crate::grpc::GrpcConnection;
 use raft_kv_cli::load::{CLIENTS_PER_CONNECTION, Load, NodeConnection, Operation, Report};
 use raft_kv_client::ConnectOptions;
@@ -132,7 +132,7 @@ impl Workload {
 
 /// Writes every key once, through the system's fastest protocol.
 pub(crate) async fn fill(
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     system: System,
     keys: u64,
     value_bytes: usize,
@@ -142,7 +142,7 @@ pub(crate) async fn fill(
 
 /// Writes every key once.
 pub(crate) async fn fill_through(
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     protocol: Protocol,
     keys: u64,
     value_bytes: usize,
@@ -164,7 +164,7 @@ pub(crate) async fn fill_through(
 
 /// Runs a workload against the leader and measures it.
 pub(crate) async fn measure(
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     system: System,
     workload: Workload,
     keys: u64,
@@ -206,7 +206,7 @@ async fn run(protocol: Protocol, load: &Load, leader: &str) -> Result<Report, St
 }
 
 /// Waits for a leader and returns its client address.
-async fn leader_address(cluster: &Cluster) -> Result<String, String> {
+async fn leader_address(cluster: &MeasuredCluster) -> Result<String, String> {
     Ok(cluster.addresses().swap_remove(cluster.leader().await?))
 }
 

@@ -4,7 +4,7 @@
 //! The client lists once. Repeated lists would give more work to the system that lists faster.
 
 use crate::calls::{self, BATCH, OBJECTS, below, in_time, object_key};
-use crate::cluster::{Cluster, MIB, NODES};
+use crate::cluster::{MIB, MeasuredCluster, NODES};
 use crate::results::{Outcome, Samples, ms};
 use crate::values::Values;
 use raft_kv_etcd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -66,7 +66,7 @@ struct Tally {
 
 /// Stores `objects` objects, lists them, and then runs the mix for `duration`.
 pub(crate) async fn run(
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     values: Values,
     objects: usize,
     duration: Duration,
@@ -135,7 +135,7 @@ pub(crate) async fn run(
 /// Stores `objects` objects, and waits until each node's channel is connected and shows them all.
 /// Returns them and the latest revision.
 pub(crate) async fn store(
-    cluster: &Cluster,
+    cluster: &MeasuredCluster,
     channels: &[Channel],
     values: Values,
     objects: usize,

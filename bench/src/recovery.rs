@@ -2,7 +2,7 @@
 //! all nodes.
 
 use crate::calls::{TIMEOUT, in_time};
-use crate::cluster::{Cluster, NODES, System};
+use crate::cluster::{MeasuredCluster, NODES, System};
 use crate::measure::fill;
 use crate::results::{Samples, ms};
 use raft_kv_etcd_api::etcdserverpb::PutRequest;
@@ -34,7 +34,7 @@ const MISSED_ENTRIES: u64 = 100_000;
 
 /// Measures the time from killing the leader until a follower acknowledges a later write, on a
 /// connection that was already open.
-pub(crate) async fn failover(cluster: &mut Cluster) -> Result<Samples, String> {
+pub(crate) async fn failover(cluster: &mut MeasuredCluster) -> Result<Samples, String> {
     let (mut pauses, mut exits) = (Vec::new(), Vec::new());
     while pauses.len() < KILLS {
         let leader = cluster.leader().await?;
@@ -67,7 +67,7 @@ pub(crate) async fn failover(cluster: &mut Cluster) -> Result<Samples, String> {
 
 /// Measures the time from restarting a follower until it has applied the entries that it missed.
 pub(crate) async fn catching_up(
-    cluster: &mut Cluster,
+    cluster: &mut MeasuredCluster,
     system: System,
     value_bytes: usize,
 ) -> Result<Samples, String> {
@@ -81,7 +81,7 @@ pub(crate) async fn catching_up(
 }
 
 /// Kills and restarts all nodes. Returns the time from the restart to the first acknowledged write.
-pub(crate) async fn cold_start(cluster: &mut Cluster) -> Result<Duration, String> {
+pub(crate) async fn cold_start(cluster: &mut MeasuredCluster) -> Result<Duration, String> {
     (0..NODES).for_each(|node| cluster.kill(node));
     let start = Instant::now();
     (0..NODES).try_for_each(|node| cluster.start_node(node))?;

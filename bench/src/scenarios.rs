@@ -1,6 +1,6 @@
 //! The benchmarks that need a cluster of their own: their names, and how they are run.
 
-use crate::cluster::{Cluster, Layout, Programs, System};
+use crate::cluster::{Layout, MeasuredCluster, Programs, System};
 use crate::measure::{Workload, fill, measure};
 use crate::results::{Outcome, Samples, number};
 use crate::values::Values;
@@ -125,7 +125,7 @@ impl Scenario {
             _ => arguments.systems().to_vec(),
         };
         for system in systems {
-            let mut cluster = Cluster::start(system, programs, dir, self.layout()).await?;
+            let mut cluster = MeasuredCluster::start(system, programs, dir, self.layout()).await?;
             println!("{}: {}, processes {:?}", system.name(), self.name(), cluster.pids());
             let values = match self {
                 Self::Mix { values, .. } => {
@@ -163,7 +163,7 @@ impl Scenario {
 }
 
 async fn many_keys(
-    cluster: &mut Cluster,
+    cluster: &mut MeasuredCluster,
     system: System,
     value_bytes: usize,
     repetitions: u8,
@@ -179,14 +179,14 @@ async fn many_keys(
 /// Ages a cluster with many writes, then measures it in alternation with new clusters. Comparing it
 /// with its own first seconds would mostly measure how the machine drifted in the meantime.
 async fn many_writes(
-    old: &Cluster,
+    old: &MeasuredCluster,
     programs: &Programs,
     dir: &Path,
     value_bytes: usize,
     repetitions: u8,
 ) -> Result<Samples, String> {
     let put = Workload::puts(LONG_RUN_CLIENTS);
-    let rate = async |cluster: &Cluster| {
+    let rate = async |cluster: &MeasuredCluster| {
         let measurement =
             measure(cluster, System::RaftKv, put, LONG_RUN_KEYS, value_bytes, SAMPLE_DURATION)
                 .await;
@@ -200,7 +200,8 @@ async fn many_writes(
         ("10,000,000 writes: disk per node (MiB)", old.disk_mib()?.into()),
     ];
     for _ in 0..repetitions {
-        let new = Cluster::start(System::RaftKv, programs, &dir.join("new"), Layout::Plain).await?;
+        let new = MeasuredCluster::start(System::RaftKv, programs, &dir.join("new"), Layout::Plain)
+            .await?;
         let (last, first) = (rate(old).await?, rate(&new).await?);
         values.extend([
             ("10,000,000 writes: throughput (ops/s)", last.into()),

@@ -6,7 +6,7 @@ mod samples;
 
 use crate::Arguments;
 use crate::calls::{self, TIMEOUT, in_time};
-use crate::cluster::{Cluster, Layout, NODES, Programs, System};
+use crate::cluster::{Layout, MeasuredCluster, NODES, Programs, System};
 use crate::mix::{self, LIMIT, Object, STRIDE, WRITERS};
 use crate::report::Machine;
 use crate::results::number;
@@ -31,7 +31,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(5 * 60);
 const PERIODS_MIN: u32 = 12;
 
 struct Run<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a MeasuredCluster,
     objects: usize,
     /// Updates per second.
     rate: u32,
@@ -51,7 +51,7 @@ pub(crate) async fn run(
     minutes: u32,
 ) -> Result<(), String> {
     let Arguments { dir, rate, keys, values, .. } = arguments;
-    let cluster = Cluster::start(System::RaftKv, programs, dir, Layout::Plain).await?;
+    let cluster = MeasuredCluster::start(System::RaftKv, programs, dir, Layout::Plain).await?;
     let channels: Vec<Channel> = (0..NODES).map(|node| cluster.channel(node)).collect();
     let (stored, loaded) = mix::store(&cluster, &channels, *values, *keys as usize).await?;
     let duration = Duration::from_secs(60) * minutes;

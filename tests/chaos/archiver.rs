@@ -1,7 +1,7 @@
 //! Runs `raft-cli backup --follow` beside a cluster, and audits the archive that it writes.
 
 use crate::certificates;
-use crate::cluster::{Cluster, HEAL_TIMEOUT};
+use crate::cluster::{FaultyCluster, HEAL_TIMEOUT};
 use crate::coverage::Coverage;
 use raft_kv_backup::Progress;
 use raft_kv_core::id::Revision;
@@ -34,7 +34,7 @@ pub(crate) struct Archiver {
 
 impl Archiver {
     /// Starts to archive `cluster`, whose episode has the absolute directory `episode`.
-    pub(crate) fn start(episode: &Path, cluster: &Cluster) -> Result<Self, String> {
+    pub(crate) fn start(episode: &Path, cluster: &FaultyCluster) -> Result<Self, String> {
         let (dir, output) = (episode.join("backups"), episode.join("archiver.txt"));
         let url = format!("file://{}", dir.join("archive").display());
         let mut command = cli_command();

@@ -2,7 +2,7 @@
 //! and in the archive.
 
 use crate::archiver::Archiver;
-use crate::cluster::{Cluster, LONG_TIMEOUT};
+use crate::cluster::{FaultyCluster, LONG_TIMEOUT};
 use crate::faults::LARGE_KEY;
 use crate::history::{Expectations, KeyState, check_history};
 use crate::load::Load;
@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// and that listing with each node's local one, the archive and each node's disk. Removes the
 /// volumes and the archive on success.
 pub(crate) async fn run(
-    mut cluster: Cluster,
+    mut cluster: FaultyCluster,
     mut archiver: Archiver,
     load: Load,
     grpc: grpc::Clients,
@@ -62,7 +62,7 @@ pub(crate) async fn run(
 }
 
 async fn compare(
-    cluster: &mut Cluster,
+    cluster: &mut FaultyCluster,
     archiver: &mut Archiver,
     expectations: Expectations,
     outcome: &mut Outcome,
@@ -94,7 +94,7 @@ async fn compare(
 
 /// Waits until all nodes have applied the same last entry and have repaired their value files.
 /// Returns the index of that entry.
-async fn await_convergence(cluster: &Cluster) -> Result<Index, String> {
+async fn await_convergence(cluster: &FaultyCluster) -> Result<Index, String> {
     let deadline = Instant::now() + CONVERGE_TIMEOUT;
     while Instant::now() < deadline {
         let statuses = cluster.statuses().await;
@@ -189,7 +189,11 @@ fn last_read(key: &Bytes, found: KeyState) -> Operation {
 }
 
 /// Rebuilds the store from a stopped node's data directory, up to and including entry `commit`.
-fn read_store_from_disk(cluster: &Cluster, id: usize, commit: Index) -> Result<Store, String> {
+fn read_store_from_disk(
+    cluster: &FaultyCluster,
+    id: usize,
+    commit: Index,
+) -> Result<Store, String> {
     let found = testing::inspect(&cluster.data_dir(id)).map_err(|error| error.to_string())?;
     let (durable, snapshot) = match found.content {
         Content::Intact(memory) => (memory.durable, memory.snapshot),

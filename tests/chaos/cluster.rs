@@ -12,11 +12,11 @@ use raft_kv_client::ConnectOptions;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::RoleName;
 use raft_kv_core::request::Status;
-use raft_kv_launcher::{Port, Process};
+use raft_kv_launcher::{Cluster, Process};
 use rustix::process::{Signal, kill_process};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking, spawn_local};
 use tokio::time::{Instant, sleep};
@@ -51,7 +51,7 @@ pub(crate) struct Shape {
     pub(crate) has_stale_reads: bool,
 }
 
-pub(crate) struct Cluster {
+pub(crate) struct FaultyCluster {
     /// The addresses that clients dial, for all nodes including spares.
     pub(crate) addresses: Vec<String>,
     /// How clients connect.
@@ -61,14 +61,14 @@ pub(crate) struct Cluster {
     pub(crate) initial_size: usize,
     /// The desired membership.
     pub(crate) members: BTreeSet<usize>,
+    /// Dropped before `nodes`, because a volume in use cannot be unmounted.
+    processes: Cluster,
     nodes: Vec<Node>,
-    /// Empty if the nodes have a network of their own.
-    _ports: Vec<Port>,
     tracers: Vec<Process>,
     starvers: Vec<JoinHandle<()>>,
 }
 
-impl Cluster {
+impl FaultyCluster {
     /// Creates the nodes' volumes in `dir`, and bootstraps a cluster from the first `initial_size`
     /// nodes.
     pub(crate) async fn bootstrap(
@@ -79,21 +79,23 @@ impl Cluster {
         random: &mut Random,
     ) -> Result<Self, String> {
         let all = initial_size + SPARES;
-        let mut ports = Vec::new();
-        let (links, addresses) = if machine.has_links {
+        let mut processes = Cluster::in_directory(dir, initial_size, SPARES);
+        let links = if machine.has_links {
             let links = Links::start(all, random);
             let links = links.map_err(|error| format!("cannot open the links: {error}"))?;
             let hosts = dir.join("hosts");
             std::fs::write(&hosts, names(all)).map_err(|error| error.to_string())?;
             run(Command::new("mount").arg("--bind").arg(hosts).arg("/etc/hosts"))?;
-            (Some(links), (1..=all).map(|node| format!("node{node}:{PORT}")).collect())
+            (1..=all as u64).for_each(|id| processes.set_address(id, format!("node{id}:{PORT}")));
+            Some(links)
         } else {
-            ports.resize_with(all, Port::claim);
-            (None, ports.iter().map(Port::address).collect::<Vec<_>>())
+            None
         };
+        let addresses = processes.addresses().to_vec();
         let create =
             |id| Node::create(dir, id, &addresses, initial_size, machine, has_leases, random);
         let mut nodes: Vec<Node> = (1..=all).map(create).collect::<Result<_, _>>()?;
+        nodes.iter().for_each(|node| processes.set_data_dir(node.id as u64, node.data_dir()));
         if let Some(Links { hosts, .. }) = &links {
             nodes.iter_mut().for_each(|node| node.move_to(&hosts[node.id], has_tls));
         }
@@ -109,8 +111,8 @@ impl Cluster {
             links,
             initial_size,
             members,
+            processes,
             nodes,
-            _ports: ports,
             tracers,
             starvers,
         };
@@ -140,23 +142,47 @@ impl Cluster {
     }
 
     pub(crate) fn kill(&mut self, id: usize) {
-        self.node_mut(id).kill();
+        self.node_mut(id).exit = None;
+        self.processes.kill(id as u64);
     }
 
     /// Starts a node that is not running.
     pub(crate) fn start(&mut self, id: usize) -> Result<(), String> {
-        self.node_mut(id).start()
+        // The last process may have exited by itself.
+        self.kill(id);
+        let command = self.node_mut(id).next_command();
+        self.processes.try_start_as(id as u64, command)
+    }
+
+    fn process(&self, id: usize) -> Option<&Process> {
+        self.processes.process(id as u64)
+    }
+
+    fn signal_all(&self, signal: Signal) {
+        self.nodes.iter().for_each(|node| self.processes.signal(node.id as u64, signal));
+    }
+
+    /// Returns the exit status if the node's last process has exited without being killed.
+    fn exit_status(&mut self, id: usize) -> Option<ExitStatus> {
+        if self.process(id).is_some() {
+            self.node_mut(id).exit = self.processes.exit_status(id as u64);
+        }
+        self.node(id).exit
+    }
+
+    fn last_output_line(&self, id: usize) -> String {
+        self.processes.output(id as u64).lines().last().unwrap_or("no output").to_owned()
     }
 
     /// Sends SIGSTOP. The node resumes when the cluster is healed.
     pub(crate) fn pause(&self, id: usize) {
-        self.node(id).program.signal(Signal::STOP);
+        self.processes.signal(id as u64, Signal::STOP);
     }
 
     /// Alternates SIGSTOP and SIGCONT until the cluster is healed, so the node runs 10 % of the
     /// time.
     pub(crate) fn starve(&mut self, id: usize) {
-        let Some(process) = self.node(id).program.process.as_ref().map(Process::pid) else {
+        let Some(process) = self.process(id).map(Process::pid) else {
             return;
         };
         self.starvers.push(spawn_local(async move {
@@ -171,13 +197,13 @@ impl Cluster {
     /// Sends SIGTERM for a graceful shutdown. The node restarts when the cluster is healed.
     pub(crate) fn stop(&mut self, id: usize) {
         self.node_mut(id).may_exit = true;
-        self.node(id).program.signal(Signal::TERM);
+        self.processes.signal(id as u64, Signal::TERM);
     }
 
     /// Kills a node and deletes its data directory.
     pub(crate) fn wipe(&mut self, id: usize) -> Result<(), String> {
         self.kill(id);
-        self.node(id).program.wipe()
+        self.processes.wipe(id as u64)
     }
 
     /// Kills a node and flips bits in its data directory.
@@ -192,7 +218,7 @@ impl Cluster {
         self.node(id).back_up()?;
         self.start(id)?;
         sleep(duration).await;
-        self.kill(id);
+        self.wipe(id)?;
         self.node(id).restore_backup()
     }
 
@@ -215,33 +241,38 @@ impl Cluster {
 
     /// Applies an strace `inject` expression to a node's system calls until the cluster is healed.
     pub(crate) fn inject_syscall_fault(&mut self, id: usize, inject: &str) -> Result<(), String> {
-        let node = self.node_mut(id);
-        let Some(process) = &node.program.process else { return Ok(()) };
-        node.may_exit = inject.contains("error=");
-        let tracer = Process::spawn(&mut tracer(process.id(), inject))?;
+        let Some(pid) = self.process(id).map(Process::id) else { return Ok(()) };
+        self.node_mut(id).may_exit = inject.contains("error=");
+        let tracer = Process::spawn(&mut tracer(pid, inject))?;
         self.tracers.push(tracer);
         Ok(())
     }
 
     pub(crate) fn is_running(&mut self, id: usize) -> bool {
-        let node = self.node_mut(id);
-        node.exit_status().is_none() && node.program.process.is_some()
+        self.exit_status(id).is_none() && self.process(id).is_some()
     }
 
     /// Returns whether a node has exited as it must after a disk failure: code 1 and an error
     /// message.
     pub(crate) fn has_exited_on_disk_error(&mut self, id: usize) -> bool {
-        let node = self.node_mut(id);
-        node.exit_status().is_some_and(|status| status.code() == Some(1))
-            && node.has_printed("cannot write")
+        let has_failed = self.exit_status(id).is_some_and(|status| status.code() == Some(1));
+        has_failed && {
+            let output = self.processes.output(id as u64);
+            let mut since_start =
+                output.lines().rev().take_while(|line| !line.ends_with(" starting..."));
+            since_start.any(|line| line.contains("cannot write"))
+        }
     }
 
     /// Returns a message if a node has exited although no fault allows it to.
     pub(crate) fn unexpected_exit(&mut self) -> Option<String> {
-        self.nodes.iter_mut().find_map(|node| {
-            let status = node.exit_status().filter(|_| node.program.process.take().is_some())?;
-            let last_line = node.last_output_line();
-            (!node.may_exit).then(|| format!("node {} exited ({status}): {last_line}", node.id))
+        (1..=self.nodes.len()).find_map(|id| {
+            let status = self.exit_status(id)?;
+            // Each exit is reported once.
+            self.processes.take_process(id as u64)?;
+            let is_unexpected = !self.node(id).may_exit;
+            is_unexpected
+                .then(|| format!("node {id} exited ({status}): {}", self.last_output_line(id)))
         })
     }
 
@@ -249,7 +280,7 @@ impl Cluster {
     pub(crate) async fn heal(&mut self, random: &mut Random) -> Result<(), String> {
         self.links.iter().for_each(Links::heal);
         self.starvers.drain(..).for_each(|starver| starver.abort());
-        self.nodes.iter().for_each(|node| node.program.signal(Signal::CONT));
+        self.signal_all(Signal::CONT);
         for tracer in std::mem::take(&mut self.tracers) {
             // Use SIGTERM: after SIGKILL, strace would leave the node stuck in a system call.
             tracer.signal(Signal::TERM);
@@ -324,10 +355,12 @@ impl Cluster {
 
     /// Kills and wipes the nodes that are not members.
     fn retire_non_members(&mut self) -> Result<(), String> {
-        for node in &mut self.nodes {
-            node.may_exit = false;
-            if !self.members.contains(&node.id) && node.program.process.is_some() {
-                node.retire()?;
+        for id in 1..=self.nodes.len() {
+            self.node_mut(id).may_exit = false;
+            if !self.members.contains(&id) && self.process(id).is_some() {
+                // It can later join as a new incarnation.
+                self.node_mut(id).must_join = true;
+                self.wipe(id)?;
             }
         }
         Ok(())
@@ -351,16 +384,16 @@ impl Cluster {
 
     /// Stops all nodes with SIGTERM. Fails if one does not exit cleanly.
     pub(crate) async fn stop_all(&mut self) -> Result<(), String> {
-        self.nodes.iter().for_each(|node| node.program.signal(Signal::TERM));
-        for node in &mut self.nodes {
-            let Some(process) = node.program.process.take() else { continue };
+        self.signal_all(Signal::TERM);
+        for id in 1..=self.nodes.len() {
+            let Some(process) = self.processes.take_process(id as u64) else { continue };
             match wait_for_exit(process).await {
                 Some(status) if status.success() => {}
                 Some(status) => {
-                    let last_line = node.last_output_line();
-                    return Err(format!("node {} exited with {status}: {last_line}", node.id));
+                    let last_line = self.last_output_line(id);
+                    return Err(format!("node {id} exited with {status}: {last_line}"));
                 }
-                None => return Err(format!("node {} did not exit in {EXIT_TIMEOUT:?}", node.id)),
+                None => return Err(format!("node {id} did not exit in {EXIT_TIMEOUT:?}")),
             }
         }
         Ok(())
@@ -368,8 +401,8 @@ impl Cluster {
 
     /// Kills all nodes and deletes their volumes.
     pub(crate) fn remove(mut self) {
-        for node in &mut self.nodes {
-            node.kill();
+        for node in &self.nodes {
+            self.processes.kill(node.id as u64);
             node.volume.remove();
         }
     }
@@ -378,7 +411,7 @@ impl Cluster {
     fn nodes_to_query(&self) -> impl Iterator<Item = usize> {
         let nodes = self.nodes.iter();
         let nodes_to_query =
-            |node: &&Node| self.members.contains(&node.id) || node.program.process.is_some();
+            |node: &&Node| self.members.contains(&node.id) || self.process(node.id).is_some();
         nodes.filter(nodes_to_query).map(|node| node.id)
     }
 

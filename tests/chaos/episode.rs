@@ -2,7 +2,7 @@
 
 use crate::archiver::Archiver;
 use crate::audit;
-use crate::cluster::{Cluster, HEAL_TIMEOUT, Shape};
+use crate::cluster::{FaultyCluster, HEAL_TIMEOUT, Shape};
 use crate::faults::Fault;
 use crate::grpc::{self, users::Users};
 use crate::history::History;
@@ -48,7 +48,7 @@ pub(crate) async fn play(
     if has_leases {
         println!("  read leases enabled");
     }
-    let mut cluster = Cluster::bootstrap(dir, shape, has_leases, machine, random).await?;
+    let mut cluster = FaultyCluster::bootstrap(dir, shape, has_leases, machine, random).await?;
     let mut users = Users::create(dir, &mut cluster, random).await?;
     let archiver = Archiver::start(dir, &cluster)?;
     let load = Load::start(&cluster, &mut users, shape.has_stale_reads, random);
@@ -75,7 +75,7 @@ pub(crate) async fn play(
 
 struct Round<'a> {
     number: u64,
-    cluster: Cluster,
+    cluster: FaultyCluster,
     archiver: Archiver,
     load: Load,
     random: &'a mut Random,

@@ -1,6 +1,6 @@
 //! The faults that can be injected into a real cluster.
 
-use crate::cluster::Cluster;
+use crate::cluster::FaultyCluster;
 use crate::links::{LinkState, Links};
 use crate::machine::Machine;
 use crate::random::Random;
@@ -200,7 +200,7 @@ impl Fault {
     /// Injects the fault and returns the affected nodes.
     pub(crate) async fn inject(
         self,
-        cluster: &mut Cluster,
+        cluster: &mut FaultyCluster,
         random: &mut Random,
     ) -> Result<Vec<usize>, String> {
         match self {
@@ -371,7 +371,7 @@ impl Fault {
 pub(crate) const LARGE_KEY: &str = "large";
 
 /// Sends one attempt of a put of 1 MB to the leader. All later writes have to wait for its entry.
-async fn put_large_value(cluster: &Cluster) {
+async fn put_large_value(cluster: &FaultyCluster) {
     let Some(leader) = cluster.leader().await else { return };
     let client = Client::new(vec![cluster.address(leader).to_owned()], Duration::from_secs(60));
     let client = client.with_options(cluster.options.clone());
@@ -380,7 +380,7 @@ async fn put_large_value(cluster: &Cluster) {
 }
 
 /// Kills and restarts all nodes for several rounds, and leaves them running.
-async fn storm(cluster: &mut Cluster, random: &mut Random) -> Result<Vec<usize>, String> {
+async fn storm(cluster: &mut FaultyCluster, random: &mut Random) -> Result<Vec<usize>, String> {
     let nodes = cluster.ids();
     for _ in 0..random.below(6) + 3 {
         let all_at_once = random.chance(50);
@@ -399,7 +399,7 @@ async fn storm(cluster: &mut Cluster, random: &mut Random) -> Result<Vec<usize>,
     Ok(nodes)
 }
 
-async fn choose(target: Target, cluster: &Cluster, random: &mut Random) -> Vec<usize> {
+async fn choose(target: Target, cluster: &FaultyCluster, random: &mut Random) -> Vec<usize> {
     let mut nodes = cluster.ids();
     random.shuffle(&mut nodes);
     match target {

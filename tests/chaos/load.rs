@@ -1,7 +1,7 @@
 //! Generates load through etcd's KV service and through the real client library, and records every
 //! operation in the history.
 
-use crate::cluster::{Cluster, LONG_TIMEOUT};
+use crate::cluster::{FaultyCluster, LONG_TIMEOUT};
 use crate::grpc::kv::{Failure, Kv, PREFIX};
 use crate::grpc::users::Users;
 use crate::history::{Counts, History};
@@ -83,7 +83,7 @@ struct Shared {
 impl Load {
     /// With `has_stale_reads`, the reads through gRPC are local, so the checkers must object.
     pub(crate) fn start(
-        cluster: &Cluster,
+        cluster: &FaultyCluster,
         users: &mut Users,
         has_stale_reads: bool,
         random: &mut Random,
@@ -190,7 +190,7 @@ struct Worker {
 impl Worker {
     fn new(
         id: u64,
-        cluster: &Cluster,
+        cluster: &FaultyCluster,
         grpc: Kv,
         timeout: Duration,
         shared: Rc<Shared>,

@@ -1,6 +1,6 @@
 //! Membership changes and leadership transfers, requested as an operator would.
 
-use crate::cluster::Cluster;
+use crate::cluster::FaultyCluster;
 use raft_kv_client::Client;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::{Change, Configuration, Goal, Member};
@@ -14,7 +14,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a newly started node may take to respond.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Cluster {
+impl FaultyCluster {
     /// Adds a node if the cluster has its initial size, or else removes `old`. Returns the affected
     /// node.
     pub(crate) async fn resize(&mut self, old: usize) -> Result<usize, String> {
@@ -97,7 +97,8 @@ impl Cluster {
         None
     }
 
-    /// Requests a change and ignores the result. [`Cluster::await_recovery`] retries if necessary.
+    /// Requests a change and ignores the result. [`FaultyCluster::await_recovery`] retries if
+    /// necessary.
     async fn change(&self, change: Change) {
         self.send(Request::Change { change, dry_run: false }).await;
     }

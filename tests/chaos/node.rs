@@ -1,4 +1,4 @@
-//! One real node: its process, volume and console output.
+//! What chaos knows about one node besides its process: its volume and its command line.
 
 use crate::command::run;
 use crate::hosts::Host;
@@ -6,7 +6,7 @@ use crate::machine::{Machine, clock_offset_prefix};
 use crate::random::Random;
 use crate::volume::Volume;
 use raft_kv_core::wal::SEGMENT_HEADER_BYTES;
-use raft_kv_launcher::{LoggedNode, Process, binary, join_flags, member_flags};
+use raft_kv_launcher::{Process, binary, join_flags, member_flags};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
@@ -35,8 +35,6 @@ const CLOCK_SECONDS_MAX: u64 = 100_000_000;
 
 pub(crate) struct Node {
     pub(crate) id: usize,
-    /// Dropped first, because a volume in use cannot be unmounted.
-    pub(crate) program: LoggedNode,
     pub(crate) volume: Volume,
     /// An injected fault allows the node to exit.
     pub(crate) may_exit: bool,
@@ -45,12 +43,12 @@ pub(crate) struct Node {
     /// Generates the clock offset for each start. `None` if all nodes share the machine's clock.
     clocks: Option<Random>,
     /// The exit status of the last process, if it exited without being killed.
-    exit: Option<ExitStatus>,
+    pub(crate) exit: Option<ExitStatus>,
     /// The flags for starting as an initial member, and for joining an existing cluster.
     bootstrap_flags: Vec<OsString>,
     join_flags: Vec<OsString>,
     /// The node is not an initial member, or has been removed since, so it must join.
-    must_join: bool,
+    pub(crate) must_join: bool,
 }
 
 impl Node {
@@ -76,8 +74,7 @@ impl Node {
         }
         let own = addresses[id - 1].clone();
         let others: Vec<String> = addresses.iter().filter(|at| **at != own).cloned().collect();
-        // The root of a new file system is not empty (`lost+found`).
-        let data = volume.path().join("data");
+        let data = data_dir_on(&volume);
         Ok(Self {
             id,
             volume,
@@ -88,7 +85,6 @@ impl Node {
             bootstrap_flags: member_flags(id as u64, &addresses[..initial_size].join(","), &data),
             join_flags: join_flags(id as u64, &others.join(","), &own, &data),
             must_join: id > initial_size,
-            program: LoggedNode::new(data, dir.join(format!("node-{id}.txt"))),
         })
     }
 
@@ -104,10 +100,11 @@ impl Node {
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
-        self.program.data_dir.clone()
+        data_dir_on(&self.volume)
     }
 
-    pub(crate) fn start(&mut self) -> Result<(), String> {
+    /// The command for the node's next start.
+    pub(crate) fn next_command(&mut self) -> Command {
         let clock =
             self.clocks.as_mut().map(|random| clock_offset_prefix(random.below(CLOCK_SECONDS_MAX)));
         let argv =
@@ -117,39 +114,8 @@ impl Node {
         let flags = if self.must_join { &self.join_flags[..] } else { &self.bootstrap_flags[..] };
         command.args(&argv[1..]).args(flags);
         // A separate process group keeps Ctrl-C from the node. This program stops the nodes itself.
-        self.program.start(command.process_group(0))
-    }
-
-    /// Sends SIGKILL and waits for the process to exit.
-    pub(crate) fn kill(&mut self) {
-        self.exit = None;
-        self.program.kill();
-    }
-
-    /// Returns the exit status if the process has exited without being killed.
-    pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
-        if let Some(process) = &mut self.program.process {
-            self.exit = process.exit_status();
-        }
-        self.exit
-    }
-
-    /// Returns whether the node has printed `text` since its last start.
-    pub(crate) fn has_printed(&self, text: &str) -> bool {
-        let output = self.program.output();
-        let mut last = output.lines().rev().take_while(|line| !line.ends_with(" starting..."));
-        last.any(|line| line.contains(text))
-    }
-
-    pub(crate) fn last_output_line(&self) -> String {
-        self.program.output().lines().last().unwrap_or("no output").to_owned()
-    }
-
-    /// Kills and wipes a removed node, so that it can later join as a new incarnation.
-    pub(crate) fn retire(&mut self) -> Result<(), String> {
-        self.kill();
-        self.must_join = true;
-        self.program.wipe()
+        command.process_group(0);
+        command
     }
 
     /// Backs up the data directory. The node must not be running.
@@ -158,9 +124,8 @@ impl Node {
         run(Command::new("cp").arg("-r").arg(self.data_dir()).arg(self.backup_dir()))
     }
 
-    /// Replaces the data directory with the backup. The node must not be running.
+    /// Puts the backup in place of the data directory, which must have been wiped.
     pub(crate) fn restore_backup(&self) -> Result<(), String> {
-        self.program.wipe()?;
         fs::rename(self.backup_dir(), self.data_dir()).map_err(|error| format!("restore: {error}"))
     }
 
@@ -203,6 +168,11 @@ impl Node {
         }
         Ok(())
     }
+}
+
+/// The root of a new file system is not empty (`lost+found`), so the data is in a folder.
+fn data_dir_on(volume: &Volume) -> PathBuf {
+    volume.path().join("data")
 }
 
 /// Returns the first word of a file's name, such as `segment`.

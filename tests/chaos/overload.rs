@@ -25,7 +25,7 @@ mod values;
 use crate::random::Random;
 use attacker::Attacker;
 use bystander::Bystander;
-use cluster::Cluster;
+use cluster::AttackedCluster;
 use data::Data;
 use flood::Flood;
 use heap::HeapCheck;
@@ -140,11 +140,11 @@ impl Search<'_> {
         dir: &Path,
         has_tls: bool,
         memory_mib: u64,
-    ) -> Result<Cluster, String> {
+    ) -> Result<AttackedCluster, String> {
         let binary = self.options.search.binary.clone();
         let binary = binary.unwrap_or_else(|| raft_kv_launcher::binary("raft-kv"));
         let memory_mib = self.options.search.memory.unwrap_or(memory_mib);
-        Cluster::start(dir, binary, self.options.tls.unwrap_or(has_tls), memory_mib).await
+        AttackedCluster::start(dir, binary, self.options.tls.unwrap_or(has_tls), memory_mib).await
     }
 
     async fn measure_baseline(&mut self, dir: &Path) -> Result<(), String> {
@@ -182,7 +182,7 @@ impl Search<'_> {
 
     async fn attack(
         &mut self,
-        cluster: &mut Cluster,
+        cluster: &mut AttackedCluster,
         data: Data,
         bystander: &Bystander,
         mut random: Random,
@@ -216,7 +216,7 @@ impl Search<'_> {
         &mut self,
         label: &str,
         floods: impl FnOnce() -> Vec<Flood> + Send + 'static,
-        cluster: &mut Cluster,
+        cluster: &mut AttackedCluster,
         bystander: &Bystander,
     ) -> Result<(), String> {
         let target = cluster.target().await?;

@@ -56,8 +56,7 @@ fn set(cluster: &Cluster, key: &str, value: &str) -> Value {
 fn restore_all(cluster: &mut Cluster, source: &[&str]) -> Value {
     let ids = cluster.running();
     for id in &ids {
-        cluster.kill(*id);
-        fs::remove_dir_all(cluster.data_dir(*id)).unwrap();
+        cluster.wipe(*id).unwrap();
     }
     let first = parse(&restore_from(cluster, 1, source));
     let flags: Vec<&str> = first["flags"].as_str().unwrap().split(' ').collect();

@@ -484,8 +484,7 @@ fn restore_keeps_users_and_can_turn_authentication_off() {
     let file = cluster.dir().join("backup");
     ok(&cluster, &format!("backup {}", file.display()));
     for (flags, anonymous_code) in [(&[][..], 7), (&["--disable-auth"], 0)] {
-        cluster.kill(1);
-        std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+        cluster.wipe(1).unwrap();
         let mut restore = Command::new(binary("raft-kv"));
         restore.arg("restore").arg(&file).args(["--id", "1", "--cluster", &cluster.list()]);
         let restored =

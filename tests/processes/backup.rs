@@ -376,8 +376,7 @@ fn nodes_of_the_old_cluster_or_of_another_backup_do_not_mix_in() {
         cluster.start_node(3);
         cluster.diagnostics(3).wait_for("the rejection", |line| line.contains("from a backup"));
         (1..=2).for_each(|id| wait_for_items(cluster, id, &expected));
-        cluster.kill(3);
-        fs::remove_dir_all(cluster.data_dir(3)).unwrap();
+        cluster.wipe(3).unwrap();
     };
     assert_rejected(&mut cluster);
     parse(&restore(&cluster, 3, &other));

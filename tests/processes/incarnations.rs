@@ -28,8 +28,7 @@ fn wiped_node_rejoins_as_a_new_incarnation() {
     for id in 1..=3 {
         write_a_few(&cluster);
         let before = incarnation_of(&cluster, id);
-        cluster.kill(id);
-        fs::remove_dir_all(cluster.data_dir(id)).unwrap();
+        cluster.wipe(id).unwrap();
         cluster.start_node(id);
         wait_for_readmission(&cluster, id, before);
     }

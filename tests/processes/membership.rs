@@ -171,8 +171,7 @@ fn wiped_node_catches_up_from_a_leader_that_changed_address() {
     cluster.lines(3).wait_for("the promotion", votes);
     assert_eq!(cluster.cli(["--cluster", &new, "transfer", "3"]).code, 0);
 
-    cluster.kill(1);
-    std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    cluster.wipe(1).unwrap();
     cluster.start_node(1);
     cluster.lines(1).wait_for("the readmission", votes);
 }

@@ -95,8 +95,7 @@ fn refilled_node_revives_nothing_from_the_log_of_the_others() {
     ok(&cluster, "set key secret");
     ok(&cluster, "delete key");
     compact(&cluster);
-    cluster.kill(3);
-    fs::remove_dir_all(cluster.data_dir(3)).unwrap();
+    cluster.wipe(3).unwrap();
     cluster.start_node(3);
     cluster.wait_until_ready();
     assert_eq!([1, 3].map(|id| oldest_revision(&cluster, id)), [1, 3]);

@@ -76,8 +76,7 @@ fn data_beyond_the_memory_survives_a_crash_a_backup_and_a_restore() {
     let backup = cluster.dir().join("backup");
     ok(&cluster, &format!("backup {}", text(&backup)));
 
-    cluster.kill(1);
-    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    cluster.wipe(1).unwrap();
     let mut restore = Command::new(binary("raft-kv"));
     restore.args(["restore", text(&backup), "--id=1", "--cluster", &cluster.list(), "--data-dir"]);
     let restored =

@@ -1,7 +1,7 @@
 //! What a steady run measures at each interval, as a table and as a comparison of its thirds.
 
 use super::SAMPLE_INTERVAL;
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::{MeasuredCluster, NODES};
 use crate::results::{ms, number};
 use std::fmt::{self, Write as _};
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(super) struct Sample {
 
 impl Sample {
     pub(super) fn take(
-        cluster: &Cluster,
+        cluster: &MeasuredCluster,
         time: Duration,
         mut latencies: Vec<Duration>,
     ) -> Result<Self, String> {

@@ -3,7 +3,7 @@
 use super::nodes::Nodes;
 use super::{PREFIXES, kv, leases};
 use crate::certificates::{self, BY_CERTIFICATE, OUTSIDER};
-use crate::cluster::{Cluster, LONG_TIMEOUT};
+use crate::cluster::{FaultyCluster, LONG_TIMEOUT};
 use crate::random::Random;
 use raft_kv_client::{Client, ClientError};
 use raft_kv_core::store::auth::{Access, AuthChange, Permission, ROOT, Secret};
@@ -41,7 +41,7 @@ impl Users {
     /// If `cluster` has TLS, adds the users and turns authentication on. `dir` is the episode's.
     pub(crate) async fn create(
         dir: &Path,
-        cluster: &mut Cluster,
+        cluster: &mut FaultyCluster,
         random: &mut Random,
     ) -> Result<Self, String> {
         let has_tls = cluster.options.tls.is_some();

@@ -8,7 +8,7 @@
 //! force out the revision of a list, which then starts again. It excuses nothing else.
 
 use super::POLL_INTERVAL;
-use super::cluster::{Cluster, NODES, retry, retry_for};
+use super::cluster::{AttackedCluster, NODES, retry, retry_for};
 use super::data::range_end;
 use crate::grpc::nodes::Link;
 use futures_util::{StreamExt as _, stream};
@@ -81,7 +81,7 @@ struct Client {
 }
 
 impl Bystander {
-    pub(super) async fn start(cluster: &Cluster) -> Result<Self, String> {
+    pub(super) async fn start(cluster: &AttackedCluster) -> Result<Self, String> {
         let (record, mut tasks) = (Rc::<RefCell<Record>>::default(), JoinSet::new());
         for node in 0..NODES {
             let (link, seen) = (cluster.link("bystander", node), watch::Sender::new(0));

@@ -11,7 +11,7 @@ use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use raft_kv_launcher::{LoggedNode, Port, Process, member_flags};
+use raft_kv_launcher::{Cluster, member_flags};
 use raft_kv_net::tls::Connector;
 use std::collections::BTreeMap;
 use std::fs;
@@ -32,22 +32,19 @@ pub(super) const PASSWORD: &str = "password";
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Nodes are counted from 0, except in messages.
-pub(super) struct Cluster {
+pub(super) struct AttackedCluster {
     /// Trusts the nodes, and has no client certificate.
     pub(super) tls: Option<Connector>,
     /// Each node's RLIMIT_DATA, from which it derives its own limits.
     pub(super) memory_mib: u64,
-    dir: PathBuf,
     binary: PathBuf,
-    addresses: Vec<String>,
-    nodes: [LoggedNode; NODES],
+    nodes: Cluster,
     tokens: BTreeMap<&'static str, String>,
     /// What the nodes are going through, for the message about a dead one.
     phase: &'static str,
-    _ports: [Port; NODES],
 }
 
-impl Cluster {
+impl AttackedCluster {
     pub(super) async fn start(
         dir: &Path,
         binary: PathBuf,
@@ -55,30 +52,19 @@ impl Cluster {
         memory_mib: u64,
     ) -> Result<Self, String> {
         fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-        let ports = [(); NODES].map(|()| Port::claim());
-        let addresses: Vec<_> =
-            ports.iter().map(|it| format!("127.0.0.1:{}", it.number())).collect();
+        let mut nodes = Cluster::in_directory(dir, NODES, 0);
+        nodes.set_host("127.0.0.1");
         let (mut root, mut tls) = (None, None);
         if has_tls {
-            root = certificates::create(dir, &addresses).map_err(|error| error.to_string())?.tls;
+            root = certificates::create(dir, nodes.addresses())
+                .map_err(|error| error.to_string())?
+                .tls;
             tls = Some(certificates::connector(dir, None).map_err(|error| error.to_string())?);
         }
-        let mut cluster = Self {
-            tls,
-            memory_mib,
-            dir: dir.to_owned(),
-            binary,
-            addresses,
-            nodes: std::array::from_fn(|node| {
-                let data_dir = dir.join(format!("node-{}", node + 1));
-                LoggedNode::new(data_dir.clone(), data_dir.with_extension("txt"))
-            }),
-            tokens: BTreeMap::new(),
-            phase: "",
-            _ports: ports,
-        };
+        let tokens = BTreeMap::new();
+        let mut cluster = Self { tls, memory_mib, binary, nodes, tokens, phase: "" };
         (0..NODES).try_for_each(|node| cluster.start_node(node))?;
-        let root = channel(&cluster.addresses[0], root.as_ref());
+        let root = channel(cluster.nodes.address(1), root.as_ref());
         let auth = || AuthClient::new(root.clone());
         retry("the start", async || auth().auth_status(pb::AuthStatusRequest {}).await).await?;
         let added = cluster.add_users(auth()).await;
@@ -92,17 +78,14 @@ impl Cluster {
         let memory_kib = self.memory_mib << 10;
         let script = format!("ulimit -c 0 && ulimit -d {memory_kib} && exec \"$0\" \"$@\"");
         command.args(["-c", &script]).arg(&self.binary);
-        command.args(member_flags(
-            node as u64 + 1,
-            &self.addresses.join(","),
-            &self.nodes[node].data_dir,
-        ));
+        let id = node as u64 + 1;
+        command.args(member_flags(id, &self.nodes.list(), &self.nodes.data_dir(id)));
         // A quota near the limit on memory, so that large values fill the store as soon as keys do.
         command.arg(format!("--quota={}MiB", (self.memory_mib.max(256) - 160) * 15 / 32));
         if self.tls.is_some() {
-            command.arg("--certs-dir").arg(certificates::directory(&self.dir, node + 1));
+            command.arg("--certs-dir").arg(certificates::directory(self.nodes.dir(), node + 1));
         }
-        self.nodes[node].start(&mut command)
+        self.nodes.try_start_as(id, command)
     }
 
     async fn add_users(&mut self, mut auth: AuthClient<Channel>) -> Result<(), Status> {
@@ -134,13 +117,13 @@ impl Cluster {
 
     /// Returns a new connection, which is opened on first use and again after it breaks.
     pub(super) fn link(&self, user: &str, node: usize) -> Link {
-        let channel = channel(&self.addresses[node], self.tls.as_ref());
+        let channel = channel(&self.nodes.addresses()[node], self.tls.as_ref());
         InterceptedService::new(channel, Token(Some(self.tokens[user].clone())))
     }
 
     /// What an attacker knows about the cluster.
     pub(super) async fn target(&self) -> Result<Target, String> {
-        let mut addresses = self.addresses.clone();
+        let mut addresses = self.nodes.addresses().to_vec();
         addresses.rotate_left(self.leader().await?);
         Ok(Target { addresses, tls: self.tls.clone(), tokens: self.tokens.clone() })
     }
@@ -166,20 +149,17 @@ impl Cluster {
 
     /// The resident memory of the largest node, or 0 on a system without `/proc`.
     pub(super) fn resident_mib(&self) -> u64 {
-        self.nodes.iter().filter_map(|node| node.memory_kib("VmRSS")).max().unwrap_or(0) >> 10
+        let resident = (1..=NODES as u64).filter_map(|id| self.nodes.memory_kib(id, "VmRSS"));
+        resident.max().unwrap_or(0) >> 10
     }
 
     pub(super) fn check_alive(&mut self) -> Result<(), String> {
-        for node in 0..NODES {
-            if let Some(status) = self.nodes[node].process.as_mut().and_then(Process::exit_status) {
-                let output = self.nodes[node].output();
+        for id in 1..=NODES as u64 {
+            if let Some(status) = self.nodes.exit_status(id) {
+                let output = self.nodes.output(id);
                 let is_cause = |line: &&str| line.contains("allocat") || line.contains("panicked");
                 let line = output.lines().find(is_cause).or(output.lines().last()).unwrap_or("");
-                return Err(format!(
-                    "node {} died{} ({status}): {line:.200}",
-                    node + 1,
-                    self.phase
-                ));
+                return Err(format!("node {id} died{} ({status}): {line:.200}", self.phase));
             }
         }
         Ok(())
@@ -190,15 +170,14 @@ impl Cluster {
     pub(super) async fn recover(&mut self) -> Result<(), String> {
         self.check_alive()?;
         self.phase = " after a restart";
-        self.nodes.iter_mut().for_each(LoggedNode::kill);
+        (1..=NODES as u64).for_each(|id| self.nodes.kill(id));
         (0..NODES).try_for_each(|node| self.start_node(node))?;
         self.wait_until_all_serve().await?;
 
         let follower = (self.leader().await? + 1) % NODES;
         self.check_alive()?;
         self.phase = " after a member was wiped";
-        self.nodes[follower].kill();
-        self.nodes[follower].wipe()?;
+        self.nodes.wipe(follower as u64 + 1)?;
         self.start_node(follower)?;
         self.wait_until_all_serve().await?;
 

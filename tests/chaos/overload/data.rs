@@ -1,6 +1,6 @@
 //! The keys that the attackers find in the store.
 
-use super::cluster::{Cluster, retry, unless_full};
+use super::cluster::{AttackedCluster, retry, unless_full};
 use super::size;
 use crate::random::Random;
 use futures_util::future::try_join_all;
@@ -88,7 +88,7 @@ impl Data {
     }
 
     /// Writes the data, or as much of it as the quota allows.
-    pub(super) async fn load(&mut self, cluster: &Cluster) -> Result<(), String> {
+    pub(super) async fn load(&mut self, cluster: &AttackedCluster) -> Result<(), String> {
         let link = cluster.link("writer", 0);
         let kv = || KvClient::new(link.clone());
         let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 3_600 };

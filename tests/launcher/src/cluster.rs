@@ -1,20 +1,25 @@
-//! A cluster on localhost, whose nodes a test starts, observes, pauses, kills and restarts.
+//! A cluster of processes, whose nodes a test or a benchmark starts, observes, kills and restarts.
 
 use crate::commands::{cli_command, join_command, node_command};
 use crate::lines::Lines;
 use crate::port::Port;
-use crate::process::{CommandOutput, Node};
+use crate::process::{CommandOutput, Node, Process};
 use crate::wait_until;
 use rustix::process::Signal;
 use std::ffi::OsStr;
 use std::fmt::Write as _;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 use tempfile::TempDir;
 
-/// A cluster of node processes. Dropping it kills the nodes and deletes their data.
+/// A cluster of node processes, numbered from 1. Dropping it kills them.
+///
+/// A test's cluster lives in a temporary directory, and keeps the nodes' output in memory. A long
+/// run uses [`Cluster::in_directory`], so that the data and the output outlive a failure.
 pub struct Cluster {
-    dir: TempDir,
+    dir: PathBuf,
+    data_dirs: Vec<PathBuf>,
     /// The addresses of the initial members, followed by those of nodes that may join.
     addresses: Vec<String>,
     initial_members: usize,
@@ -27,6 +32,8 @@ pub struct Cluster {
     /// Each node's port for peers, and the one that it advertises; see [`Self::hide_addresses`].
     hidden_ports: Vec<[Port; 2]>,
     nodes: Vec<Option<Node>>,
+    /// Owns `dir` in a test. It is dropped last, when no node writes there any more.
+    temporary: Option<TempDir>,
 }
 
 impl Cluster {
@@ -43,10 +50,20 @@ impl Cluster {
     /// Reserves addresses and an empty directory for `initial_members` initial members and
     /// `joiners` nodes that join later, without starting any.
     pub fn with_size(initial_members: usize, joiners: usize) -> Self {
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let mut cluster = Self::in_directory(temporary.path(), initial_members, joiners);
+        cluster.temporary = Some(temporary);
+        cluster
+    }
+
+    /// Like [`Cluster::with_size`], but in the existing directory `dir`, which is not deleted. Each
+    /// node appends its [output](Cluster::output) to the file `node-ID.txt` there.
+    pub fn in_directory(dir: &Path, initial_members: usize, joiners: usize) -> Self {
         let nodes = initial_members + joiners;
         let ports: Vec<Port> = (0..nodes).map(|_| Port::claim()).collect();
         Self {
-            dir: tempfile::tempdir().expect("a temporary directory"),
+            dir: dir.to_owned(),
+            data_dirs: (1..=nodes).map(|id| dir.join(format!("node-{id}"))).collect(),
             addresses: ports.iter().map(Port::address).collect(),
             initial_members,
             flags: Vec::new(),
@@ -55,6 +72,7 @@ impl Cluster {
             _ports: ports,
             hidden_ports: Vec::new(),
             nodes: (0..nodes).map(|_| None).collect(),
+            temporary: None,
         }
     }
 
@@ -78,6 +96,18 @@ impl Cluster {
         &self.addresses[id as usize - 1]
     }
 
+    /// Replaces the host `localhost` in all addresses.
+    pub fn set_host(&mut self, host: &str) {
+        for address in &mut self.addresses {
+            *address = address.replace("localhost", host);
+        }
+    }
+
+    /// Gives a node another address, such as one in a network of its own.
+    pub fn set_address(&mut self, id: u64, address: String) {
+        self.addresses[id as usize - 1] = address;
+    }
+
     pub fn running_addresses(&self) -> Vec<String> {
         self.running().iter().map(|id| self.address(*id).to_owned()).collect()
     }
@@ -88,12 +118,17 @@ impl Cluster {
     }
 
     pub fn data_dir(&self, id: u64) -> PathBuf {
-        self.dir.path().join(format!("node-{id}"))
+        self.data_dirs[id as usize - 1].clone()
     }
 
-    /// Returns the parent of the nodes' data directories.
+    /// Gives a node another data directory, such as one on a disk of its own.
+    pub fn set_data_dir(&mut self, id: u64, path: PathBuf) {
+        self.data_dirs[id as usize - 1] = path;
+    }
+
+    /// Returns the cluster's directory, which by default has the nodes' data directories.
     pub fn dir(&self) -> &Path {
-        self.dir.path()
+        &self.dir
     }
 
     /// Returns the command that starts node `id`, as an initial member or as a joining node.
@@ -138,7 +173,7 @@ impl Cluster {
 
     /// Returns the directory in which [`Cluster::use_tls`] creates the certificates.
     pub fn certs_dir(&self) -> PathBuf {
-        self.dir.path().join("certs")
+        self.dir.join("certs")
     }
 
     pub fn start_node(&mut self, id: u64) {
@@ -146,10 +181,62 @@ impl Cluster {
     }
 
     /// Starts node `id` with a custom command.
-    pub fn start_as(&mut self, id: u64, mut command: Command) {
-        let slot = &mut self.nodes[id as usize - 1];
-        assert!(slot.is_none(), "node {id} is already running");
-        *slot = Some(Node::spawn(&mut command));
+    pub fn start_as(&mut self, id: u64, command: Command) {
+        self.try_start_as(id, command).expect("the program is installed");
+    }
+
+    /// Like [`Cluster::start_as`], for a program that reports its errors itself.
+    ///
+    /// # Errors
+    /// The file for the output cannot be opened, or the program cannot be started.
+    pub fn try_start_as(&mut self, id: u64, mut command: Command) -> Result<(), String> {
+        assert!(self.process(id).is_none(), "node {id} is already running");
+        let node = if self.temporary.is_some() {
+            Node::spawn(&mut command)
+        } else {
+            let process = Process::spawn_logged(&mut command, &self.output_file(id))?;
+            Node { process, lines: Lines::none(), diagnostics: Lines::none() }
+        };
+        self.nodes[id as usize - 1] = Some(node);
+        Ok(())
+    }
+
+    /// The process of a node, from its start until it is killed or waited for.
+    pub fn process(&self, id: u64) -> Option<&Process> {
+        self.nodes[id as usize - 1].as_ref().map(|node| &node.process)
+    }
+
+    /// Hands the process of a node over to the caller. The node then counts as stopped.
+    pub fn take_process(&mut self, id: u64) -> Option<Process> {
+        self.nodes[id as usize - 1].take().map(|node| node.process)
+    }
+
+    /// The exit status of a node, if it has exited by itself.
+    pub fn exit_status(&mut self, id: u64) -> Option<ExitStatus> {
+        self.nodes[id as usize - 1].as_mut()?.process.exit_status()
+    }
+
+    /// Sends a signal to a node, if it is running.
+    pub fn signal(&self, id: u64, signal: Signal) {
+        if let Some(process) = self.process(id) {
+            process.signal(signal);
+        }
+    }
+
+    /// A `field` of /proc/PID/status, such as `VmRSS`, if the node is running on Linux.
+    pub fn memory_kib(&self, id: u64, field: &str) -> Option<u64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.process(id)?.id())).ok()?;
+        status.split_once(field)?.1.split_whitespace().nth(1)?.parse().ok()
+    }
+
+    /// What a node of a cluster [in a directory](Cluster::in_directory) has printed since its first
+    /// start.
+    pub fn output(&self, id: u64) -> String {
+        String::from_utf8_lossy(&fs::read(self.output_file(id)).unwrap_or_default()).into_owned()
+    }
+
+    fn output_file(&self, id: u64) -> PathBuf {
+        self.dir.join(format!("node-{id}.txt"))
     }
 
     pub fn node(&self, id: u64) -> &Node {
@@ -166,9 +253,18 @@ impl Cluster {
         &self.node(id).diagnostics
     }
 
-    /// Kills a node with SIGKILL and waits for it to exit.
+    /// Kills a node with SIGKILL, if it is running, and waits for it to exit.
     pub fn kill(&mut self, id: u64) {
-        drop(self.nodes[id as usize - 1].take().expect("the node is running"));
+        self.nodes[id as usize - 1] = None;
+    }
+
+    /// Kills a node, and deletes its data directory.
+    ///
+    /// # Errors
+    /// The directory is missing or cannot be deleted.
+    pub fn wipe(&mut self, id: u64) -> Result<(), String> {
+        self.kill(id);
+        fs::remove_dir_all(self.data_dir(id)).map_err(|error| format!("wipe: {error}"))
     }
 
     /// Sends SIGTERM to a node and waits for it to exit. Returns its exit code and standard output.

@@ -1,21 +1,18 @@
 //! Starts real `raft-kv` and `raft-cli` processes.
 //!
-//! Tests use [`Cluster`], which keeps the nodes' output in memory and panics on any failure. Chaos
-//! and the benchmarks choose their own disks and networks, so they combine its parts: [`Port`],
-//! [`member_flags`] and [`LoggedNode`].
+//! The process tests, the browser tests, chaos and the benchmarks all run their nodes in a
+//! [`Cluster`].
 
 mod cluster;
 mod commands;
 pub mod http;
 mod lines;
-mod logged;
 mod port;
 mod process;
 
 pub use cluster::Cluster;
 pub use commands::{binary, cli_command, join_command, join_flags, member_flags, node_command};
 pub use lines::Lines;
-pub use logged::LoggedNode;
 pub use port::Port;
 pub use process::{CommandOutput, Node, Process};
 

@@ -16,6 +16,13 @@ struct Printed {
 }
 
 impl Lines {
+    /// The lines of a stream that is not captured.
+    pub(crate) fn none() -> Self {
+        let lines = Self::default();
+        lines.close();
+        lines
+    }
+
     pub(crate) fn capture(source: impl Read + Send + 'static) -> Self {
         let lines = Self::default();
         let writer = lines.clone();

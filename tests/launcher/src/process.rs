@@ -12,9 +12,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 /// A child process. Dropping it sends SIGKILL and waits for the exit.
 pub struct Process(Child);
 
-/// A running node or other program, with its output in memory.
+/// A running node or other program, with its output in memory unless it has a log file.
 pub struct Node {
-    process: Process,
+    pub(crate) process: Process,
     /// Standard output.
     pub lines: Lines,
     /// Standard error.
