@@ -7,15 +7,15 @@ use crate::tape::Tape;
 use raft_kv_core::config::{Config, Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
-use raft_kv_core::raft::{Durable, Member};
-use raft_kv_core::replica::{Input, Replica};
-use raft_kv_core::time::Instant;
+use raft_kv_core::raft::Member;
+use raft_kv_core::replica::Input;
 use raft_kv_core::wire::{Frame, Hello, VERSION};
 use raft_kv_server::testing::{
     Api, Clock, Identity, Inbound, Inbox, Listener, Metrics, Origin, Responder, Server, Settings,
     THREAD_NAME,
 };
 use raft_kv_server::{NodeOptions, Page, Port, Traffic};
+use raft_kv_testbed::Testbed;
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -218,49 +218,41 @@ fn run(started: &mpsc::Sender<u16>) {
         let _server = Server::start(&api, &mut listening).expect("the listener starts");
         started.send(port).expect("the test waits");
         loop {
-            drive(replica(), &mut inbound.clients).await;
+            drive(&mut inbound.clients).await;
         }
     });
 }
 
-/// A minimal driver loop, in which writes are durable immediately.
-async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::UnboundedReceiver<Inbound>) {
+/// Passes the requests to a new replica, whose writes are durable immediately.
+async fn drive(inbound: &mut tokio::sync::mpsc::UnboundedReceiver<Inbound>) {
+    let id = NodeId(1);
+    let member = Member { id, address: ADDRESS.to_owned(), incarnation: Incarnation(1) };
+    let mut testbed = Testbed::<()>::default();
+    testbed.add(Config::new(id, member.incarnation, vec![member], 1));
     let mut pending: HashMap<Ticket, Responder> = HashMap::new();
-    let mut now = Instant(0);
     for next in 1..REQUESTS_MAX {
-        now = now.max(replica.deadline());
-        replica.step(now, Input::Wake);
+        let node = testbed.nodes.get_mut(&id).expect("the node exists");
+        testbed.now = testbed.now.max(node.running().deadline());
+        node.running().step(testbed.now, Input::Wake);
         loop {
-            let effects = replica.effects();
+            let effects = node.running().effects();
             for (ticket, response) in effects.reply {
                 if let Some(responder) = pending.remove(&ticket) {
                     responder.send(response, None);
                 }
             }
-            let Some(write) = effects.write else { break };
-            replica.step(now, Input::Persisted(write.seq));
+            node.unsynced.extend(effects.write);
+            if !node.persist(testbed.now) {
+                break;
+            }
         }
         if let Some(Inbound::Client(caller, requests)) = inbound.recv().await {
             for (number, (request, responder)) in (0..).zip(requests) {
                 let ticket = Ticket(next << 32 | number);
                 pending.insert(ticket, responder);
-                replica.step(
-                    now,
-                    Input::Client {
-                        ticket,
-                        flow: Flow::default(),
-                        caller: caller.clone(),
-                        request,
-                    },
-                );
+                let caller = caller.clone();
+                testbed.step(id, Input::Client { ticket, flow: Flow::default(), caller, request });
             }
         }
     }
-}
-
-fn replica() -> Replica {
-    let (id, incarnation) = (NodeId(1), Incarnation(1));
-    let members = vec![Member { id, address: ADDRESS.to_owned(), incarnation }];
-    let config = Config::new(id, incarnation, members, 1);
-    Replica::restore(config, Durable::default(), Instant(0)).unwrap()
 }
