@@ -25,6 +25,8 @@ mod samples;
 mod segments;
 #[path = "formats/snapshot.rs"]
 mod snapshot;
+#[path = "common/writes.rs"]
+mod writes;
 
 use std::fmt::Write as _;
 use std::fs;

@@ -35,6 +35,8 @@ mod recording;
 mod syscalls;
 #[path = "common/tape.rs"]
 mod tape;
+#[path = "common/writes.rs"]
+mod writes;
 
 use cluster::{Cluster, DurableState, apply};
 use corruption::Fault;
@@ -81,6 +83,7 @@ fn first_runs(count: u64) -> impl Iterator<Item = Run> {
         conflicts(),
         installation(),
         saves(),
+        fixed(),
     ])
 }
 
@@ -105,6 +108,13 @@ fn installation() -> Run {
     let mut runs = (0..1_000).flat_map(|seed| run(seed, RUN_BYTES, SEGMENT_BYTES[0]));
     runs.find(|run| run.writes.iter().any(|write| write.installed.is_some()))
         .expect("some run does")
+}
+
+/// Returns the run of the golden file. It has combinations that random runs rarely reach, such as a
+/// leader's snapshot that replaces a longer log.
+fn fixed() -> Run {
+    let writes = writes::writes(&Default::default());
+    Run::new("fixed".to_owned(), writes, SEGMENT_BYTES[0], &random_bytes(2, RUN_BYTES))
 }
 
 /// Returns a run with many log conflicts, which are rare in random runs.

@@ -1,13 +1,15 @@
-//! Tests of the WAL under torn writes, bit flips and segment recycling.
+//! Tests of the WAL's bytes, and of what a replay reports about them. `tests/images.rs` tries every
+//! torn write and every bit flip.
 
 use crate::disk::{CLUSTER, Disk, SALT};
-use crate::run::{INCARNATION, NODE, Run, entry, run, runs, snapshot};
+use crate::run::{INCARNATION, NODE, Run, run, runs};
+use crate::samples::configuration;
+use crate::writes::{entry, snapshot};
 use crate::{flip_every_bit, golden, hex};
 use raft_kv_core::id::Index;
 use raft_kv_core::wal::{
     Op, Owner, ReplayError, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, Write, replay,
 };
-use raft_kv_testbed::sweep;
 
 /// The size of a segment header.
 pub(crate) const HEADER: usize = SEGMENT_HEADER_BYTES as usize;
@@ -57,7 +59,7 @@ fn log_continues_after_a_snapshot_that_covers_entries_in_the_same_write() {
     let installed = Write {
         first: Index(5),
         entries: vec![entry(5, 1), entry(6, 1)],
-        ..Write::installing(&snapshot(1, 8))
+        ..Write::installing(&snapshot(1, 8, &configuration()))
     };
     let next = Write { first: Index(9), entries: vec![entry(9, 1)], ..Write::default() };
     for write in [installed, next] {
@@ -67,167 +69,46 @@ fn log_continues_after_a_snapshot_that_covers_entries_in_the_same_write() {
     assert_eq!(disk.recover().unwrap().0.entries, [entry(9, 1)]);
 }
 
+/// The repeated write has the same checksum, so the record after it would be valid again if
+/// recovery had not reported it as a torn tail.
 #[test]
-fn write_torn_at_any_byte_preserves_the_durable_state() {
+fn discarded_write_does_not_reappear_when_the_torn_one_before_it_is_repeated() {
+    let mut repeated = 0;
     for run in runs() {
-        for step in 0..run.writes.len() {
-            for (complete, disk) in torn(&run.before[step].0, &run.ops[step]) {
-                let durable = disk.recover();
-                let (before, after) = (Ok(&run.durable[step]), Ok(&run.durable[step + 1]));
-                assert!(
-                    durable.as_ref() == before || (complete && durable.as_ref() == after),
-                    "segments of {}, write {step}: {durable:?}",
-                    run.segment_bytes
-                );
-            }
-        }
-    }
-}
-
-#[test]
-fn log_is_writable_after_a_torn_write() {
-    for run in runs() {
-        for step in 0..run.writes.len() {
-            let disks = torn(&run.before[step].0, &run.ops[step]).into_iter();
-            for (_, mut disk) in disks.step_by(sweep::size(7, 1)) {
-                run.repair_and_continue(step, &mut disk);
-            }
-        }
-    }
-}
-
-#[test]
-fn writes_after_a_torn_write_are_discarded() {
-    const IN_FLIGHT_MAX: usize = 4;
-    for run in runs() {
-        for step in 0..run.writes.len() {
-            let (disk, wal) = &run.before[step];
-            let mut wal = wal.clone();
+        for step in 0..run.writes.len() - 1 {
+            // Both writes are in flight together, with no fsync between them.
+            let (before, mut wal) = run.before[step].clone();
             let first = wal.append(&run.writes[step]);
-            let mut later = Vec::new();
-            for last in step + 1..run.writes.len().min(step + IN_FLIGHT_MAX) {
-                // All these writes are in flight together, with no fsync between them.
-                later.extend(wal.append(&run.writes[last]));
-                for (complete, mut disk) in torn(disk, &first) {
-                    execute_unsynced(&mut disk, &later);
-                    let durable = disk.recover();
-                    let (before, after) = (Ok(&run.durable[step]), Ok(&run.durable[last + 1]));
-                    assert!(
-                        durable.as_ref() == before || (complete && durable.as_ref() == after),
-                        "segments of {}, writes {step} to {last}: {durable:?}",
-                        run.segment_bytes
-                    );
-                    // The discarded writes must not reappear when the torn write is repeated.
-                    if durable.as_ref() == before {
-                        let mut wal = run.repair(&mut disk);
-                        disk.execute(wal.append(&run.writes[step]));
-                        run.assert_recovers(step + 1, &disk);
-                    }
+            let second = wal.append(&run.writes[step + 1]);
+            for length in 0..without_padding(record(&first).2).len() {
+                let mut disk = before.clone();
+                execute_unsynced(&mut disk, &cut_record(&first, length));
+                execute_unsynced(&mut disk, &second);
+                // The record is complete if the missing bytes already had the right values.
+                if disk.recover().as_ref() != Ok(&run.durable[step + 2]) {
+                    run.assert_recovers(step, &disk);
+                    let mut wal = run.repair(&mut disk);
+                    disk.execute(wal.append(&run.writes[step]));
+                    run.assert_recovers(step + 1, &disk);
+                    repeated += 1;
                 }
             }
         }
     }
+    assert!(repeated > 1_000, "only {repeated} writes were torn");
 }
 
 #[test]
-fn sectors_may_reach_the_disk_in_any_order() {
-    const SECTOR: usize = 64;
-    for run in runs() {
-        for step in 0..run.writes.len() {
-            let (number, start, bytes) = record(&run.ops[step]);
-            let is_record = |op: &Op| matches!(op, Op::Write { .. });
-            let others: Vec<Op> =
-                run.ops[step].iter().filter(|op| !is_record(op)).cloned().collect();
-            let sectors = bytes.len().div_ceil(SECTOR);
-            for present in 0..1_u32 << sectors {
-                let mut disk = run.before[step].0.clone();
-                execute_unsynced(&mut disk, &others);
-                for sector in (0..sectors).filter(|sector| present >> sector & 1 == 1) {
-                    let from = sector * SECTOR;
-                    let bytes = bytes[from..bytes.len().min(from + SECTOR)].to_vec();
-                    let offset = (start + from) as u64;
-                    disk.execute(vec![Op::Write { number, offset, bytes }]);
-                }
-                // The record is also complete if the missing sectors already held the same bytes.
-                let complete = disk.segments[&number][start..].starts_with(without_padding(bytes));
-                run.assert_recovers(step + usize::from(complete), &disk);
-                run.repair_and_continue(step, &mut disk);
-            }
-        }
-    }
-}
-
-#[test]
-fn every_bit_flip_in_synced_data_is_detected_or_harmless() {
-    let mut detected = 0;
-    for run in runs() {
-        for step in (1..run.before.len()).step_by(sweep::size(7, 1)) {
-            let (disk, same) = (&run.before[step].0, Ok(&run.durable[step]));
-            // No later record proves that the last one was synced, so a flip in it may look like a
-            // torn write. If it is alone in its segment, the same goes for the header.
-            let (last, start, bytes) = record(&run.ops[step - 1]);
-            let (end, without_last) = (start + bytes.len(), Ok(&run.durable[step - 1]));
-            let start = if start == HEADER { 0 } else { start };
-            for (number, bytes) in &disk.segments {
-                let mut corrupted = disk.clone();
-                flip_every_bit(bytes, |byte, changed| {
-                    corrupted.segments.insert(*number, changed.to_vec());
-                    let in_last = *number == last && (start..end).contains(&byte);
-                    let durable = corrupted.recover();
-                    detected += usize::from(durable.is_err());
-                    assert!(
-                        durable.is_err()
-                            || durable.as_ref() == same
-                            || (in_last && durable.as_ref() == without_last),
-                        "segments of {}, after write {step}, segment {number}, byte {byte}: \
-                         {durable:?}",
-                        run.segment_bytes
-                    );
-                });
-            }
-        }
-    }
-    assert!(detected > 10_000, "only {detected} flips were detected: the runs are too short");
-}
-
-#[test]
-fn sync_marker_makes_corruption_of_the_last_record_detectable() {
-    for run in runs() {
-        for step in (1..run.before.len()).step_by(sweep::size(3, 1)) {
-            let (disk, marker) = run.with_sync_marker(step);
-            for (ops, is_marker) in [(&run.ops[step - 1], false), (&marker, true)] {
-                let (number, start, bytes) = record(ops);
-                let mut corrupted = disk.clone();
-                flip_every_bit(without_padding(bytes), |byte, changed| {
-                    let segment = corrupted.segments.get_mut(&number).expect("the segment exists");
-                    segment[start..start + changed.len()].copy_from_slice(changed);
-                    let durable = corrupted.recover();
-                    assert!(
-                        if is_marker {
-                            durable.as_ref() == Ok(&run.durable[step])
-                        } else {
-                            durable.is_err()
-                        },
-                        "segments of {}, after write {step}, byte {byte}: {durable:?}",
-                        run.segment_bytes
-                    );
-                });
-            }
-        }
-    }
-}
-
-#[test]
-fn sync_marker_torn_at_any_byte_loses_nothing() {
+fn corrupt_sync_marker_is_not_an_error_and_loses_nothing() {
     for run in runs() {
         for step in 1..run.before.len() {
-            let (_, marker) = run.with_sync_marker(step);
-            for (_, mut disk) in torn(&run.before[step].0, &marker) {
+            let (mut disk, marker) = run.with_sync_marker(step);
+            let (number, start, bytes) = record(&marker);
+            flip_every_bit(without_padding(bytes), |_, changed| {
+                let segment = disk.segments.get_mut(&number).expect("the segment exists");
+                segment[start..start + changed.len()].copy_from_slice(changed);
                 run.assert_recovers(step, &disk);
-                if step < run.writes.len() {
-                    run.repair_and_continue(step, &mut disk);
-                }
-            }
+            });
         }
     }
 }
@@ -416,18 +297,6 @@ impl Run {
         }
         disk.wal(NODE, INCARNATION, self.segment_bytes).expect("a torn write is not corruption")
     }
-
-    /// Restarts the node after write `step` was torn, repeats that write if it was lost, and checks
-    /// all remaining writes.
-    fn repair_and_continue(&self, step: usize, disk: &mut Disk) {
-        let mut wal = self.repair(disk);
-        let again = usize::from(disk.recover().as_ref() == Ok(&self.durable[step + 1]));
-        for step in step + again..self.writes.len() {
-            disk.execute(wal.append(&self.writes[step]));
-            wal.on_synced();
-            self.assert_recovers(step + 1, disk);
-        }
-    }
 }
 
 /// Whether `ops` open a segment.
@@ -454,43 +323,15 @@ fn without_padding(record: &[u8]) -> &[u8] {
     &record[..RECORD_HEADER + length as usize]
 }
 
-/// Every disk state that a crash during `ops` can leave, and whether the record is complete in it.
-/// The record also counts as complete if the unwritten bytes already had the right values.
-fn torn(disk: &Disk, ops: &[Op]) -> Vec<(bool, Disk)> {
-    let mut states = Vec::new();
-    for (step, op) in ops.iter().enumerate() {
-        let mut disk = disk.clone();
-        execute_unsynced(&mut disk, &ops[..step]);
-        let mut state = |complete: bool, op: Op| {
-            let mut disk = disk.clone();
-            execute_unsynced(&mut disk, &[op]);
-            states.push((complete, disk));
-        };
-        match op {
-            Op::OpenSegment { number, bytes, header } => {
-                for length in 0..=header.len() {
-                    let header = header[..length].to_vec();
-                    state(false, Op::OpenSegment { number: *number, bytes: *bytes, header });
-                }
-            }
-            Op::Write { number, offset, bytes: record } => {
-                let is_same = |(new, old): (&u8, &u8)| new == old;
-                let old = disk.segments[number][*offset as usize..].to_vec();
-                for length in 0..=record.len() {
-                    let (number, offset, bytes) = (*number, *offset, record[..length].to_vec());
-                    let complete =
-                        without_padding(record).iter().zip(&old).skip(length).all(is_same);
-                    state(complete, Op::Write { number, offset, bytes });
-                }
-            }
-            Op::StoreSnapshot(_) | Op::Receive { .. } | Op::StoreReceived(_) => {
-                state(false, op.clone());
-            }
-            // Runs only after the fsync.
-            Op::Retire { .. } => state(true, op.clone()),
+/// The operations of a write, with only the first `length` bytes of its record.
+fn cut_record(ops: &[Op], length: usize) -> Vec<Op> {
+    let mut ops = ops.to_vec();
+    for op in &mut ops {
+        if let Op::Write { bytes, .. } = op {
+            bytes.truncate(length);
         }
     }
-    states
+    ops
 }
 
 /// Executes the operations that a driver may run before the fsync. New segment files appear in

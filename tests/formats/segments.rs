@@ -3,7 +3,8 @@
 use crate::disk::Disk;
 use crate::flip_every_bit;
 use crate::log::{HEADER, record};
-use crate::run::{INCARNATION, NODE, entry, run, runs};
+use crate::run::{INCARNATION, NODE, run, runs};
+use crate::writes::entry;
 use raft_kv_core::id::{Index, Term};
 use raft_kv_core::raft::HardState;
 use raft_kv_core::wal::{Op, ReplayError, SegmentHeader, Write};
