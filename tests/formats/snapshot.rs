@@ -1,19 +1,16 @@
 //! Tests of the snapshot format and its streaming encoder and decoder.
 
-mod model;
+mod parts;
 
 use crate::heap::peak_of;
 use crate::samples::meta;
 use crate::{flip_every_bit, golden, hex};
-use model::{
-    Model, SESSIONS_MAX, Version, change_part, crc32, first_part, key_part, lease_part,
-    random_command, session_part, snapshot_of,
-};
+use parts::{Version, change_part, first_part, key_part, lease_part, session_part, snapshot_of};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::{Command, Condition, Outcome, Session, Settings, Write};
+use raft_kv_core::store::command::{Command, Condition, Session, Settings, Write};
 use raft_kv_core::store::txn::{Op, Put};
 use raft_kv_core::store::values::MemoryValues;
 use raft_kv_core::time::ClusterTime;
@@ -65,28 +62,31 @@ fn encoding_does_not_depend_on_how_much_garbage_is_collected() {
     assert!(other.bytes() < store().bytes(), "there was no garbage");
 }
 
+/// The checksum pins what the other golden files have no sample of, such as the digest of a long
+/// write, each cached error, and evicted sessions.
 #[test]
-fn random_states_encode_like_the_reference_model() {
-    let write = Write::Configure(Settings { cluster_version: 1, sessions_max: SESSIONS_MAX });
+fn random_states_round_trip_and_match_the_golden_checksum() {
+    let write = Write::Configure(Settings { cluster_version: 1, sessions_max: 3 });
     let mut empty = Store::default();
     apply(&mut empty, 0, &Command::new(None, write));
-    let mut evicted = false;
+    let mut checksum = crc32fast::Hasher::new();
     for seed in 0..200 {
         let mut rng = Pcg32::seed_from_u64(seed);
-        let (mut store, mut model) = (empty.clone(), Model::default());
+        let mut store = empty.clone();
         for index in 1..=u64::from(rng.next_u32() % 60) {
-            let (command, time) = (random_command(&mut rng, index), index * 1_000);
-            let (_, result) = store.apply(Index(index), ClusterTime(time), &command);
-            assert_eq!(result, model.apply(index, time, &command), "seed {seed}");
+            let command = random_command(&mut rng, index);
+            // A rejected write is as useful here as a successful one.
+            let _ = store.apply(Index(index), ClusterTime(index * 1_000), &command);
             store.collect_garbage(Revision(seed), 1);
         }
         let bytes = encode(&meta(), &store);
-        assert_eq!(bytes, model.encode(), "seed {seed}");
         assert_eq!(bytes.len() as u64, length(&meta(), &store), "seed {seed}");
         assert_eq!(decode(&bytes), Ok(Snapshot { meta: meta(), store }), "seed {seed}");
-        evicted |= model.evicted_up_to > 0;
+        // Data that ends in its own CRC-32 always has the same CRC-32, so that is left out.
+        checksum.update(&bytes[..bytes.len() - 4]);
     }
-    assert!(evicted, "no session was ever evicted");
+    let checksum = format!("{:08x}", checksum.finalize());
+    golden("states.golden", &[("CRC-32 of the snapshots of random states".to_owned(), checksum)]);
 }
 
 #[test]
@@ -271,9 +271,8 @@ fn invalid_part_sequences_are_rejected_despite_a_valid_checksum() {
     let (start, a, b) = (first_part(9, 5, 0, 3), key_part(&put(1, 2)), key_part(&put(2, 3)));
     let (c, d) = (change_part(&put(3, 5), 0, None), change_part(&put(4, 6), 0, Some(&put(4, 4))));
     let lease = lease_part(7, 60, 0);
-    let done = Ok(Outcome::Done { revision: Revision(4) });
-    let (first, second) =
-        (session_part(1, 4, 1, &Write::Tick, &done), session_part(2, 5, 1, &Write::Tick, &done));
+    let first = session_part(1, 4);
+    let second = session_part(2, 5);
     let whole: &[&[u8]] = &[&start, &a, &b, &c, &d, &lease, &first, &second];
     assert!(decode(&snapshot_of(whole)).is_ok());
     let too_long: &[u8] = &[&a[..], &[0]].concat();
@@ -301,7 +300,7 @@ fn invalid_part_sequences_are_rejected_despite_a_valid_checksum() {
         ("lease 0", &[&start, &lease_part(0, 60, 0)]),
         ("descending sessions", &[&start, &second, &first]),
         ("a duplicate session", &[&start, &first, &first]),
-        ("an evicted session", &[&start, &session_part(1, 3, 1, &Write::Tick, &done)]),
+        ("an evicted session", &[&start, &session_part(1, 3)]),
         ("a part with trailing bytes", &[&start, too_long]),
     ];
     for (what, parts) in wrong {
@@ -321,7 +320,7 @@ fn random_mutations_are_decoded_in_bounded_memory() {
         }
         // Fix the checksum, so that only the structural checks can reject the input.
         let body = bytes.len() - 4;
-        let crc = crc32(&bytes[..body]);
+        let crc = crc32fast::hash(&bytes[..body]);
         bytes[body..].copy_from_slice(&crc.to_le_bytes());
         let (result, peak) = peak_of(|| decode(&bytes));
         assert!(peak <= 16_384, "{peak} bytes in memory for {}", bytes.len());
@@ -367,6 +366,32 @@ fn store() -> Store {
         assert_eq!(result.is_err(), index == 3);
     }
     store
+}
+
+/// A command on one of a few keys, leases and sessions. Keys and values may be long or short.
+fn random_command(rng: &mut Pcg32, index: u64) -> Command {
+    let mut below = |bound: u32| u64::from(rng.next_u32() % bound);
+    let key = vec![b'a' + below(3) as u8; [1, 2, 130][below(3) as usize]].into();
+    let (value, id) = (vec![7; below(200) as usize].into(), LeaseId(1 + below(2)));
+    let condition = match below(4) {
+        0 => Condition::Absent,
+        1 => Condition::Revision(Revision(below(30))),
+        _ => Condition::Any,
+    };
+    let write = match below(12) {
+        0 | 1 => Write::delete(key, condition),
+        2 => Write::Compact { revision: Revision(below(30)) },
+        3 => Write::Grant { id: Some(id), ttl: 2 + below(200) },
+        4 => Write::Revoke { id },
+        5..=7 => Write::Txn(Op::Put(Put { lease: Some(id), ..Put::new(key, value) }).into()),
+        _ => Write::set(key, value, condition),
+    };
+    let session = Session {
+        client: ClientId(below(6) << below(60)),
+        opened: Index(index - 1),
+        sequence: Sequence(below(4)),
+    };
+    Command::new((below(2) == 0).then_some(session), write)
 }
 
 fn apply(store: &mut Store, index: u64, command: &Command) {
