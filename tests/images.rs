@@ -7,6 +7,9 @@
 //!
 //! The writes come from runs of a small cluster with fixed seeds. A [sample](sweep) has one run,
 //! and a full sweep 16.
+//!
+//! `images/errors.rs` takes its images from the node's real code instead, after it has made one
+//! file operation fail.
 
 #[path = "common/cluster.rs"]
 mod cluster;
@@ -16,13 +19,24 @@ mod corruption;
 mod crash;
 #[path = "images/directory.rs"]
 mod directory;
+#[cfg(all(feature = "nodes", target_os = "linux", target_env = "gnu"))]
+#[path = "images/errors.rs"]
+mod errors;
+#[cfg(all(feature = "nodes", target_os = "linux", target_env = "gnu"))]
+#[path = "images/faulty_disk.rs"]
+mod faulty_disk;
 #[cfg(feature = "nodes")]
 #[path = "images/native.rs"]
 mod native;
 #[path = "images/recording.rs"]
 mod recording;
+#[cfg(all(feature = "nodes", target_os = "linux", target_env = "gnu"))]
+#[path = "images/syscalls.rs"]
+mod syscalls;
 #[path = "common/tape.rs"]
 mod tape;
+#[path = "common/writes.rs"]
+mod writes;
 
 use cluster::{Cluster, DurableState, apply};
 use corruption::Fault;
@@ -69,6 +83,7 @@ fn first_runs(count: u64) -> impl Iterator<Item = Run> {
         conflicts(),
         installation(),
         saves(),
+        fixed(),
     ])
 }
 
@@ -93,6 +108,13 @@ fn installation() -> Run {
     let mut runs = (0..1_000).flat_map(|seed| run(seed, RUN_BYTES, SEGMENT_BYTES[0]));
     runs.find(|run| run.writes.iter().any(|write| write.installed.is_some()))
         .expect("some run does")
+}
+
+/// Returns the run of the golden file. It has combinations that random runs rarely reach, such as a
+/// leader's snapshot that replaces a longer log.
+fn fixed() -> Run {
+    let writes = writes::writes(&Default::default());
+    Run::new("fixed".to_owned(), writes, SEGMENT_BYTES[0], &random_bytes(2, RUN_BYTES))
 }
 
 /// Returns a run with many log conflicts, which are rare in random runs.

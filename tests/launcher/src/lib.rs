@@ -1,21 +1,18 @@
 //! Starts real `raft-kv` and `raft-cli` processes.
 //!
-//! Tests use [`Cluster`], which keeps the nodes' output in memory and panics on any failure. Chaos
-//! and the benchmarks choose their own disks and networks, so they combine its parts: [`Port`],
-//! [`member_flags`] and [`LoggedNode`].
+//! The process tests, the browser tests, chaos and the benchmarks all run their nodes in a
+//! [`Cluster`].
 
 mod cluster;
 mod commands;
 pub mod http;
 mod lines;
-mod logged;
 mod port;
 mod process;
 
 pub use cluster::Cluster;
 pub use commands::{binary, cli_command, join_command, join_flags, member_flags, node_command};
 pub use lines::Lines;
-pub use logged::LoggedNode;
 pub use port::Port;
 pub use process::{CommandOutput, Node, Process};
 
@@ -27,7 +24,12 @@ pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reports that a test cannot run on this machine. Bypasses the test harness's output capture, so
 /// that the message is always visible.
+///
+/// # Panics
+/// If the variable `CI` is set and not empty, because nobody reads the output of a passing run.
 pub fn skipped(what: &str) {
+    let is_ci = std::env::var_os("CI").is_some_and(|value| !value.is_empty());
+    assert!(!is_ci, "with CI set, no test may be skipped: {what}");
     let _ = writeln!(std::io::stderr(), "SKIPPED: {what}");
 }
 

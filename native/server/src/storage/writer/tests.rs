@@ -7,6 +7,7 @@ use raft_kv_core::raft::{Entry, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot};
+use std::fs;
 use std::io::Write as _;
 
 const VALUE_BYTES: usize = 1 << 20;
@@ -143,6 +144,20 @@ fn shutdown_finishes_and_logs_a_snapshot_in_progress() {
     running.stop();
     assert_eq!(snapshot_in(directory.path()), snapshot(1));
     assert_eq!(entries(directory.path()), [0; 0]);
+}
+
+/// If it is the undo thread that has failed, the log has the only copy of the compacted changes.
+#[test]
+fn snapshot_is_not_committed_after_another_thread_has_failed() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut running = Running::start(directory.path());
+    running.fatal.set(NodeError::other("cannot write an undo file".to_owned()));
+    running.disk.write(Write { snapshot: snapshot(1), ..append(1) });
+    running.wait_for(1);
+    drop(running.disk);
+    running.thread.join().unwrap();
+    assert_eq!(snapshot_in(directory.path()), None);
+    assert_eq!(entries(directory.path()), [1]);
 }
 
 #[test]
