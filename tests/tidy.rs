@@ -45,6 +45,13 @@ fn the_store_does_not_import_raft_the_replica_or_the_formats() {
 }
 
 #[test]
+fn only_blocks_compress() {
+    let mut found = code_lines("core/src", |line| words(line).any(|word| word == "lz4_flex"));
+    found.retain(|line| !line.starts_with("core/src/blocks.rs:"));
+    assert_none(&found, "use core/src/blocks.rs, so that `cargo xtask costs` counts the bytes");
+}
+
+#[test]
 fn top_level_modules_form_no_cycle() {
     let mut found = Vec::new();
     for root in crate_roots() {

@@ -4,6 +4,9 @@
 //! which is stored in a later block or in the file's *trailer*. A stale or misdirected sector
 //! therefore fails a checksum too, as in ZFS, and blocks can be copied into another file unchanged.
 //! The trailer's checksum has a salt, so a file of another data directory is not accepted.
+//!
+//! All compression happens here. The driver cannot see it in the bytes of its files, so it is told
+//! how much there was, and `cargo xtask costs` counts that.
 
 use crate::binary;
 use crate::bytes::Bytes;
@@ -35,6 +38,9 @@ pub trait Sealed {
 
     /// Makes the next read of these bytes come from the device, if the system has a copy of them.
     fn uncache(&self, _range: Range<u64>) {}
+
+    /// Reports that a block of this file has been decompressed to `bytes`.
+    fn on_decompressed(&self, _bytes: u64) {}
 }
 
 impl Sealed for Bytes {
@@ -78,6 +84,7 @@ impl Block {
     /// Reads, verifies and decompresses the block.
     pub(crate) fn read(self, file: &dyn Sealed) -> Result<Vec<u8>, Damaged> {
         let stored = self.verify(file)?;
+        file.on_decompressed(self.raw_bytes.into());
         lz4_flex::block::decompress(&stored, self.raw_bytes as usize).map_err(|_| Damaged)
     }
 
@@ -102,17 +109,23 @@ pub(crate) struct BlockWriter<'a> {
     sink: Sink<'a>,
     length: u64,
     length_max: u64,
+    compressed_bytes: u64,
 }
 
 impl<'a> BlockWriter<'a> {
     /// Starts a file that may have up to `length_max` bytes.
     pub(crate) fn new(sink: Sink<'a>, length_max: u64) -> Self {
-        Self { sink, length: 0, length_max }
+        Self { sink, length: 0, length_max, compressed_bytes: 0 }
     }
 
     /// The bytes so far.
     pub(crate) fn length(&self) -> u64 {
         self.length
+    }
+
+    /// How many bytes have been passed to the compressor. The owner reports that to its directory.
+    pub(crate) fn compressed_bytes(&self) -> u64 {
+        self.compressed_bytes
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<(), NoSpace> {
@@ -123,6 +136,7 @@ impl<'a> BlockWriter<'a> {
     /// Compresses `raw` into the next block.
     pub(crate) fn write(&mut self, raw: &[u8]) -> Result<Block, NoSpace> {
         let (offset, stored) = (self.length, lz4_flex::block::compress(raw));
+        self.compressed_bytes += raw.len() as u64;
         let length = |bytes: &[u8]| u32::try_from(bytes.len()).map_err(|_| NoSpace);
         let (bytes, raw_bytes) = (length(&stored)?, length(raw)?);
         self.append(&stored)?;

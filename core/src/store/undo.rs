@@ -43,6 +43,9 @@ use std::time::Duration;
 pub trait UndoDirectory {
     /// Opens the file that ends with revision `last`. Returns `None` if that is impossible.
     fn open(&self, last: Revision) -> Option<Box<dyn Sealed>>;
+
+    /// Reports that this many `bytes` have been passed to the compressor for a new file.
+    fn on_compressed(&self, _bytes: u64) {}
 }
 
 /// A directory in memory, for a simulated node or one without undo files.

@@ -130,6 +130,7 @@ impl UndoWrite {
         let last = table.last().expect("every revision has a change").last;
         assert_eq!(last.position.revision, self.last, "the store has every change of the file");
         let table = writer.write(&binary::encode(&[], &table))?;
+        directory.on_compressed(writer.compressed_bytes());
         let summary = Summary { after: after.unwrap_or(self.after), last, table };
         Ok(UndoFile { summary, bytes: writer.finish(MAGIC, self.settings.salt(), &summary)? })
     }

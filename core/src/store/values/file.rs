@@ -39,6 +39,9 @@ pub trait ValueDirectory {
         &mut self,
         write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
     ) -> Result<(u64, SharedFile), NoSpace>;
+
+    /// Reports that this many `bytes` have been passed to the compressor for a new file.
+    fn on_compressed(&self, _bytes: u64) {}
 }
 
 /// Value files in memory, by number.
@@ -103,6 +106,7 @@ impl ValueFile {
         mut read: impl FnMut(Handle) -> Result<Bytes, DamagedValue>,
     ) -> Result<Result<Self, DamagedValue>, NoSpace> {
         let (mut blocks, mut end, mut damage) = (Vec::new(), None, None);
+        let mut compressed_bytes = 0;
         let created = directory.create(&mut |sink| {
             let (mut writer, mut raw) = (BlockWriter::new(sink, u64::MAX), Vec::new());
             for group in split(handles, block_bytes as u64, BLOCK_VALUES_MAX) {
@@ -116,8 +120,10 @@ impl ValueFile {
                 blocks.push((group[0].id, writer.write(&raw)?));
             }
             end = Some((writer.write(&binary::encode(&[], &blocks))?, writer.length()));
+            compressed_bytes = writer.compressed_bytes();
             Ok(())
         });
+        directory.on_compressed(compressed_bytes);
         if let Some(damage) = damage {
             return Ok(Err(damage));
         }
