@@ -6,7 +6,7 @@
 
 use crate::error::NodeError;
 use crate::storage::datadir::create_marker;
-use crate::storage::layout::member;
+use crate::storage::layout::files;
 use std::path::Path;
 use tracing::error;
 
@@ -15,7 +15,7 @@ const MARKER: &str = "diverged";
 
 /// Durably marks `dir`, and logs what the operator has to do.
 pub(crate) fn mark(dir: &Path) {
-    if let Err(error) = create_marker(&member(dir), MARKER) {
+    if let Err(error) = create_marker(&files(dir), MARKER) {
         error!(%error, "cannot mark the data directory as diverged; do not restart this node");
     }
     error!("this node serves no more requests; stop it, {}", remedy(dir));
@@ -26,7 +26,7 @@ pub(crate) fn mark(dir: &Path) {
 /// # Errors
 /// It is marked.
 pub(crate) fn check(dir: &Path) -> Result<(), NodeError> {
-    if member(dir).join(MARKER).is_file() {
+    if files(dir).join(MARKER).is_file() {
         return Err(NodeError::other(format!(
             "an earlier run found that this node's state differs from the majority's; {}",
             remedy(dir)

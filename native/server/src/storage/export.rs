@@ -47,7 +47,7 @@ pub fn read(
         ))
     };
     // Holds the directory's lock until the end of the function.
-    let mut inspected = recovery::inspect(path)?;
+    let mut inspected = recovery::inspect_offline(path)?;
     inspected.check_cluster_version(CLUSTER_VERSION_MAX)?;
     let whole = match mem::replace(&mut inspected.content, Content::Empty) {
         Content::Intact(recovered) => {

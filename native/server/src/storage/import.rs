@@ -41,7 +41,7 @@ pub(crate) fn is_restored(path: &Path) -> bool {
 /// # Errors
 /// The directory is marked.
 pub(super) fn check_finished(path: &Path) -> Result<(), NodeError> {
-    if layout::member(path).join(MARKER).is_file() {
+    if layout::files(path).join(MARKER).is_file() {
         return Err(NodeError::other(format!(
             "a restore into data directory {} did not finish; run raft-kv restore again",
             path.display()

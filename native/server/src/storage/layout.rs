@@ -27,6 +27,17 @@ pub(crate) fn member(root: &Path) -> PathBuf {
     root.join(MEMBER)
 }
 
+/// Whether `path` is itself the folder `member` of a data directory, under any name. etcd's
+/// runbooks move that folder aside, and an operator may want to inspect or export it there.
+pub(super) fn is_member_folder(path: &Path) -> bool {
+    path.join(SNAP).is_file()
+}
+
+/// The folder with the files of `path`, which is a data directory or its folder `member`.
+pub(super) fn files(path: &Path) -> PathBuf {
+    if is_member_folder(path) { path.to_owned() } else { member(path) }
+}
+
 /// Whether `root` has a node's state outside of `member`, or a file in place of that folder.
 pub(super) fn has_misplaced_state(root: &Path) -> io::Result<bool> {
     let is_state = |name| !matches!(name, Name::Spare | Name::Temporary);
@@ -41,7 +52,7 @@ pub(super) fn has_misplaced_state(root: &Path) -> io::Result<bool> {
 pub(super) fn check(root: &Path) -> Result<(), NodeError> {
     let is_misplaced = has_misplaced_state(root).map_err(|error| io_error("read", root, &error))?;
     let dir = root.components().as_path().display();
-    let problem = if is_misplaced && root.join(SNAP).is_file() {
+    let problem = if is_misplaced && is_member_folder(root) {
         format!(
             "{dir} is the folder `{MEMBER}` of a data directory; put it into a directory under \
              that name, and give that directory instead"

@@ -114,6 +114,16 @@ pub fn inspect(path: &Path) -> Result<Inspected, NodeError> {
     }
 }
 
+/// Like [`inspect`], but `path` may also be a folder `member` that was moved out of its data
+/// directory. The result must not be opened for writing.
+pub(super) fn inspect_offline(path: &Path) -> Result<Inspected, NodeError> {
+    if layout::is_member_folder(path) {
+        Inspected::read(path, DataDir::lock(path)?)
+    } else {
+        inspect(path)
+    }
+}
+
 impl Inspected {
     fn empty(path: &Path, dir: Option<DataDir>) -> Self {
         let (listing, content) = (Listing::default(), Content::Empty);
