@@ -17,6 +17,7 @@ mod repair_drill;
 mod scripted_clients;
 mod sick_node;
 mod stability;
+mod stalled_jobs;
 mod startup;
 mod storage;
 mod targeted;
@@ -39,6 +40,7 @@ use crate::cluster::operator::Operator;
 use crate::cluster::repair_drill::RepairDrill;
 use crate::cluster::sick_node::SickPhase;
 use crate::cluster::stability::StabilityPhase;
+use crate::cluster::stalled_jobs::StalledJob;
 use crate::cluster::targeted::Targeted;
 use crate::cluster::telemetry::ReportRecorder;
 use crate::cluster::triggers::Triggers;
@@ -97,6 +99,7 @@ pub struct Sim {
     operator: Operator,
     fuzz_client: FuzzClient,
     targeted: Targeted,
+    stalled_job: Option<StalledJob>,
     triggers: Triggers,
     clocks: Clocks,
     coverage: Coverage,
@@ -185,6 +188,7 @@ impl Sim {
             triggers: Triggers::new(seed),
             fuzz_client: FuzzClient::new(seed, fuzz.unwrap_or_default()),
             targeted: Targeted::new(seed),
+            stalled_job: None,
             workload,
             random: Random::new(seed, Purpose::Schedule),
             disk_random: Random::new(seed, Purpose::Disk),

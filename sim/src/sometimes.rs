@@ -223,6 +223,7 @@ points! {
     StartedWithoutValueFile 20: "a node started although it could not open a value file",
     RestartedForRepair 500: "a node started again, because its log compared a damaged value",
     RepairDrillStarted 10: "a member of a recovered cluster lost a value file",
+    JobStalled 20: "a slow disk held up a job for several election timeouts",
     CacheEmptied 20: "a node emptied its cache for lack of memory",
     CheckpointFailed 10: "a checkpoint failed for lack of space, and was repeated",
     CheckpointSkipped 20: "a checkpoint was replaced by a newer one before it had begun",

@@ -194,6 +194,11 @@ impl Replica {
         self.quotas.refused()
     }
 
+    /// Whether the node has asked its driver to save a snapshot, and has no answer yet.
+    pub fn awaits_save(&self) -> bool {
+        self.values.saving.is_some()
+    }
+
     /// The cluster version as of the last applied entry, or 0 if no leader has chosen one yet.
     pub fn cluster_version(&self) -> u32 {
         self.state.cluster_version()

@@ -10,14 +10,14 @@
 //!           '---' `ValueInput::SaveFailed`, if the disk has no space
 //! ```
 
-use crate::checker::Check;
+use crate::checker::{Check, Property, ensure};
 use crate::checkpoints::{Purge, Stage};
 use crate::cluster::Sim;
 use crate::disk::{Append, Checkpoint};
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::replica::{Effects, Input, ValueInput};
+use raft_kv_core::replica::{Effects, Input, Replica, ValueInput};
 use raft_kv_core::wal::Snapshot;
 use std::time::Duration;
 
@@ -116,6 +116,7 @@ impl Sim {
             let limits = node.disk.value_limits;
             let sometimes = &mut self.coverage.sometimes;
             self.checker.check_checkpoint(node.id, &checkpoint, limits, sometimes)?;
+            self.audit_log(index)?;
         }
         self.note_replaced_files(index, &checkpoint);
 
@@ -149,6 +150,17 @@ impl Sim {
         let is_repaired = was_rotten && replica.store_status().values.damaged_files > 0;
         self.coverage.sometimes.hit_if(!gone.is_empty(), Point::ValueFileReplaced);
         self.coverage.sometimes.hit_if(is_repaired, Point::ValueFileRepaired);
+    }
+
+    /// Checks that a node does not wait for a checkpoint of which its driver knows nothing.
+    pub(super) fn check_awaited_checkpoint(&self, index: usize) -> Check {
+        let node = &self.nodes[index];
+        let may_be_answered =
+            !node.checkpoints.is_idle() || node.disk.has_writes_in_flight() || node.waiting() > 0;
+        let is_waiting = node.replica().is_some_and(Replica::awaits_save);
+        ensure(may_be_answered || !is_waiting, Property::ValueFiles, || {
+            format!("node {} waits for a checkpoint that is not in progress", node.id)
+        })
     }
 
     /// Begins the purge that a node has applied and logged, or reports that it is complete.

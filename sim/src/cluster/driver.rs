@@ -81,6 +81,8 @@ impl Sim {
         }
         if self.nodes[index].waiting() > 0 {
             self.schedule_run(index);
+        } else {
+            self.check_cache_after_stalled_job(index)?;
         }
         if self.options.native_fast_paths {
             self.checker.is_mid_step = true;
@@ -88,6 +90,7 @@ impl Sim {
             self.checker.is_mid_step = false;
         }
         self.execute_effects(index, Replica::effects_within)?;
+        self.check_awaited_checkpoint(index)?;
         self.follow_purge(index);
         self.refill_if_needed(index)?;
         self.replace_if_superseded(index)
@@ -149,9 +152,7 @@ impl Sim {
         }
         for job in effects.jobs {
             self.coverage.sometimes.hit(Point::JobStarted);
-            let heartbeat = self.options.timing.heartbeat_interval;
-            let longest = self.options.store().map_or(heartbeat, |store| store.job_max);
-            let done_at = self.now + self.random.duration(Duration::ZERO, longest);
+            let done_at = self.draw_end_of_job(index, &job);
             self.queue.at(done_at, Event::JobDone(id, self.nodes[index].starts, job));
         }
         effects.fetches.into_iter().for_each(|fetch| self.begin_fetch(index, fetch));

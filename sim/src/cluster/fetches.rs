@@ -1,6 +1,6 @@
 //! Serves lagging followers and archivers from a node's disk, with late reads and damaged files.
 
-use crate::checker::Check;
+use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
 use crate::disk::with_rot;
 use crate::queue::Event;
@@ -9,11 +9,15 @@ use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::ChunkRequest;
 use raft_kv_core::replica::{Fetch, Fetched, Input, LogRead, ValueInput};
+use raft_kv_core::wal::LogRange;
 use raft_kv_core::wal::snapshot::Encoder;
 use std::time::Duration;
 
 /// While there are faults, one read in 16 takes up to this many election timeouts.
 const LATE_READ_TIMEOUTS: u32 = 2;
+
+/// How many entries an audit of the log reads.
+const AUDITED_ENTRIES: u64 = 32;
 
 impl Sim {
     /// Whether nodes serve all that their disks have; see
@@ -93,6 +97,26 @@ impl Sim {
             Fetch::Spool(_) | Fetch::Discard(_) => None,
         };
         fetched.map_or(Ok(()), |fetched| self.deliver(id, Input::Fetched(fetched)))
+    }
+
+    /// Reads the latest committed entries from a node's disk, and compares them with the committed
+    /// log. Followers and archivers read too little of it to find an entry that should be gone.
+    pub(super) fn audit_log(&self, index: usize) -> Check {
+        let node = &self.nodes[index];
+        let Some(replica) = node.replica() else { return Ok(()) };
+        let last = replica.raft().inspect().durable_commit();
+        let oldest = Index(last.0.saturating_sub(AUDITED_ENTRIES));
+        let first = oldest.max(node.disk.log_start()).next();
+        let entries = node.disk.peek_log(LogRange { first, last, bytes_max: usize::MAX });
+        (first.0..).map(Index).zip(entries).try_for_each(|(at, entry)| {
+            let committed = self.checker.committed_term(at);
+            ensure(committed.is_none_or(|term| term == entry.term), Property::LogMatching, || {
+                format!(
+                    "node {} reads {at}@t{} from its disk, not the committed entry",
+                    node.id, entry.term
+                )
+            })
+        })
     }
 
     fn read_entries(&mut self, index: usize, read: LogRead) -> Fetched {

@@ -61,6 +61,21 @@ impl Disk {
         entries
     }
 
+    /// The index after which entries can be read.
+    pub(crate) fn log_start(&self) -> Index {
+        self.index.start()
+    }
+
+    /// Reads entries up to the first that cannot be read, without any effect on the run.
+    pub(crate) fn peek_log(&self, range: LogRange) -> Vec<Entry> {
+        let read = |run: &Run| {
+            let live = self.synced.segments.get(&run.segment);
+            let file = live.or_else(|| self.synced.retired.get(&run.segment))?;
+            Some(file.read_at(run.offset as usize, run.bytes as usize))
+        };
+        range.read(self.salt(), |index| self.index.locate(index), read).0
+    }
+
     /// Deletes a retired segment of a stopped node, or flips one of its bits.
     pub(crate) fn damage_retired(&mut self, random: &mut Random) {
         let retired = &mut self.synced.retired;

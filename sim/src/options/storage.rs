@@ -28,8 +28,9 @@ pub struct StorageOptions {
     pub checkpoint_max: Duration,
     /// Probability that a background checkpoint fails for lack of space, and is repeated.
     pub checkpoint_failure_ppm: u32,
-    /// The events that happen until the faults end. An event that is listed twice is twice as
-    /// frequent.
+    /// Probability that a job, such as a read of cold values, takes several election timeouts.
+    pub slow_job_ppm: u32,
+    /// The events that happen until the faults end.
     pub events: Vec<StorageEvent>,
     /// The longest time between two of these events.
     pub event_interval_max: Duration,
@@ -96,6 +97,7 @@ impl Options {
             has_quotas: is_tight && self.store().is_some() && random.chance(250_000),
             checkpoint_max,
             checkpoint_failure_ppm: random.pick(&[0, 0, 100_000]),
+            slow_job_ppm: random.pick(&[0, 0, 0, 30_000]),
             events,
             event_interval_max: timeout * random.pick(&[1, 3, 8]),
             has_repair_drill: random.chance(500_000),
