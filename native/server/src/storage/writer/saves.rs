@@ -106,16 +106,23 @@ impl Writer {
     pub(super) fn store_received(&mut self, last: EntryId) -> Result<(), Failure> {
         self.sync_received()?;
         self.incoming = None;
-        self.rename_snapshot(&self.dir.incoming_snapshot(), last)
+        self.retry_while_full(|writer| {
+            writer.rename_snapshot(&writer.dir.incoming_snapshot(), last)
+        })?;
+        self.sync_snapshot_name(last)
     }
 
-    /// Durably gives a complete `temporary` file the name of the snapshot that ends with `last`.
-    fn rename_snapshot(&mut self, temporary: &Path, last: EntryId) -> Result<(), Failure> {
+    /// Gives a complete `temporary` file the name of the snapshot that ends with `last`.
+    fn rename_snapshot(&self, temporary: &Path, last: EntryId) -> Result<(), Failure> {
+        let path = self.dir.snapshot(last);
+        let renamed = self.dir.check_in_place().and_then(|()| fs::rename(temporary, &path));
+        renamed.map_err(|error| Failure::new(&path, error))
+    }
+
+    /// Makes the new name of the snapshot that ends with `last` durable.
+    fn sync_snapshot_name(&mut self, last: EntryId) -> Result<(), Failure> {
         let path = self.dir.snapshot(last);
         let failed = |error| Failure::new(&path, error);
-        self.retry_while_full(|Self { dir, .. }| {
-            dir.check_in_place().and_then(|()| fs::rename(temporary, &path)).map_err(failed)
-        })?;
         self.live_files.track(Name::Snapshot(last), path.clone()).map_err(failed)?;
         self.dir.sync().map_err(failed)
     }
@@ -200,7 +207,16 @@ impl Writer {
         let last = meta.last;
         // If no entry was applied since the previous checkpoint, both snapshots have the same name,
         // and the log has that name already. The rename is therefore part of the commit.
-        self.rename_snapshot(&temporary, last)?;
+        if let Err(failure) = self.rename_snapshot(&temporary, last) {
+            // The directory has no room for the name, so nothing has changed. Waiting for room would
+            // hold up the log, including the deletes that free some. The checkpoint is skipped.
+            failure.ignore_if_full()?;
+            self.preallocator.remove(vec![temporary]);
+            self.preallocator.end_loan();
+            self.report_values(ValueInput::SaveFailed);
+            return Ok(());
+        }
+        self.sync_snapshot_name(last)?;
         let ops = self.wal.append_stored_snapshot(meta);
         self.execute(ops)?;
         self.sync()?;
