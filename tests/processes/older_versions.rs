@@ -29,8 +29,10 @@ fn data_directory_of_an_older_version_is_refused_untouched() {
     let started = CommandOutput::run(&mut cluster.command(1));
     assert_fails(&started, VERSION_MISMATCH, &advice);
     assert_fails(&offline(&["inspect", text(&dir)]), VERSION_MISMATCH, &advice);
-    let replaced = restore_from(&cluster, 1, &[text(&backup), "--replace"]);
-    assert_eq!(replaced.code, VERSION_MISMATCH, "{replaced:?}");
+    assert_fails(&offline(&["init", "--data-dir", text(&dir)]), VERSION_MISMATCH, &advice);
+    for arguments in [&[text(&backup)][..], &[text(&backup), "--replace"]] {
+        assert_fails(&restore_from(&cluster, 1, arguments), VERSION_MISMATCH, &advice);
+    }
     assert!(contents(&dir) == before, "the data directory has changed");
 }
 

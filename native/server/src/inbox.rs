@@ -40,7 +40,7 @@ const CLIENT_INPUTS_MAX: usize = 4_096;
 pub enum Inbound {
     /// This process of a peer has a new link, or is about to start.
     PeerProcess(PeerId),
-    /// The disk has space for a capacity of this many bytes.
+    /// How much data the disk can hold has changed.
     DiskCapacity(DiskCapacity),
     /// A peer's message, or news of its link.
     Peer(Input),

@@ -47,6 +47,7 @@ pub(crate) fn record_archive(dir: &DataDir, url: Option<&String>) {
 /// # Errors
 /// The directory cannot be read or written, or its node has an archive, unless `ignores_archive`.
 pub fn create(dir: &Path, ignores_archive: bool) -> Result<bool, NodeError> {
+    create_empty(dir)?;
     match fs::read_to_string(layout::member(dir).join(IDENTITY)) {
         Ok(text) if Identity::decode(&text).is_ok_and(|identity| identity.segment == 0) => {}
         Ok(_) => return Ok(false),
@@ -56,7 +57,6 @@ pub fn create(dir: &Path, ignores_archive: bool) -> Result<bool, NodeError> {
     if !ignores_archive && let Ok(url) = fs::read_to_string(layout::member(dir).join(ARCHIVE)) {
         return Err(NodeError::options(restore_first(&url)));
     }
-    create_empty(dir)?;
     let created = create_private(&dir.join(MARKER)).and_then(|mut file| {
         file.write_all(if ignores_archive { EMPTY.as_bytes() } else { b"" })?;
         file.sync_all()?;

@@ -263,9 +263,9 @@ impl DataDir {
 /// Durably creates the data directory `path`, unless it exists.
 ///
 /// # Errors
-/// It cannot be created.
+/// It cannot be created, or a node would refuse it. The caller must then not write to it either.
 pub fn create_empty(path: &Path) -> Result<(), NodeError> {
-    if path.exists() { Ok(()) } else { DataDir::create(path).map(drop) }
+    if path.exists() { layout::check(path) } else { DataDir::create(path).map(drop) }
 }
 
 /// Whether a file, a directory or a link has the name `path`. Unlike [`Path::exists`], this does

@@ -53,7 +53,7 @@ pub(super) fn check_finished(path: &Path) -> Result<(), NodeError> {
 /// Checks that the data directory `path` has no data, or only that of an interrupted restore.
 ///
 /// # Errors
-/// It has other data, or cannot be read.
+/// It has other data, perhaps of an older version, or cannot be read.
 pub fn check_target(path: &Path) -> Result<(), NodeError> {
     let member = layout::member(path);
     let is_data = |name: &OsStr| match name.to_str() {
@@ -62,10 +62,10 @@ pub fn check_target(path: &Path) -> Result<(), NodeError> {
         Some(WAL) => fs::read_dir(member.join(WAL)).is_ok_and(|mut it| it.next().is_some()),
         _ => true,
     };
+    if path.exists() {
+        layout::check(path)?;
+    }
     let is_free = || {
-        if layout::has_misplaced_state(path)? {
-            return Ok(false);
-        }
         let is_empty =
             fs::read_dir(&member)?.all(|it| it.is_ok_and(|it| !is_data(&it.file_name())));
         io::Result::Ok(is_empty || member.join(MARKER).is_file())

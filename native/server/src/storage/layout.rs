@@ -10,7 +10,7 @@
 
 use crate::error::NodeError;
 use crate::storage::datadir::{create_marker, io_error};
-use crate::storage::name::{Name, entries};
+use crate::storage::name::{IDENTITY, Name, entries};
 use raft_kv_backup::advice_for_older_version;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ pub(super) fn files(path: &Path) -> PathBuf {
 }
 
 /// Whether `root` has a node's state outside of `member`, or a file in place of that folder.
-pub(super) fn has_misplaced_state(root: &Path) -> io::Result<bool> {
+fn has_misplaced_state(root: &Path) -> io::Result<bool> {
     let is_state = |name| !matches!(name, Name::Spare | Name::Temporary);
     Ok(member(root).is_file() || entries(root)?.into_iter().any(|(name, ..)| is_state(name)))
 }
@@ -56,6 +56,11 @@ pub(super) fn check(root: &Path) -> Result<(), NodeError> {
         format!(
             "{dir} is the folder `{MEMBER}` of a data directory; put it into a directory under \
              that name, and give that directory instead"
+        )
+    } else if is_misplaced && member(root).join(IDENTITY).exists() {
+        format!(
+            "{dir} has a node's files both in its folder `{MEMBER}` and beside it; move away those \
+             that you do not want"
         )
     } else if is_misplaced {
         let advice = advice_for_older_version(&format!("--data-dir {dir}"));
@@ -99,7 +104,7 @@ mod tests {
     fn files_that_a_node_would_overlook_are_refused() {
         for (files, advice) in [
             (&["identity"][..], "export --format etcd --data-dir"),
-            (&["segment-0000000000000001.wal", "member/identity"], "export --format etcd"),
+            (&["segment-0000000000000001.wal", "member/identity"], "and beside it"),
             (&["member"], "export --format etcd"),
             (&["identity", "snap"], "put it into a directory"),
             (&["member/identity", "member/member/identity"], "wrong place"),
