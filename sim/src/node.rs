@@ -52,6 +52,8 @@ pub struct Node {
     pub(crate) disk_is_full: bool,
     /// How many eighths of its disk other programs have taken.
     pub(crate) disk_eighths_taken: u64,
+    /// The node has replaced a lost one, on a machine that is too small for the cluster.
+    pub(crate) is_undersized: bool,
     /// The node is short of memory, and has been told to empty its cache.
     pub(crate) is_short_of_memory: bool,
     /// The node fails permanently when the fault phase ends.
@@ -98,6 +100,7 @@ impl Node {
             disk_is_full: false,
             // Some disks are short from the start, so that the limit depends on the quorum.
             disk_eighths_taken: id.0 % 2,
+            is_undersized: false,
             is_short_of_memory: false,
             abandoned: false,
             disk,

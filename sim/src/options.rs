@@ -6,7 +6,7 @@ mod storage;
 
 pub use focus::Focus;
 pub(crate) use storage::ROOMY_BYTES;
-pub use storage::{StorageEvent, StorageOptions};
+pub use storage::{Resource, StorageEvent, StorageOptions};
 
 use crate::random::{Purpose, Random, mix};
 use raft_kv_core::config::{Extensions, Limits, Timing};
@@ -52,8 +52,9 @@ pub struct Options {
     pub input_delay_max: Duration,
     /// Probability that a node processes only some of its queued inputs.
     pub partial_batch_ppm: u32,
-    /// Enables two optimizations of the native driver: issuing writes and messages before applying
-    /// committed entries, and a shorter first election timeout after a restart.
+    /// Does what the core leaves optional and the native driver does. It issues writes and messages
+    /// before it applies committed entries, replays its log while it loads its state, shortens the
+    /// first election timeout after a restart, and lengthens that of a node that would bootstrap.
     pub native_fast_paths: bool,
     /// Whether nodes are told that a peer has crashed, and sometimes falsely.
     pub reports_crashes: bool,

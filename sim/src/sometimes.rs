@@ -224,6 +224,7 @@ points! {
     RestartedForRepair 500: "a node started again, because its log compared a damaged value",
     RepairDrillStarted 10: "a member of a recovered cluster lost a value file",
     JobStalled 20: "a slow disk held up a job for several election timeouts",
+    UndersizedNodeRefused 200: "a node that had lost its data was refused as too small",
     CacheEmptied 20: "a node emptied its cache for lack of memory",
     CheckpointFailed 10: "a checkpoint failed for lack of space, and was repeated",
     CheckpointSkipped 20: "a checkpoint was replaced by a newer one before it had begun",

@@ -114,7 +114,8 @@ impl SavedValues {
         self.needs_save
     }
 
-    pub(crate) fn damage(&self) -> Option<DamagedValue> {
+    /// A value that the save could not read, if there was one. Its file was not rewritten.
+    pub fn damage(&self) -> Option<DamagedValue> {
         self.damage
     }
 

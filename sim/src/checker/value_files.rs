@@ -24,7 +24,8 @@ impl Checker {
         let stored_bytes = files.value_bytes();
 
         // A file is rewritten once more than half of it is dead, unless it cannot be read.
-        if checkpoint.had_room && !files.needs_save() && !self.rotten.contains(&node) {
+        let is_damaged = files.damage().is_some() || store.damaged_files().next().is_some();
+        if checkpoint.had_room && !files.needs_save() && !is_damaged {
             let live_bytes = store.live_value_bytes();
             ensure(stored_bytes <= 2 * live_bytes, Property::ValueFiles, || {
                 format!(

@@ -176,6 +176,11 @@ impl Sim {
         let node = &mut self.nodes[index];
         node.disk = node.disk.wiped(incarnation, is_initial_member);
         node.last_before_rollback = EntryId::default();
+        node.is_undersized = self
+            .options
+            .storage
+            .as_ref()
+            .is_some_and(|storage| storage.replacements_lack.is_some());
         self.checker.on_wipe(node.id, incarnation);
     }
 

@@ -93,6 +93,7 @@ impl Sim {
         self.check_awaited_checkpoint(index)?;
         self.follow_purge(index);
         self.refill_if_needed(index)?;
+        self.enlarge_if_refused(index)?;
         self.replace_if_superseded(index)
     }
 

@@ -145,11 +145,12 @@ impl Sim {
         let node = &self.nodes[index];
         let initial_members =
             if node.disk.is_initial_member() { self.members.clone() } else { Vec::new() };
+        let bootstrap_delay = self.connections.settings.redial_delay_max();
         Config {
             id: node.id,
             incarnation: node.incarnation(),
             initial_members,
-            bootstrap_delay: None,
+            bootstrap_delay: self.options.native_fast_paths.then_some(bootstrap_delay),
             is_restored: false,
             no_duplicates: self.options.network.no_duplicates,
             seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),

@@ -1,11 +1,12 @@
 //! Reports the nodes' limits to each other, and causes a seed's [storage events](StorageEvent).
 
-use crate::checker::Check;
+use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
-use crate::options::StorageEvent;
+use crate::node::Node;
+use crate::options::{Resource, StorageEvent};
 use crate::queue::Event;
 use crate::sometimes::Point;
-use raft_kv_core::replica::{DiskCapacity, Input, ValueInput};
+use raft_kv_core::replica::{DiskCapacity, Input, Replica, ValueInput};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::command::Write;
 use std::time::Duration;
@@ -25,11 +26,15 @@ impl Sim {
             inputs.push(Input::DiskCapacity(DiskCapacity { size: u64::MAX, available: u64::MAX }));
             inputs.push(Input::Quota(None));
         } else {
+            let lacks = |node: &Node, resource| {
+                node.is_undersized && storage.replacements_lack == Some(resource)
+            };
             for peer in self.nodes.iter().filter(|peer| peer.is_up()) {
-                let memory_bytes = storage.memory_of(peer.id);
+                let divisor = if lacks(peer, Resource::Memory) { 2 } else { 1 };
+                let memory_bytes = storage.memory_of(peer.id) / divisor;
                 inputs.push(Input::Capacity(peer.id, peer.incarnation(), memory_bytes));
             }
-            let size = storage.disk_bytes;
+            let size = storage.disk_bytes / if lacks(node, Resource::Disk) { 8 } else { 1 };
             let available = size - size / 8 * node.disk_eighths_taken;
             inputs.push(Input::DiskCapacity(DiskCapacity { size, available }));
             inputs.push(Input::Quota(storage.quota_of(node.id)));
@@ -39,6 +44,22 @@ impl Sim {
         if let Some(replica) = &mut node.replica {
             inputs.into_iter().for_each(|input| replica.step(now, input));
         }
+    }
+
+    /// Acts as the operator if the leader has refused a node as too small. A real node stops then,
+    /// and is started again on a larger machine.
+    pub(super) fn enlarge_if_refused(&mut self, index: usize) -> Check {
+        let node = &mut self.nodes[index];
+        let Some(capacity) = node.replica().and_then(Replica::refused_for_capacity) else {
+            return Ok(());
+        };
+        ensure(node.is_undersized, Property::Membership, || {
+            format!("node {} is as large as the others, but refused for {capacity} bytes", node.id)
+        })?;
+        node.is_undersized = false;
+        self.coverage.sometimes.hit(Point::UndersizedNodeRefused);
+        self.crash(index)?;
+        self.start(index)
     }
 
     /// Schedules the next storage event, if the seed has any.

@@ -36,6 +36,17 @@ pub struct StorageOptions {
     pub event_interval_max: Duration,
     /// Whether one node loses a value file once the cluster has recovered, and must repair it.
     pub has_repair_drill: bool,
+    /// What a node lacks at first when it returns without its data, as on another machine.
+    pub replacements_lack: Option<Resource>,
+}
+
+/// Something of which a machine can have too little for the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Resource {
+    /// It has half the memory of the others.
+    Memory,
+    /// Its disk has an eighth of the size of the others.
+    Disk,
 }
 
 /// Something that happens to the storage of a random node.
@@ -101,6 +112,12 @@ impl Options {
             events,
             event_interval_max: timeout * random.pick(&[1, 3, 8]),
             has_repair_drill: random.chance(500_000),
+            replacements_lack: random.pick(&[
+                None,
+                None,
+                Some(Resource::Memory),
+                Some(Resource::Disk),
+            ]),
         });
         self
     }

@@ -94,7 +94,7 @@ impl Store {
     }
 
     /// The damaged files that have not been rewritten, each with whether a save can do that now.
-    pub(crate) fn damaged_files(&self) -> impl Iterator<Item = (u64, bool)> {
+    pub fn damaged_files(&self) -> impl Iterator<Item = (u64, bool)> {
         self.mvcc.values.repairs.iter().map(|(file, repair)| (*file, repair.is_complete))
     }
 
