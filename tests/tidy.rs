@@ -67,8 +67,9 @@ fn top_level_modules_form_no_cycle() {
 fn packages_depend_on_each_other_in_one_direction() {
     // Each directory, and the packages that it may use, without the prefix `raft-kv-`.
     let allowed = [
-        ("bench", "core etcd-api net client cli launcher"),
+        ("bench", "core etcd-api net client cli launcher bench-data"),
         ("bench/core", "core testbed"),
+        ("bench/data", ""),
         ("consensus", ""),
         ("core", "consensus"),
         ("sim", "core check"),

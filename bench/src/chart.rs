@@ -154,7 +154,7 @@ pub(crate) fn text(x: f64, y: f64, anchor: &str, attributes: &str, content: &str
 mod tests {
     use super::*;
     use crate::scenarios::Scenario;
-    use crate::values::Values;
+    use raft_kv_bench_data::Values;
 
     #[test]
     fn bar_points_to_the_system_that_is_ahead() {

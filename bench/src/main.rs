@@ -17,18 +17,17 @@ mod results;
 mod scenarios;
 mod steady;
 mod targets;
-mod values;
 
 use clap::Parser;
 use cluster::{Layout, MeasuredCluster, Programs, System};
 use measure::{Protocol, Row, Workload, fill, measure};
+use raft_kv_bench_data::Values;
 use raft_kv_cli::load::Operation;
 use report::Machine;
 use scenarios::Scenario;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use values::Values;
 
 /// Benchmarks raft-kv against etcd
 #[derive(Debug, Parser)]

@@ -6,7 +6,7 @@
 use crate::calls::{self, BATCH, OBJECTS, below, in_time, object_key};
 use crate::cluster::{MIB, MeasuredCluster, NODES};
 use crate::results::{Outcome, Samples, ms};
-use crate::values::Values;
+use raft_kv_bench_data::Values;
 use raft_kv_etcd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::request_op::Request;

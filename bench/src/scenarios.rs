@@ -3,8 +3,8 @@
 use crate::cluster::{Layout, MeasuredCluster, Programs, System};
 use crate::measure::{Workload, fill, measure};
 use crate::results::{Outcome, Samples, number};
-use crate::values::Values;
 use crate::{Arguments, coordination, fixed_work, growth, mix, recovery};
+use raft_kv_bench_data::Values;
 use serde::Serialize;
 use std::path::Path;
 use std::time::Duration;

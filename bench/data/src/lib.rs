@@ -1,18 +1,17 @@
-//! The values that the mix and the fixed work store. Constant values would flatter a store that
-//! compresses, so each benchmark runs on a realistic kind and on the worst one.
+//! The values that the benchmarks store. Constant values would flatter a store that compresses, so
+//! each benchmark runs on a realistic kind and on the worst one.
 
 mod recorded;
 
-use clap::ValueEnum;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
-use serde::Serialize;
 
 const RANDOM_BYTES: usize = 4 << 10;
 
 /// A kind of values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
-pub(crate) enum Values {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum, serde::Serialize))]
+pub enum Values {
     /// Pods that Kubernetes has stored. An update changes a few fields
     Recorded,
     /// 4 KiB of random bytes. An update changes all of them, as with encryption at rest
@@ -21,10 +20,10 @@ pub(crate) enum Values {
 
 impl Values {
     /// Both kinds, in the order of the report.
-    pub(crate) const ALL: [Self; 2] = [Self::Recorded, Self::Random];
+    pub const ALL: [Self; 2] = [Self::Recorded, Self::Random];
 
     /// The name in the report.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Recorded => "recorded objects",
             Self::Random => "random values",
@@ -32,7 +31,7 @@ impl Values {
     }
 
     /// The value of `object` after so many `updates`. It is the same in every run.
-    pub(crate) fn get(self, object: usize, updates: usize) -> Vec<u8> {
+    pub fn get(self, object: usize, updates: usize) -> Vec<u8> {
         match self {
             Self::Recorded => recorded::value(object, updates),
             Self::Random => {
@@ -45,7 +44,7 @@ impl Values {
     }
 
     /// The mean length of a value. It does not drift as objects are updated.
-    pub(crate) fn mean_bytes(self) -> f64 {
+    pub fn mean_bytes(self) -> f64 {
         match self {
             Self::Recorded => recorded::mean_bytes(),
             Self::Random => RANDOM_BYTES as f64,

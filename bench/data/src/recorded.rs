@@ -4,10 +4,7 @@
 //! in a real cluster. Each copy has its own names and IDs: it replaces their characters by a
 //! permutation of its own, which keeps equal identifiers equal within the copy.
 
-use bytes::Bytes;
 use prost::Message as _;
-use raft_kv_etcd_api::etcdserverpb::RangeResponse;
-use raft_kv_etcd_api::mvccpb::KeyValue;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 use std::sync::LazyLock;
@@ -21,15 +18,31 @@ const SUFFIX_BYTES: usize = 5;
 
 /// The versions of each pod, oldest first.
 static PODS: LazyLock<Vec<Vec<Version>>> = LazyLock::new(|| {
-    let file = zstd::decode_all(&include_bytes!("../../data/pods.pb.zst")[..]);
-    let file = Bytes::from(file.expect("the recording is compressed with zstd"));
-    let kvs = RangeResponse::decode(file).expect("the recording is a range response").kvs;
+    let file = zstd::decode_all(&include_bytes!("../pods.pb.zst")[..]);
+    let file = file.expect("the recording is compressed with zstd");
+    let kvs = RangeResponse::decode(&file[..]).expect("the recording is a range response").kvs;
     kvs.chunk_by(|a, b| a.key == b.key).map(|pod| pod.iter().map(Version::new).collect()).collect()
 });
 
+/// The fields of etcd's `RangeResponse` that the recording uses. The generated type would make
+/// the benchmarks of the core build a gRPC library.
+#[derive(prost::Message)]
+struct RangeResponse {
+    #[prost(message, repeated, tag = "2")]
+    kvs: Vec<KeyValue>,
+}
+
+#[derive(prost::Message)]
+struct KeyValue {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "5")]
+    value: Vec<u8>,
+}
+
 /// One recorded version of a pod.
 struct Version {
-    value: Bytes,
+    value: Vec<u8>,
     /// The offsets of the bytes that belong to a name or an ID.
     identifiers: Vec<usize>,
 }
@@ -38,7 +51,7 @@ struct Version {
 pub(super) fn value(object: usize, updates: usize) -> Vec<u8> {
     // Objects start at different steps, so that the store always has pods of every age.
     let version = version_at(&PODS[object % PODS.len()], object + updates);
-    let (mut value, permutation) = (version.value.to_vec(), permutation(object / PODS.len()));
+    let (mut value, permutation) = (version.value.clone(), permutation(object / PODS.len()));
     for &offset in &version.identifiers {
         value[offset] = permutation[usize::from(value[offset])];
     }
@@ -82,7 +95,7 @@ fn permutation(copy: usize) -> [u8; 256] {
 }
 
 impl Version {
-    fn new(KeyValue { key, value, .. }: &KeyValue) -> Self {
+    fn new(KeyValue { key, value }: &KeyValue) -> Self {
         let mut is_identifier = vec![false; value.len()];
         // A key ends with NAMESPACE/APPLICATION-HASH-SUFFIX.
         let mut path = key.rsplit(|byte| *byte == b'/');
