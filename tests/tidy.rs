@@ -68,7 +68,8 @@ fn packages_depend_on_each_other_in_one_direction() {
     // Each directory, and the packages that it may use, without the prefix `raft-kv-`.
     let allowed = [
         ("bench", "core etcd-api net client cli launcher bench-data"),
-        ("bench/core", "core testbed"),
+        ("bench/core", "core testbed bench-data"),
+        ("bench/costs", "etcd-api launcher core-bench"),
         ("bench/data", ""),
         ("consensus", ""),
         ("core", "consensus"),

@@ -25,7 +25,8 @@ usage: cargo xtask test [STEP]...
 Runs what CI runs and stops at the first step that fails.
 
   format     rustfmt
-  tests      unit tests, golden scripts, simulated seeds, real processes
+  tests      unit tests, golden scripts, simulated seeds, real processes, and
+             the recorded costs that are cheap to count
   lints      clippy
   journeys   the main end-to-end journeys of the page in headless Chromium
   wasm       the page's own tests, with wasm-pack in headless Chromium
@@ -60,6 +61,7 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
   traces          the checker of traces accepts 2,000 runs of two correct Rafts
+  costs           instructions, allocations and bytes per request are as recorded
   chaos           1 minute of real nodes under real faults
   network         2 minutes of loss, delay, little bandwidth and resets
   overload        1 minute of hostile clients against nodes with little memory
@@ -104,6 +106,7 @@ const VERIFY: &[Step] = &[
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
     Step { name: "store-bugs", run: || store_bugs::run(&[]) },
     Step { name: "traces", run: crate::traces::run },
+    Step { name: "costs", run: || crate::costs::run(&[]) },
     Step { name: "chaos", run: || chaos::run(&["--minutes", "1", "--seed", "1"]) },
     Step { name: "network", run: || chaos::run(&["--network", "--minutes", "2", "--seed", "1"]) },
     Step { name: "overload", run: || chaos::run(&["--overload", "--minutes", "1", "--seed", "1"]) },

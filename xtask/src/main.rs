@@ -4,6 +4,7 @@ mod bench;
 mod chaos;
 mod checks;
 mod compat;
+mod costs;
 mod debian;
 mod demo;
 mod deny;
@@ -12,7 +13,6 @@ mod explore;
 mod fuzz;
 mod host_tests;
 mod injected;
-mod instructions;
 mod mutants;
 mod project;
 mod release;
@@ -53,7 +53,7 @@ usage: cargo xtask COMMAND
   deny           check the dependencies' licences and advisories
 
   bench          measure throughput and latency against etcd
-  instructions   count the CPU instructions that a request costs the core
+  costs          count instructions, allocations and bytes, and compare with the record
 
 `cargo xtask help COMMAND` describes one command.
 Exit status: 0 success, 1 failure (the last line says why), 2 unknown command.
@@ -83,7 +83,7 @@ const COMMANDS: &[Command] = &[
     Command { name: "injected-bugs", help: injected::HELP, run: injected::run },
     Command { name: "store-bugs", help: store_bugs::HELP, run: store_bugs::run },
     Command { name: "bench", help: bench::HELP, run: bench::run },
-    Command { name: "instructions", help: instructions::HELP, run: instructions::run },
+    Command { name: "costs", help: costs::HELP, run: costs::run },
     Command { name: "deny", help: deny::HELP, run: deny::run },
 ];
 

@@ -12,7 +12,8 @@ use raft_kv_core::store::{Budget, Store};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{Op, Owner, Replayed, SEGMENT_BYTES, Wal, Write, replay, snapshot};
 use raft_kv_core::wire::Frame;
-use raft_kv_core_bench::{Cluster, gets, puts};
+use raft_kv_core_bench::requests::{gets, puts};
+use raft_kv_core_bench::{Cluster, Scale};
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
@@ -41,7 +42,7 @@ fn linearizable_gets_from_three_nodes(bencher: Bencher) {
 }
 
 fn filled() -> Cluster {
-    let mut cluster = Cluster::elected();
+    let mut cluster = Cluster::start(3, Scale::Full);
     for round in 0..KEYS.div_ceil(BATCH) {
         cluster.execute(&puts(BATCH, round, KEYS, VALUE_BYTES));
     }

@@ -1,45 +1,34 @@
-//! A fixed workload for counting instructions: puts, updates or gets on three in-memory nodes.
-//! `cargo xtask instructions` runs it.
+//! Runs one workload, and prints how many operations it has measured. `cargo xtask costs` runs this
+//! program under callgrind, which counts only the instructions inside [`measured`].
 //!
-//!     cargo run --release -p raft-kv-core-bench -- puts 100000
+//!     cargo run --release -p raft-kv-core-bench -- 'pod beside idle keys'
 
-use raft_kv_core_bench::{Cluster, gets, puts, updates};
+use raft_kv_core_bench::Scale;
+use raft_kv_core_bench::objects::Updates;
+use raft_kv_core_bench::requests::Requests;
 use std::process::ExitCode;
 
-/// Requests per batch.
-const CLIENTS: u64 = 64;
-
-/// Number of distinct keys.
-const KEYS: u64 = 10_000;
-
-/// Value size in bytes.
-const VALUE_BYTES: usize = 256;
-
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let parsed = match &arguments[..] {
-        [workload, count] => {
-            count.parse().ok().map(|count: u64| (workload.as_str(), count / CLIENTS))
+    let name = Vec::from_iter(std::env::args().skip(1)).join(" ");
+    if let Some(requests) = Requests::ALL.into_iter().find(|requests| requests.name() == name) {
+        println!("{}", requests.run(&mut measured));
+    } else if let Some(updates) = Updates::ALL.into_iter().find(|updates| updates.name() == name) {
+        println!("{}", updates.run(Scale::Small, &mut measured).operations);
+    } else {
+        eprintln!("usage: raft-kv-core-bench WORKLOAD, which is one of:");
+        for name in Requests::ALL.map(Requests::name).iter().chain(&Updates::ALL.map(Updates::name))
+        {
+            eprintln!("  {name}");
         }
-        _ => None,
-    };
-    let Some((workload @ ("puts" | "updates" | "gets"), rounds)) = parsed else {
-        eprintln!("usage: raft-kv-core-bench puts|updates|gets COUNT");
         return ExitCode::from(2);
-    };
-    let mut cluster = Cluster::elected();
-    // Write every key first.
-    let fill = KEYS.div_ceil(CLIENTS);
-    for round in 0..fill {
-        cluster.execute(&puts(CLIENTS, round, KEYS, VALUE_BYTES));
     }
-    let succeeded: usize = (fill..fill + rounds)
-        .map(|round| match workload {
-            "puts" => cluster.execute(&puts(CLIENTS, round, KEYS, VALUE_BYTES)),
-            "updates" => cluster.execute(&updates(CLIENTS, round, KEYS, VALUE_BYTES)),
-            _ => cluster.execute(&gets(CLIENTS, round, KEYS)),
-        })
-        .sum();
-    println!("{succeeded} {workload} succeeded");
-    ExitCode::from(u8::from(succeeded as u64 != rounds * CLIENTS))
+    ExitCode::SUCCESS
+}
+
+/// Callgrind finds this function by its name, so it must keep a stack frame of its own.
+#[inline(never)]
+fn measured(work: &mut dyn FnMut()) {
+    work();
+    // Prevents a tail call.
+    std::hint::black_box(());
 }

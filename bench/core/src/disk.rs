@@ -1,0 +1,231 @@
+//! A node's files in memory, with a count of the bytes that pass through them.
+
+use raft_kv_core::blocks::{Damaged, NoSpace, Sealed, Sink};
+use raft_kv_core::config::Config;
+use raft_kv_core::id::{ClusterId, Revision};
+use raft_kv_core::replica::{Input, UndoInput, ValueInput};
+use raft_kv_core::store::undo::{UndoDirectory, UndoTask};
+use raft_kv_core::store::values::{SharedFile, ValueDirectory};
+use raft_kv_core::wal::snapshot::Encoder;
+use raft_kv_core::wal::{Op, Owner, Replayed, SEGMENT_BYTES, Snapshot, Wal, Write};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+/// A checkpoint is encoded in chunks of this many bytes, as in a real node.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// What a node has done with its files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// The bytes written to the log and to all other files, without rounding up to pages.
+    pub written_bytes: u64,
+    /// The bytes read from files.
+    pub read_bytes: u64,
+    /// The bytes that went into the compressor.
+    pub compressed_bytes: u64,
+    /// The bytes that came out of the decompressor.
+    pub decompressed_bytes: u64,
+    /// How many checkpoints were written.
+    pub checkpoints: u64,
+    /// How many undo files were written.
+    pub undo_files: u64,
+    /// How many value files and undo files were deleted.
+    pub deleted_files: u64,
+}
+
+/// The traffic of one disk, to which all its files add.
+#[derive(Clone, Debug, Default)]
+struct SharedTraffic(Arc<Mutex<Traffic>>);
+
+impl SharedTraffic {
+    fn get(&self) -> MutexGuard<'_, Traffic> {
+        self.0.lock().expect("counting does not panic")
+    }
+}
+
+/// A disk that never fails or fills up. The node never restarts, so the log and the checkpoints
+/// are encoded and counted, but not kept.
+#[derive(Debug)]
+pub(crate) struct Disk {
+    wal: Wal,
+    /// By number. As in a real node, a value file is deleted once no store refers to it.
+    value_files: BTreeMap<u64, Weak<File>>,
+    undo_files: BTreeMap<Revision, Arc<File>>,
+    traffic: SharedTraffic,
+}
+
+impl Disk {
+    pub(crate) fn new(config: &Config) -> Self {
+        let cluster = ClusterId(1);
+        let owner = Owner { cluster, node: config.id, incarnation: config.incarnation };
+        Self {
+            wal: Wal::resume(owner, 0, SEGMENT_BYTES, &Replayed::default()),
+            value_files: BTreeMap::new(),
+            undo_files: BTreeMap::new(),
+            traffic: SharedTraffic::default(),
+        }
+    }
+
+    /// Returns the traffic since the previous call.
+    pub(crate) fn take_traffic(&self) -> Traffic {
+        std::mem::take(&mut self.traffic.get())
+    }
+
+    /// Executes a write, and passes its results to `report`.
+    pub(crate) fn write(&mut self, mut write: Write, mut report: impl FnMut(Input)) {
+        // A real node writes a checkpoint outside the log, and logs it when it is complete.
+        let snapshot = write.snapshot.take();
+        let ops = self.wal.append(&write);
+        self.append_to_log(ops);
+        report(Input::Persisted(write.seq));
+        if let Some(snapshot) = snapshot {
+            report(Input::Values(self.write_checkpoint(*snapshot)));
+        }
+    }
+
+    /// Executes a task on the undo files, and returns its result if it has one.
+    pub(crate) fn run_undo_task(&mut self, task: UndoTask) -> Option<Input> {
+        match task {
+            UndoTask::Write(write) => {
+                let mut content = Vec::new();
+                let written = write.run(self, &mut |bytes| {
+                    content.extend_from_slice(bytes);
+                    Ok(())
+                });
+                let written = written.expect("the disk has space, and no file is damaged");
+                self.undo_files.insert(written.last(), self.new_file(content));
+                self.traffic.get().undo_files += 1;
+                Some(Input::Undo(UndoInput::Written(Box::new(written))))
+            }
+            UndoTask::Remove(last, _) => {
+                self.undo_files.remove(&last);
+                None
+            }
+        }
+    }
+
+    fn append_to_log(&mut self, ops: Vec<Op>) {
+        for op in ops {
+            match op {
+                Op::Write { bytes, .. } | Op::OpenSegment { header: bytes, .. } => {
+                    self.traffic.get().written_bytes += bytes.len() as u64;
+                }
+                Op::Retire { .. } => {}
+                Op::StoreSnapshot(_) | Op::Receive { .. } | Op::StoreReceived(_) => {
+                    unreachable!("checkpoints bypass the log, and no follower falls behind")
+                }
+            }
+        }
+        self.wal.on_synced();
+    }
+
+    fn write_checkpoint(&mut self, mut snapshot: Snapshot) -> ValueInput {
+        snapshot.store.save_values(self, u64::MAX).expect("the disk has space");
+        let files = snapshot.store.saved_values().clone();
+        let meta = snapshot.meta.clone();
+        let last = meta.last.index;
+
+        let mut encoder = Encoder::local(snapshot, CHUNK_BYTES);
+        let mut length = 0;
+        loop {
+            let chunk = encoder.chunk(length).expect("a checkpoint reads no value");
+            let Some((bytes, is_last)) = chunk else { continue };
+            length += bytes.len() as u64;
+            if is_last {
+                break;
+            }
+        }
+        self.traffic.get().written_bytes += length;
+        self.traffic.get().checkpoints += 1;
+
+        let ops = self.wal.append_stored_snapshot(meta);
+        self.append_to_log(ops);
+        ValueInput::Saved { last, files }
+    }
+
+    fn new_file(&self, content: Vec<u8>) -> Arc<File> {
+        self.traffic.get().written_bytes += content.len() as u64;
+        Arc::new(File { content, traffic: self.traffic.clone() })
+    }
+}
+
+impl ValueDirectory for Disk {
+    fn open(&self, number: u64) -> SharedFile {
+        self.value_files[&number].upgrade().expect("a store still refers to the file")
+    }
+
+    fn create(
+        &mut self,
+        write: &mut dyn FnMut(Sink<'_>) -> Result<(), NoSpace>,
+    ) -> Result<(u64, SharedFile), NoSpace> {
+        let mut content = Vec::new();
+        write(&mut |bytes| {
+            content.extend_from_slice(bytes);
+            Ok(())
+        })?;
+        let number = self.value_files.len() as u64 + 1;
+        let file = self.new_file(content);
+        self.value_files.insert(number, Arc::downgrade(&file));
+        Ok((number, file))
+    }
+
+    fn on_compressed(&self, bytes: u64) {
+        self.traffic.get().compressed_bytes += bytes;
+    }
+}
+
+impl UndoDirectory for Disk {
+    fn open(&self, last: Revision) -> Option<Box<dyn Sealed>> {
+        Some(Box::new(OpenUndoFile(self.undo_files.get(&last)?.clone())))
+    }
+
+    fn on_compressed(&self, bytes: u64) {
+        self.traffic.get().compressed_bytes += bytes;
+    }
+}
+
+/// A value file or an undo file. Dropping it deletes it.
+#[derive(Debug)]
+struct File {
+    content: Vec<u8>,
+    traffic: SharedTraffic,
+}
+
+impl Sealed for File {
+    fn length(&self) -> u64 {
+        self.content.len() as u64
+    }
+
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+        self.traffic.get().read_bytes += bytes as u64;
+        let start = offset as usize;
+        self.content.get(start..start + bytes).map(<[u8]>::to_vec).ok_or(Damaged)
+    }
+
+    fn on_decompressed(&self, bytes: u64) {
+        self.traffic.get().decompressed_bytes += bytes;
+    }
+}
+
+impl Drop for File {
+    fn drop(&mut self) {
+        self.traffic.get().deleted_files += 1;
+    }
+}
+
+/// A reader's handle to an undo file.
+struct OpenUndoFile(Arc<File>);
+
+impl Sealed for OpenUndoFile {
+    fn length(&self) -> u64 {
+        self.0.length()
+    }
+
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+        self.0.read(offset, bytes)
+    }
+
+    fn on_decompressed(&self, bytes: u64) {
+        self.0.on_decompressed(bytes);
+    }
+}

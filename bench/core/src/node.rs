@@ -1,0 +1,134 @@
+//! A replica that is configured as a real node is, with a driver that does all its work at once.
+
+use crate::disk::Disk;
+use raft_kv_core::config::{Limits, ValueLimits};
+use raft_kv_core::id::{Index, NodeId, Ticket};
+use raft_kv_core::raft::Durable;
+use raft_kv_core::replica::{DiskCapacity, Effects, Envelope, Input, Replica, UndoInput};
+use raft_kv_core::request::Response;
+use raft_kv_core::store::Unlimited;
+use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
+use raft_kv_core::store::undo::{UndoHistory, UndoSettings};
+use raft_kv_core::store::watch::WatchResponse;
+use raft_kv_core::time::Instant;
+use raft_kv_testbed::{config, member};
+use std::time::Duration;
+
+/// The memory limit of a real node with 512 MiB. See `MemoryPlan` in the server, from which the
+/// fractions in [`Scale::limits`] come too.
+const MEMORY_LIMIT_BYTES: u64 = 171 << 20;
+
+/// The size of the cache. It is less than the default, so that most values are cold.
+const CACHE_BYTES: u64 = 16 << 20;
+
+/// The size of the disk, and the disk limit that a real node derives from it.
+const DISK_BYTES: u64 = 64 << 30;
+const DISK_LIMIT_BYTES: u64 = DISK_BYTES / 4;
+
+/// The default of `--undo-retention`.
+pub(crate) const UNDO_RETENTION: Duration = Duration::from_hours(24);
+
+/// The size of a node and of its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scale {
+    /// A node with 512 MiB of memory.
+    Full,
+    /// A sixteenth of its memory, its files and its number of keys. Values and blocks keep their
+    /// sizes, so an update costs about the same, but a run is much shorter.
+    Small,
+}
+
+impl Scale {
+    /// What an amount at the full scale is at this one.
+    pub(crate) fn of(self, amount: u64) -> u64 {
+        match self {
+            Self::Full => amount,
+            Self::Small => amount / 16,
+        }
+    }
+
+    fn limits(self) -> Limits {
+        let default = Limits::default();
+        let log_bytes = self.of(MEMORY_LIMIT_BYTES) as usize / 8;
+        Limits {
+            log_bytes_max: log_bytes,
+            log_keep_bytes: log_bytes / 4,
+            snapshot_log_bytes: log_bytes / 2,
+            snapshot_log_entries: log_bytes as u64 / 2 / 128,
+            values: ValueLimits {
+                cache_bytes: self.of(CACHE_BYTES),
+                unsaved_bytes_max: log_bytes as u64,
+                file_bytes: self.of(default.values.file_bytes),
+                ..default.values
+            },
+            ..default
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) replica: Replica,
+    pub(crate) disk: Disk,
+}
+
+/// What a node sends to its peers and its clients.
+pub(crate) struct Output {
+    pub(crate) messages: Vec<Envelope>,
+    pub(crate) responses: Vec<(Ticket, Response)>,
+    pub(crate) watch_responses: Vec<(Ticket, WatchResponse)>,
+    /// Whether the replica has been given results, to which it has yet to react.
+    pub(crate) has_results: bool,
+}
+
+impl Node {
+    /// Starts node `id` of a new cluster of `size` nodes, and tells it what a real driver does.
+    pub(crate) fn start(id: NodeId, size: u64, scale: Scale, now: Instant) -> Self {
+        let mut config = config(id, size, true);
+        config.limits = scale.limits();
+        let disk = Disk::new(&config);
+        let mut undo = UndoSettings::new(UNDO_RETENTION, Index(0), config.incarnation);
+        undo.batch_bytes = scale.of(undo.batch_bytes);
+        undo.merged_bytes = scale.of(undo.merged_bytes);
+        let history = UndoHistory::open(undo, [], &disk, &mut Vec::new());
+
+        let replica = Replica::restore(config, Durable::default(), now);
+        let mut replica = replica.expect("the settings are valid");
+        for node in (1..=size).map(NodeId) {
+            let incarnation = member(node).incarnation;
+            replica.step(now, Input::SupportedVersion(node, CLUSTER_VERSION_MAX));
+            replica.step(now, Input::Capacity(node, incarnation, scale.of(MEMORY_LIMIT_BYTES)));
+        }
+        let capacity = DiskCapacity { size: DISK_LIMIT_BYTES, available: DISK_LIMIT_BYTES };
+        replica.step(now, Input::DiskCapacity(capacity));
+        replica.step(now, Input::Undo(UndoInput::Opened(Box::new(history))));
+        let space = UndoInput::Space { disk_bytes: DISK_BYTES, available_bytes: DISK_BYTES };
+        replica.step(now, Input::Undo(space));
+        Self { replica, disk }
+    }
+
+    /// Takes the replica's effects once. Executes those that a real node leaves to its disk and its
+    /// other threads, and returns the rest.
+    pub(crate) fn run(&mut self, now: Instant) -> Output {
+        let Self { replica, disk } = self;
+        if replica.deadline() <= now {
+            replica.step(now, Input::Wake);
+        }
+        // Every field is named, so that a new kind of work cannot escape the counts.
+        let Effects { write, load, send, reply, watch, jobs, undo, fetches, events, dropped } =
+            replica.effects_within(now, &mut Unlimited);
+        drop((events, dropped));
+        assert!(load.is_none() && fetches.is_empty(), "no follower falls behind");
+        let has_results = write.is_some() || !jobs.is_empty() || !undo.is_empty();
+        for job in jobs {
+            replica.step(now, Input::JobDone(job.run(disk)));
+        }
+        for result in undo.into_iter().filter_map(|task| disk.run_undo_task(task)) {
+            replica.step(now, result);
+        }
+        if let Some(write) = write {
+            disk.write(write, |result| replica.step(now, result));
+        }
+        Output { messages: send, responses: reply, watch_responses: watch, has_results }
+    }
+}

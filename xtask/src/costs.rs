@@ -1,0 +1,76 @@
+//! `cargo xtask costs`: checks the counted costs against their record. The program itself is in
+//! bench/costs.
+
+use crate::run::{self, Result, cargo};
+use crate::{dist, tools};
+use std::path::PathBuf;
+use std::process::Command;
+
+pub(crate) const HELP: &str = "\
+usage: cargo xtask costs [--record] [--node FILE] [GROUP]...
+
+Counts what requests cost, and compares the counts with
+bench/costs/recorded.txt. Fails if one has risen by its margin, and also if one
+has fallen that much, because the old record would hide a later rise. The machine
+need not be idle.
+
+  storage        allocations, and bytes written, read, compressed and
+                 decompressed, for updates of pods and of random values, a
+                 compaction and cold gets; `cargo xtask test` checks these too
+  full-storage   the same on a node 16 times as large, with 200,000 idle keys
+  core           the core's instructions for a put, a get and those updates
+  node           a real node's instructions for a put and a get over gRPC
+
+Without a group, it measures all. The last two need a release build, Linux on
+x86-64, and valgrind, which it installs if it runs as root on Debian. They leave
+profiles for callgrind_annotate in target/costs.
+
+  --record       writes the new counts to the file instead of failing
+  --node FILE    measures this release build of raft-kv instead of building one
+
+  cargo xtask costs
+  cargo xtask costs --record storage
+";
+
+const GROUPS: [&str; 4] = ["storage", "full-storage", "core", "node"];
+
+pub(crate) fn run(arguments: &[&str]) -> Result {
+    let target = run::target_dir()?;
+    let mut command = Command::new(target.join("debug/raft-costs"));
+    let mut groups = Vec::new();
+    let mut node = None;
+    let mut rest = arguments;
+    while !rest.is_empty() {
+        rest = match rest {
+            ["--record", rest @ ..] => {
+                command.arg("--record");
+                rest
+            }
+            ["--node", file, rest @ ..] => {
+                node = Some(PathBuf::from(file));
+                rest
+            }
+            [group, rest @ ..] if GROUPS.contains(group) => {
+                groups.push(*group);
+                rest
+            }
+            _ => return Err(run::bad_arguments(rest)),
+        };
+    }
+    if groups.is_empty() {
+        groups.extend(GROUPS);
+    }
+
+    // Selecting the package's test in the whole workspace shares the build of all tests.
+    run::run(&mut cargo(["test", "--workspace", "--no-run", "--test", "costs"]))?;
+    if groups.contains(&"core") {
+        tools::valgrind()?;
+        run::run(&mut cargo(["build", "--release", "--package", "raft-kv-core-bench"]))?;
+        command.arg("--core").arg(target.join("release/raft-kv-core-bench"));
+    }
+    if groups.contains(&"node") {
+        tools::valgrind()?;
+        command.arg("--node").arg(node.map_or_else(|| dist::build_binary("raft-kv"), Ok)?);
+    }
+    run::run(command.arg("--profiles").arg(target.join("costs")).args(groups))
+}
