@@ -67,8 +67,10 @@ fn top_level_modules_form_no_cycle() {
 fn packages_depend_on_each_other_in_one_direction() {
     // Each directory, and the packages that it may use, without the prefix `raft-kv-`.
     let allowed = [
-        ("bench", "core etcd-api net client cli launcher"),
-        ("bench/core", "core testbed"),
+        ("bench", "core etcd-api net client cli launcher bench-data"),
+        ("bench/core", "core testbed bench-data"),
+        ("bench/costs", "etcd-api launcher core-bench"),
+        ("bench/data", ""),
         ("consensus", ""),
         ("core", "consensus"),
         ("sim", "core check"),
