@@ -208,8 +208,8 @@ impl Writer {
         // If no entry was applied since the previous checkpoint, both snapshots have the same name,
         // and the log has that name already. The rename is therefore part of the commit.
         if let Err(failure) = self.rename_snapshot(&temporary, last) {
-            // The directory has no room for the name, so nothing has changed. Waiting for room would
-            // hold up the log, including the deletes that free some. The checkpoint is skipped.
+            // The directory has no room for the name, so nothing has changed. The checkpoint is
+            // skipped, because a wait would hold up the log, and the deletes that free some room.
             failure.ignore_if_full()?;
             self.preallocator.remove(vec![temporary]);
             self.preallocator.end_loan();
