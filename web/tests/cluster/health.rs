@@ -1,6 +1,7 @@
 //! The banner reports every outage, and no false alarm.
 
 use crate::support::{health_of, record, run, statuses};
+use raft_kv_core::error::Limit;
 use raft_kv_core::health::{Failure, Health, Level, Observer};
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
 use raft_kv_core::request::{StateCheckResult, Status};
@@ -142,6 +143,7 @@ fn alarms_and_stalls_replace_the_title() {
     let title_after = |change: fn(&mut Status)| {
         let (mut observer, mut statuses) = healthy();
         statuses[0].store.quota_bytes = Some(100);
+        statuses[0].store.nearest_limit = Limit::Quota;
         change(&mut statuses[0]);
         listen(&mut observer, &statuses, 10);
         title(&observer).unwrap()
