@@ -1,0 +1,4 @@
+module lab
+
+// The tests run on a simulated clock, which needs testing/synctest.
+go 1.25
