@@ -4,7 +4,7 @@
 It prints its trace, and can make one of the usual mistakes:
 
     python3 figure2.py --mistake truncates-always > run.jsonl
-    raft-sim check run.jsonl
+    raft-check run.jsonl
 
 Whenever the mistake changes what a node does, a line that starts with "#" says so. The checker
 ignores such lines, so they show whether it has found the right step.

@@ -117,6 +117,8 @@ fn challenge_states(page: &Page, visit: &mut dyn FnMut(&str)) {
 fn trace_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     page.open("/#trace");
     visit("trace-start");
+    page.activate("#trace-format summary");
+    visit("trace-format");
     drop_file(page, r#"{"node":1,"event":"state"}"#);
     page.browser.wait_for_text("#trace-error", "`term`", TIMEOUT);
     visit("trace-malformed");
@@ -126,6 +128,8 @@ fn trace_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     visit("trace-passed");
     page.open("/#trace/compares-lengths");
     visit("trace-broken");
+    page.open("/#trace/refuses-equal-logs");
+    visit("trace-failed-test");
 }
 
 fn cluster_states(page: &Page, visit: &mut dyn FnMut(&str)) {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) const MAIN: &[Scenario] = scenarios![
     dropped_traces_open_at_the_broken_step_and_link_to_its_lesson,
+    pasted_failure_leads_to_its_cause_and_its_lines_can_be_read,
     hostile_trace_injects_no_markup
 ];
 
@@ -26,7 +27,7 @@ fn dropped_traces_open_at_the_broken_step_and_link_to_its_lesson(page: &Page) {
     drop_files(page, &[("1.log", &a), ("2.log", &b), ("3.log", &c)]);
     browser.wait_for_text("[data-rule=truncate] h2", "Node 2 removed entry 1", TIMEOUT);
     assert_eq!(page.count("#trace-steps .broken[aria-current=true]"), 1);
-    assert_eq!([page.count("#stage .node"), page.count("#timeline .flag.violation")], [3, 1]);
+    assert_eq!([page.count("#stage .node"), page.count("#trace-diagram .event.broken")], [3, 1]);
     let (place, entries) = (browser.text("#clock"), "#logs tbody tr:nth-child(2) .log-entry");
     assert!(place.starts_with("2.log:"), "{place}");
     assert_eq!([page.count(entries), page.count("#logs .truncated")], [0, 1]);
@@ -48,6 +49,36 @@ fn dropped_traces_open_at_the_broken_step_and_link_to_its_lesson(page: &Page) {
     browser.wait_for("[data-rule=commit-own-term]", TIMEOUT);
 }
 
+fn pasted_failure_leads_to_its_cause_and_its_lines_can_be_read(page: &Page) {
+    let browser = &page.browser;
+    let passed = "=== RUN   TestFirst\n{\"node\":0,\"event\":\"start\"}\n\
+        {\"node\":0,\"event\":\"state\",\"term\":0,\"role\":\"follower\"}\n--- PASS: TestFirst\n";
+    let text = json!(passed.to_owned() + include_str!("../../web/traces/refuses-equal-logs.jsonl"));
+    page.open("/");
+    browser.click(".tabs [href='#trace']");
+    browser.wait_for("[data-action='save:labkit.go']", TIMEOUT);
+    browser.script(&format!(
+        "const clipboardData = new DataTransfer(); clipboardData.setData('text/plain', {text});
+        const paste = new ClipboardEvent('paste', {{ clipboardData, bubbles: true }});
+        document.body.dispatchEvent(paste);
+        return ''"
+    ));
+    browser.wait_for_text("[data-rule=vote-refused]", "in RequestVote", TIMEOUT);
+    browser.wait_for_text(".trace-failure", "expected a leader", TIMEOUT);
+    assert_eq!([page.count("#trace-test option"), page.count(".passed")], [2, 0]);
+    assert_eq!(page.count("#trace-steps .remark[aria-current=true]"), 1);
+    assert_eq!(page.count("#trace-diagram .message.related"), 1);
+    page.assert_accessible("a failed test");
+
+    browser.script("document.querySelector('#trace-lines').scrollTop = 1e9; return ''");
+    browser.wait_for_text("#trace-steps", "--- FAIL", TIMEOUT);
+    browser.type_into("#trace-search", "=== run");
+    browser.wait_for_text("#trace-count", "1 of", TIMEOUT);
+    browser.wait_for_text("#trace-steps", "=== RUN", TIMEOUT);
+    browser.click(".trace-verdict button");
+    browser.wait_for("#trace-steps .remark[aria-current=true]", TIMEOUT);
+}
+
 fn hostile_trace_injects_no_markup(page: &Page) {
     let (browser, markup) = (&page.browser, "<img id=x src=x>");
     let huge = 1_u64 << 53;
@@ -58,10 +89,11 @@ fn hostile_trace_injects_no_markup(page: &Page) {
     }));
     lines.insert(1, json!({ "node": 0, "event": "send", "to": 1, "type": markup }));
     let text = String::from_iter(lines.iter().map(|line| format!("{line}\n")));
+    let text = format!("{markup}\n{text}panic: {markup}\n");
     page.open("/#sandbox");
     drop_files(page, &[(markup, &text)]);
     browser.wait_for("[data-rule=election-safety]", TIMEOUT);
-    for part in ["#clock", "#trace-steps", "#logs"] {
+    for part in ["#clock", "#trace-steps", "#logs", ".trace-failure"] {
         browser.wait_for_text(part, markup, TIMEOUT);
     }
     drop_file(page, &format!("\n{}\n", json!({ "node": markup, "event": "start" })));
@@ -85,7 +117,7 @@ fn budget_of_a_long_trace(page: &Page) {
         let start = Instant::now();
         let files = json!({ "objectId": input["result"]["objectId"], "files": [path] });
         page.browser.devtools("DOM.setFileInputFiles", files);
-        page.browser.wait_for_text(".trace-verdict", "100000 steps", Duration::from_secs(60));
+        page.browser.wait_for_text(".trace-verdict", "100000 events", Duration::from_secs(60));
         println!("100,000 events in {} bytes open in {:.2?}", text.len(), start.elapsed());
     }
 }

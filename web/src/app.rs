@@ -104,8 +104,7 @@ impl App {
         }
         let html = dom::html();
         html.set_attribute("data-tab", id.name())?;
-        dom::document().set_title("Your Raft · raft-kv");
-        for tab in TabId::ALL.into_iter().filter(|tab| *tab != TabId::Trace) {
+        for tab in TabId::ALL {
             let link = dom::find(&html, &format!(".tabs [href='#{}']", tab.name()))?;
             link.set_attribute("aria-current", if tab == id { "page" } else { "false" })?;
             if tab == id {
@@ -229,7 +228,7 @@ impl App {
             notice::clear()?;
             address::replace(TabId::Trace.name());
             self.follow_address()?;
-            return self.with_tab(move |tab| tab.open_traces(&files));
+            return self.with_tab(move |tab| tab.open_traces(files));
         }
         let (name, text) = files.swap_remove(0);
         if text.len() > files::BYTES_MAX {

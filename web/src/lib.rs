@@ -4,8 +4,8 @@
 //!
 //! ```text
 //! app                        the header, and routing between the tabs
-//! learn, sandbox, cluster    the three tabs; each owns its state
-//! trace                      a view without a tab: the trace of another Raft
+//! learn, sandbox, cluster    three of the tabs; each owns its state
+//! trace                      the fourth tab: the trace of another Raft
 //! browser                    DOM patching, events, addresses and files; shared widgets
 //! render                     scene -> virtual DOM
 //! view                       run -> scene, the view model

@@ -1,8 +1,10 @@
-//! Replays the trace of someone else's Raft, and explains the first rule that it breaks.
-//!
-//! This view has an address, `#trace`, but no place among the tabs. A dropped file opens it.
+//! The tab *Your Raft*. It replays the trace of someone else's Raft, and explains which rule it
+//! breaks or why it is stuck.
 
-pub mod panels;
+pub mod diagram;
+pub mod findings;
+pub mod lines;
+mod reader;
 pub mod replay;
 pub mod samples;
 pub mod scene;

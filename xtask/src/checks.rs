@@ -60,7 +60,7 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   explore         1 minute of the large explorations
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
-  traces          the checker of traces accepts 2,000 runs of two correct Rafts
+  traces          the checker of traces finds ten bugs, and blames no correct Raft
   costs           instructions, allocations and bytes per request are as recorded
   chaos           1 minute of real nodes under real faults
   network         2 minutes of loss, delay, little bandwidth and resets

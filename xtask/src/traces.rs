@@ -1,4 +1,5 @@
-//! Shows that the checker of traces raises no false alarm, and that each tracer works.
+//! Shows that the checker of traces finds planted bugs and raises no false alarm, and that each
+//! tracer works.
 
 use crate::run::{self, Result, cargo};
 use crate::tools;

@@ -11,16 +11,19 @@
 //! before other work, and as sent long after it was built. Evidence therefore never expires within
 //! its term, and a send is compared with the node's history, and with its next state.
 
+mod apply;
 mod durability;
 mod election;
 mod follower;
 mod leader;
 mod safety;
+mod skipped;
 
+use crate::applied::Applied;
 use crate::log::{EntryId, Log};
-use crate::report::{Report, Skipped, Violation};
+use crate::report::{Skipped, Violation};
 use crate::rule::Rule;
-use crate::trace::{Body, Event, Given, Message, NodeId, Role, State, Trace};
+use crate::trace::{Event, Message, NodeId, Role, State, Trace};
 use std::collections::BTreeMap;
 use std::mem;
 
@@ -74,6 +77,7 @@ struct Change<'a> {
     old_role: Role,
     old_vote: Option<NodeId>,
     old_last: EntryId,
+    old_base: EntryId,
     /// The logs agree up to this index.
     kept: u64,
     /// The term of the first entry that was removed.
@@ -91,7 +95,7 @@ struct Node {
     promises: durability::Promises,
     /// Sends and applications that the latest state does not explain. The next one may.
     doubts: Vec<Doubt>,
-    applied: u64,
+    state_machine: apply::StateMachine,
 }
 
 #[derive(Clone, Copy)]
@@ -101,14 +105,15 @@ struct Doubt {
     request: Option<usize>,
 }
 
-/// Finds the first step of a trace that breaks a rule.
-pub fn check(trace: &Trace) -> Report {
+/// Returns the first step that breaks each rule, in the trace's order, and what was not checked.
+pub(crate) fn check(trace: &Trace, applied: &Applied) -> (Vec<Violation>, Vec<Skipped>) {
     let mut checker = Checker {
         trace,
+        applied,
         is_delivered: durability::deliveries(trace),
         safety: safety::Safety::default(),
         states_trail: false,
-        violation: None,
+        violations: Vec::new(),
     };
     let mut nodes = BTreeMap::<NodeId, Node>::new();
     for (position, step) in trace.steps.iter().enumerate() {
@@ -122,16 +127,19 @@ pub fn check(trace: &Trace) -> Report {
             checker.settle(node);
         }
     }
-    Report { violation: checker.violation, skipped: skipped(trace) }
+    checker.violations.sort_by_key(|violation| violation.step);
+    let has_unclear_resets = nodes.values().any(|node| node.election.has_unclear_resets);
+    (checker.violations, skipped::skipped(trace, has_unclear_resets))
 }
 
 struct Checker<'a> {
     trace: &'a Trace,
+    applied: &'a Applied,
     is_delivered: Vec<bool>,
     safety: safety::Safety,
     /// Whether any doubt was resolved by the following state.
     states_trail: bool,
-    violation: Option<Violation>,
+    violations: Vec<Violation>,
 }
 
 impl Checker<'_> {
@@ -139,7 +147,8 @@ impl Checker<'_> {
         let trace = self.trace;
         match &trace.steps[step].event {
             Event::Start | Event::Crash => {
-                (node.now.is_known, node.applied) = (false, 0);
+                node.now.is_known = false;
+                node.state_machine.crash();
                 node.doubts.clear();
                 node.election.crash();
                 node.follower.crash();
@@ -153,6 +162,7 @@ impl Checker<'_> {
                 node.election.receive(&node.now, step, message);
                 node.follower.receive(&node.now, step, message);
                 node.leader.receive(step, message);
+                node.state_machine.receive(message);
             }
             Event::Send { message, .. } => {
                 let message = &trace.messages[*message];
@@ -161,17 +171,17 @@ impl Checker<'_> {
                 self.check_or_doubt(node, Doubt { step, request });
             }
             Event::Apply { index, command } => {
-                let previous = mem::replace(&mut node.applied, *index);
-                if (1..=previous).contains(index) {
-                    let what = format!("applied entry {index} after entry {previous}.");
-                    self.record(step, broken(Rule::Apply, None, what));
-                }
+                let order = node.state_machine.apply(trace, self.applied, &node.now, step, *index);
+                self.record(step, order);
                 self.check_or_doubt(node, Doubt { step, request: None });
                 let verdict = self.safety.apply(trace, step, *index, command.as_ref());
                 self.record(step, verdict);
             }
+            Event::ApplySnapshot { index } => {
+                self.record(step, node.state_machine.apply_snapshot(step, *index));
+            }
             Event::Timer => node.election.reset_timer(step),
-            Event::Membership => {}
+            Event::Membership | Event::Blocked => {}
         }
     }
 
@@ -186,6 +196,7 @@ impl Checker<'_> {
             old_role: mem::replace(&mut now.role, state.role),
             old_vote: mem::replace(&mut now.vote, state.vote),
             old_last: now.log.last(),
+            old_base: now.log.base(),
             kept,
             removed_term: now.log.term_at(kept + 1),
             is_replaced: state.log.as_ref().is_some_and(|change| !now.log.holds(change.base)),
@@ -193,13 +204,26 @@ impl Checker<'_> {
         if let Some(change) = &state.log {
             now.log.apply(change);
         }
-        // Of several breaches in one step, the first is reported. So causes precede their effects.
+        if change.is_first {
+            node.state_machine.start(now);
+        }
+        // Breaches in one step are reported in this order, so that causes precede their effects.
         let verdicts = [
             node.promises.change(trace, now, &change, node.follower.has_conflict(&change)),
-            node.election.change(trace, now, &change, &node.follower, &node.promises),
+            election::check_term(now, &change),
+            node.election.check_adoption(now, &change),
+            node.election.check_vote(trace, now, &change, &node.follower, &node.promises),
+            node.election.check_victory(trace, now, &change),
+            node.election.check_yield(now),
+            node.election.check_timer(trace, now, &change),
+            node.follower.check_snapshot(trace, now, &change),
             node.follower.change(trace, now, &change),
+            node.leader.check_match_index(trace, now, &change, &node.follower),
+            node.leader.check_next_index(trace, now, &change),
             node.leader.change(trace, now, &change, &node.follower, &mut node.promises),
-            self.safety.change(trace, now, &change),
+            self.safety.check_leader(trace, now, step),
+            self.safety.check_entries(trace, now, &change),
+            self.safety.check_commits(trace, now, &change),
         ];
         now.commit = now.commit.max(state.commit).max(now.log.base().index);
         if verdicts.iter().all(Result::is_ok) {
@@ -247,68 +271,13 @@ impl Checker<'_> {
     fn record(&mut self, step: usize, verdict: Verdict) {
         let Err(breach) = verdict else { return };
         let step = breach.step.unwrap_or(step);
-        if self.violation.as_ref().is_none_or(|first| step < first.step) {
-            let what = format!("Node {} {}", self.trace.steps[step].node, breach.what);
-            let cause = breach.cause.filter(|cause| *cause < step);
-            self.violation = Some(Violation { rule: breach.rule, step, what, cause });
+        let earlier = self.violations.iter().position(|earlier| earlier.rule == breach.rule);
+        if earlier.is_some_and(|position| self.violations[position].step <= step) {
+            return;
         }
+        self.violations.retain(|earlier| earlier.rule != breach.rule);
+        let what = format!("Node {} {}", self.trace.steps[step].node, breach.what);
+        let cause = breach.cause.filter(|cause| *cause < step);
+        self.violations.push(Violation { rule: breach.rule, step, what, cause });
     }
-}
-
-fn skipped(trace: &Trace) -> Vec<Skipped> {
-    use Rule::*;
-    let Given { vote, log, commit, match_index, timer, apply, membership, .. } = trace.given;
-    let Given { vote_requests, vote_replies, appends, append_replies, .. } = trace.given;
-    let all =
-        |is_complete: fn(&Body) -> bool| trace.messages.iter().all(|it| is_complete(&it.body));
-    let has_last = all(|body| *body != Body::RequestVote { last: None });
-    let has_index = all(|it| *it != Body::AppendEntriesReply { success: true, match_index: None });
-    let needs: [(bool, &str, &[Rule]); 13] = [
-        (!membership, "the membership changes", &[WinElection, CommitMajority, CommitOwnTerm]),
-        (vote, "no state has `votedFor`", &[OneVote, VoteOnRequest, Persist, ResetTimer]),
-        (
-            log,
-            "no state has `log`",
-            &[
-                UpToDate,
-                ConsistencyCheck,
-                Truncate,
-                Append,
-                FollowerCommit,
-                CommitMajority,
-                CommitOwnTerm,
-                Persist,
-                LeaderAppendOnly,
-                LogMatching,
-                LeaderCompleteness,
-                StateMachineSafety,
-            ],
-        ),
-        (
-            commit,
-            "no state has `commitIndex`",
-            &[
-                FollowerCommit,
-                CommitMajority,
-                CommitOwnTerm,
-                LeaderCompleteness,
-                StateMachineSafety,
-            ],
-        ),
-        (vote_requests, "no RequestVote is received", &[VoteOnRequest, UpToDate]),
-        (vote_replies, "no RequestVoteReply is received", &[WinElection]),
-        (
-            appends,
-            "no AppendEntries is received",
-            &[RejectStale, YieldToLeader, ConsistencyCheck, Truncate, Append, FollowerCommit],
-        ),
-        (append_replies, "no AppendEntriesReply is received", &[CommitMajority, CommitOwnTerm]),
-        (has_last, "a RequestVote has no `lastLogIndex`", &[UpToDate]),
-        (has_index, "a successful reply has no `matchIndex`", &[MatchIndex, CommitMajority]),
-        (match_index, "no leader's state has `matchIndex`", &[MatchIndex]),
-        (timer, "there is no `timer` event", &[ResetTimer]),
-        (apply, "there is no `apply` event", &[Apply]),
-    ];
-    let unmet = needs.into_iter().filter(|(is_met, ..)| !is_met);
-    unmet.map(|(_, reason, rules)| Skipped { rules, reason }).collect()
 }

@@ -21,6 +21,21 @@ pub(crate) fn entries(first: u64, last: u64) -> String {
     if first == last { format!("entry {first}") } else { format!("entries {first} to {last}") }
 }
 
+/// "1 election", or "3 elections".
+pub(crate) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Formats milliseconds as "80 ms" or "2.4 s".
+pub fn duration(milliseconds: f64) -> String {
+    let rounded = milliseconds.round() as u64;
+    if rounded < 1_000 {
+        format!("{rounded} ms")
+    } else {
+        format!("{}.{} s", rounded / 1_000, rounded % 1_000 / 100)
+    }
+}
+
 impl Message {
     /// The type, such as `AppendEntries`. An unknown one is text from the trace.
     pub fn name(&self) -> &str {
@@ -72,6 +87,16 @@ impl Trace {
         format!("{}:{}", self.files[self.steps[step].file], self.steps[step].line)
     }
 
+    /// A step's line for use in a sentence: "line 12", or its place if there are several files.
+    /// Panics if there is no such step.
+    pub fn line(&self, step: usize) -> String {
+        if self.files.len() == 1 {
+            format!("line {}", self.steps[step].line)
+        } else {
+            self.place(step)
+        }
+    }
+
     /// A step as a sentence without a full stop. Panics if there is no such step.
     pub fn describe(&self, step: usize) -> String {
         let action = match &self.steps[step].event {
@@ -80,6 +105,8 @@ impl Trace {
             Event::Timer => "resets its election timer".to_owned(),
             Event::Membership => "changes the membership".to_owned(),
             Event::Apply { index, .. } => format!("applies entry {index}"),
+            Event::ApplySnapshot { index } => format!("applies a snapshot up to entry {index}"),
+            Event::Blocked => "is blocked while it holds its lock".to_owned(),
             Event::Send { message, .. } => {
                 let it = &self.messages[*message];
                 format!("sends {} to node {}: {}", it.name(), it.to, it.fields())
@@ -95,10 +122,19 @@ impl Trace {
                     _ = write!(text, ", votedFor {vote}");
                 }
                 if let Some(change) = &state.log {
+                    if change.base.index > 0 {
+                        _ = write!(text, ", snapshot up to {}", change.base.index);
+                    }
                     _ = write!(text, ", last index {}", change.last_index());
                 }
                 if self.given.commit {
                     _ = write!(text, ", commitIndex {}", state.commit);
+                }
+                let lists = [("matchIndex", &state.match_index), ("nextIndex", &state.next_index)];
+                for (name, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
+                    let peers = list.iter().filter(|(peer, _)| *peer != self.steps[step].node);
+                    let pairs = peers.map(|(peer, index)| format!("{peer}:{index}"));
+                    _ = write!(text, ", {name} {{{}}}", Vec::from_iter(pairs).join(" "));
                 }
                 text
             }

@@ -64,6 +64,11 @@ impl LogChange {
         self.first - 1 + self.entries.len() as u64
     }
 
+    /// The entry at `index` in the new version, if the change stores it.
+    pub(crate) fn stored_entry(&self, index: u64) -> Option<&Entry> {
+        self.entries.get(usize::try_from(index.checked_sub(self.first)?).ok()?)
+    }
+
     pub(crate) fn stored_entries(&self) -> usize {
         self.entries.len()
     }

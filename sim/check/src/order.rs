@@ -1,4 +1,5 @@
-//! Merges the nodes' lines into one order without a clock: a receive must follow its send.
+//! Merges the nodes' lines into one order, in which a receive follows its send. This needs no
+//! clock, but times are used where they can tell the order of several files.
 //!
 //! Messages have no IDs, so a receive belongs to any send with the same content. That is enough,
 //! because Raft tolerates duplicates: every such order is a run that could have happened.
@@ -40,6 +41,13 @@ fn fit(step: &Step, traffic: &[Traffic]) -> Fit {
 /// Orders the steps, and links sends and receives. A single file keeps its order if that is causal.
 pub(crate) fn sort(trace: &mut Trace) {
     let mut traffic = vec![Traffic::default(); trace.messages.len()];
+    let first_file = trace.steps.first().map(|step| step.file);
+    let is_one_file = trace.steps.iter().all(|step| Some(step.file) == first_file);
+    let is_timed = trace.steps.iter().all(|step| step.time_ms.is_some());
+    let rank = |step: &Step| {
+        let time_us = step.time_ms.filter(|_| is_timed && !is_one_file).map(|ms| (ms * 1e3) as i64);
+        (time_us, step.line)
+    };
     let mut queues = Vec::from_iter(trace.nodes.iter().map(|_| VecDeque::new()));
     for step in trace.steps.drain(..) {
         if let Event::Send { message, .. } = step.event {
@@ -51,7 +59,7 @@ pub(crate) fn sort(trace: &mut Trace) {
     let (mut unmatched, mut first_unmatched) = (0, None);
     loop {
         let heads = queues.iter_mut().filter(|queue| !queue.is_empty());
-        let next = heads.min_by_key(|queue| (fit(&queue[0], &traffic), queue[0].line));
+        let next = heads.min_by_key(|queue| (fit(&queue[0], &traffic), rank(&queue[0])));
         let Some(mut step) = next.and_then(VecDeque::pop_front) else { break };
         let position = trace.steps.len();
         match &mut step.event {
@@ -76,6 +84,9 @@ pub(crate) fn sort(trace: &mut Trace) {
         }
         trace.steps.push(step);
     }
+    // A file that is the concatenation of the nodes' files has to be reordered throughout.
+    let moved = trace.steps.windows(2).filter(|pair| rank(&pair[1]) < rank(&pair[0])).count();
+    trace.given.real_order = (is_one_file || is_timed) && moved <= trace.steps.len() / 50;
     if let Some(first) = first_unmatched {
         trace.notes.push(format!(
             "Messages were received without an earlier send that has the same fields: {unmatched}, \

@@ -1,17 +1,30 @@
 //! Finds the lines of a trace among a program's other output, and turns them into steps.
 
 mod fields;
+mod sections;
+mod slips;
 
 use crate::log::Log;
 use crate::order;
-use crate::trace::{Body, Event, Message, NodeId, Role, State, Step, Trace};
+use crate::trace::{Body, Event, Failure, Message, NodeId, Role, State, Step, Trace};
 use fields::{Fields, label, node_id, printable};
+use sections::Section;
 use serde_json::{Deserializer, Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::{fmt, mem};
 
-const EVENTS: [&str; 8] =
-    ["start", "crash", "state", "send", "recv", "apply", "timer", "membership"];
+const EVENTS: [&str; 10] = [
+    "state",
+    "send",
+    "recv",
+    "timer",
+    "apply",
+    "apply-snapshot",
+    "start",
+    "crash",
+    "blocked",
+    "membership",
+];
 
 // These bound the memory that a trace takes. Entries that a line repeats do not count.
 const NODES_MAX: usize = 32;
@@ -19,6 +32,7 @@ const STEPS_MAX: usize = 2_000_000;
 const LINE_BYTES_MAX: usize = 4 << 20;
 const LOG_ENTRIES_MAX: usize = 2_000_000;
 const MESSAGE_ENTRIES_MAX: usize = 8_000_000;
+const SOURCES_MAX: usize = 10_000;
 
 /// Why some files are not a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +62,10 @@ pub fn is_trace(text: &str) -> bool {
 /// The value of each `"event"` key. This needs no valid JSON, so that a broken line is reported
 /// instead of being taken for other output.
 fn event_names(text: &str) -> impl Iterator<Item = &str> {
-    text.split("\"event\"").skip(1).filter_map(|rest| {
+    // A search for one character is several times faster than one for a string.
+    let keys = text.match_indices('v').filter(|(at, _)| text.as_bytes()[..*at].ends_with(b"\"e"));
+    keys.filter_map(|(at, _)| {
+        let rest = text[at..].strip_prefix("vent\"")?;
         rest.trim_start().strip_prefix(':')?.trim_start().strip_prefix('"')?.split('"').next()
     })
 }
@@ -74,42 +91,104 @@ fn object(line: &str) -> fields::Result<Map<String, Value>> {
 fn counts_from_zero(line: &str) -> bool {
     let ends_before_zero =
         |object| Fields { object: &object, shift: 0 }.integer("lastLogIndex") == Ok(Some(-1));
-    line.contains("-1") && line.contains("Vote") && object(line).is_ok_and(ends_before_zero)
+    line.contains("Vote") && line.contains("-1") && object(line).is_ok_and(ends_before_zero)
 }
 
-impl Trace {
-    /// Reads a trace from files, each given as its name and its text. The lines of one node must be
-    /// in order, also if they are spread over several files.
-    ///
-    /// # Errors
-    /// If a line of the trace is malformed, if there is no `state` line, or if the trace is over
-    /// one of the limits in docs/traces.md.
-    pub fn parse(files: &[(&str, &str)]) -> Result<Self, ParseError> {
-        let mut parser = Parser::default();
-        if files.iter().any(|(_, text)| text.lines().any(counts_from_zero)) {
-            parser.shift = 1;
-            parser.trace.notes.push(
+/// Reads the tests in some files, a slice at a time. Each call gets the same files, as their names
+/// and their texts.
+pub(crate) struct Reading {
+    names: Vec<String>,
+    is_from_zero: bool,
+    /// For each test, its sections, or what remains of them. The next one is last in both lists.
+    tests: Vec<Vec<Section>>,
+    /// The parser of the test that has been begun.
+    parser: Option<Parser>,
+    totals: Totals,
+    has_begun: bool,
+    /// The failure of a test that has printed no trace.
+    pub untraced_failure: Option<Failure>,
+}
+
+impl Reading {
+    pub(crate) fn new(files: &[(&str, &str)]) -> Result<Self, ParseError> {
+        let sections::Output { mut tests, untraced_failure } = sections::split(files)?;
+        tests.reverse();
+        tests.iter_mut().for_each(|sections| sections.reverse());
+        Ok(Self {
+            names: files.iter().map(|(name, _)| printable(name, 200)).collect(),
+            is_from_zero: files.iter().any(|(_, text)| text.lines().any(counts_from_zero)),
+            tests,
+            parser: None,
+            totals: Totals::default(),
+            has_begun: false,
+            untraced_failure,
+        })
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.tests.is_empty()
+    }
+
+    pub(crate) fn remaining_bytes(&self) -> usize {
+        self.tests.iter().flatten().map(|section| section.bytes.len()).sum()
+    }
+
+    /// Reads up to `lines_max` lines. Returns a test's trace if that has completed one.
+    pub(crate) fn advance(
+        &mut self,
+        files: &[(&str, &str)],
+        lines_max: usize,
+    ) -> Result<Option<Trace>, ParseError> {
+        let Some(mut sections) = self.tests.pop() else { return Ok(None) };
+        let mut parser = self.parser.take().unwrap_or_else(|| self.begin(&sections));
+        if let Some(section) = sections.last_mut() {
+            parser.read(files[section.file].1, section, lines_max)?;
+        }
+        sections.pop_if(|section| section.bytes.is_empty());
+        if !sections.is_empty() {
+            self.tests.push(sections);
+            self.parser = Some(parser);
+            return Ok(None);
+        }
+        self.totals = parser.totals;
+        if parser.nodes.values().any(|node| node.has_state) {
+            return parser.finish().map(Some);
+        }
+        self.untraced_failure = self.untraced_failure.take().or(parser.trace.test.failure);
+        Ok(None)
+    }
+
+    fn begin(&mut self, sections: &[Section]) -> Parser {
+        let shift = i64::from(self.is_from_zero);
+        let mut parser = Parser { totals: self.totals, shift, ..Parser::default() };
+        let is_later = mem::replace(&mut self.has_begun, true);
+        parser.awaits_starts = is_later && sections.iter().any(|section| section.has_start);
+        let trace = &mut parser.trace;
+        trace.files.clone_from(&self.names);
+        trace.test = sections::test(sections);
+        trace.lines = vec![1..1; self.names.len()];
+        sections.iter().for_each(|section| trace.lines[section.file] = section.lines.clone());
+        if self.is_from_zero {
+            trace.notes.push(
                 "The trace's logs start at index 0. This report counts from 1, as the paper does."
                     .to_owned(),
             );
         }
-        for (file, (name, text)) in files.iter().enumerate() {
-            let name = printable(name, 200);
-            for (number, line) in (1..).zip(text.split_inclusive('\n')) {
-                match parser.line(file, number, line) {
-                    Ok(()) => {}
-                    // A killed process can leave half a line.
-                    Err(_) if number > 1 && !line.ends_with('\n') && object(line).is_err() => {
-                        parser.trace.notes.push(format!("The last line of {name} is incomplete."));
-                    }
-                    Err(message) => {
-                        return Err(ParseError { place: Some((name, number)), message });
-                    }
-                }
-            }
-            parser.trace.files.push(name);
+        parser
+    }
+
+    /// The error for files in which no test has a `state`.
+    pub(crate) fn no_trace(&self, files: &[(&str, &str)]) -> ParseError {
+        let example = r#"{"node":1,"event":"state","term":0,"role":"follower"}"#;
+        let mut message = format!("expected at least one line such as {example}");
+        if files.iter().any(|(_, text)| text.contains("no tests to run")) {
+            message += "; no test ran, so check the pattern after `go test -run`";
+        } else if let Some(failure) = &self.untraced_failure {
+            message += &format!("; the output says only: {}", failure.message);
+        } else if files.iter().any(|(_, text)| text.starts_with("ok  ")) {
+            message += "; `go test` hides the output of tests that pass, so add `-v`";
         }
-        parser.finish()
+        ParseError { place: None, message }
     }
 }
 
@@ -122,10 +201,25 @@ struct Parser {
     messages: BTreeMap<Message, usize>,
     /// The steps whose `matchIndex` is a list, so that its positions must be mapped to nodes.
     positional: Vec<usize>,
-    log_entries: usize,
-    message_entries: usize,
+    /// The position of each `at` in the trace's list.
+    sources: BTreeMap<String, u32>,
+    totals: Totals,
+    /// Whether a node's lines before its `start` come from the threads of an earlier test.
+    awaits_starts: bool,
+    started: BTreeSet<NodeId>,
+    /// The first message that lacks a field which only a Raft without a log can do without.
+    incomplete: Option<ParseError>,
+    has_entries: bool,
     unknown_event: Option<String>,
     lines_while_down: usize,
+}
+
+/// What the tests so far take of the limits.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    steps: usize,
+    log_entries: usize,
+    message_entries: usize,
 }
 
 /// What a node's next line may leave out.
@@ -133,6 +227,8 @@ struct Parser {
 struct NodeState {
     name: Option<Value>,
     is_down: bool,
+    has_state: bool,
+    log_slips: slips::LogSlips,
     term: u64,
     vote: Option<NodeId>,
     commit: u64,
@@ -140,6 +236,30 @@ struct NodeState {
 }
 
 impl Parser {
+    /// Takes up to `lines_max` lines from the front of a section of `text`.
+    fn read(
+        &mut self,
+        text: &str,
+        section: &mut Section,
+        lines_max: usize,
+    ) -> Result<(), ParseError> {
+        let file = section.file;
+        for line in text[section.bytes.clone()].split_inclusive('\n').take(lines_max) {
+            let number = section.lines.start;
+            section.lines.start += 1;
+            section.bytes.start += line.len();
+            let Err(message) = self.line(file, number, line) else { continue };
+            let name = self.trace.files[file].clone();
+            // A killed process can leave half a line.
+            if number > 1 && !line.ends_with('\n') && object(line).is_err() {
+                self.trace.notes.push(format!("The last line of {name} is incomplete."));
+            } else {
+                return Err(ParseError { place: Some((name, number)), message });
+            }
+        }
+        Ok(())
+    }
+
     fn line(&mut self, file: usize, line: usize, text: &str) -> fields::Result<()> {
         if !is_trace(text) {
             if self.unknown_event.is_none() && text.contains("\"node\"") {
@@ -152,6 +272,13 @@ impl Parser {
         let name = object.get("event").and_then(Value::as_str);
         let Some(name) = name.filter(|name| EVENTS.contains(name)) else { return Ok(()) };
         let node = fields.node("node")?;
+        if self.awaits_starts && name != "start" && !self.started.contains(&node) {
+            self.lines_while_down += 1;
+            return Ok(());
+        }
+        if name == "start" {
+            self.started.insert(node);
+        }
         let state = self.node(node)?;
         let written = fields.get("node").filter(|name| name.is_string());
         if let Some(name) =
@@ -167,16 +294,27 @@ impl Parser {
         }
         let event = match name {
             "start" | "crash" => {
-                (state.is_down, state.vote, state.commit) = (name == "crash", None, 0);
-                if state.is_down { Event::Crash } else { Event::Start }
+                let is_crash = name == "crash";
+                let has_run = state.has_state;
+                state.is_down = is_crash;
+                state.vote = None;
+                state.commit = 0;
+                state.log_slips.restart();
+                self.trace.given.crash |= is_crash;
+                self.trace.given.restart |= has_run && !is_crash;
+                if is_crash { Event::Crash } else { Event::Start }
             }
             "state" => Event::State(Box::new(self.state(node, fields)?)),
             "send" => {
-                let message = self.intern(fields.message(node, fields.node("to")?)?)?;
-                Event::Send { message, received: None }
+                let message = fields.message(node, fields.node("to")?)?;
+                self.trace.given.sends = true;
+                self.note_missing_field(file, line, fields, &message);
+                Event::Send { message: self.intern(message)?, received: None }
             }
             "recv" => {
                 let message = fields.message(fields.node("from")?, node)?;
+                state.log_slips.receive(&message);
+                self.note_missing_field(file, line, fields, &message);
                 let given = &mut self.trace.given;
                 match message.body {
                     Body::RequestVote { .. } => given.vote_requests = true,
@@ -192,6 +330,11 @@ impl Parser {
                 self.trace.given.apply = true;
                 Event::Apply { index: fields.required_index("index")?, command: fields.command() }
             }
+            "apply-snapshot" => {
+                self.trace.given.apply_snapshot = true;
+                Event::ApplySnapshot { index: fields.required_index("index")? }
+            }
+            "blocked" => Event::Blocked,
             "timer" => {
                 self.trace.given.timer = true;
                 Event::Timer
@@ -201,8 +344,33 @@ impl Parser {
                 Event::Membership
             }
         };
-        self.trace.steps.push(Step { node, file, line, event });
-        at_most(self.trace.steps.len(), STEPS_MAX, "lines")
+        let time_ms = fields.time_ms();
+        let source = object.get("at").and_then(Value::as_str).and_then(|at| self.source(at));
+        self.trace.given.time |= time_ms.is_some();
+        self.trace.steps.push(Step { node, file, line, time_ms, event, source });
+        self.totals.steps += 1;
+        at_most(self.totals.steps, STEPS_MAX, "lines")
+    }
+
+    fn source(&mut self, at: &str) -> Option<u32> {
+        if let Some(position) = self.sources.get(at) {
+            return Some(*position);
+        }
+        let position = self.sources.len();
+        (position < SOURCES_MAX).then(|| {
+            self.sources.insert(at.to_owned(), position as u32);
+            self.trace.sources.push(printable(at, 80));
+            position as u32
+        })
+    }
+
+    fn note_missing_field(&mut self, file: usize, line: usize, fields: Fields<'_>, of: &Message) {
+        if self.incomplete.is_none()
+            && let Some(message) = slips::missing_field(fields, of)
+        {
+            let place = Some((self.trace.files[file].clone(), line));
+            self.incomplete = Some(ParseError { place, message });
+        }
     }
 
     fn node(&mut self, id: NodeId) -> fields::Result<&mut NodeState> {
@@ -219,8 +387,8 @@ impl Parser {
             _ => 0,
         };
         let position = *self.messages.entry(message).or_insert(next);
-        self.message_entries += if position == next { entries } else { 0 };
-        at_most(self.message_entries, MESSAGE_ENTRIES_MAX, "entries in messages")?;
+        self.totals.message_entries += if position == next { entries } else { 0 };
+        at_most(self.totals.message_entries, MESSAGE_ENTRIES_MAX, "entries in messages")?;
         Ok(position)
     }
 
@@ -231,13 +399,16 @@ impl Parser {
         let (role, commit) = (fields.role()?, fields.index("commitIndex")?);
         let vote = fields.get("votedFor").map(node_id);
         node.vote = vote.unwrap_or(node.vote.filter(|_| term == node.term));
-        (node.term, node.commit) = (term, commit.unwrap_or(node.commit));
+        let old_commit = node.commit;
+        node.term = term;
+        node.commit = commit.unwrap_or(old_commit);
         let mut state =
             State { term, role, vote: node.vote, commit: node.commit, ..State::default() };
         if role == Role::Leader {
             state.match_index = fields.per_node("matchIndex", NODES_MAX)?;
             state.next_index = fields.per_node("nextIndex", NODES_MAX)?;
-            if fields.get("matchIndex").is_some_and(Value::is_array) {
+            let is_list = |name| fields.get(name).is_some_and(Value::is_array);
+            if is_list("matchIndex") || is_list("nextIndex") {
                 self.positional.push(self.trace.steps.len());
             }
         }
@@ -248,15 +419,23 @@ impl Parser {
             // No leader has term 0, so such an entry only fills the list's first position.
             let has_dummy = entries.first().is_some_and(|entry| entry.term == 0);
             let first = fields.first_index()?.unwrap_or(base.index + u64::from(!has_dummy));
+            node.log_slips.check_first_entry(first, &entries, node.has_state)?;
+            given.commands |= entries.iter().any(|entry| entry.command.is_some());
             let change = node.log.diff(base, first, entries).ok_or(
                 "expected `log` to continue the previous log or the snapshot without a gap; \
                  check `firstIndex` and `lastIncludedIndex`",
             )?;
+            node.log_slips.check_compaction(&node.log, &change, old_commit)?;
             node.log.apply(&change);
-            self.log_entries += change.stored_entries();
-            at_most(self.log_entries, LOG_ENTRIES_MAX, "new entries in logs")?;
+            given.compaction |= base.index > 0;
+            self.has_entries |= change.last_index() > 0;
+            self.totals.log_entries += change.stored_entries();
+            at_most(self.totals.log_entries, LOG_ENTRIES_MAX, "new entries in logs")?;
             state.log = Some(change);
         }
+        node.has_state = true;
+        self.has_entries |= node.commit > 0;
+        given.next_index |= !state.next_index.is_empty();
         given.vote |= vote.is_some();
         given.commit |= commit.is_some();
         given.log |= state.log.is_some();
@@ -266,10 +445,8 @@ impl Parser {
 
     fn finish(mut self) -> Result<Trace, ParseError> {
         let trace = &mut self.trace;
-        if !trace.steps.iter().any(|step| matches!(step.event, Event::State(_))) {
-            let example = r#"{"node":1,"event":"state","term":0,"role":"follower"}"#;
-            let message = format!("expected at least one line such as {example}");
-            return Err(ParseError { place: None, message });
+        if let Some(error) = self.incomplete.filter(|_| self.has_entries) {
+            return Err(error);
         }
         trace.nodes = self.nodes.into_keys().collect();
         let mut messages = Vec::from_iter(self.messages);
@@ -291,7 +468,9 @@ impl Parser {
         }
         if self.lines_while_down > 0 {
             let count = self.lines_while_down;
-            trace.notes.push(format!("Lines between a crash and a start were ignored: {count}."));
+            trace
+                .notes
+                .push(format!("Lines of nodes that had been stopped were ignored: {count}."));
         }
         let others = BTreeSet::from_iter(trace.messages.iter().filter_map(|it| match &it.body {
             Body::PreVote => Some("PreVote"),

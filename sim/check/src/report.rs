@@ -1,17 +1,21 @@
-//! The result of a check, and its forms for people and for scripts.
+//! The result of checking one trace.
 
-use crate::parse::ParseError;
+use crate::cause::Cause;
 use crate::rule::Rule;
-use crate::trace::Trace;
-use serde_json::{Value, json};
 
-/// The result of [`check`](crate::check).
+/// What the checker has found in one trace. Steps are positions in [`Trace::steps`](crate::Trace).
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The earliest step that breaks a rule. What follows it may be mere damage, and is not listed.
-    pub violation: Option<Violation>,
+    /// The first step that breaks each rule, the earliest first. A later one may be mere damage.
+    pub violations: Vec<Violation>,
+    /// What keeps the cluster from making progress, the most likely cause first.
+    pub remarks: Vec<Remark>,
+    /// How the run ends, if its test has failed, or if its result is unknown and there are remarks.
+    pub stall: Option<Stall>,
     /// The checks for which the trace lacks something.
     pub skipped: Vec<Skipped>,
+    /// Sentences about the input: lines that were ignored, and what was not looked for.
+    pub notes: Vec<String>,
 }
 
 /// A step that breaks a rule.
@@ -19,12 +23,45 @@ pub struct Report {
 pub struct Violation {
     /// The rule.
     pub rule: Rule,
-    /// The position in [`Trace::steps`].
+    /// The step.
     pub step: usize,
     /// What the node did, in full sentences.
     pub what: String,
     /// An earlier step that explains it, such as the request that the node was handling.
     pub cause: Option<usize>,
+}
+
+/// Something that a node refuses or omits to do. It is safe, but costs progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remark {
+    /// The likely mistake.
+    pub cause: Cause,
+    /// A step that shows it: the first in the stall, or else the first of all.
+    pub step: usize,
+    /// What happened there, in full sentences.
+    pub what: String,
+    /// An earlier step that explains it, such as the request that the node has refused.
+    pub related: Option<usize>,
+    /// How often the cause was observed.
+    pub count: usize,
+}
+
+/// The part of a run after its last progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stall {
+    /// The step of the last progress, or the first step if there is none.
+    pub step: usize,
+    /// The last progress, and then what has happened since. They blame nobody.
+    pub facts: Vec<Fact>,
+}
+
+/// A statement about a stall.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fact {
+    /// The step at which to look, if there is one.
+    pub step: Option<usize>,
+    /// Full sentences.
+    pub text: String,
 }
 
 /// Rules that were not checked, or only in part.
@@ -45,67 +82,11 @@ impl Skipped {
 }
 
 impl Report {
-    /// The report for a terminal. `trace` must be the one that was checked.
-    pub fn text(&self, trace: &Trace) -> String {
-        let mut lines = match &self.violation {
-            None => {
-                let (steps, nodes) = (trace.steps.len(), trace.nodes.len());
-                vec![format!("OK: no rule is broken (events: {steps}, nodes: {nodes})")]
-            }
-            Some(Violation { rule, step, what, cause }) => {
-                let mut lines = vec![format!("{}: {}: {what}", trace.place(*step), rule.id())];
-                lines.push(format!("\nThe rule ({}): {}\n", rule.source(), rule.text()));
-                let quote =
-                    |step: usize| format!("  {}  {}", trace.place(step), trace.describe(step));
-                lines.extend(cause.iter().copied().chain([*step]).map(quote));
-                lines.push(format!(
-                    "\nDrop the trace on the page to replay it. The lesson is #learn/{}.",
-                    rule.lesson()
-                ));
-                lines
-            }
-        };
-        lines.extend(self.skipped.iter().map(Skipped::text).chain(trace.notes.iter().cloned()));
-        lines.join("\n")
-    }
-
-    /// The report as the JSON object that docs/traces.md describes.
-    pub fn json(&self, trace: &Trace) -> Value {
-        let step = |position: usize| {
-            let step = &trace.steps[position];
-            let (file, text) = (&trace.files[step.file], trace.describe(position));
-            json!({ "file": file, "line": step.line, "node": step.node, "text": text })
-        };
-        let violation = self.violation.as_ref().map(|it| {
-            json!({
-                "rule": it.rule.id(),
-                "what": it.what,
-                "asks": it.rule.text(),
-                "source": it.rule.source(),
-                "lesson": it.rule.lesson(),
-                "step": step(it.step),
-                "cause": it.cause.map(step),
-            })
-        });
-        let skipped = self.skipped.iter().map(|it| {
-            let rules = Vec::from_iter(it.rules.iter().map(|rule| rule.id()));
-            json!({ "rules": rules, "reason": it.reason })
-        });
-        json!({
-            "verdict": if violation.is_some() { "broken" } else { "ok" },
-            "events": trace.steps.len(),
-            "nodes": trace.nodes,
-            "violation": violation,
-            "skipped": Vec::from_iter(skipped),
-            "notes": trace.notes,
-        })
-    }
-}
-
-impl ParseError {
-    /// The error as the JSON object that docs/traces.md describes.
-    pub fn json(&self) -> Value {
-        let (file, line) = self.place.clone().unzip();
-        json!({ "verdict": "malformed", "file": file, "line": line, "message": self.message })
+    /// The step at which to begin reading: the first violation, or else the first remark, or else
+    /// the last progress before the stall.
+    pub fn lead(&self) -> Option<usize> {
+        let violation = self.violations.first().map(|violation| violation.step);
+        let remark = self.remarks.first().map(|remark| remark.step);
+        violation.or(remark).or(self.stall.as_ref().map(|stall| stall.step))
     }
 }

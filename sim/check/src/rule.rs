@@ -95,6 +95,11 @@ rules! {
     "matchIndex starts at 0 after an election. Set it to prevLogIndex plus the number of entries \
      in the request that succeeded, and ignore replies from earlier terms.";
 
+    NextIndex, "next-index", "Figure 2, State on leaders", "log-replication",
+    "nextIndex is at most the leader's last index plus 1. Compute it from the request that \
+     succeeded, as prevLogIndex plus its entries plus 1. Adding to it counts a repeated request \
+     twice.";
+
     CommitMajority, "commit-majority", "Figure 2, Leaders", "log-replication",
     "Commit an entry only after a majority has acknowledged it in the current term.";
 
@@ -103,7 +108,12 @@ rules! {
      and is committed only together with a newer one.";
 
     Apply, "apply", "Figure 2, All Servers", "log-replication",
-    "Apply each entry once, in order, and only after commitIndex has reached it.";
+    "Apply each entry once, in order, and only after commitIndex has reached it. A snapshot stands \
+     for all entries up to its last, and must not take the state machine back.";
+
+    Snapshot, "snapshot", "Figure 13; §7", "snapshots",
+    "A snapshot holds only committed entries. Keep the entries after it only if your log has its \
+     last entry, with the same term. Otherwise discard the whole log.";
 
     ElectionSafety, "election-safety", "Figure 3, Election Safety", "quorums",
     "A term has at most one leader.";

@@ -1,15 +1,20 @@
 //! A trace in memory: the steps of all nodes, in an order that respects causality.
 
 use crate::log::{Command, EntryId, LogChange};
+use std::ops::Range;
 
 /// A node's number, as in the trace.
 pub type NodeId = u16;
 
-/// A parsed trace. Its indexes start at 1, even if those in the text start at 0.
+/// The parsed trace of one test. Its indexes start at 1, even if those in the text start at 0.
 #[derive(Debug, Default)]
 pub struct Trace {
     /// The names of the files, without control characters.
     pub files: Vec<String>,
+    /// For each file, the numbers of the lines that belong to this test.
+    pub lines: Vec<Range<usize>>,
+    /// What the output says about the test.
+    pub test: Test,
     /// Every node that logs, sends or is sent anything, in ascending order.
     pub nodes: Vec<NodeId>,
     /// One step per line. Each node's steps keep their order, and a receive follows its send.
@@ -18,7 +23,31 @@ pub struct Trace {
     pub messages: Vec<Message>,
     /// Sentences about lines that were ignored or reinterpreted.
     pub notes: Vec<String>,
+    /// The distinct values of the field `at`.
+    pub(crate) sources: Vec<String>,
     pub(crate) given: Given,
+}
+
+/// What a test framework has printed about a test.
+#[derive(Clone, Debug, Default)]
+pub struct Test {
+    /// Its name, without control characters.
+    pub name: Option<String>,
+    /// Whether the output says that it passed. If it has no `failure` either, the end is unknown.
+    pub has_passed: bool,
+    /// How it failed.
+    pub failure: Option<Failure>,
+}
+
+/// The line in which a test reports its failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// The file's position in [`Trace::files`].
+    pub file: usize,
+    /// The line number, from 1.
+    pub line: usize,
+    /// The test's own words, without control characters.
+    pub message: String,
 }
 
 /// The optional parts of the format that a trace uses.
@@ -27,7 +56,19 @@ pub(crate) struct Given {
     pub vote: bool,
     pub log: bool,
     pub commit: bool,
+    pub commands: bool,
     pub match_index: bool,
+    pub next_index: bool,
+    pub time: bool,
+    pub crash: bool,
+    pub restart: bool,
+    pub sends: bool,
+    pub apply_snapshot: bool,
+    /// Whether any log begins with a snapshot.
+    pub compaction: bool,
+    /// Whether the steps of different nodes are in the order in which they happened. Otherwise
+    /// their order is only a possible one.
+    pub real_order: bool,
     pub timer: bool,
     pub apply: bool,
     pub membership: bool,
@@ -48,8 +89,12 @@ pub struct Step {
     pub file: usize,
     /// Its line number, from 1.
     pub line: usize,
+    /// The field `time`, in milliseconds from any origin.
+    pub time_ms: Option<f64>,
     /// What happened.
     pub event: Event,
+    /// The position of the field `at` in the trace's list of them.
+    pub(crate) source: Option<u32>,
 }
 
 /// What a node logs.
@@ -82,6 +127,13 @@ pub enum Event {
         /// Its command, if the trace has it.
         command: Option<Command>,
     },
+    /// The node's state machine loads a snapshot (§7).
+    ApplySnapshot {
+        /// The last index in the snapshot.
+        index: u64,
+    },
+    /// One of the node's threads has held its lock for a long time.
+    Blocked,
     /// The node resets its election timer.
     Timer,
     /// The set of voters changes (§6).
@@ -160,6 +212,16 @@ impl Message {
         self.request_term.unwrap_or(self.term)
     }
 
+    /// Whether only a leader sends this type of message.
+    pub(crate) fn is_from_leader(&self) -> bool {
+        matches!(self.body, Body::AppendEntries { .. } | Body::InstallSnapshot { .. })
+    }
+
+    /// Whether this is an AppendEntries without entries.
+    pub(crate) fn is_heartbeat(&self) -> bool {
+        matches!(&self.body, Body::AppendEntries { terms, .. } if terms.is_empty())
+    }
+
     /// The last index that a follower has if it accepts this request.
     pub(crate) fn last_index(&self) -> u64 {
         match &self.body {
@@ -171,6 +233,21 @@ impl Message {
 }
 
 impl Trace {
+    /// The place in the program that logged a step, such as `raft.go:88`, if its line has `at`.
+    pub fn source(&self, step: usize) -> Option<&str> {
+        Some(&self.sources[self.steps.get(step)?.source? as usize])
+    }
+
+    /// The milliseconds from one step to another, if both have a time.
+    pub fn elapsed_ms(&self, from: usize, to: usize) -> Option<f64> {
+        Some(self.steps.get(to)?.time_ms? - self.steps.get(from)?.time_ms?)
+    }
+
+    /// The smallest number of nodes that is a majority.
+    pub(crate) fn majority(&self) -> usize {
+        self.nodes.len() / 2 + 1
+    }
+
     /// The message that a step sends or receives.
     pub fn message(&self, step: usize) -> Option<&Message> {
         match self.steps.get(step)?.event {

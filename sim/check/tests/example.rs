@@ -1,6 +1,6 @@
 //! Checks the traces of examples/traces/figure2.py, with and without its mistakes.
 
-use raft_kv_check::{Rule, Trace, Violation, check};
+use raft_kv_check::{Rule, Run, Suite};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -32,11 +32,9 @@ fn run(arguments: &str) -> String {
     String::from_utf8(output.stdout).expect("the output is text")
 }
 
-fn first_violation(files: &[String]) -> (Trace, Option<Violation>) {
+fn check(files: &[String]) -> Run {
     let files = Vec::from_iter(files.iter().map(|text| ("run", &**text)));
-    let trace = Trace::parse(&files).expect("the output is a trace");
-    let violation = check(&trace).violation;
-    (trace, violation)
+    Suite::check(&files, &[]).expect("the output is a trace").runs.remove(0)
 }
 
 fn events(text: &str) -> Vec<Value> {
@@ -53,8 +51,9 @@ fn one_file_per_node(events: &[Value]) -> Vec<String> {
 fn each_mistake_is_reported_in_the_step_that_makes_it() {
     for (mistake, seed, rule) in MISTAKES {
         let text = run(&format!("--mistake {mistake} --seed {seed} --seconds 5"));
-        let (trace, violation) = first_violation(std::slice::from_ref(&text));
-        let violation = violation.unwrap_or_else(|| panic!("{mistake} is not found"));
+        let Run { trace, report } = check(std::slice::from_ref(&text));
+        let violation =
+            report.violations.first().unwrap_or_else(|| panic!("{mistake} is not found"));
         assert_eq!(violation.rule, rule, "{mistake}: {}", violation.what);
 
         // A step of the example is a run of lines that ends with a state.
@@ -69,14 +68,18 @@ fn each_mistake_is_reported_in_the_step_that_makes_it() {
         let line = trace.steps[violation.step].line;
         assert!((start + 1..=end).contains(&line), "{mistake}: line {line}, not {start} to {end}");
 
-        let (_, split) = first_violation(&one_file_per_node(&events(&text)));
-        assert_eq!(split.map(|it| it.rule), Some(rule), "{mistake}, with one file per node");
+        let split = check(&one_file_per_node(&events(&text))).report.violations;
+        assert_eq!(
+            split.first().map(|first| first.rule),
+            Some(rule),
+            "{mistake}, with one file per node"
+        );
     }
 }
 
 /// Rewrites a correct run in the ways in which real programs log, one after the other.
 #[test]
-fn correct_runs_pass_in_every_style_of_logging() {
+fn correct_runs_get_no_blame_in_every_style_of_logging() {
     type Rewrite = fn(&mut Vec<Value>);
     let styles: [(&str, Rewrite); 7] = [
         ("as printed", |_| {}),
@@ -101,9 +104,13 @@ fn correct_runs_pass_in_every_style_of_logging() {
             events(&run(&format!("--seed {seed} --nodes {} --seconds 5", 3 + seed % 3)));
         for (style, rewrite) in styles {
             rewrite(&mut events);
-            let (trace, violation) = first_violation(&one_file_per_node(&events));
-            let found = violation.map(|it| (trace.place(it.step), it));
-            assert_eq!(found, None, "seed {seed}, {style}");
+            // After a failed test, a single observation would be enough for a remark.
+            let one_file = String::from_iter(events.iter().map(|event| format!("{event}\n")));
+            for files in [one_file_per_node(&events), vec![one_file + "FAIL\n"]] {
+                let report = check(&files).report;
+                assert_eq!(report.violations, [], "seed {seed}, {style}");
+                assert_eq!(report.remarks, [], "seed {seed}, {style}");
+            }
         }
     }
 }

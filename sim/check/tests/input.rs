@@ -1,11 +1,15 @@
 //! What the parser accepts, what it refuses, and hostile traces.
 
-use raft_kv_check::{Event, Rule, Trace, check};
+use raft_kv_check::{Cause, Event, Rule, Suite};
 
 const STATE: &str = r#"{"node":1,"event":"state","term":1,"role":"follower""#;
 
 fn error(text: &str) -> String {
-    Trace::parse(&[("t", text)]).expect_err("the text is no trace").to_string()
+    Suite::check(&[("t", text)], &[]).expect_err("the text is no trace").to_string()
+}
+
+fn check(files: &[(&str, &str)]) -> Suite {
+    Suite::check(files, &[]).expect("the files are a trace")
 }
 
 #[test]
@@ -15,10 +19,11 @@ fn other_output_and_other_spellings_are_accepted() {
         {"level":"info","node":0,"event":"listening"}
         {"node":"n0","event":"send","to":"n1","type":"append_entries","Term":1,"Entries":null}
         {"node":"n0","event":"sta"#;
-    let trace = Trace::parse(&[("t", &format!("{text}te\",\"te"))]).unwrap();
+    let suite = check(&[("t", &format!("{text}te\",\"te"))]);
+    let trace = &suite.runs[0].trace;
     assert_eq!(Vec::from_iter(trace.steps.iter().map(|step| step.line)), [2, 4]);
     assert_eq!(trace.nodes, [0, 1]);
-    let report = check(&trace).text(&trace);
+    let report = suite.text();
     for part in ["OK", "\"listening\"", "last line of t is incomplete", "no state has `log`"] {
         assert!(report.contains(part), "{report}");
     }
@@ -42,17 +47,45 @@ fn malformed_line_is_named_with_the_expected_field() {
 }
 
 #[test]
+fn field_under_another_name_is_malformed_once_a_log_has_entries() {
+    for (fields, expected) in [
+        (r#""AppendEntries","prevLogIndex":0,"entries":[],"Other":0"#, "`leaderCommit`"),
+        (r#""AppendEntries","prevLogIndex":0,"Other":[],"leaderCommit":0"#, "`entries`"),
+        (r#""AppendEntries","Other":0,"prevLogTerm":0,"leaderCommit":0"#, "`prevLogIndex`"),
+        (r#""RequestVote","Other":0"#, "`lastLogIndex`"),
+    ] {
+        let receipt = format!(r#"{{"node":1,"event":"recv","from":2,"term":1,"type":{fields}}}"#);
+        check(&[("t", &format!("{receipt}\n{STATE},\"log\":[]}}\n"))]);
+        let error = error(&format!("{receipt}\n{STATE},\"log\":[1]}}\n"));
+        assert!(error.starts_with(&format!("t:1: expected the field {expected}")), "{error}");
+        assert!(error.ends_with("unknown: `Other`"), "{error}");
+    }
+}
+
+#[test]
+fn log_with_the_wrong_first_index_is_malformed() {
+    let states = |logs: [&str; 2]| {
+        logs.map(|log| format!("{STATE},\"commitIndex\":2,\"firstIndex\":0,\"log\":{log}}}\n"))
+    };
+    assert!(error(&states(["[]", "[1]"]).concat()).contains("t:2: expected a dummy entry"));
+    assert!(
+        error(&states(["[0,1,1,1]", "[1,1]"]).concat()).contains("t:2: expected a dummy entry")
+    );
+    assert!(error(&states(["[0,1,1,1]", "[0,1]"]).concat()).contains("`lastIncludedIndex`"));
+}
+
+#[test]
 fn receive_follows_its_send_in_another_file_and_a_cycle_is_reported() {
     let line = |node, event, key, peer| {
         format!("{{\"node\":{node},\"event\":\"{event}\",\"{key}\":{peer},\"type\":\"Ping\"}}\n")
     };
     let (first, second) = (line(1, "recv", "from", 2), format!("{STATE}}}\n"));
     let sender = "\n\n\n".to_owned() + &line(2, "send", "to", 1);
-    let trace = Trace::parse(&[("a", &(first.clone() + &second)), ("b", &sender)]).unwrap();
+    let trace = check(&[("a", &(first.clone() + &second)), ("b", &sender)]).runs.remove(0).trace;
     assert!(matches!(trace.steps[1].event, Event::Receive { sent: Some(0), .. }));
 
     let cycle = [first, line(1, "send", "to", 2), line(2, "recv", "from", 1), sender, second];
-    let trace = Trace::parse(&[("a", &cycle.concat())]).unwrap();
+    let trace = check(&[("a", &cycle.concat())]).runs.remove(0).trace;
     assert_eq!(trace.steps.len(), 5);
     assert!(trace.notes.iter().any(|note| note.contains("without an earlier send")));
 }
@@ -69,8 +102,12 @@ fn oversized_input_is_refused() {
 #[test]
 fn control_characters_do_not_reach_a_terminal() {
     let text = format!(r#"{STATE}}}{}{{"node":1,"event":"send","to":2,"type":"\u001b[2J"}}"#, '\n');
-    let trace = Trace::parse(&[("\x1b", &text)]).unwrap();
-    assert!(!(check(&trace).text(&trace) + &trace.describe(1) + &trace.place(1)).contains('\x1b'));
+    let suite = check(&[("\x1b", &format!("=== RUN \x1b\n{text}\npanic: \x1b\n"))]);
+    let trace = &suite.runs[0].trace;
+    assert!(
+        !(suite.text() + &suite.runs[0].name() + &trace.describe(1) + &trace.place(1))
+            .contains('\x1b')
+    );
 }
 
 /// Would take 10^10 steps if each state cost time in proportion to its log.
@@ -82,8 +119,8 @@ fn long_log_is_not_scanned_again_for_each_state() {
         text += &format!("{STATE},\"commitIndex\":{commit},\"firstIndex\":500001,\"log\":[1],");
         text += &format!("\"lastIncludedIndex\":{base},\"lastIncludedTerm\":{term}}}\n");
     }
-    let violation = check(&Trace::parse(&[("t", &text)]).unwrap()).violation;
-    assert_eq!(violation.map(|it| it.rule), Some(Rule::StateMachineSafety));
+    let violations = check(&[("t", &text)]).runs.remove(0).report.violations;
+    assert!(violations.iter().any(|violation| violation.rule == Rule::StateMachineSafety));
 }
 
 #[test]
@@ -94,13 +131,14 @@ fn random_lines_never_cause_a_panic() {
         choices.split(' ').cycle().nth((random >> 58) as usize).unwrap_or_default()
     };
     let numbers = "term commitIndex leaderCommit index prevLogIndex prevLogTerm lastLogIndex \
-        lastLogTerm lastIncludedIndex lastIncludedTerm requestTerm";
+        lastLogTerm lastIncludedIndex lastIncludedTerm requestTerm time";
     let types = "RequestVote RequestVoteReply AppendEntries AppendEntriesReply InstallSnapshot";
     let mut broken = Vec::new();
     for _ in 0..1_000 {
         let mut text = format!("{STATE}}}\n");
         for _ in 0..12 {
-            let event = pick("state state state send recv recv start apply timer");
+            let event =
+                pick("state state state send recv recv start crash apply apply-snapshot timer");
             text += &format!(r#"{{"event":"{event}","type":"{}""#, pick(types));
             let fields = [
                 ("node from to votedFor", "1 2"),
@@ -114,18 +152,19 @@ fn random_lines_never_cause_a_panic() {
             }
             text += "}\n";
         }
-        let trace = Trace::parse(&[("t", &text)]).unwrap();
-        let report = check(&trace);
-        drop((report.text(&trace), report.json(&trace)));
-        broken.extend(report.violation.map(|it| it.rule));
+        // Some of the logs look like slips in tracing.
+        let Ok(suite) = Suite::check(&[("t", &(text + "FAIL\n"))], &[]) else { continue };
+        drop((suite.text(), suite.json()));
+        broken.extend(suite.runs[0].report.violations.iter().map(|violation| violation.rule));
     }
     assert!(Rule::ALL.iter().filter(|rule| broken.contains(rule)).count() >= 10);
 }
 
 #[test]
-fn documentation_lists_every_rule() {
+fn documentation_lists_every_rule_and_remark() {
     let text = include_str!("../../../docs/traces.md");
-    for rule in Rule::ALL {
-        assert!(text.contains(&format!("`{}`", rule.id())), "{}", rule.id());
+    let causes = Cause::ALL.iter().map(|cause| cause.id());
+    for id in Rule::ALL.iter().map(|rule| rule.id()).chain(causes) {
+        assert!(text.contains(&format!("`{id}`")), "{id}");
     }
 }

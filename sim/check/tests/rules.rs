@@ -1,31 +1,17 @@
 //! Short traces for what the example's runs do not show: rare mistakes, and permitted variations.
 
-use raft_kv_check::{Rule, Trace, check};
+mod script;
 
-/// Expands lines such as `1 state 2 leader "log":[1]` and `1 recv 2 RequestVote 3`, in which the
-/// last plain number is the term. Expects `rule` at the line that ends in `!`, and no other.
+use raft_kv_check::{Rule, Run};
+
+/// Expects the first violation to be `rule`, at the line that ends in `!`.
 #[track_caller]
 fn assert_verdict(rule: Option<Rule>, script: &str) {
-    let expand = |line: &str| {
-        let line = line.trim().trim_end_matches('!');
-        let (head, fields) = line.split_at(line.find('"').unwrap_or(line.len()));
-        let head = Vec::from_iter(head.split_whitespace());
-        let known = match head[1..] {
-            ["state", term, role] => format!(r#","term":{term},"role":"{role}""#),
-            ["send", to, kind, term] => format!(r#","to":{to},"type":"{kind}","term":{term}"#),
-            ["recv", from, kind, term] => {
-                format!(r#","from":{from},"type":"{kind}","term":{term}"#)
-            }
-            _ => String::new(),
-        };
-        let comma = if fields.is_empty() { "" } else { "," };
-        format!("{{\"node\":{},\"event\":\"{}\"{known}{comma}{fields}}}\n", head[0], head[1])
-    };
-    let trace = Trace::parse(&[("t", &String::from_iter(script.lines().map(expand)))]).unwrap();
-    let report = check(&trace);
-    let found = report.violation.as_ref().map(|it| (it.rule, trace.steps[it.step].line));
+    let suite = script::check(script);
+    let Run { trace, report } = &suite.runs[0];
+    let found = report.violations.first().map(|first| (first.rule, trace.steps[first.step].line));
     let marked = script.lines().position(|line| line.ends_with('!')).map(|index| index + 1);
-    assert_eq!(found, rule.zip(marked), "{}", report.text(&trace));
+    assert_eq!(found, rule.zip(marked), "{}", suite.text());
 }
 
 #[test]
@@ -131,7 +117,7 @@ fn entries_are_applied_once_and_after_their_commit_but_no_ops_may_be_skipped() {
         1 apply "index":1
         1 apply "index":3"#;
     assert_verdict(None, start);
-    assert_verdict(Some(Rule::Apply), &format!("{start}\n1 apply \"index\":2!"));
+    assert_verdict(Some(Rule::Apply), &format!("{start}\n1 apply \"index\":3!"));
     assert_verdict(Some(Rule::Apply), &format!("{start}\n1 apply \"index\":4!"));
 }
 
@@ -155,4 +141,100 @@ fn crash_may_lose_a_vote_that_nobody_received() {
     assert_verdict(None, script);
     let delivered = format!("{script}\n2 recv 1 RequestVoteReply 1 \"voteGranted\":true");
     assert_verdict(Some(Rule::Persist), &delivered);
+}
+
+#[test]
+fn higher_term_is_not_forgotten_when_the_candidate_raises_its_own() {
+    let election = |term| {
+        format!(
+            "1 state {term} candidate\n1 recv 2 RequestVoteReply 9 \"voteGranted\":false\n\
+             1 state {term} candidate\n"
+        )
+    };
+    assert_verdict(None, &(election(2) + &election(3) + "1 state 9 follower"));
+    let script = String::from_iter((2..5).map(election)).replacen("false", "false!", 1);
+    assert_verdict(Some(Rule::AdoptTerm), &script);
+}
+
+#[test]
+fn only_a_node_that_may_have_a_leader_can_ignore_the_term_of_a_candidate() {
+    let script = |role| {
+        let ignored = format!("1 recv 2 RequestVote 9!\n1 state 2 {role}\n");
+        format!("1 state 2 {role}\n{}", ignored.repeat(3))
+    };
+    assert_verdict(Some(Rule::AdoptTerm), &script("candidate"));
+    assert_verdict(None, &script("follower"));
+}
+
+#[test]
+fn candidate_that_keeps_refusing_the_leader_of_its_term_has_not_yielded() {
+    let refusal = r#"1 recv 2 AppendEntries 1 "prevLogIndex":0!
+        1 state 1 candidate
+        1 send 2 AppendEntriesReply 1 "success":false
+        "#;
+    let script = format!("1 state 1 candidate\n{}", refusal.repeat(3));
+    assert_verdict(Some(Rule::YieldToLeader), &script);
+}
+
+#[test]
+fn skipped_entry_is_found_by_its_command_or_because_another_node_applies_it() {
+    let skip = r#"1 apply "index":1
+        1 apply "index":3!"#;
+    let state = |log| format!("1 state 1 follower \"commitIndex\":3,\"log\":{log}\n{skip}");
+    assert_verdict(Some(Rule::Apply), &state(r#"[1,{"term":1,"command":"b"},1]"#));
+    assert_verdict(None, &state("[1,1,1]"));
+    assert_verdict(Some(Rule::Apply), &(state("[1,1,1]") + "\n2 apply \"index\":2"));
+}
+
+#[test]
+fn snapshot_moves_the_state_machine_forward_but_never_back() {
+    let start = r#"2 state 1 follower "commitIndex":9
+        2 apply "index":1
+        2 apply "index":2
+        1 state 1 follower "commitIndex":9
+        1 apply "index":1
+        1 apply-snapshot "index":5"#;
+    assert_verdict(None, &format!("{start}\n1 apply \"index\":6"));
+    assert_verdict(Some(Rule::Apply), &format!("{start}\n1 apply \"index\":2!"));
+    assert_verdict(Some(Rule::Apply), &format!("{start}\n1 apply-snapshot \"index\":4!"));
+}
+
+#[test]
+fn next_index_is_at_most_one_past_the_log() {
+    let script = r#"2 state 1 follower
+        1 state 1 leader "log":[1,1],"nextIndex":[9,3]
+        1 state 1 leader "nextIndex":[9,4]!"#;
+    assert_verdict(Some(Rule::NextIndex), script);
+}
+
+#[test]
+fn conflicting_snapshot_replaces_the_whole_log_unless_its_leader_is_stale() {
+    let script = |term, log| {
+        format!(
+            r#"1 state {term} follower "log":[1,1,1]
+            1 recv 2 InstallSnapshot 2 "lastIncludedIndex":2,"lastIncludedTerm":2
+            1 state {term} follower "lastIncludedIndex":2,"lastIncludedTerm":2,"log":{log}!"#
+        )
+    };
+    assert_verdict(None, &script(2, "[]"));
+    assert_verdict(Some(Rule::Snapshot), &script(2, "[1]"));
+    assert_verdict(Some(Rule::RejectStale), &script(3, "[]"));
+}
+
+#[test]
+fn own_snapshot_ends_at_a_committed_entry_and_has_its_term() {
+    let script = |index, term| {
+        format!(
+            r#"1 state 2 follower "log":[1,1],"commitIndex":1
+            1 state 2 follower "lastIncludedIndex":{index},"lastIncludedTerm":{term},"log":[1]!"#
+        )
+    };
+    assert_verdict(None, &script(1, 1));
+    assert_verdict(Some(Rule::Snapshot), &script(1, 2));
+    assert_verdict(Some(Rule::Snapshot), &script(2, 1));
+}
+
+#[test]
+fn terms_never_fall_within_a_log() {
+    assert_verdict(Some(Rule::LogMatching), r#"1 state 2 follower "log":[2,1]!"#);
 }

@@ -11,7 +11,7 @@ public final class LostEntry {
     transmit(follower, leader, 1, "RequestVoteReply", "term", 1, "voteGranted", true);
     state(leader, "leader", 0, List.of(1));
     transmit(leader, follower, 0, "AppendEntries",
-        "term", 1, "prevLogIndex", 0, "entries", List.of(1));
+        "term", 1, "leaderCommit", 0, "prevLogIndex", 0, "entries", List.of(1));
     state(follower, "follower", 0, List.of(1));
     transmit(follower, leader, 1, "AppendEntriesReply",
         "term", 1, "success", true, "matchIndex", 1);

@@ -1,10 +1,12 @@
 //! Shows that the trace checker raises no false alarm. It runs two correct implementations of Raft
 //! under faults, logs them with the example's tracer for Rust, and checks each trace.
 //!
-//! `cargo xtask verify traces` runs this, and with it the tracers for Go and Java. The arguments
-//! `raft-kv SEED` or `raft-rs SEED` print the trace of one run instead.
+//! `cargo xtask verify traces` runs this, and with it the tracers for Go and Java, and a lab with
+//! planted bugs. The argument `raft-kv`, `raft-rs` or `lab` checks only that implementation. The
+//! arguments `raft-kv SEED`, `raft-rs SEED` or `lab BUG SEED` print the trace of one run instead.
 
 mod cluster;
+mod lab;
 mod loggers;
 mod ours;
 mod raft_rs;
@@ -12,7 +14,7 @@ mod raft_rs;
 mod tracer;
 
 use cluster::{Node, run};
-use raft_kv_check::{Body, Event, Role, Trace, check};
+use raft_kv_check::{Body, Event, Role, Run, Suite, Trace};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -25,40 +27,60 @@ fn main() -> ExitCode {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let result = match &Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         [] => (loggers::check_all())
+            .and_then(|()| lab::check_all())
             .and_then(|()| check_runs::<ours::Ours>())
             .and_then(|()| check_runs::<raft_rs::RaftRs>()),
-        [ours::Ours::NAME, seed] => print_run::<ours::Ours>(seed),
-        [raft_rs::RaftRs::NAME, seed] => print_run::<raft_rs::RaftRs>(seed),
-        _ => Err("expected no arguments, or `raft-kv SEED`, or `raft-rs SEED`".to_owned()),
+        ["lab"] => lab::check_all(),
+        [ours::Ours::NAME] => check_runs::<ours::Ours>(),
+        [raft_rs::RaftRs::NAME] => check_runs::<raft_rs::RaftRs>(),
+        ["lab", bug, seed] => parse_seed(seed).and_then(|seed| lab::print_run(bug, seed)),
+        [ours::Ours::NAME, seed] => parse_seed(seed).map(print_run::<ours::Ours>),
+        [raft_rs::RaftRs::NAME, seed] => parse_seed(seed).map(print_run::<raft_rs::RaftRs>),
+        _ => Err("expected `raft-kv [SEED]`, `raft-rs [SEED]`, `lab [BUG SEED]` or nothing".into()),
     };
     let Err(error) = result else { return ExitCode::SUCCESS };
     eprintln!("error: {error}");
     ExitCode::FAILURE
 }
 
-fn print_run<N: Node>(seed: &str) -> Result<(), String> {
-    let seed = seed.parse().map_err(|_| format!("'{seed}' is not a seed"))?;
+fn parse_seed(seed: &str) -> Result<u64, String> {
+    seed.parse().map_err(|_| format!("'{seed}' is not a seed"))
+}
+
+fn print_run<N: Node>(seed: u64) {
     print!("{}", run::<N>(seed).concat());
-    Ok(())
+}
+
+/// Checks the files of a correct run, and returns its trace if nothing is blamed. The run is made
+/// to look like a failed test, because a single observation is then enough for a remark.
+fn require_no_blame(texts: &[String]) -> Result<Trace, String> {
+    let mut texts = texts.to_vec();
+    texts[0] += "--- FAIL: TestOfACorrectRaft\n";
+    let files = Vec::from_iter(texts.iter().map(|text| ("trace", &**text)));
+    let mut suite = Suite::check(&files, &[]).map_err(|error| error.to_string())?;
+    match &suite.runs[..] {
+        [Run { trace, report }]
+            if trace.test.failure.is_some()
+                && report.violations.is_empty()
+                && report.remarks.is_empty() =>
+        {
+            Ok(suite.runs.remove(0).trace)
+        }
+        _ => Err(suite.text()),
+    }
 }
 
 fn check_runs<N: Node>() -> Result<(), String> {
     let (mut events, mut reached) = (0, BTreeMap::new());
     for seed in 0..RUNS {
         let fail = |text| format!("{} {seed}: {text}", N::NAME);
-        let files = run::<N>(seed);
-        let files = Vec::from_iter(files.iter().map(|text| ("trace", &**text)));
-        let trace = Trace::parse(&files).map_err(|error| fail(error.to_string()))?;
-        let report = check(&trace);
-        if report.violation.is_some() {
-            return Err(fail(report.text(&trace)));
-        }
+        let trace = require_no_blame(&run::<N>(seed)).map_err(fail)?;
         events += trace.steps.len();
         for (situation, is_reached) in situations(&trace) {
             *reached.entry(situation).or_insert(0) += u64::from(is_reached);
         }
     }
-    println!("{}: no rule is broken in {RUNS} runs with {events} events. Runs with:", N::NAME);
+    println!("{}: nothing is blamed in {RUNS} runs with {events} events. Runs with:", N::NAME);
     reached.iter().for_each(|(situation, runs)| println!("{runs:>6} {situation}"));
     match reached.iter().find(|(_, runs)| **runs < RUNS_PER_SITUATION_MIN) {
         Some((situation, _)) => Err(format!("{}: too few runs with {situation}", N::NAME)),

@@ -67,6 +67,7 @@ impl Node for Ours {
             messages.extend(output.messages.into_iter().map(|envelope| (envelope.to.0, envelope)));
             self.writes.extend(output.write);
             if let Some(last) = output.load {
+                tracer.event("apply-snapshot", &[("index", &last.index.0)]);
                 self.applied = last.index;
                 self.raft.step(now, consensus::Input::Loaded(last));
             }

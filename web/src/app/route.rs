@@ -6,7 +6,6 @@ pub(super) enum TabId {
     Learn,
     Sandbox,
     Cluster,
-    /// Has no link in the header.
     Trace,
 }
 

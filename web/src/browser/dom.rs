@@ -94,6 +94,11 @@ pub fn is_narrow() -> bool {
     matches_media("(max-width: 719px)")
 }
 
+/// Whether the style sheets have room for two columns.
+pub fn is_wide() -> bool {
+    matches_media("(min-width: 1000px)")
+}
+
 /// Whether the user has asked the system for less animation.
 pub fn prefers_reduced_motion() -> bool {
     matches_media("(prefers-reduced-motion: reduce)")

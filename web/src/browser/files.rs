@@ -10,7 +10,7 @@ use web_sys::{
 };
 
 /// The most bytes that are read at once. Only the trace of another Raft may be that large.
-const TOTAL_BYTES_MAX: usize = 64 << 20;
+const TOTAL_BYTES_MAX: usize = 256 << 20;
 
 /// The largest other file that is read or written, in bytes. Parsing it takes a second or two.
 pub const BYTES_MAX: usize = 16 << 20;

@@ -1,6 +1,7 @@
 //! The contract between the application and its tabs.
 
 use super::dom::Result;
+use super::files::Texts;
 use super::handle::Handle;
 use web_sys::Element;
 
@@ -47,7 +48,7 @@ pub trait Tab {
     }
 
     /// Shows the trace of another Raft. Each file has a name and a text, and both are untrusted.
-    fn open_traces(&mut self, _files: &[(String, String)]) -> Result {
+    fn open_traces(&mut self, _files: Texts) -> Result {
         Ok(())
     }
 }

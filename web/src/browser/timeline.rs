@@ -92,11 +92,7 @@ impl TimelineView {
         dom::set_class(&self.container, "zoomed", self.zoom.is_some())?;
         // During playback, a screen reader would announce every value.
         if !is_playing {
-            let text = if timeline.counts_steps {
-                format!("step {} of {}", now.0 / 1_000_000, end.0 / 1_000_000)
-            } else {
-                format!("{} s of {} s", seconds(now), seconds(end))
-            };
+            let text = format!("{} s of {} s", seconds(now), seconds(end));
             dom::set_attribute(&self.slider, "aria-valuemax", &end.0.to_string())?;
             dom::set_attribute(&self.slider, "aria-valuenow", &now.0.to_string())?;
             dom::set_attribute(&self.slider, "aria-valuetext", &text)?;

@@ -42,11 +42,10 @@ fn axis(plot: &Plot<'_>) -> Vec<VNode> {
     let least_us = (micros(window.length) as f64 * TICK_SPACING_MIN / plot.width) as u64 + 1;
     let power = 10_u64.pow(least_us.ilog10());
     let step_us = power * [1, 2, 5].into_iter().find(|it| it * power >= least_us).unwrap_or(10);
-    let unit = if plot.timeline.counts_steps { "" } else { " s" };
     let mut elements = Vec::new();
     for tick in window.from.0.div_ceil(step_us)..=window.until().0 / step_us {
         let at = Instant(tick * step_us);
-        let (x, label) = (plot.x(at), decimal(at.0 as f64 / 1e6, 6) + unit);
+        let (x, label) = (plot.x(at), decimal(at.0 as f64 / 1e6, 6) + " s");
         elements.push(plot.rule("tick", x));
         if x + svg::text_width(&label) / 2.0 <= plot.width {
             elements.push(svg::text("tick-label", Point { x, y: plot.bottom() + 9.0 }, &label));

@@ -1,16 +1,14 @@
-//! A replay as a scene and a timeline, for the same widgets that show simulations.
+//! A replay as a scene, for the same widgets that show simulations.
 
-use super::replay::{NodeState, Replay, STEP_US, time_of};
+use super::replay::{NodeState, Replay, time_of};
 use crate::simulation::event::{EventKind, RunEvent};
 use crate::simulation::message::MessageKind;
 use crate::simulation::record::Arrow;
-use crate::simulation::role::{Role, RoleSpan};
+use crate::simulation::role::Role;
 use crate::simulation::selection::Selection;
-use crate::view::builder::timeline::ARROWS_MAX;
-use crate::view::layout::{Layout, NODES_MAX};
+use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::scene::logs::{Cell, Logs, Progress, Row};
-use crate::view::scene::timeline::{Flag, Lane, Omission, Timeline, Window};
 use crate::view::scene::{Message, Node, Scene};
 use raft_kv_check::{self as check, Body, Event, State};
 use raft_kv_core::id::{EntryId, Index, NodeId, Term};
@@ -22,25 +20,8 @@ const LOST_AFTER_STEPS: usize = 6;
 /// How many steps are searched for messages that are still in flight.
 const FLIGHT_STEPS_MAX: usize = 400;
 
-/// The nodes that fit on the stage. They include the one that breaks a rule.
-fn shown_nodes(replay: &Replay) -> Vec<check::NodeId> {
-    let mut nodes = replay.trace.nodes.clone();
-    let blamed = replay.report.violation.as_ref().map(|it| replay.trace.steps[it.step].node);
-    nodes.truncate(NODES_MAX);
-    if let Some(blamed) = blamed.filter(|blamed| !nodes.contains(blamed)) {
-        nodes[NODES_MAX - 1] = blamed;
-    }
-    nodes
-}
-
-fn spans(replay: &Replay, node: check::NodeId, window: Window) -> &[RoleSpan] {
-    let spans = replay.spans.get(&node).map_or(&[][..], Vec::as_slice);
-    let count_up_to = |time| spans.partition_point(|span| span.from <= time);
-    &spans[count_up_to(window.from).saturating_sub(1)..count_up_to(window.until())]
-}
-
 fn state(replay: &Replay, node: check::NodeId) -> Option<&State> {
-    match &replay.trace.steps[replay.nodes.get(&node)?.state?].event {
+    match &replay.trace().steps[replay.nodes.get(&node)?.state?].event {
         Event::State(state) => Some(state),
         _ => None,
     }
@@ -48,12 +29,12 @@ fn state(replay: &Replay, node: check::NodeId) -> Option<&State> {
 
 /// The cluster at the cursor. The node and the message of the current step are selected.
 pub fn scene(replay: &Replay, options: &ViewOptions, is_playing: bool) -> Scene {
-    let (shown, actor) = (shown_nodes(replay), replay.trace.steps[replay.step()].node);
+    let shown = &replay.shown_nodes;
+    let actor = replay.trace().steps[replay.step()].node;
     let ids = Vec::from_iter(shown.iter().map(|node| NodeId((*node).into())));
     let layout = Layout::new(&ids, options.viewport, &|_, _| false);
     let node = |(&node, &id)| {
-        let now = Window { from: replay.now(), length: Default::default() };
-        let span = spans(replay, node, now).last();
+        let span = replay.span(node, replay.step());
         let (role, term) = span.map_or((Role::Unreachable, Term(0)), |span| (span.role, span.term));
         Node {
             position: layout.slot(id).position,
@@ -83,7 +64,7 @@ pub fn scene(replay: &Replay, options: &ViewOptions, is_playing: bool) -> Scene 
         now: replay.now(),
         nodes: shown.iter().zip(&ids).map(node).collect(),
         messages: messages(replay, &layout, &ids, is_playing),
-        logs: logs(replay, &shown, &ViewOptions { selection, ..*options }),
+        logs: logs(replay, shown, &ViewOptions { selection, ..*options }),
         events: removal.into_iter().map(Rc::new).collect(),
         layout,
         ..Scene::default()
@@ -131,8 +112,8 @@ fn cell(node: &NodeState, index: u64) -> Cell {
 
 /// The journey of the message that a step sends, until the step `received` or its first receipt.
 fn arrow(replay: &Replay, step: usize, received: Option<usize>) -> Option<Arrow> {
-    let Event::Send { received: first, .. } = replay.trace.steps[step].event else { return None };
-    let message = replay.trace.message(step).filter(|message| message.from != message.to)?;
+    let Event::Send { received: first, .. } = replay.trace().steps[step].event else { return None };
+    let message = replay.trace().message(step).filter(|message| message.from != message.to)?;
     let (kind, reply) = match &message.body {
         Body::RequestVote { .. } => (MessageKind::Vote, None),
         Body::RequestVoteReply { granted } => (MessageKind::Vote, Some(*granted)),
@@ -160,18 +141,21 @@ fn arrow(replay: &Replay, step: usize, received: Option<usize>) -> Option<Arrow>
     })
 }
 
-/// The messages that may be in flight during these steps. One that the current step receives is
-/// included even if it is very late, or a duplicate.
-fn arrows(replay: &Replay, first: usize, last: usize) -> impl Iterator<Item = Arrow> {
-    let current = match replay.trace.steps[replay.step()].event {
+/// The messages that are in flight at the cursor. One that the current step receives, or that has
+/// led to its finding, is included even if it is very late, a duplicate, or already handled.
+fn arrows(replay: &Replay) -> impl Iterator<Item = Arrow> {
+    let step = replay.step();
+    let sent_to = |step: usize| match replay.trace().steps[step].event {
         Event::Receive { sent, .. } => sent,
         _ => None,
     };
-    let sends = first.saturating_sub(FLIGHT_STEPS_MAX)..=last.min(replay.trace.steps.len() - 1);
-    let others = sends.filter(move |step| Some(*step) != current);
-    (others.filter_map(move |step| arrow(replay, step, None)))
-        .chain(current.and_then(|sent| arrow(replay, sent, Some(replay.step()))))
-        .filter(move |arrow| arrow.step >= first as u64)
+    let finding = replay.findings().find(|(found, _)| *found == step);
+    let current = sent_to(step).or_else(|| sent_to(finding?.1?));
+    let sends = step.saturating_sub(FLIGHT_STEPS_MAX)..=step;
+    let others = sends.filter(move |sent| Some(*sent) != current);
+    (others.filter_map(move |sent| arrow(replay, sent, None)))
+        .chain(current.and_then(|sent| arrow(replay, sent, Some(step))))
+        .filter(move |arrow| arrow.step >= step as u64)
 }
 
 fn messages(replay: &Replay, layout: &Layout, ids: &[NodeId], is_playing: bool) -> Vec<Message> {
@@ -196,38 +180,5 @@ fn messages(replay: &Replay, layout: &Layout, ids: &[NodeId], is_playing: bool) 
         }
     };
     let is_shown = |arrow: &Arrow| ids.contains(&arrow.from) && ids.contains(&arrow.to);
-    arrows(replay, step, step).filter(is_shown).map(message).collect()
-}
-
-/// The roles and the messages within a window, and the step that breaks a rule.
-pub fn timeline(replay: &Replay, window: Window) -> Timeline {
-    let actor = replay.trace.steps[replay.step()].node;
-    let lane = |node: check::NodeId| Lane {
-        node: NodeId(node.into()),
-        selected: node == actor,
-        spans: spans(replay, node, window).to_vec(),
-        compared_spans: Vec::new(),
-    };
-    let [first, last] = [window.from, window.until()].map(|time| (time.0 / STEP_US) as usize);
-    let is_legible = last - first <= ARROWS_MAX;
-    let flag = replay.report.violation.iter().map(|violation| Flag {
-        step: violation.step as u64,
-        at: time_of(violation.step),
-        node: Some(NodeId(replay.trace.steps[violation.step].node.into())),
-        kind: EventKind::CheckFailed,
-        label: violation.what.clone(),
-    });
-    Timeline {
-        window,
-        now: replay.now(),
-        end: replay.end(),
-        counts_steps: true,
-        lanes: shown_nodes(replay).into_iter().map(lane).collect(),
-        arrows: if is_legible { arrows(replay, first, last).collect() } else { Vec::new() },
-        omission: (!is_legible).then_some(Omission::TooMany),
-        requests: Vec::new(),
-        flags: flag.filter(|flag| (window.from..=window.until()).contains(&flag.at)).collect(),
-        branches: Vec::new(),
-        comparison: None,
-    }
+    arrows(replay).filter(is_shown).map(message).collect()
 }

@@ -1,40 +1,45 @@
 //! The controller: opens files and samples, moves the cursor, and draws.
 
-use super::replay::{Replay, STEP_US, time_of};
-use super::samples::SAMPLES;
-use super::{panels, scene};
+use super::reader::{self, Reader};
+use super::replay::{Opening, Output, Replay, STEP_US, time_of};
+use super::samples::{self, DOWNLOADS, SAMPLES};
+use super::{diagram, findings, lines, scene};
 use crate::browser::dom::{self, Result};
+use crate::browser::files::{self, Texts};
 use crate::browser::handle::Handle;
 use crate::browser::patch::Region;
 use crate::browser::stage::StageView;
 use crate::browser::tab::Tab;
-use crate::browser::timeline::{self, TimelineView};
 use crate::browser::{address, notice};
 use crate::render::logs;
-use crate::render::vnode::VNode;
 use crate::simulation::role::Role;
 use crate::view::options::ViewOptions;
-use crate::view::scene::timeline::Window;
+use raft_kv_check::ParseError;
 use raft_kv_core::time::Instant;
-use std::time::Duration;
-use web_sys::{Element, Event};
+use std::rc::Rc;
+use wasm_bindgen::JsCast;
+use web_sys::js_sys::Reflect;
+use web_sys::{DataTransfer, Element, Event};
 
 const STEPS_PER_SECOND: f64 = 12.0;
 
-/// The timeline's window when a trace opens, and the shortest one.
-const FIRST_WINDOW: Duration = Duration::from_micros(80 * STEP_US);
-const SHORTEST_WINDOW: Duration = Duration::from_micros(20 * STEP_US);
+/// How long a trace is checked before the page draws again.
+const CHECK_MS_MAX: f64 = 40.0;
+
+/// The name under which pasted output is shown.
+const PASTED: &str = "pasted";
 
 /// The view of a trace, or of how to make one.
 pub struct TraceTab {
     root: Element,
     handle: Handle<Self>,
     stage: StageView,
-    timeline: TimelineView,
+    reader: Reader,
+    tests: Region,
     verdict: Region,
     logs: Region,
-    steps: Region,
-    notes: Region,
+    current_line: Region,
+    opening: Option<Opening>,
     replay: Option<Replay>,
     /// The name of the sample that is open, if it is not the user's file.
     sample: Option<&'static str>,
@@ -44,21 +49,31 @@ pub struct TraceTab {
 
 impl Tab for TraceTab {
     fn mount(root: Element, handle: Handle<Self>) -> Result<Self> {
-        let region = |selector| dom::find(&root, selector).map(Region::new);
-        region("#samples")?.show(panels::samples())?;
+        let find = |selector| dom::find(&root, selector);
+        let region = |selector| find(selector).map(Region::new);
+        region("#samples")?.show(samples::links())?;
+        region("#tracers")?.show(samples::download_buttons())?;
         region("#log-legend")?.show(logs::legend())?;
-        let (area, slider) = (dom::find(&root, "#stage")?, dom::find(&root, "#timeline")?);
-        handle.listen(&slider, timeline::EVENTS, Self::on_timeline_event)?;
+        let area = find("#stage")?;
+        let scroller = find("#trace-lines")?;
         handle.observe_size(&area, Self::draw)?;
+        handle.observe_size(&scroller, Self::draw_lines)?;
+        handle.listen(&scroller, "scroll", |tab, _| tab.draw_lines())?;
+        handle.listen(&dom::html(), "paste", Self::on_paste)?;
+        handle.listen(&find("#trace-paste")?.into(), "input", Self::on_typed)?;
+        handle.listen(&find("#trace-filter")?.into(), "input", Self::on_filter)?;
+        handle.listen(&find("#trace-test")?.into(), "change", Self::on_test_chosen)?;
         let mut stage = StageView::new(&area)?;
-        let options = &mut stage.options;
-        (options.interactive, options.show_client, options.show_timers) = (false, false, false);
+        stage.options.interactive = false;
+        stage.options.show_client = false;
+        stage.options.show_timers = false;
         Ok(Self {
-            timeline: TimelineView::new(&slider)?,
+            reader: Reader::new(&find(".lines-card")?)?,
+            tests: region("#trace-test")?,
             verdict: region("#trace-verdict")?,
             logs: region("#logs")?,
-            steps: region("#trace-steps")?,
-            notes: region("#trace-notes ul")?,
+            current_line: region("#trace-current")?,
+            opening: None,
             replay: None,
             sample: None,
             played_at_ms: None,
@@ -71,13 +86,18 @@ impl Tab for TraceTab {
     fn show(&mut self, path: &str) -> Result {
         match SAMPLES.iter().find(|sample| sample.name == path) {
             Some(sample) if self.sample != Some(sample.name) => {
-                self.open(&[(&format!("{path}.jsonl"), sample.text)])?;
+                self.open(vec![(format!("{path}.jsonl"), sample.text.to_owned())])?;
                 self.sample = Some(sample.name);
             }
             // The Back button leads from a sample to the list. The user's own trace stays open.
-            None if self.sample.take().is_some() => self.replay = None,
+            None if self.sample.take().is_some() => {
+                self.opening = None;
+                self.replay = None;
+            }
             _ => {}
         }
+        // An element that has been out of the document has lost its scroll position.
+        self.reader.follow_cursor();
         self.draw()
     }
 
@@ -87,39 +107,61 @@ impl Tab for TraceTab {
     }
 
     fn action(&mut self, verb: &str, argument: &str) -> Result {
+        if let Some(file) = DOWNLOADS.iter().find(|file| verb == "save" && file.name == argument) {
+            return files::save_text(file.name, file.text);
+        }
         let Some(replay) = &mut self.replay else { return Ok(()) };
-        let (step, was_playing) = (replay.step(), self.played_at_ms.take().is_some());
-        match verb {
-            "back" => replay.seek(time_of(step.saturating_sub(1))),
-            "step" => replay.seek(time_of(step + 1)),
-            "go" => replay.seek(time_of(argument.parse::<u32>().map_or(step, |it| it as usize))),
-            "zoom" => self.timeline.zoom(argument),
+        let was_playing = self.played_at_ms.take().is_some();
+        let number = argument.parse::<u32>().ok().map(|number| number as usize);
+        let row = match verb {
+            "back" | "step" => self.reader.neighbour(replay, verb == "step"),
+            "row" => number,
+            "go" => {
+                let step = number.filter(|step| *step < replay.trace().steps.len());
+                step.map(|step| replay.lines.row_of(step))
+            }
+            "failure" => {
+                let failure = replay.trace().test.failure.as_ref();
+                failure.and_then(|failure| replay.lines.find(Some(failure.file), failure.line))
+            }
             "play" if !was_playing => {
-                if replay.now() == replay.end() {
-                    replay.seek(Instant(0));
-                }
                 self.played_at_ms = Some(dom::now_ms());
+                (replay.now() == replay.end()).then_some(0)
             }
             "close-file" => {
-                (self.replay, self.sample) = (None, None);
+                self.replay = None;
+                self.sample = None;
                 address::replace("trace");
+                return self.draw();
             }
-            _ => {}
+            _ => None,
+        };
+        if let Some(row) = row {
+            replay.seek_row(row);
         }
+        if matches!(verb, "go" | "failure") {
+            if self.reader.hides_cursor(replay) {
+                self.reader.clear_filter()?;
+            }
+            // In one column, the lines are below the findings.
+            if !dom::is_wide() {
+                dom::find(&self.root, ".lines-card")?.scroll_into_view();
+            }
+        }
+        self.reader.follow_cursor();
         self.draw()
     }
 
     fn key(&mut self, key: &str) -> Result<bool> {
-        let (verb, argument) = match key {
+        match key {
             _ if self.replay.is_none() => return Ok(false),
-            " " => ("play", ""),
-            "ArrowLeft" => ("back", ""),
-            "ArrowRight" => ("step", ""),
-            "]" => ("zoom", "in"),
-            "[" => ("zoom", "out"),
+            " " => self.action("play", "")?,
+            "ArrowLeft" => self.action("back", "")?,
+            "ArrowRight" => self.action("step", "")?,
+            "/" => dom::focus(&dom::find(&self.root, "#trace-search")?)?,
             _ => return Ok(false),
-        };
-        self.action(verb, argument).map(|()| true)
+        }
+        Ok(true)
     }
 
     fn resize(&mut self) -> Result {
@@ -134,82 +176,160 @@ impl Tab for TraceTab {
         Ok(!is_private)
     }
 
-    fn open_traces(&mut self, files: &[(String, String)]) -> Result {
-        self.open(&Vec::from_iter(files.iter().map(|(name, text)| (&**name, &**text))))?;
-        self.draw()
+    fn open_traces(&mut self, files: Texts) -> Result {
+        self.open(files)
     }
 }
 
 impl TraceTab {
-    fn open(&mut self, files: &[(&str, &str)]) -> Result {
-        (self.replay, self.sample, self.played_at_ms) = (None, None, None);
-        let (find, result) = (|selector| dom::find(&self.root, selector), Replay::open(files));
-        let error = result.as_ref().err().map(|error| format!("This is not a trace. {error}"));
-        dom::set_text(&find("#trace-error")?, &error.unwrap_or_default());
-        let Ok(replay) = result else { return Ok(()) };
-        let notes = panels::notes(&replay);
-        dom::set_hidden(&find("#trace-notes")?, notes.is_empty())?;
-        dom::set_text(
-            &find("#trace-notes summary")?,
-            &format!("Not checked, and notes ({})", notes.len()),
-        );
-        self.notes.show(notes.into_iter().map(|note| VNode::new("li").text(note)).collect())?;
-        self.verdict.show(panels::verdict(&replay))?;
-        let before = FIRST_WINDOW.as_micros() as u64 * 3 / 4;
-        let from = Instant(replay.now().0.saturating_sub(before));
-        self.timeline.zoom_to(Window { from, length: FIRST_WINDOW });
+    fn open(&mut self, files: Texts) -> Result {
+        self.replay = None;
+        self.sample = None;
+        dom::window().scroll_to_with_x_and_y(0.0, 0.0);
+        match Opening::new(files) {
+            Ok(opening) => self.opening = Some(opening),
+            Err(error) => return self.show_status("", Some(error)),
+        }
+        self.check_slice()
+    }
+
+    fn check_slice(&mut self) -> Result {
+        let Some(mut opening) = self.opening.take() else { return Ok(()) };
+        let deadline_ms = dom::now_ms() + CHECK_MS_MAX;
+        loop {
+            match opening.advance() {
+                Ok(Some(output)) => return self.show_output(output),
+                Ok(None) if dom::now_ms() < deadline_ms => {}
+                Ok(None) => break,
+                Err(error) => return self.show_status("", Some(error)),
+            }
+        }
+        self.show_status(&format!("Checking the trace: {} %", opening.percent()), None)?;
+        self.opening = Some(opening);
+        self.handle.after(0, Self::check_slice)
+    }
+
+    /// Shows the progress or the error above the instructions, unless a trace is open.
+    fn show_status(&mut self, progress: &str, error: Option<ParseError>) -> Result {
+        if error.is_some() {
+            self.opening = None;
+        }
+        let error = error.map(|error| format!("The trace cannot be read. {error}"));
+        dom::set_text(&dom::find(&self.root, "#trace-error")?, &error.unwrap_or_default());
+        dom::set_text(&dom::find(&self.root, "#trace-progress")?, progress);
+        self.draw()
+    }
+
+    fn show_output(&mut self, output: Output) -> Result {
+        let test = output.suite.leading();
+        let choice = dom::find(&self.root, "#trace-test")?;
+        self.tests.show(findings::tests(&output.suite))?;
+        dom::set_value(&choice, &test.to_string())?;
+        dom::set_hidden(&choice, output.suite.runs.len() == 1)?;
+        self.open_test(Rc::new(output), test)?;
+        self.show_status("", None)
+    }
+
+    fn open_test(&mut self, output: Rc<Output>, test: usize) -> Result {
+        let replay = Replay::new(output, test);
+        self.played_at_ms = None;
+        // New elements forget which sections the user has unfolded.
+        self.verdict.show(Vec::new())?;
+        self.verdict.show(findings::verdict(&replay))?;
+        self.reader.open(&replay)?;
+        let name_width = 8.0 * reader::name_chars(&replay) as f64;
+        reader::set_length(&self.root, "--name-width", name_width)?;
         self.replay = Some(replay);
         Ok(())
     }
 
     fn draw(&mut self) -> Result {
-        dom::set_class(&self.root, "sandbox", self.replay.is_some())?;
+        dom::set_class(&self.root, "replaying", self.replay.is_some())?;
         let Some(replay) = self.replay.as_ref().filter(|_| self.root.is_connected()) else {
             return Ok(());
         };
-        let (is_playing, mut options) = (self.played_at_ms.is_some(), ViewOptions::DEFAULT);
+        let is_playing = self.played_at_ms.is_some();
+        let mut options = ViewOptions::DEFAULT;
         self.stage.measure(&mut options);
-        let times = [replay.now(), replay.end()];
-        let build = |window| scene::timeline(replay, window);
-        self.timeline.draw(times, SHORTEST_WINDOW, &build, is_playing)?;
         let scene = scene::scene(replay, &options, is_playing);
         self.logs.show(logs::draw(&scene, false))?;
         // The stage would otherwise make a claim about the disk.
         let down = scene.nodes.iter().filter(|node| node.role == Role::Down);
         self.stage.options.captions = down.map(|node| (node.id, "crashed".to_owned())).collect();
         self.stage.draw(scene, is_playing)?;
-        self.steps.show(panels::steps(replay))?;
-        let (trace, step) = (&replay.trace, replay.step());
-        dom::set_text(&dom::find(&self.root, "#clock")?, &trace.place(step));
+        self.current_line.show(diagram::current_line(replay))?;
+        dom::set_text(&dom::find(&self.root, "#clock")?, &replay.place());
         dom::set_flag(&dom::find(&self.root, "#play")?, "data-playing", is_playing)?;
-        if is_playing {
-            self.handle.request_frame(Self::on_frame)
-        } else {
-            notice::announce(&trace.describe(step))
+        if !is_playing {
+            notice::announce(&lines::text(replay, &replay.lines.all[replay.row()]))?;
         }
+        self.draw_lines()
     }
 
-    /// Plays on, and pauses at the step that breaks a rule.
+    fn draw_lines(&mut self) -> Result {
+        let Some(replay) = self.replay.as_ref().filter(|_| self.root.is_connected()) else {
+            return Ok(());
+        };
+        let is_searching = self.reader.draw(replay)?;
+        if is_searching || self.played_at_ms.is_some() {
+            self.handle.request_frame(Self::on_frame)?;
+        }
+        Ok(())
+    }
+
+    /// Goes on with a search. During playback, plays on, and pauses at the first finding.
     fn on_frame(&mut self) -> Result {
         let (Some(replay), Some(since_ms)) = (&mut self.replay, self.played_at_ms) else {
-            return Ok(());
+            return self.draw_lines();
         };
         let now_ms = dom::now_ms();
         // A hidden page gets no frames, and must not jump ahead afterwards.
         let steps = (now_ms - since_ms).min(250.0) / 1e3 * STEPS_PER_SECOND;
-        let broken = replay.report.violation.as_ref().map(|violation| time_of(violation.step));
-        let stop = broken.filter(|time| *time > replay.now()).unwrap_or(replay.end());
+        let lead = replay.run().report.lead().map(time_of);
+        let stop = lead.filter(|time| *time > replay.now()).unwrap_or(replay.end());
         replay.seek(Instant(replay.now().0 + (steps * STEP_US as f64) as u64).min(stop));
         self.played_at_ms = (replay.now() < stop).then_some(now_ms);
+        self.reader.follow_cursor();
         self.draw()
     }
 
-    fn on_timeline_event(&mut self, event: &Event) -> Result {
-        let (Some(time), Some(replay)) = (self.timeline.on_event(event)?, &mut self.replay) else {
-            return Ok(());
-        };
-        replay.seek(Instant((time.0 + STEP_US / 2) / STEP_US * STEP_US));
-        self.played_at_ms = None;
+    fn on_filter(&mut self, _: &Event) -> Result {
+        let number = self.reader.read_filter()?;
+        if let Some(replay) = &mut self.replay
+            && let Some(row) = number.and_then(|number| replay.lines.find(None, number))
+        {
+            replay.seek_row(row);
+        }
         self.draw()
+    }
+
+    fn on_test_chosen(&mut self, _: &Event) -> Result {
+        let test = dom::value(&dom::find(&self.root, "#trace-test")?).parse();
+        if let (Some(replay), Ok(test)) = (self.replay.take(), test) {
+            self.open_test(replay.into_output(), test)?;
+        }
+        self.draw()
+    }
+
+    /// Takes the text before the browser inserts it, because a field is slow with megabytes.
+    fn on_paste(&mut self, event: &Event) -> Result {
+        if !self.root.is_connected() || self.replay.is_some() {
+            return Ok(());
+        }
+        event.prevent_default();
+        let clipboard: DataTransfer =
+            Reflect::get(event, &"clipboardData".into())?.unchecked_into();
+        self.open_traces(vec![(PASTED.to_owned(), clipboard.get_data("text/plain")?)])
+    }
+
+    /// A phone's keyboard inserts the clipboard without a `paste` event.
+    fn on_typed(&mut self, _: &Event) -> Result {
+        let field = dom::find(&self.root, "#trace-paste")?;
+        let text = dom::value(&field);
+        if !text.contains('\n') || !raft_kv_check::is_trace(&text) {
+            return Ok(());
+        }
+        dom::set_value(&field, "")?;
+        self.open_traces(vec![(PASTED.to_owned(), text)])
     }
 }

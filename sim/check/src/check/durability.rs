@@ -82,7 +82,7 @@ impl Promises {
         }
         if now.term < self.term.0 {
             let hint = match now.term {
-                0 => " If a new test begins here, check each test's trace separately.",
+                0 => " If a new test begins here, print the line `=== RUN name` before it.",
                 _ => "",
             };
             let (term, sent) = (now.term, self.term.0);

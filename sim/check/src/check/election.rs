@@ -9,9 +9,9 @@ use crate::trace::{Body, Message, NodeId, Role, Trace};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-/// How often a node may receive a higher term and then still log its old one. Once or twice can be
-/// another thread that got the lock first.
-const IGNORED_TERMS_MAX: u32 = 2;
+/// How often a node may receive a message that makes it a follower, and then log a state as if it
+/// had not. Once or twice can be another thread that got the lock first.
+const IGNORED_MAX: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct Election {
@@ -23,7 +23,15 @@ pub(super) struct Election {
     grants: BTreeSet<(u64, NodeId)>,
     latest_grant: Option<usize>,
     higher_term: Option<HigherTerm>,
+    /// How often it has ignored a higher term since it last adopted one.
+    ignored_terms: u32,
+    rival: Option<Rival>,
+    /// The term in which it started, and the latest one in which it has heard from a leader.
+    start_term: u64,
+    leader_term: u64,
     timer: Timer,
+    /// Whether a reset of the timer could not be attributed to one message.
+    pub has_unclear_resets: bool,
 }
 
 struct Request {
@@ -38,8 +46,18 @@ struct Request {
 struct HigherTerm {
     step: usize,
     term: u64,
-    ignored: u32,
+    own_term: u64,
+    own_role: Role,
     /// Whether such a message has arrived since the latest state.
+    is_repeated: bool,
+}
+
+/// The first request that a candidate has received from the leader of its own term.
+struct Rival {
+    step: usize,
+    term: u64,
+    ignored: u32,
+    /// Whether such a request has arrived since the latest state.
     is_repeated: bool,
 }
 
@@ -55,7 +73,9 @@ struct Timer {
 
 impl Election {
     pub(super) fn crash(&mut self) {
-        (self.higher_term, self.timer) = (None, Timer::default());
+        self.higher_term = None;
+        self.rival = None;
+        self.timer = Timer::default();
     }
 
     pub(super) fn receive(&mut self, now: &Current, step: usize, message: &Message) {
@@ -64,6 +84,8 @@ impl Election {
         // leader (thesis §4.2.3).
         let awaits =
             |role| now.role == role && message.request_term.is_none_or(|it| it == now.term);
+        let may_have_leader = now.role == Role::Leader
+            || (now.role == Role::Follower && now.term <= self.start_term.max(self.leader_term));
         let (must_adopt, is_no_reason) = match message.body {
             Body::RequestVote { last } => {
                 let was_up_to_date = last.is_none_or(|last| last >= now.log.last());
@@ -72,7 +94,7 @@ impl Election {
                 // A restart can take the node back to an earlier term or a shorter log.
                 known.was_stale &= was_stale;
                 known.was_up_to_date |= was_up_to_date;
-                (false, true)
+                (!may_have_leader, true)
             }
             Body::RequestVoteReply { granted } => {
                 if granted {
@@ -82,12 +104,27 @@ impl Election {
                 (awaits(Role::Candidate), false)
             }
             Body::AppendEntries { .. } | Body::InstallSnapshot { .. } => (true, was_stale),
-            Body::AppendEntriesReply { .. } => (awaits(Role::Leader), false),
+            Body::AppendEntriesReply { .. } | Body::InstallSnapshotReply => {
+                (awaits(Role::Leader), false)
+            }
             _ => (false, false),
         };
         if must_adopt && message.term > now.term {
-            let first = HigherTerm { step, term: message.term, ignored: 0, is_repeated: true };
+            let first = HigherTerm {
+                step,
+                term: message.term,
+                own_term: now.term,
+                own_role: now.role,
+                is_repeated: true,
+            };
             self.higher_term.get_or_insert(first).is_repeated = true;
+        }
+        if message.is_from_leader() {
+            self.leader_term = self.leader_term.max(message.term);
+            if now.role == Role::Candidate && now.term == message.term {
+                let first = Rival { step, term: now.term, ignored: 0, is_repeated: true };
+                self.rival.get_or_insert(first).is_repeated = true;
+            }
         }
         self.timer.received += 1;
         if is_no_reason {
@@ -99,6 +136,7 @@ impl Election {
         if self.timer.received == 1 && self.timer.request.is_some() {
             self.timer.reset.get_or_insert(step);
         }
+        self.has_unclear_resets |= self.timer.received > 1 && self.timer.request.is_some();
     }
 
     pub(super) fn send(
@@ -202,7 +240,7 @@ impl Election {
         }
     }
 
-    pub(super) fn change(
+    pub(super) fn check_vote(
         &mut self,
         trace: &Trace,
         now: &Current,
@@ -210,7 +248,7 @@ impl Election {
         follower: &Follower,
         promises: &Promises,
     ) -> Verdict {
-        let (timer, term) = (mem::take(&mut self.timer), now.term);
+        let term = now.term;
         if change.is_first {
             // A vote that no other node has seen may be lost in a crash.
             self.votes.split_off(&term);
@@ -218,45 +256,77 @@ impl Election {
             if let Some(vote) = now.vote {
                 self.votes.insert(term, (vote, change.step));
             }
+            self.start_term = term;
             return Ok(());
         }
-        if term < change.old_term {
-            let what = format!("went back from term {} to term {term}.", change.old_term);
-            return broken(Rule::TermGrows, None, what);
-        }
-        self.check_adoption(now, change)?;
         match (change.old_vote.filter(|_| term == change.old_term), now.vote) {
             (Some(old), None) => {
                 let what = format!(
                     "cleared its vote for node {old} while it stayed in term {term}, \
                     so it could vote a second time."
                 );
-                return broken(Rule::OneVote, self.votes.get(&term).map(|(_, step)| *step), what);
+                broken(Rule::OneVote, self.votes.get(&term).map(|(_, step)| *step), what)
             }
             (old, Some(new)) if old != Some(new) => {
-                self.vote(trace, now, change.step, (term, new), follower)?;
+                self.vote(trace, now, change.step, (term, new), follower)
             }
-            _ => {}
+            _ => Ok(()),
         }
-        if now.role == Role::Leader && (change.old_role, change.old_term) != (now.role, term) {
-            self.check_victory(trace, now, change)?;
-        }
-        check_timer(trace, now, change, &timer)
     }
 
-    fn check_adoption(&mut self, now: &Current, change: &Change<'_>) -> Verdict {
-        self.higher_term.take_if(|_| now.term > change.old_term);
+    pub(super) fn check_adoption(&mut self, now: &Current, change: &Change<'_>) -> Verdict {
+        // A node that raises its term for an election of its own has adopted nothing.
+        let has_adopted = now.term > change.old_term && now.role == Role::Follower;
+        self.higher_term.take_if(|higher| has_adopted || now.term >= higher.term);
+        if has_adopted || change.is_first {
+            self.ignored_terms = 0;
+        }
         let Some(higher) = &mut self.higher_term else { return Ok(()) };
-        higher.ignored += u32::from(mem::take(&mut higher.is_repeated));
-        if higher.ignored <= IGNORED_TERMS_MAX {
+        self.ignored_terms += u32::from(mem::take(&mut higher.is_repeated));
+        if self.ignored_terms <= IGNORED_MAX {
             return Ok(());
         }
-        let (role, own) = (now.role.name(), now.term);
-        let what = format!("received term {}, but remained a {role} in term {own}.", higher.term);
+        let what = format!(
+            "received term {} as a {} in term {}, and did not adopt it.",
+            higher.term,
+            higher.own_role.name(),
+            higher.own_term
+        );
         Err(Breach { rule: Rule::AdoptTerm, what, cause: None, step: Some(higher.step) })
     }
 
-    fn check_victory(&self, trace: &Trace, now: &Current, change: &Change<'_>) -> Verdict {
+    /// A candidate that accepts a request is found by its reply. This finds one that refuses.
+    pub(super) fn check_yield(&mut self, now: &Current) -> Verdict {
+        self.rival.take_if(|rival| now.role != Role::Candidate || now.term != rival.term);
+        let Some(rival) = &mut self.rival else { return Ok(()) };
+        rival.ignored += u32::from(mem::take(&mut rival.is_repeated));
+        if rival.ignored <= IGNORED_MAX {
+            return Ok(());
+        }
+        let what = format!("heard from the leader of term {}, but remained a candidate.", now.term);
+        Err(Breach { rule: Rule::YieldToLeader, what, cause: None, step: Some(rival.step) })
+    }
+
+    pub(super) fn check_timer(
+        &mut self,
+        trace: &Trace,
+        now: &Current,
+        change: &Change<'_>,
+    ) -> Verdict {
+        let timer = mem::take(&mut self.timer);
+        if change.is_first { Ok(()) } else { check_reset(trace, now, change, &timer) }
+    }
+
+    pub(super) fn check_victory(
+        &self,
+        trace: &Trace,
+        now: &Current,
+        change: &Change<'_>,
+    ) -> Verdict {
+        let was_leader = (change.old_role, change.old_term) == (Role::Leader, now.term);
+        if change.is_first || now.role != Role::Leader || was_leader {
+            return Ok(());
+        }
         let (term, nodes) = (now.term, trace.nodes.len());
         let others = self.grants.range((term, 0)..=(term, NodeId::MAX)).filter(|it| it.1 != now.id);
         let votes = others.count() + usize::from(now.vote.is_none_or(|vote| vote == now.id));
@@ -276,7 +346,15 @@ impl Election {
     }
 }
 
-fn check_timer(trace: &Trace, now: &Current, change: &Change<'_>, timer: &Timer) -> Verdict {
+pub(super) fn check_term(now: &Current, change: &Change<'_>) -> Verdict {
+    if change.is_first || now.term >= change.old_term {
+        return Ok(());
+    }
+    let what = format!("went back from term {} to term {}.", change.old_term, now.term);
+    broken(Rule::TermGrows, None, what)
+}
+
+fn check_reset(trace: &Trace, now: &Current, change: &Change<'_>, timer: &Timer) -> Verdict {
     let request = timer.request.and_then(|step| trace.message(step));
     let (Some(request), Some(_)) = (request, timer.reset) else { return Ok(()) };
     let is_vote = matches!(request.body, Body::RequestVote { .. });

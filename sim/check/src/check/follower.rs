@@ -5,7 +5,7 @@ use crate::describe::entries;
 use crate::log::EntryId;
 use crate::rule::Rule;
 use crate::trace::{Body, Message, NodeId, Role, Trace};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The most terms that a search considers, so that a hostile trace cannot make it quadratic.
 const TERMS_MAX: usize = 16;
@@ -16,7 +16,8 @@ pub(super) struct Follower {
     leaders: BTreeMap<u64, Heard>,
     /// The entries that any request has named, by index and term.
     offers: BTreeMap<(u64, u64), Offer>,
-    snapshots: BTreeSet<EntryId>,
+    /// The snapshots that any request has had, by their last entries.
+    snapshots: BTreeMap<EntryId, SentSnapshot>,
     unanswered: BTreeMap<NodeId, Unanswered>,
     /// The step that received the latest request.
     pub latest_request: Option<usize>,
@@ -37,6 +38,13 @@ struct Offer {
     /// The highest term of a request that named it, and the step that received that request.
     term: u64,
     step: usize,
+}
+
+struct SentSnapshot {
+    /// The latest step that received it.
+    step: usize,
+    /// Whether all requests that had it were stale.
+    was_stale: bool,
 }
 
 /// The requests of one sender that have had no reply.
@@ -77,7 +85,9 @@ impl Follower {
                 }
             }
             Body::InstallSnapshot { last } => {
-                self.snapshots.insert(*last);
+                let was_stale = now.finds_stale(message)
+                    && self.snapshots.get(last).is_none_or(|earlier| earlier.was_stale);
+                self.snapshots.insert(*last, SentSnapshot { step, was_stale });
                 self.commit_limit = self.commit_limit.max(last.index);
             }
             // Some implementations also announce commits in other messages.
@@ -183,6 +193,57 @@ impl Follower {
         })
     }
 
+    /// Checks a new snapshot, and the entries that the node has kept after it.
+    pub(super) fn check_snapshot(
+        &self,
+        trace: &Trace,
+        now: &Current,
+        change: &Change<'_>,
+    ) -> Verdict {
+        let base = now.log.base();
+        if change.is_first || base == change.old_base {
+            return Ok(());
+        }
+        if !change.is_replaced {
+            let commit = self.commit_limit.max(now.commit).max(change.state.commit);
+            if trace.given.commit && base.index > commit {
+                let what =
+                    format!("took a snapshot up to {base}, but its commitIndex is {commit}.");
+                return broken(Rule::Snapshot, None, what);
+            }
+            return Ok(());
+        }
+        let sent = self.snapshots.get(&base);
+        let cause = sent.map(|sent| sent.step);
+        let is_appended = self.offers.contains_key(&(base.index, base.term));
+        if sent.is_none() && !is_appended {
+            // Some implementations send snapshots in messages that the trace does not show.
+            if !trace.given.snapshots && base.index > change.old_last.index {
+                return Ok(());
+            }
+            if trace.given.snapshots || base.index <= now.commit {
+                let what = format!(
+                    "has a snapshot up to {base}, which was neither in its log nor in any request."
+                );
+                return broken(Rule::Snapshot, None, what);
+            }
+        }
+        if sent.is_some_and(|sent| sent.was_stale) && !is_appended {
+            let what = format!("installed a snapshot up to {base} from a leader of a past term.");
+            return broken(Rule::RejectStale, cause, what);
+        }
+        if change.kept > base.index {
+            let kept = entries(base.index + 1, change.kept);
+            let what = format!(
+                "installed a snapshot up to {base} and kept {kept}, although its own entry {} had \
+                 another term.",
+                base.index
+            );
+            return broken(Rule::Snapshot, cause, what);
+        }
+        Ok(())
+    }
+
     /// Checks a change of the log, except for the entries that a leader has created itself.
     pub(super) fn change(&mut self, trace: &Trace, now: &Current, change: &Change<'_>) -> Verdict {
         let added = change.kept + 1..=now.log.last().index;
@@ -212,15 +273,6 @@ impl Follower {
         }
         if !trace.given.appends {
             return Ok(());
-        }
-        let is_sent =
-            self.snapshots.contains(&base) || self.offers.contains_key(&(base.index, base.term));
-        if change.is_replaced && trace.given.snapshots && !is_sent {
-            let what = format!(
-                "has a snapshot up to {base}, which was neither in its log nor in any \
-                request."
-            );
-            return broken(Rule::Append, None, what);
         }
         for (index, term) in added {
             if !(now.leads(term) || (was_leader && term == change.old_term)) {

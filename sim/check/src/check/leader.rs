@@ -15,12 +15,19 @@ pub(super) struct Leader {
     /// By term and follower.
     progress: BTreeMap<(u64, NodeId), Progress>,
     latest_success: Option<usize>,
+    latest_reply: Option<usize>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Progress {
     sent: u64,
     acknowledged: u64,
+}
+
+/// The highest index that the node may take to be committed without counting replicas.
+fn known_commit(now: &Current, follower: &Follower) -> u64 {
+    // A snapshot holds only committed entries, but a trace may leave out how it arrived.
+    follower.commit_limit.max(now.commit).max(now.log.base().index)
 }
 
 impl Leader {
@@ -32,6 +39,9 @@ impl Leader {
     }
 
     pub(super) fn receive(&mut self, step: usize, message: &Message) {
+        if matches!(message.body, Body::AppendEntriesReply { .. } | Body::InstallSnapshotReply) {
+            self.latest_reply = Some(step);
+        }
         let Body::AppendEntriesReply { success: true, match_index } = message.body else { return };
         let progress = self.progress.entry((message.answered_term(), message.from)).or_default();
         // A reply without an index may answer any request so far.
@@ -46,7 +56,7 @@ impl Leader {
     pub(super) fn check_request(&self, trace: &Trace, now: &Current, message: &Message) -> Verdict {
         let (term, name) = (message.term, message.name());
         let fail = |what| broken(Rule::RequestFields, None, what);
-        if !matches!(message.body, Body::AppendEntries { .. } | Body::InstallSnapshot { .. }) {
+        if !message.is_from_leader() {
             return Ok(());
         }
         if !self.terms.contains(&term) {
@@ -83,13 +93,11 @@ impl Leader {
         if now.role == Role::Leader {
             self.terms.insert(now.term);
         }
-        // A snapshot holds only committed entries, but a trace may leave out how it arrived.
-        let known = follower.commit_limit.max(now.commit).max(now.log.base().index);
+        let known = known_commit(now, follower);
         let commit = change.state.commit;
         if change.is_first {
             return Ok(());
         }
-        self.check_match_index(trace, now, change, known)?;
         if commit <= known || !trace.given.log {
             Ok(())
         } else if now.role == Role::Leader {
@@ -109,14 +117,18 @@ impl Leader {
         }
     }
 
-    /// A value that is too high cannot commit anything as long as it is at most `known`.
-    fn check_match_index(
+    /// A value that is too high cannot commit anything as long as its entry is committed.
+    pub(super) fn check_match_index(
         &self,
         trace: &Trace,
         now: &Current,
         change: &Change<'_>,
-        known: u64,
+        follower: &Follower,
     ) -> Verdict {
+        if change.is_first {
+            return Ok(());
+        }
+        let known = known_commit(now, follower);
         for &(node, index) in &change.state.match_index {
             let (term, acknowledged) = (now.term, self.acknowledged(now.term, node));
             if node != now.id && index > acknowledged.max(known) && trace.given.append_replies {
@@ -125,6 +137,23 @@ impl Leader {
                     only index {acknowledged} in term {term}."
                 );
                 return broken(Rule::MatchIndex, self.latest_success, what);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_next_index(
+        &self,
+        trace: &Trace,
+        now: &Current,
+        change: &Change<'_>,
+    ) -> Verdict {
+        let last = now.log.last().index;
+        for &(node, index) in &change.state.next_index {
+            if node != now.id && index > last + 1 && trace.given.log {
+                let what =
+                    format!("has nextIndex {index} for node {node}, but its log ends at {last}.");
+                return broken(Rule::NextIndex, self.latest_reply, what);
             }
         }
         Ok(())

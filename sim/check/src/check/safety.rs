@@ -24,13 +24,7 @@ pub(super) struct Safety {
 }
 
 impl Safety {
-    pub(super) fn change(&mut self, trace: &Trace, now: &Current, change: &Change<'_>) -> Verdict {
-        let leadership = self.check_leader(trace, now, change.step);
-        let matching = self.check_entries(trace, now, change);
-        leadership.and(matching).and(self.check_commits(trace, now, change))
-    }
-
-    fn check_leader(&mut self, trace: &Trace, now: &Current, step: usize) -> Verdict {
+    pub(super) fn check_leader(&mut self, trace: &Trace, now: &Current, step: usize) -> Verdict {
         if now.role != Role::Leader {
             return Ok(());
         }
@@ -52,13 +46,22 @@ impl Safety {
     }
 
     /// By induction, it is enough that equal IDs have equal commands and equal predecessors.
-    fn check_entries(&mut self, trace: &Trace, now: &Current, change: &Change<'_>) -> Verdict {
+    pub(super) fn check_entries(
+        &mut self,
+        trace: &Trace,
+        now: &Current,
+        change: &Change<'_>,
+    ) -> Verdict {
         for index in change.kept + 1..=now.log.last().index {
             let (Some(entry), Some(prev)) = (now.log.entry(index), now.log.term_at(index - 1))
             else {
                 continue;
             };
             let (id, hash) = (EntryId { term: entry.term, index }, entry.command.as_ref());
+            if entry.term < prev {
+                let what = format!("has {id} after an entry of the later term {prev}.");
+                return broken(Rule::LogMatching, None, what);
+            }
             let hash = hash.map(|command| command.hash);
             let first = *self.entries.entry(id).or_insert((prev, hash, change.step));
             let difference = match first {
@@ -73,7 +76,12 @@ impl Safety {
         Ok(())
     }
 
-    fn check_commits(&mut self, trace: &Trace, now: &Current, change: &Change<'_>) -> Verdict {
+    pub(super) fn check_commits(
+        &mut self,
+        trace: &Trace,
+        now: &Current,
+        change: &Change<'_>,
+    ) -> Verdict {
         let base = now.log.base().index;
         let commit = change.state.commit.clamp(base, now.log.last().index);
         let compared = self.compared.entry(now.id).or_default();

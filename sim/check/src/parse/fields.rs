@@ -12,6 +12,12 @@ const NUMBER_MAX: i64 = 1 << 53;
 /// The most characters of a trace's own text that are shown.
 const LABEL_CHARS_MAX: usize = 24;
 
+/// The fields of the format, and those of Figure 2 that it has no use for.
+const KNOWN: &str = "node event time at term currentTerm role votedFor commitIndex log firstIndex \
+    matchIndex nextIndex from to type index command lastLogIndex lastLogTerm voteGranted preVote \
+    requestTerm prevLogIndex prevLogTerm entries leaderCommit success lastIncludedIndex \
+    lastIncludedTerm leaderId candidateId";
+
 /// A JSON object whose keys are matched loosely, so that a program can print its own structs.
 #[derive(Clone, Copy)]
 pub(super) struct Fields<'a> {
@@ -24,6 +30,13 @@ pub(super) struct Fields<'a> {
 fn is_same_name(a: &str, b: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(u8::is_ascii_alphanumeric).map(|byte| byte.to_ascii_lowercase())
+    }
+    // Most names differ in their first letter, and this runs for each absent field of each line.
+    if let (Some(a), Some(b)) = (a.as_bytes().first(), b.as_bytes().first())
+        && a.is_ascii_alphabetic()
+        && !a.eq_ignore_ascii_case(b)
+    {
+        return false;
     }
     letters(a).eq(letters(b))
 }
@@ -82,7 +95,25 @@ impl<'a> Fields<'a> {
         read: impl FnOnce(&'a Value) -> Option<T>,
     ) -> Result<T> {
         let value = self.optional(name, expected, read)?;
-        value.ok_or_else(|| format!("expected the field `{name}`, with {expected}"))
+        value.ok_or_else(|| self.missing(name, expected))
+    }
+
+    /// The error for an absent field. It lists the line's unknown fields, since one of them is
+    /// usually the same field under another name.
+    pub(super) fn missing(self, name: &str, expected: &str) -> String {
+        let is_known = |key: &&String| KNOWN.split(' ').any(|known| is_same_name(key, known));
+        let unknown = self.object.keys().filter(|key| !is_known(key)).take(6);
+        let unknown = Vec::from_iter(unknown.map(|key| format!("`{}`", label(key))));
+        let mut error = format!("expected the field `{name}`, with {expected}");
+        if !unknown.is_empty() {
+            error += &format!("; these fields of the line are unknown: {}", unknown.join(", "));
+        }
+        error
+    }
+
+    pub(super) fn time_ms(self) -> Option<f64> {
+        // A logging library may add a `time` of its own, as text.
+        self.get("time")?.as_f64().filter(|time| time.abs() <= NUMBER_MAX as f64)
     }
 
     pub(super) fn node(self, name: &str) -> Result<NodeId> {

@@ -2,7 +2,6 @@
 //! shrinks a failing run.
 
 mod batch;
-mod check;
 
 use crate::batch::{Batch, Until, quietly};
 use raft_kv_sim::options::Focus;
@@ -64,7 +63,7 @@ struct Args {
 
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|command| command == "check") {
-        return check::run(std::env::args_os().skip(2).collect());
+        return raft_kv_check::cli::run("raft-sim check", std::env::args_os().skip(2));
     }
     let args = match parse(std::env::args().skip(1)) {
         Ok(args) => args,

@@ -32,7 +32,6 @@ pub fn timeline(branches: &Branches, window: Window, selection: Option<Selection
         window,
         now: run.sim().now(),
         end: end(run),
-        counts_steps: false,
         lanes: lanes(branches, window, selection),
         arrows,
         omission,

@@ -60,8 +60,6 @@ pub struct Timeline {
     pub now: Instant,
     /// The latest time that the run has reached.
     pub end: Instant,
-    /// Whether the run has no clock, so that each second stands for one step.
-    pub counts_steps: bool,
     /// One lane per node.
     pub lanes: Vec<Lane>,
     /// The messages to draw. Those still in flight have the step [`IN_FLIGHT`].

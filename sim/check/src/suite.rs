@@ -1,0 +1,170 @@
+//! Checks each test in a program's output, and gives the whole a verdict.
+
+mod json;
+mod text;
+
+use crate::applied::Applied;
+use crate::parse::{ParseError, Reading};
+use crate::report::Report;
+use crate::trace::{Failure, Trace};
+use crate::{check, stall};
+use std::cmp::Reverse;
+use std::mem;
+
+/// The checked output of one or more tests.
+#[derive(Debug)]
+pub struct Suite {
+    /// The tests that have printed a trace, in order. There is at least one.
+    pub runs: Vec<Run>,
+    /// The failure of a test that has printed no trace.
+    pub untraced_failure: Option<Failure>,
+}
+
+/// One test's trace, and what the checker has found in it.
+#[derive(Debug)]
+pub struct Run {
+    /// The trace. It has at least one step.
+    pub trace: Trace,
+    /// The findings.
+    pub report: Report,
+}
+
+/// The result of a check. A later one is worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// No rule is broken, and the output shows no failed test. There may be remarks.
+    Ok,
+    /// No rule is broken, but a test has failed.
+    Failed,
+    /// A rule is broken.
+    Broken,
+}
+
+impl Verdict {
+    /// The verdict as the JSON report spells it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Failed => "failed",
+            Self::Broken => "broken",
+        }
+    }
+}
+
+/// [`Suite::check`] in slices, for a caller that must not block for seconds.
+pub struct Checking {
+    reading: Reading,
+    runs: Vec<Run>,
+}
+
+impl Checking {
+    /// How many lines one slice reads.
+    const SLICE_LINES: usize = 1_000;
+
+    /// Splits the files at their tests.
+    ///
+    /// # Errors
+    /// If there are too many files or tests, or if the files have different tests.
+    pub fn new(files: &[(&str, &str)]) -> Result<Self, ParseError> {
+        Ok(Self { reading: Reading::new(files)?, runs: Vec::new() })
+    }
+
+    /// Reads some more lines, and checks a test if they complete it. Returns the result after the
+    /// last line. `files` must be those that [`Self::new`] was given, or this may panic.
+    ///
+    /// # Errors
+    /// As for [`Suite::check`].
+    pub fn advance(
+        &mut self,
+        files: &[(&str, &str)],
+        allowed: &[&str],
+    ) -> Result<Option<Suite>, ParseError> {
+        let trace = self.reading.advance(files, Self::SLICE_LINES)?;
+        self.runs.extend(trace.map(|trace| Run::check(trace, allowed)));
+        if !self.reading.is_complete() {
+            return Ok(None);
+        }
+        if self.runs.is_empty() {
+            return Err(self.reading.no_trace(files));
+        }
+        let untraced_failure = self.reading.untraced_failure.take();
+        Ok(Some(Suite { runs: mem::take(&mut self.runs), untraced_failure }))
+    }
+
+    /// How many bytes of the files have not been read yet.
+    pub fn remaining_bytes(&self) -> usize {
+        self.reading.remaining_bytes()
+    }
+}
+
+impl Suite {
+    /// Reads and checks files, each given as its name and its text. The lines of one node must be
+    /// in order, also if they are spread over several files. Violations and remarks whose IDs are
+    /// in `allowed` are left out.
+    ///
+    /// # Errors
+    /// If a line of the trace is malformed, if there is no `state` line, or if the trace is over
+    /// one of the limits in docs/traces.md.
+    pub fn check(files: &[(&str, &str)], allowed: &[&str]) -> Result<Self, ParseError> {
+        let mut checking = Checking::new(files)?;
+        loop {
+            if let Some(suite) = checking.advance(files, allowed)? {
+                return Ok(suite);
+            }
+        }
+    }
+
+    /// The worst verdict of any test.
+    pub fn verdict(&self) -> Verdict {
+        let least = if self.untraced_failure.is_some() { Verdict::Failed } else { Verdict::Ok };
+        self.runs.iter().map(Run::verdict).fold(least, Verdict::max)
+    }
+
+    /// The position in `runs` of the test to look at first: the first of those with the worst
+    /// verdict. Among these, a failure and then a remark take precedence.
+    pub fn leading(&self) -> usize {
+        let urgency = |position: &usize| {
+            let run = &self.runs[*position];
+            let has_failed = run.trace.test.failure.is_some();
+            (run.verdict(), has_failed, !run.report.remarks.is_empty(), Reverse(*position))
+        };
+        (0..self.runs.len()).max_by_key(urgency).unwrap_or(0)
+    }
+}
+
+impl Run {
+    fn check(trace: Trace, allowed: &[&str]) -> Self {
+        let applied = Applied::of(&trace);
+        let (mut violations, skipped) = check::check(&trace, &applied);
+        let (remarks, stall) = stall::explain(&trace, &applied, allowed);
+        let mut notes = trace.notes.clone();
+        for silenced in violations.extract_if(.., |found| allowed.contains(&found.rule.id())) {
+            let line = trace.line(silenced.step);
+            notes.push(format!("{} is broken at {line}, but allowed.", silenced.rule.id()));
+        }
+        if stall.is_none() && !trace.test.has_passed {
+            notes.extend(stall::silence_notes(&trace));
+        }
+        if stall.is_some() && !trace.given.real_order {
+            notes.push(
+                "Missing heartbeats were not looked for, because the order between the nodes is \
+                 unknown. Print to one file, or add `time` to each line."
+                    .to_owned(),
+            );
+        } else if stall.is_some() && !trace.given.time {
+            notes.push("With `time` in each line, gaps and delays would show too.".to_owned());
+        }
+        Self { report: Report { violations, remarks, stall, skipped, notes }, trace }
+    }
+
+    /// The verdict on this test.
+    pub fn verdict(&self) -> Verdict {
+        if !self.report.violations.is_empty() {
+            Verdict::Broken
+        } else if self.trace.test.failure.is_some() {
+            Verdict::Failed
+        } else {
+            Verdict::Ok
+        }
+    }
+}

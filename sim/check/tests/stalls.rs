@@ -1,0 +1,363 @@
+//! Each cause of a stall, beside the nearest run that is nobody's fault.
+
+mod script;
+
+use raft_kv_check::{Cause, Verdict};
+
+const FAIL: &str = "--- FAIL: TestAgreement (10.00s)\n";
+
+/// Builds a script. Every line gets the current time, unless the clock is off.
+struct Cluster {
+    script: String,
+    now_ms: Option<u64>,
+}
+
+impl Cluster {
+    /// Three followers in term 1, each with one entry of that term.
+    fn new(has_clock: bool) -> Self {
+        let mut cluster = Self { script: String::new(), now_ms: has_clock.then_some(0) };
+        for node in 1..=3 {
+            cluster.add(&format!(r#"{node} state 1 follower "log":[1],"commitIndex":0"#));
+        }
+        cluster
+    }
+
+    /// Node 1 has won term 2.
+    fn with_leader(has_clock: bool) -> Self {
+        let mut cluster = Self::new(has_clock);
+        cluster.add(r#"1 state 2 candidate "votedFor":1"#);
+        for voter in [2, 3] {
+            cluster.request_vote(1, voter, 2, true);
+        }
+        cluster.add("1 state 2 leader");
+        cluster
+    }
+
+    fn add(&mut self, line: &str) {
+        let separator = if line.contains('"') { "," } else { " " };
+        let time = self.now_ms.map(|now_ms| format!("{separator}\"time\":{now_ms}"));
+        self.script += &format!("{line}{}\n", time.unwrap_or_default());
+    }
+
+    fn wait(&mut self, duration_ms: u64) {
+        self.now_ms = self.now_ms.map(|now_ms| now_ms + duration_ms);
+    }
+
+    fn deliver(&mut self, from: u16, to: u16, message: &str) {
+        self.add(&format!("{from} send {to} {message}"));
+        self.add(&format!("{to} recv {from} {message}"));
+    }
+
+    fn request_vote(&mut self, candidate: u16, voter: u16, term: u64, is_granted: bool) {
+        let request = format!(r#"RequestVote {term} "lastLogIndex":1,"lastLogTerm":1"#);
+        self.deliver(candidate, voter, &request);
+        let vote = if is_granted { candidate.to_string() } else { "null".to_owned() };
+        self.add(&format!(r#"{voter} state {term} follower "votedFor":{vote}"#));
+        let reply = format!(r#"RequestVoteReply {term} "voteGranted":{is_granted}"#);
+        self.deliver(voter, candidate, &reply);
+    }
+
+    /// Node 1 sends a request. The follower logs `state`, and acknowledges an index or refuses.
+    fn append(&mut self, follower: u16, fields: &str, state: &str, acknowledged: Option<u64>) {
+        self.deliver(1, follower, &format!("AppendEntries 2 {fields}"));
+        self.add(&format!("{follower} state 2 follower {state}"));
+        let result = match acknowledged {
+            Some(index) => format!(r#""success":true,"matchIndex":{index}"#),
+            None => r#""success":false"#.to_owned(),
+        };
+        self.deliver(follower, 1, &format!("AppendEntriesReply 2 {result}"));
+        self.add("1 state 2 leader");
+    }
+
+    /// Repeats something at the interval of heartbeats.
+    fn repeat(&mut self, times: usize, round: impl Fn(&mut Self)) {
+        for _ in 0..times {
+            self.wait(100);
+            round(self);
+        }
+    }
+
+    fn heartbeat(&mut self, follower: u16) {
+        self.append(follower, AFTER_1, "", Some(1));
+    }
+
+    /// Node 1 appends entry 2, and node 2 stores it.
+    fn replicate(&mut self) {
+        self.add(&format!("1 state 2 leader {TWO_ENTRIES}"));
+        self.append(2, &format!(r#"{AFTER_1},"entries":[2]"#), TWO_ENTRIES, Some(2));
+    }
+
+    /// Node 2 times out, and deposes node 1.
+    fn depose(&mut self) {
+        self.add(r#"2 state 3 candidate "votedFor":2"#);
+        self.request_vote(2, 1, 3, true);
+    }
+
+    #[track_caller]
+    fn assert_cause(&self, ending: &str, expected: Option<Cause>) -> String {
+        let suite = script::check(&format!("{}{ending}", self.script));
+        let report = &suite.runs[0].report;
+        let text = suite.text();
+        assert_eq!(report.violations, [], "{text}");
+        assert_eq!(report.remarks.first().map(|remark| remark.cause), expected, "{text}");
+        text
+    }
+}
+
+const AFTER_1: &str = r#""prevLogIndex":1,"prevLogTerm":1"#;
+const AFTER_2: &str = r#""prevLogIndex":2,"prevLogTerm":2"#;
+const TWO_ENTRIES: &str = r#""log":[1,{"term":2,"command":"x"}]"#;
+
+/// Runs a test with `time` in the trace, and without.
+fn with_and_without_clock(test: impl Fn(bool)) {
+    [true, false].into_iter().for_each(test);
+}
+
+#[test]
+fn refused_vote_is_remarked_on_unless_the_voter_has_a_reason() {
+    let mut cluster = Cluster::new(false);
+    for term in 2..5 {
+        cluster.add(&format!(r#"1 state {term} candidate "votedFor":1"#));
+        cluster.request_vote(1, 2, term, false);
+    }
+    let text = cluster.assert_cause("", Some(Cause::VoteRefused));
+    assert!(text.contains("both logs end at entry 1 of term 1"), "{text}");
+    assert!(text.contains("3 new terms and no leader in any"), "{text}");
+
+    let longer_log = r#"2 state 1 follower "log":[1,1]"#;
+    // One refusal is enough only if the test has failed.
+    let once = String::from_iter(cluster.script.split_inclusive('\n').take(9));
+    let once = Cluster { script: once, now_ms: None };
+    once.assert_cause(FAIL, Some(Cause::VoteRefused));
+    once.assert_cause("--- PASS: TestAgreement", None);
+
+    cluster.script = cluster.script.replace(r#"2 state 1 follower "log":[1]"#, longer_log);
+    cluster.assert_cause(FAIL, None);
+}
+
+#[test]
+fn voter_that_has_a_leader_may_refuse_without_adopting_the_term() {
+    let mut cluster = Cluster::with_leader(false);
+    for term in 3..9 {
+        cluster.heartbeat(2);
+        cluster.add(&format!("1 send 3 AppendEntries 2 {AFTER_1}"));
+        cluster.add(&format!(r#"3 state {term} candidate "votedFor":3"#));
+        let request = format!(r#"RequestVote {term} "lastLogIndex":1,"lastLogTerm":1"#);
+        cluster.add(&format!("3 send 1 {request}"));
+        cluster.deliver(3, 2, &request);
+        cluster.add("2 state 2 follower");
+        cluster.deliver(2, 3, r#"RequestVoteReply 2 "voteGranted":false"#);
+    }
+    cluster.assert_cause(FAIL, None);
+}
+
+#[test]
+fn candidate_that_does_not_use_its_majority_or_asks_one_peer_at_a_time_is_named() {
+    let mut uncounted = Cluster::new(false);
+    let mut serial = Cluster::new(false);
+    for term in 2..6 {
+        let candidate = format!(r#"1 state {term} candidate "votedFor":1"#);
+        let lost = format!(r#"1 send 3 RequestVote {term} "lastLogIndex":1,"lastLogTerm":1"#);
+        for cluster in [&mut uncounted, &mut serial] {
+            cluster.add(&candidate);
+            cluster.add(&lost);
+        }
+        uncounted.request_vote(1, 2, term, true);
+    }
+    uncounted.assert_cause("", Some(Cause::VotesNotCounted));
+    serial.assert_cause("", Some(Cause::WaitsForPeer));
+}
+
+#[test]
+fn split_votes_are_remarked_on_only_when_they_keep_happening() {
+    for (terms, expected) in [(3, None), (7, Some(Cause::SplitVotes))] {
+        let mut cluster = Cluster::new(false);
+        for term in 2..2 + terms {
+            let request = format!(r#"RequestVote {term} "lastLogIndex":1,"lastLogTerm":1"#);
+            for node in [1, 2] {
+                cluster.add(&format!(r#"{node} state {term} candidate "votedFor":{node}"#));
+                cluster.add(&format!("{node} send 3 {request}"));
+            }
+            for (from, to) in [(1, 2), (2, 1)] {
+                cluster.deliver(from, to, &request);
+                cluster.deliver(
+                    to,
+                    from,
+                    &format!(r#"RequestVoteReply {term} "voteGranted":false"#),
+                );
+            }
+        }
+        cluster.assert_cause(FAIL, expected);
+    }
+}
+
+#[test]
+fn refusal_of_a_matching_request_blames_the_follower_and_of_another_the_leader() {
+    with_and_without_clock(|has_clock| {
+        let mut cluster = Cluster::with_leader(has_clock);
+        cluster.repeat(6, |cluster| cluster.append(2, AFTER_1, "", None));
+        cluster.assert_cause("", Some(Cause::AppendRefused));
+
+        let mut cluster = Cluster::with_leader(has_clock);
+        cluster.add(&format!("1 state 2 leader {TWO_ENTRIES}"));
+        cluster.repeat(6, |cluster| cluster.append(2, AFTER_2, "", None));
+        cluster.assert_cause("", Some(Cause::NextIndexStuck));
+    });
+}
+
+#[test]
+fn leader_repeats_a_request_rightly_while_the_refusals_are_lost() {
+    let mut cluster = Cluster::with_leader(true);
+    cluster.add(&format!("1 state 2 leader {TWO_ENTRIES}"));
+    cluster.repeat(50, |cluster| {
+        cluster.deliver(1, 2, &format!("AppendEntries 2 {AFTER_2}"));
+        cluster.add(r#"2 send 1 AppendEntriesReply 2 "success":false"#);
+    });
+    cluster.assert_cause(FAIL, None);
+}
+
+#[test]
+fn leader_that_resends_acknowledged_entries_or_sends_none_is_named() {
+    let mut cluster = Cluster::with_leader(false);
+    let request = r#""prevLogIndex":0,"entries":[1]"#;
+    cluster.repeat(6, |cluster| cluster.append(2, request, "", Some(1)));
+    assert!(cluster.assert_cause("", Some(Cause::NextIndexStuck)).contains("has acknowledged"));
+
+    let mut cluster = Cluster::with_leader(false);
+    cluster.add(&format!("1 state 2 leader {TWO_ENTRIES}"));
+    cluster.repeat(6, |cluster| cluster.heartbeat(2));
+    assert!(cluster.assert_cause("", Some(Cause::NextIndexStuck)).contains("lacks entry 2"));
+}
+
+#[test]
+fn entry_on_a_majority_must_be_committed_but_only_in_its_own_term() {
+    with_and_without_clock(|has_clock| {
+        let mut cluster = Cluster::with_leader(has_clock);
+        cluster.repeat(6, |cluster| cluster.heartbeat(2));
+        assert!(cluster.assert_cause(FAIL, None).contains("only together with a new one"));
+
+        cluster.replicate();
+        cluster.repeat(6, |cluster| cluster.append(2, AFTER_2, "", Some(2)));
+        cluster.assert_cause("", Some(Cause::NotCommitted));
+        cluster.assert_cause(r#"1 state 2 leader "commitIndex":2"#, None);
+    });
+}
+
+#[test]
+fn commit_index_must_reach_the_followers_and_then_their_state_machines() {
+    let announcing = format!(r#"{AFTER_2},"leaderCommit":2"#);
+    for (request, state, expected) in [
+        (AFTER_2, "", Cause::CommitNotShared),
+        (&announcing, "", Cause::CommitNotShared),
+        (&announcing, r#""commitIndex":2"#, Cause::NotApplied),
+    ] {
+        let mut cluster = Cluster::with_leader(true);
+        cluster.replicate();
+        cluster.add(r#"1 state 2 leader "commitIndex":2"#);
+        cluster.add(r#"1 apply "index":2,"command":"x""#);
+        cluster.repeat(6, |cluster| cluster.append(2, request, state, Some(2)));
+        cluster.assert_cause("", Some(expected));
+        if expected == Cause::NotApplied {
+            cluster.assert_cause(r#"2 apply "index":2,"command":"x""#, None);
+        }
+    }
+}
+
+#[test]
+fn election_under_a_live_leader_is_put_down_to_the_network_the_leader_or_the_follower() {
+    with_and_without_clock(|has_clock| {
+        let steady = || {
+            let mut cluster = Cluster::with_leader(has_clock);
+            cluster.repeat(4, |cluster| [2, 3].into_iter().for_each(|to| cluster.heartbeat(to)));
+            cluster
+        };
+        let mut lost = steady();
+        lost.repeat(3, |cluster| cluster.add(&format!("1 send 2 AppendEntries 2 {AFTER_1}")));
+        lost.depose();
+        lost.assert_cause(FAIL, None);
+
+        let mut killed = steady();
+        killed.wait(400);
+        killed.add(r#"2 state 3 candidate "votedFor":2"#);
+        killed.assert_cause(FAIL, None);
+
+        let mut impatient = steady();
+        impatient.wait(20);
+        impatient.depose();
+        impatient.assert_cause(FAIL, Some(Cause::NeedlessElection));
+
+        let mut waiting = steady();
+        waiting.add(&format!("1 send 3 AppendEntries 2 {AFTER_1}"));
+        waiting.wait(400);
+        waiting.depose();
+        waiting.assert_cause(FAIL, Some(Cause::WaitsForPeer));
+
+        let mut idle = Cluster::with_leader(has_clock);
+        [2, 3].into_iter().for_each(|to| idle.heartbeat(to));
+        idle.wait(400);
+        idle.depose();
+        idle.assert_cause(FAIL, Some(Cause::NoHeartbeats));
+    });
+}
+
+#[test]
+fn leader_may_wait_for_a_peer_before_it_sends_that_peer_more() {
+    let mut cluster = Cluster::with_leader(true);
+    cluster.repeat(4, |cluster| cluster.heartbeat(3));
+    cluster.add(&format!("1 send 2 AppendEntries 2 {AFTER_1}"));
+    cluster.heartbeat(2);
+    cluster.repeat(4, |cluster| cluster.heartbeat(3));
+    let mut answered = Cluster { script: cluster.script.clone(), ..cluster };
+    cluster.depose();
+    cluster.assert_cause(FAIL, None);
+
+    // The reply arrives just before the follower's timer fires.
+    answered.add(r#"1 recv 2 AppendEntriesReply 2 "success":true,"matchIndex":1"#);
+    answered.depose();
+    answered.assert_cause(FAIL, None);
+}
+
+#[test]
+fn timer_events_show_at_once_that_heartbeats_do_not_reset_the_timer() {
+    for (is_reset, expected) in [(false, Some(Cause::NeedlessElection)), (true, None)] {
+        let mut cluster = Cluster::with_leader(false);
+        cluster.add("3 timer");
+        cluster.repeat(4, |cluster| {
+            if is_reset {
+                cluster.add("2 timer");
+            }
+            cluster.heartbeat(2);
+        });
+        cluster.add("2 timer");
+        cluster.depose();
+        cluster.assert_cause("", expected);
+        cluster.assert_cause(FAIL, expected.or(Some(Cause::NoHeartbeats)));
+    }
+}
+
+#[test]
+fn node_that_receives_but_never_answers_is_blamed_and_one_that_may_be_dead_is_only_named() {
+    with_and_without_clock(|has_clock| {
+        let request = format!("AppendEntries 2 {AFTER_1}");
+        let mut cluster = Cluster::with_leader(has_clock);
+        cluster.repeat(6, |cluster| cluster.deliver(1, 2, &request));
+        cluster.assert_cause("", Some(Cause::SilentNode));
+
+        let mut cluster = Cluster::with_leader(has_clock);
+        cluster.repeat(30, |cluster| cluster.add(&format!("1 send 2 {request}")));
+        assert!(cluster.assert_cause(FAIL, None).contains("Node 2 is silent after line 8"));
+    });
+}
+
+#[test]
+fn failed_test_without_a_cause_is_not_ok_and_leads_to_its_last_progress() {
+    let mut cluster = Cluster::with_leader(true);
+    cluster.replicate();
+    cluster.add(r#"1 state 2 leader "commitIndex":2"#);
+    let line = cluster.script.lines().count();
+    cluster.repeat(2, |cluster| cluster.add(&format!("1 send 3 AppendEntries 2 {AFTER_1}")));
+    let suite = script::check(&(cluster.script + FAIL));
+    let run = &suite.runs[0];
+    assert_eq!(suite.verdict(), Verdict::Failed);
+    assert_eq!(run.report.lead().map(|step| run.trace.steps[step].line), Some(line));
+}
