@@ -47,7 +47,7 @@ class Chart:
         store.start(0)
         self.run, self.cluster = run, Kubernetes(run, store)
         self.worker = Worker(self.cluster, NAMESPACE)
-        self.release, self.minio = unpack("*-linux-*.tar.gz", run.dir), Minio(run, ADDRESS)
+        self.release, self.minio = unpack("raft-kv-*-linux-*.tar.gz", run.dir), Minio(run, ADDRESS)
         values = self.release / CHART / "values.yaml"
         for old, new in ONE_WORKER.items():
             assert old in values.read_text(), f"values.yaml no longer has {old!r}"

@@ -46,7 +46,7 @@ def allowed_calls(file, unit):
 class Deploy:
     def __init__(self, run, _store):
         self.run, self.network, self.image = run, Network(run), Image(run)
-        self.release, self.tree = unpack("*-linux-*.tar.gz", run.dir), directory(run.dir / "tree")
+        self.release, self.tree = unpack("raft-kv-*-linux-*.tar.gz", run.dir), directory(run.dir / "tree")
         self.cli = self.release / "bin/raft-cli"
         self.minio, self.recipient = Minio(run, BRIDGE), create_identity(run.dir / "identity")
 
@@ -59,6 +59,11 @@ class Deploy:
     def check_checksums_cover_every_artifact(self):
         folder = artifact("SHA256SUMS").parent
         same(len(output("sha256sum", "--check", "SHA256SUMS", cwd=folder).splitlines()), len(os.listdir(folder)) - 1)
+
+    def check_checker_accepts_the_example_beside_it(self):
+        checker, trace = unpack("raft-check-*.tar.gz", self.run.dir), self.run.dir / "trace.jsonl"
+        trace.write_text(output(sys.executable, "-B", checker / "examples/traces/figure2.py", "--seconds", "2"))
+        assert output(checker / "raft-check", trace).startswith("OK")
 
     def check_archive_runs_without_any_library_and_serves_the_page_of_the_page_archive(self):
         node = Container(self.network, "bare", "900:900", {}, [

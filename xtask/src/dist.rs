@@ -20,6 +20,8 @@ Builds these files in target/archive, fully optimized:
                                    and examples/
   raft-kv-VERSION-page.tar.gz      the page, for any web server
   raft-kv-VERSION.html             the page as one file, which needs no server
+  raft-check-VERSION-OS-ARCH.tar.gz
+                                   the checker of traces, its guide and tracers
   raft-kv_VERSION-1_ARCH.deb       a Debian package with the systemd units
   raft-kv-VERSION-image-ARCH.tar   a container image, for `docker load`
   SHA256SUMS                       their checksums
@@ -33,6 +35,9 @@ and sha256sum or shasum. `cargo xtask compat deploy` installs and runs each file
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(crate) const BINARIES: [&str; 2] = ["raft-kv", "raft-cli"];
+
+/// The checker of traces. Its users need no node, so it has an archive of its own.
+const CHECKER: &str = "raft-check";
 
 /// Copied as they are.
 const CONTENTS: [&str; 11] = [
@@ -78,6 +83,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         (format!("raft-kv-{VERSION}-{OS}-{ARCH}"), format!("raft-kv-{VERSION}-page"));
     copy_all(stage, &out.join(&binaries))?;
     pack(&binaries, &out)?;
+    pack_checker(stage, &out)?;
     copy_all(Path::new(web::DIST), &out.join(&page))?;
     let single_file = out.join(&page).join(web::SINGLE_FILE);
     let released = out.join(format!("raft-kv-{VERSION}.html"));
@@ -105,8 +111,9 @@ pub(crate) fn output_dir() -> Result<PathBuf> {
 /// On Linux it is linked statically with glibc. The alternative, musl, compares memory byte by
 /// byte, and the store does little else than compare keys.
 pub(crate) fn build_binary(name: &str) -> Result<PathBuf> {
-    let mut command = cargo(["rustc", "--release", "--locked", "--package=raft-kv"]);
-    command.args(["--bin", name]);
+    let package = if name == CHECKER { "raft-kv-check" } else { "raft-kv" };
+    let mut command = cargo(["rustc", "--release", "--locked"]);
+    command.args(["--package", package, "--bin", name]);
     if OS == "linux" {
         command.args(["--", "-C", "target-feature=+crt-static"]);
     }
@@ -133,6 +140,19 @@ fn stage_files(stage: &Path) -> Result {
         write(&stage.join("licenses/glibc/NOTICE"), GLIBC_NOTICE)?;
     }
     Ok(())
+}
+
+fn pack_checker(stage: &Path, out: &Path) -> Result {
+    let name = format!("{CHECKER}-{VERSION}-{OS}-{ARCH}");
+    let root = out.join(&name);
+    copy(&build_binary(CHECKER)?, &root.join(CHECKER))?;
+    for file in ["docs/traces.md", "LICENSE-APACHE", "LICENSE-MIT"] {
+        copy(&stage.join(file), &root.join(file))?;
+    }
+    for dir in ["examples/traces", "licenses"] {
+        copy_all(&stage.join(dir), &root.join(dir))?;
+    }
+    pack(&name, out)
 }
 
 /// Replaces the directory `name` in `out` with `NAME.tar.gz`.
