@@ -2,6 +2,7 @@
 
 use crate::view::narration;
 use crate::view::scene::Scene;
+use raft_kv_core::id::NodeId;
 
 /// The minimum time for which a text stays during playback, so that it can be read.
 const HOLD_MS: f64 = 1_400.0;
@@ -10,12 +11,22 @@ const HOLD_MS: f64 = 1_400.0;
 pub(super) struct Headline {
     text: String,
     changed_at_ms: f64,
+    /// The leader that the stage showed at the latest update.
+    leader: Option<NodeId>,
     /// The ID of the newest event that was announced.
     announced_event: u64,
     announced_at_ms: f64,
 }
 
 impl Headline {
+    /// Takes note of the leader on the stage. A held text about an election or an earlier leader
+    /// would contradict a new one, so the next text replaces it at once.
+    pub(super) fn set_leader(&mut self, leader: Option<NodeId>) {
+        if std::mem::replace(&mut self.leader, leader) != leader {
+            self.changed_at_ms = f64::NEG_INFINITY;
+        }
+    }
+
     /// Offers a new text and returns the one to show. `is_immediate` skips the hold time.
     pub(super) fn update(&mut self, text: String, now_ms: f64, is_immediate: bool) -> &str {
         // A count that lagged behind would contradict the stage.
@@ -64,5 +75,15 @@ mod tests {
         assert_eq!(headline.update("Committed.".into(), 20.0, false), "Stored on 2 of 5.");
         assert_eq!(headline.update("Committed.".into(), HOLD_MS, false), "Committed.");
         assert_eq!(headline.update("No leader.".into(), HOLD_MS, true), "No leader.");
+    }
+
+    #[test]
+    fn sentence_about_a_candidate_is_not_held_beside_a_leader() {
+        let mut headline = Headline::default();
+        headline.update("Node 1 is a candidate.".into(), 0.0, true);
+        headline.set_leader(Some(NodeId(1)));
+        assert_eq!(headline.update("Node 1 leads.".into(), 10.0, false), "Node 1 leads.");
+        headline.set_leader(Some(NodeId(1)));
+        assert_eq!(headline.update("Committed.".into(), 20.0, false), "Node 1 leads.");
     }
 }

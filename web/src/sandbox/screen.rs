@@ -176,6 +176,7 @@ impl Screen {
         self.regions.banner.show(render::checks::banner(banner.as_ref()))?;
         let (now_ms, is_input) = (dom::now_ms(), cause == Cause::Input);
         let element = self.find("#headline")?;
+        self.headline.set_leader(scene.leader().map(|leader| leader.id));
         let text = self.headline.update(narration::headline(scene), now_ms, is_input);
         dom::set_text(&element, &narration::bind_numbers(text));
         if self.timeline.is_dragging() {
