@@ -6,6 +6,7 @@
 use super::client::{self, Client, Task};
 use super::past;
 use crate::cluster::model::format;
+use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::{self, Goal, Header, Selection, Step, Writer};
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
@@ -17,6 +18,7 @@ use raft_kv_core::store::txn::{Compare, Delete, Op, Relation, Target, Txn, TxnRe
 use raft_kv_display::history::{Warnings, revisions};
 use raft_kv_display::value::{Value, diff};
 use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many keys the preview of a delete lists.
 const PREVIEW_KEYS_MAX: usize = 100;
@@ -49,6 +51,8 @@ pub(super) struct Plan {
     pub warnings: Warnings,
     /// How the value changes, if there is only one key.
     pub diff: Option<diff::Rows>,
+    /// The beginning of the value that each listed key gets back. Secrets are masked.
+    restored_values: BTreeMap<Bytes, String>,
     pub writer: Writer,
     /// The keys that the writer has skipped.
     pub skipped: plan::Preview,
@@ -78,6 +82,10 @@ impl Order {
 }
 
 impl Plan {
+    pub(super) fn restored_value(&self, key: &Bytes) -> Option<&String> {
+        self.restored_values.get(key)
+    }
+
     /// The file for `raft-cli undo --resume`.
     pub(super) fn file(&self) -> String {
         let lines = [json!(self.header)]
@@ -212,7 +220,13 @@ async fn preview_plan(client: Client, selection: Selection) -> Result<Preview, E
         }
         _ => None,
     };
+    let listed =
+        BTreeSet::from_iter(preview.groups().flat_map(|(.., rows)| rows).map(|row| &row.key));
+    let restored_values = (steps.iter().filter(|step| listed.contains(&step.key)))
+        .filter_map(|step| Some((step.key.clone(), Value::of(step.old.as_ref()?).preview())))
+        .collect();
     Ok(Preview::Plan(Box::new(Plan {
+        restored_values,
         header: Header { format: Header::FORMAT, cluster, title, steps: steps.len() as u64 },
         warnings,
         writer: Writer::new(limits, Default::default()),

@@ -41,11 +41,14 @@ pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialo
 
 fn scope(order: &Order) -> String {
     let filter = if let Order::Plan(it) = order { &it.filter } else { &Filter::default() };
+    // A plan looks at all of these keys, but writes only those that have changed.
+    let subject =
+        if matches!(order, Order::Plan(_)) { "Only the changed keys" } else { "All keys" };
     let keys = match (order.keys(), &filter.namespace) {
         (KeyRange::Key(key), _) => escape::label(key),
         (_, Some(name)) => format!("The namespace {} and its objects", escape::label(name)),
-        (keys, _) if keys.start().is_empty() => "All keys that you may read".to_owned(),
-        (keys, _) => format!("All keys that start with {}", escape::label(keys.start())),
+        (keys, _) if keys.start().is_empty() => format!("{subject}, among those that you may read"),
+        (keys, _) => format!("{subject} that start with {}", escape::label(keys.start())),
     };
     let is_narrowed = Filter { namespace: None, ..filter.clone() } != Filter::default();
     if is_narrowed { keys + ", as far as the filter shows their changes" } else { keys }
@@ -90,7 +93,11 @@ fn preview(preview: &Preview, bulk: &Bulk, model: &Model) -> Vec<VNode> {
                 rows.extend(steps.iter().map(|step| {
                     let remark = step.skip.map(|reason| reason.to_string());
                     let remark = remark.unwrap_or_else(|| widgets::last_change(step, model.clock));
-                    row(action.name(), &step.key, &remark)
+                    // The preview keeps no values, and a single change has a diff.
+                    let is_shown = step.skip.is_none() && plan.diff.is_none();
+                    let value = plan.restored_value(&step.key).filter(|_| is_shown);
+                    let value = value.map(|value| text("span", "restored", &format!("= {value}")));
+                    row(action.name(), &step.key, &remark).children(value)
                 }));
                 rows.extend(rest(count, steps.len()));
             }

@@ -21,7 +21,8 @@ const IF_DENIED: &str = "you may not read this prefix.";
 pub(super) fn render(model: &Model, buttons: &mut Buttons) -> VNode {
     let Location { prefix, at, .. } = &model.location;
     let name = match prefix.last() {
-        None => "All keys".to_owned(),
+        None if at.is_some() => "Changes since then".to_owned(),
+        None => "Size and activity".to_owned(),
         Some(b'/') => escape::label(prefix),
         Some(_) => escape::label(prefix) + "…",
     };
