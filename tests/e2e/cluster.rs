@@ -64,19 +64,19 @@ fn logs_show_a_write_and_a_node_that_falls_behind_and_catches_up(page: &Page) {
     let follower = leader % 3 + 1;
     open(page, &cluster, leader, "");
     assert_eq!(cluster.cli(["set", "app/color", "blue"]).code, 0);
-    (1..=3).for_each(|id| browser.wait_for(&entry(id, "color=…; on disk, committed"), TIMEOUT));
+    (1..=3).for_each(|id| browser.wait_for(&entry(id, "set color; on disk, committed"), TIMEOUT));
     browser.set_viewport((390, 844));
     browser.wait_for_paint();
     assert!(page.bottom("#cluster-logs") <= 844.0, "the logs are below the fold");
 
     cluster.kill(follower);
     assert_eq!(cluster.cli(["delete", "app/color"]).code, 0);
-    browser.wait_for(&entry(leader, "−color; on disk, committed"), TIMEOUT);
-    browser.wait_for(&entry(follower, "color=…; on disk, not known"), TIMEOUT);
-    assert_eq!(page.count(&entry(follower, "−color")), 0);
+    browser.wait_for(&entry(leader, "delete color; on disk, committed"), TIMEOUT);
+    browser.wait_for(&entry(follower, "set color; on disk, not known"), TIMEOUT);
+    assert_eq!(page.count(&entry(follower, "delete color")), 0);
     page.assert_accessible("the log of a dead node");
     cluster.start_node(follower);
-    browser.wait_for(&entry(follower, "−color; on disk, committed, applied"), TIMEOUT);
+    browser.wait_for(&entry(follower, "delete color; on disk, committed, applied"), TIMEOUT);
     leave(page);
 }
 
@@ -130,7 +130,7 @@ fn console_works_over_tls_through_one_port(page: &Page) {
     browser.open(&ui.lines.wait_for("the address", |line| line.starts_with("http://")));
     wait_for_health(page, "Healthy", "good");
     assert_eq!(browser.script("return location.search"), "", "a shared link must lack the key");
-    browser.wait_for(&entry(3, "key=…"), TIMEOUT);
+    browser.wait_for(&entry(3, "set key"), TIMEOUT);
     browser.click("#nodes [data-node='3'] a");
     browser.wait_for_text("#node-details", "expires in", TIMEOUT);
     browser.wait_for_text(".chart:nth-child(3)", "Keys, node 3", TIMEOUT);
@@ -173,7 +173,7 @@ fn console_works_over_tls_through_one_port(page: &Page) {
     page.assert_accessible("the checks");
     browser.click("nav [href='#cluster'].button");
     for id in [1, 2] {
-        browser.wait_for(&entry(id, "color=…"), TIMEOUT);
+        browser.wait_for(&entry(id, "set color"), TIMEOUT);
         browser.wait_for(&entry(id, "(hidden)"), TIMEOUT);
     }
     assert_eq!(page.count("#logs [title*=payroll]"), 0);

@@ -15,6 +15,7 @@ pub mod format;
 pub mod history;
 pub mod incidents;
 pub mod load;
+pub mod log_tail;
 pub mod logs;
 pub mod replay;
 pub mod roles;

@@ -182,6 +182,12 @@ fn commit_index_shows_a_dead_nodes_writes_but_not_the_jump_after_a_start() {
 }
 
 #[test]
+fn ticks_of_a_lease_are_no_writes_while_a_node_is_missing() {
+    let samples = (1..).zip([0, 2, 5, 6]).map(|(at, commit)| sample(at, 0, commit));
+    assert!(series(vec![(0, samples.collect())]).iter().all(|load| load.writes == 0.0));
+}
+
+#[test]
 fn reads_of_a_dead_leader_are_missing_until_it_is_known_to_be_down() {
     let mut history = History::default();
     for (node, events) in (2..).zip(failover_events()) {

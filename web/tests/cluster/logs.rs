@@ -78,7 +78,7 @@ impl Viewer {
 fn nodes_are_asked_only_after_a_change() {
     let mut viewer = Viewer::new("6000000-set-x-1");
     assert_eq!([4, 5, 9, 10].map(|second| viewer.tick(second)), [3, 0, 3, 0]);
-    assert_eq!(viewer.third_row(), "no-op x=…");
+    assert_eq!(viewer.third_row(), "no-op set x");
     assert_eq!(logs::remark(&viewer.sampler), "");
 }
 
@@ -89,11 +89,11 @@ fn dead_node_keeps_what_it_was_seen_or_is_known_to_store_and_then_catches_up() {
     let (mut early, mut late) = (Viewer::new(commands), Viewer::new(commands));
     early.tick(4);
     early.tick(11);
-    assert_eq!(early.third_row(), "[no-op] [x=…]");
+    assert_eq!(early.third_row(), "[no-op] [set x]");
     late.tick(11);
-    assert_eq!(late.third_row(), "[no-op] [x=…] ? ? ? ? ? ?");
+    assert_eq!(late.third_row(), "[no-op] [set x] ? ? ? ? ? ?");
     late.tick(16);
-    assert_eq!(late.third_row(), "no-op x=… y=…");
+    assert_eq!(late.third_row(), "no-op set x set y");
 }
 
 #[test]
@@ -104,4 +104,23 @@ fn busy_cluster_is_sampled_once_per_second() {
     assert_eq!([4, 25, 30, 35, 40, 50].map(|second| viewer.tick(second)), [3, 2, 0, 0, 0, 2]);
     assert_eq!(logs::remark(&viewer.sampler), "A sample of 20 entries/s");
     assert_eq!(viewer.third_row(), "←1");
+}
+
+#[test]
+fn upkeep_of_a_lease_is_folded_also_if_the_page_opens_late() {
+    let commands = "5000000-set-x-1~6000000-lock-A";
+    let mut early = Viewer::new(commands);
+    let mut late = Viewer::new(commands);
+    for second in 4..=20 {
+        early.tick(second);
+    }
+    for _ in 0..20 {
+        late.tick(20);
+    }
+    let row = early.third_row();
+    let count = row.trim_end_matches(']').rsplit_once("leases ×").map(|(_, count)| count);
+    let folded = count.and_then(|count| count.parse::<u64>().ok());
+    assert!(row.contains("set x") && folded > Some(LogExcerpt::ENTRIES_MAX), "{row}");
+    assert_eq!(late.third_row(), row);
+    assert_eq!(late.tick(20), 0);
 }

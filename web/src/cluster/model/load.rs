@@ -18,6 +18,10 @@ const SECONDS_KEPT: Duration = Duration::from_secs(600);
 /// The shortest window that is shown by the minute if its seconds are gone.
 const MINUTES_WINDOW_MIN: Duration = Duration::from_secs(120);
 
+/// How many entries a leader may append in one second without a client. It appends a tick twice a
+/// second while a lease exists, so one sample can have three.
+const OWN_ENTRIES_PER_SECOND_MAX: f64 = 3.0;
+
 /// Whose load is wanted.
 pub struct Scope<'a> {
     /// The members.
@@ -93,10 +97,12 @@ pub fn series(history: &History, window: Window, scope: &Scope) -> Vec<Load> {
     for index in 1..series.len() {
         let (before, load) = (series[index - 1].commit_index, &mut series[index]);
         if let Some((before, after)) = before.zip(load.commit_index)
-            && load.samples < members.len()
+            && load.missing.is_some()
         {
-            let commits = after.saturating_sub(before) as f64;
-            load.writes = load.writes.max(commits / (step_us / SECOND_US) as f64);
+            let commits = after.saturating_sub(before) as f64 / (step_us / SECOND_US) as f64;
+            if commits > load.writes + OWN_ENTRIES_PER_SECOND_MAX {
+                load.writes = commits;
+            }
         }
     }
     // The first interval precedes the window, and only supplies a commit index.

@@ -5,6 +5,7 @@
 //! two replies. A round starts only if a status report shows a change, so an idle cluster gets no
 //! requests, and a busy one gets one per node and second.
 
+use super::log_tail::LogTail;
 use raft_kv_core::health::{ClusterState, Fault};
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::request::{LogExcerpt, Request, Status};
@@ -33,9 +34,13 @@ pub struct LogSampler {
     pub excerpts: BTreeMap<NodeId, LogExcerpt>,
     /// The growth in entries per second, if it is too fast to follow.
     pub busy_rate: Option<f64>,
+    /// The latest entries of the most advanced log, also those before its excerpt.
+    pub tail: LogTail,
     round: Round,
     /// The nodes that owe a response.
     awaited: BTreeSet<NodeId>,
+    /// The one among them that was asked for earlier entries of the tail.
+    asked_for_earlier: Option<NodeId>,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +90,12 @@ impl LogSampler {
                     positions.clear();
                 }
             }
+        } else if let Some(first) = self.tail.wanted().filter(|_| self.awaited.is_empty())
+            && let Some(node) = state.leader
+            && send(node, Request::LogExcerpt { first })
+        {
+            self.awaited.insert(node);
+            self.asked_for_earlier = Some(node);
         }
         self.round = Round { started_ms: now_ms, last_index, positions, received: BTreeMap::new() };
     }
@@ -92,7 +103,9 @@ impl LogSampler {
     /// Takes a node's response, or `None` if it has failed or its connection has closed. Returns
     /// whether that has completed the round.
     pub fn add(&mut self, node: NodeId, excerpt: Option<LogExcerpt>) -> bool {
+        let is_earlier = self.asked_for_earlier.take_if(|asked| *asked == node).is_some();
         match excerpt {
+            Some(excerpt) if is_earlier => self.tail.prepend(&excerpt),
             Some(excerpt) => drop(self.round.received.insert(node, excerpt)),
             None => self.round.positions.clear(),
         }
@@ -106,6 +119,15 @@ impl LogSampler {
     fn publish(&mut self) {
         if !self.round.received.is_empty() {
             self.last_index = self.round.last_index;
+            let last = |excerpt: &&LogExcerpt| {
+                (
+                    excerpt.entries.last().map(|entry| (entry.term, entry.index)),
+                    excerpt.commit_index,
+                )
+            };
+            if let Some(most_advanced) = self.round.received.values().max_by_key(last) {
+                self.tail.extend(most_advanced);
+            }
             self.excerpts.append(&mut self.round.received);
         }
     }
