@@ -31,6 +31,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -46,7 +47,8 @@ type TraceState struct {
 	CommitIndex int
 
 	// Log is your slice of entries, which have the fields Term and Command. FirstIndex is the index
-	// of Log[0]: 0 with a dummy entry, 1 without, and more after a snapshot.
+	// that your RPCs use for Log[0]: 0 with a dummy entry, usually 1 without, and more after a
+	// snapshot.
 	Log        interface{}
 	FirstIndex int
 
@@ -121,6 +123,10 @@ type traceHeldReply struct {
 
 // The latest tracer of each node. A restart silences the earlier one, whose goroutines may run on.
 var tracers sync.Map
+
+// traceIndexShift is 1 if the first real entry has index 0. The labs' tests count from 1, so such a
+// Raft adds 1 to each index in an ApplyMsg, which the trace has to subtract again.
+var traceIndexShift int64
 
 // startTrace begins the node's trace, and returns the peers to use in place of those that Make was
 // given. It also replaces the channel that applyCh points to, so call it before you copy that.
@@ -274,6 +280,14 @@ func (t *tracer) writeState(stack traceStack) {
 	}
 	if state.Log != nil {
 		fields["commitIndex"] = state.CommitIndex
+		log := reflect.ValueOf(state.Log)
+		if log.Kind() != reflect.Slice {
+			panic("trace: Log in traceState must be the slice of your entries")
+		}
+		// A log with a dummy entry is never empty.
+		if state.FirstIndex == 0 && (log.Len() == 0 || state.CommitIndex < 0) {
+			atomic.StoreInt64(&traceIndexShift, 1)
+		}
 	}
 	summary := fmt.Sprint(fields)
 	isLogChanged := state.Log != nil && t.addLog(fields, state)
@@ -540,13 +554,18 @@ func (t *tracer) interceptApplies(variable reflect.Value) {
 	service := reflect.ValueOf(variable.Interface())
 	raft := reflect.MakeChan(reflect.ChanOf(reflect.BothDir, variable.Type().Elem()), 0)
 	variable.Set(raft)
+	// In some years' labs, a snapshot on the channel is only an offer, which may be out of date.
+	offersSnapshots := reflect.ValueOf(t.rf).MethodByName("CondInstallSnapshot").IsValid()
 	go func() {
 		for message, isOpen := raft.Recv(); isOpen; message, isOpen = raft.Recv() {
+			shift := atomic.LoadInt64(&traceIndexShift)
 			if valid := traceField(message, "snapshotvalid"); valid.IsValid() && valid.Bool() {
-				index := traceNumber(traceField(message, "snapshotindex"))
-				t.event("apply-snapshot", traceFields{"index": index})
+				if !offersSnapshots {
+					index := traceNumber(traceField(message, "snapshotindex")) - shift
+					t.event("apply-snapshot", traceFields{"index": index})
+				}
 			} else if valid := traceField(message, "commandvalid"); !valid.IsValid() || valid.Bool() {
-				index := traceNumber(traceField(message, "commandindex"))
+				index := traceNumber(traceField(message, "commandindex")) - shift
 				t.event("apply", traceFields{"index": index, "command": traceCommand(message)})
 			}
 			service.Send(message)

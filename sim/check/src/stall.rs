@@ -28,6 +28,9 @@ use crate::trace::{Event, Message, NodeId, Role, State, Trace};
 use findings::Findings;
 use std::collections::BTreeMap;
 
+/// A call to a node that is cut off fails within this time. In labrpc, it takes up to 7 s.
+const CALL_MS_MAX: f64 = 8_000.0;
+
 /// What a node has logged so far.
 #[derive(Default)]
 struct Node {

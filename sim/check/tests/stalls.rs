@@ -230,6 +230,35 @@ fn leader_that_resends_acknowledged_entries_or_sends_none_is_named() {
 }
 
 #[test]
+fn leader_may_send_only_heartbeats_until_its_call_with_entries_has_failed() {
+    let mut cluster = Cluster::with_leader(true);
+    cluster.add(&format!("1 state 2 leader {TWO_ENTRIES}"));
+    cluster.add(&format!(r#"1 send 2 AppendEntries 2 {AFTER_1},"entries":[2]"#));
+    cluster.repeat(60, |cluster| cluster.heartbeat(2));
+    cluster.assert_cause(FAIL, None);
+    cluster.repeat(30, |cluster| cluster.heartbeat(2));
+    cluster.assert_cause(FAIL, Some(Cause::NextIndexStuck));
+}
+
+#[test]
+fn leader_that_is_cut_off_may_be_silent_until_its_calls_have_failed() {
+    for (rounds, expected) in [(30, None), (90, Some(Cause::SilentNode))] {
+        let mut cluster = Cluster::with_leader(true);
+        for follower in [2, 3] {
+            cluster.add(&format!("1 send {follower} AppendEntries 2 {AFTER_1}"));
+        }
+        cluster.repeat(rounds, |cluster| {
+            cluster.add("2 timer");
+            cluster.add("3 timer");
+        });
+        for node in 1..=3 {
+            cluster.add(&format!("{node} crash"));
+        }
+        cluster.assert_cause(FAIL, expected);
+    }
+}
+
+#[test]
 fn entry_on_a_majority_must_be_committed_but_only_in_its_own_term() {
     with_and_without_clock(|has_clock| {
         let mut cluster = Cluster::with_leader(has_clock);

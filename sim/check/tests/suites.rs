@@ -60,6 +60,15 @@ fn lab_prints_its_title_after_the_starts_and_its_message_after_the_result() {
 }
 
 #[test]
+fn event_may_interrupt_a_line_of_the_lab() {
+    let event = script::expand("1 timer");
+    let suite =
+        check(&format!("\nRUN\n  ... Passed --{event} 3.0\nRUN\nFatal: {event}no leader\n"));
+    let failures = Vec::from_iter(results(&suite).into_iter().map(|(_, failure)| failure));
+    assert_eq!(failures, [None, Some("Fatal: no leader")]);
+}
+
+#[test]
 fn threads_of_an_earlier_test_do_not_join_the_next_one() {
     let late = script::expand("7 state 9 leader");
     let suite = check(&format!("=== RUN   TestA\nRUN\n=== RUN   TestB\n{late}RUN\n{late}"));
@@ -90,6 +99,11 @@ fn failure_is_quoted_in_the_words_of_each_framework() {
         ),
         ("java.lang.AssertionError: no leader", "java.lang.AssertionError: no leader"),
         ("FAIL", "FAIL"),
+        ("\x1b[31m--- FAIL: TestA (1s)\x1b[0m", "--- FAIL: TestA (1s)"),
+        ("a.py::test_a \x1b[1;31mFAILED\x1b[0m", "a.py::test_a FAILED"),
+        ("=== 1 failed in 0.1s ===", "=== 1 failed in 0.1s ==="),
+        ("[INFO] BUILD FAILURE", "[INFO] BUILD FAILURE"),
+        ("signal: killed", "signal: killed"),
     ] {
         assert_eq!(results(&check(&format!("\nRUN\n{ending}\n")))[0].1, Some(expected));
     }

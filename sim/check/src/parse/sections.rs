@@ -6,6 +6,7 @@
 use super::fields::printable;
 use super::{EVENTS, ParseError, event_names};
 use crate::trace::{Failure, Test};
+use std::borrow::Cow;
 use std::mem;
 use std::ops::Range;
 
@@ -25,6 +26,9 @@ const ERROR_PREFIXES: [&str; 8] = [
     "java.lang.AssertionError",
     "org.opentest4j.",
 ];
+
+/// What is left of a lab's fatal error if its message has been pushed to the next line.
+const BARE_FATAL: &str = "Fatal:";
 
 /// The lines of one test in one file.
 #[derive(Default)]
@@ -152,7 +156,14 @@ impl<'a> Splitter<'a> {
         let mut offset = 0;
         for line in text.split_inclusive('\n') {
             match event_names(line).find(|name| EVENTS.contains(name)) {
-                Some(event) => splitter.event(offset, event),
+                Some(event) => {
+                    splitter.event(offset, event);
+                    // The labs print these lines in two parts, so an event can land between them.
+                    let before = line.split('{').next().unwrap_or_default().trim_end();
+                    if before == BARE_FATAL || before.trim_start().starts_with("... Passed") {
+                        splitter.other_line(offset, before);
+                    }
+                }
                 None => splitter.other_line(offset, line.trim_end()),
             }
             offset += line.len();
@@ -208,8 +219,9 @@ impl<'a> Splitter<'a> {
         }
     }
 
-    fn other_line(&mut self, offset: usize, line: &'a str) {
+    fn other_line(&mut self, offset: usize, original: &'a str) {
         let number = self.current.lines.end;
+        let line = &*without_colours(original);
         let trimmed = line.trim_start();
         self.continue_error(line);
         if let Some(name) = line.strip_prefix("=== RUN ") {
@@ -238,10 +250,10 @@ impl<'a> Splitter<'a> {
                 self.continuation = continuation;
             }
         } else if is_go_test_message(line) {
-            self.test_message = Some((number, trimmed));
+            self.test_message = Some((number, original.trim_start()));
         }
         if !trimmed.is_empty() {
-            self.previous = Some((number, trimmed));
+            self.previous = Some((number, original.trim_start()));
         }
     }
 
@@ -250,7 +262,8 @@ impl<'a> Splitter<'a> {
     }
 
     fn failure(&self, line: usize, message: &str) -> Failure {
-        Failure { file: self.current.file, line, message: printable(message, MESSAGE_CHARS_MAX) }
+        let message = printable(&without_colours(message), MESSAGE_CHARS_MAX);
+        Failure { file: self.current.file, line, message }
     }
 
     fn fail(&mut self, detail: Detail, line: usize, message: &str) {
@@ -295,6 +308,17 @@ impl<'a> Splitter<'a> {
     }
 }
 
+/// Removes the escape sequences with which a program colours its output, such as `ESC[31m`.
+fn without_colours(line: &str) -> Cow<'_, str> {
+    const INTRODUCER: &str = "\x1b[";
+    let Some((first, rest)) = line.split_once(INTRODUCER) else { return Cow::Borrowed(line) };
+    let mut plain = first.to_owned();
+    for part in rest.split(INTRODUCER) {
+        plain += part.split_once(|end: char| end.is_ascii_alphabetic()).unwrap_or_default().1;
+    }
+    Cow::Owned(plain)
+}
+
 fn is_pass(line: &str) -> bool {
     line.starts_with("--- PASS: ")
         || line.starts_with("... Passed")
@@ -311,8 +335,17 @@ fn is_failed_result(line: &str) -> bool {
 }
 
 fn is_failed_summary(line: &str) -> bool {
-    let prefixes = ["FAIL\t", "FAIL: ", "exit status ", "test result: FAILED", "FAILED ("];
-    matches!(line, "FAIL" | "FAILED" | "FAILURES!!!")
+    let prefixes = [
+        "FAIL\t",
+        "FAIL: ",
+        "exit status ",
+        "*** Test killed",
+        "test result: FAILED",
+        "FAILED (",
+        "BUILD FAILED",
+    ];
+    matches!(line, "FAIL" | "FAILED" | "FAILURES!!!" | "signal: killed" | "[INFO] BUILD FAILURE")
+        || (line.starts_with("==") && line.contains(" failed") && line.contains(" in "))
         || prefixes.iter().any(|prefix| line.starts_with(prefix))
         || (line.starts_with("FAIL ") && line.ends_with('s') && line.contains('.'))
         || (line.starts_with("FAILED ") && line.contains("::"))
@@ -320,7 +353,8 @@ fn is_failed_summary(line: &str) -> bool {
 
 /// If the line reports an error, returns whether a later line completes it.
 fn error(line: &str) -> Option<Option<Continuation>> {
-    if line.starts_with("Traceback (most recent call last)")
+    if line == BARE_FATAL
+        || line.starts_with("Traceback (most recent call last)")
         || (line.starts_with("thread '") && line.contains(" panicked at "))
     {
         Some(Some(Continuation::Message))

@@ -2,11 +2,11 @@
 
 use super::findings::{Findings, Needs, Observation};
 use super::waits::Waits;
-use super::{Action, Moment, Nodes};
+use super::{Action, CALL_MS_MAX, Moment, Nodes};
 use crate::applied::Applied;
 use crate::cause::Cause;
 use crate::describe::duration;
-use crate::trace::{Body, Event, NodeId, Trace};
+use crate::trace::{Body, Event, NodeId, Role, Trace};
 use std::collections::BTreeMap;
 
 /// A live node prints something within this time, even if it is cut off, because it times out.
@@ -157,8 +157,11 @@ impl<'a> Liveness<'a> {
         for (id, &step) in &self.latest_activity {
             let is_up = nodes[id].latest_step.is_some()
                 || trace.steps[end + 1..].iter().any(|later| later.node == *id);
+            // A leader has no election timer. If it is cut off, it may wait for its calls to fail.
+            let is_leader = nodes[id].status.role == Role::Leader;
+            let silence_ms_max = if is_leader { CALL_MS_MAX } else { SILENCE_MS_MAX };
             if let Some(silence_ms) = trace.elapsed_ms(step, end).filter(|_| is_up)
-                && silence_ms >= SILENCE_MS_MAX
+                && silence_ms >= silence_ms_max
             {
                 let what = format!(
                     "Node {id} has not crashed, but does nothing in the last {} of the run. It is \

@@ -2,7 +2,7 @@
 
 use super::findings::{Findings, Needs, Observation};
 use super::waits::Waits;
-use super::{Action, Moment, Status};
+use super::{Action, CALL_MS_MAX, Moment, Status};
 use crate::cause::Cause;
 use crate::log::EntryId;
 use crate::trace::{Body, Event, Message, NodeId, Role};
@@ -48,9 +48,20 @@ struct Progress {
     refusals_received: usize,
     /// The latest reply, if the leader has sent no request since.
     fresh_reply: Option<usize>,
+    /// The step and the last index of the latest request that was not a heartbeat.
+    latest_entries: Option<(usize, u64)>,
 }
 
 impl Progress {
+    /// Whether the leader may still be waiting for the reply to a request with entries. Some send
+    /// entries one call at a time, and only heartbeats meanwhile.
+    fn may_await_entries(&self, moment: &Moment<'_>) -> bool {
+        self.latest_entries.is_some_and(|(step, last_index)| {
+            let waited_ms = moment.trace.elapsed_ms(step, moment.step);
+            last_index > self.acknowledged && waited_ms.is_none_or(|ms| ms < CALL_MS_MAX)
+        })
+    }
+
     /// Whether the leader has certainly received a refusal of a request with this `prevLogIndex`.
     /// A leader rightly ignores the late refusals of its earlier requests.
     fn knows_of_refusal(&self, prev_index: u64) -> bool {
@@ -270,6 +281,7 @@ impl Replication {
         let Status { commit, last_index, .. } = moment.node.status;
         let progress = self.progress.entry((leader, peer)).or_default();
         if !request.is_heartbeat() {
+            progress.latest_entries = Some((moment.step, request.last_index()));
             self.unsent.end(leader, peer);
         }
         let (index, is_snapshot) = match request.body {
@@ -326,7 +338,11 @@ impl Replication {
         // A leader may send only heartbeats while it prepares a snapshot.
         let sendable = moment.node.log.base().index..last_index;
         let is_behind = index == acknowledged && sendable.contains(&acknowledged);
-        if request.is_heartbeat() && !was_refused && is_behind {
+        if request.is_heartbeat()
+            && !was_refused
+            && is_behind
+            && !progress.may_await_entries(moment)
+        {
             self.unsent.round(moment, peer, acknowledged, findings, |step| {
                 let what = format!(
                     "Node {leader} sends node {peer} only heartbeats, although that node lacks \
