@@ -169,6 +169,18 @@ fn candidate_that_does_not_use_its_majority_or_asks_one_peer_at_a_time_is_named(
 }
 
 #[test]
+fn one_unused_majority_is_remarked_on_only_if_a_clock_rules_out_a_race_with_the_timer() {
+    for (has_clock, expected) in [(true, Some(Cause::VotesNotCounted)), (false, None)] {
+        let mut cluster = Cluster::new(has_clock);
+        cluster.add(r#"1 state 2 candidate "votedFor":1"#);
+        cluster.request_vote(1, 2, 2, true);
+        cluster.wait(200);
+        cluster.add(r#"1 state 3 candidate "votedFor":1"#);
+        cluster.assert_cause(FAIL, expected);
+    }
+}
+
+#[test]
 fn split_votes_are_remarked_on_only_when_they_keep_happening() {
     for (terms, expected) in [(3, None), (7, Some(Cause::SplitVotes))] {
         let mut cluster = Cluster::new(false);

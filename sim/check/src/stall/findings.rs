@@ -5,12 +5,15 @@ use crate::report::Remark;
 use crate::trace::Trace;
 use std::collections::BTreeMap;
 
-/// How often something must be observed before it is remarked on. In the stall of a test that has
-/// failed, once is always enough.
+/// How often something must be observed before it is remarked on.
 #[derive(Clone, Copy)]
 pub(super) enum Needs {
+    /// This often, or once in the stall of a test that has failed.
     Times(usize),
-    /// A busy machine or a correct design could explain it, however often it happens.
+    /// This often even in such a stall, because a race between threads could explain each occasion.
+    TimesInAnyCase(usize),
+    /// A busy machine or a correct design could explain it, however often it happens. It counts
+    /// only if the test has failed.
     FailedTest,
 }
 
@@ -71,6 +74,7 @@ impl<'a> Findings<'a> {
         evidence.count += 1;
         evidence.is_enough |= match needs {
             Needs::Times(times) => is_in_stall || evidence.count >= times,
+            Needs::TimesInAnyCase(times) => evidence.count >= times,
             Needs::FailedTest => has_failed && (is_in_stall || evidence.count >= 2),
         };
     }

@@ -224,7 +224,10 @@ impl Campaign {
             );
             let uncounted =
                 Observation { cause: Cause::VotesNotCounted, step: won, related: None, what };
-            findings.add(Needs::Times(3), uncounted);
+            // Without a clock, nothing tells that race from a mistake but its repetition.
+            let is_timed = trace.elapsed_ms(won, given_up).is_some();
+            let needs = if is_timed { Needs::Times(3) } else { Needs::TimesInAnyCase(3) };
+            findings.add(needs, uncounted);
         }
         let is_unasked = |peer: &&NodeId| **peer != candidate && !self.asked.contains(peer);
         if let Some(unasked) = trace.nodes.iter().find(is_unasked)
