@@ -5,7 +5,7 @@
 //! if a faulty leader has sent its snapshot to a majority.
 
 use crate::error::NodeError;
-use crate::storage::datadir::create_marker;
+use crate::storage::datadir::{create_marker, io_error, is_present};
 use crate::storage::layout::files;
 use std::path::Path;
 use tracing::error;
@@ -24,9 +24,9 @@ pub(crate) fn mark(dir: &Path) {
 /// Checks that `dir` is not marked.
 ///
 /// # Errors
-/// It is marked.
+/// It is marked, or cannot be read.
 pub(crate) fn check(dir: &Path) -> Result<(), NodeError> {
-    if files(dir).join(MARKER).is_file() {
+    if is_present(&files(dir).join(MARKER)).map_err(|error| io_error("read", dir, &error))? {
         return Err(NodeError::other(format!(
             "an earlier run found that this node's state differs from the majority's; {}",
             remedy(dir)

@@ -5,7 +5,9 @@
 
 use crate::error::NodeError;
 use crate::identity::{Identity, Origin, random};
-use crate::storage::datadir::{DataDir, create_marker, create_private, fill_with_zeros, io_error};
+use crate::storage::datadir::{
+    DataDir, create_marker, create_private, fill_with_zeros, io_error, is_present,
+};
 use crate::storage::layout::{self, SNAP, WAL};
 use crate::storage::name::own_files;
 use raft_kv_backup::Progress;
@@ -36,12 +38,17 @@ pub(crate) fn is_restored(path: &Path) -> bool {
     layout::member(path).join(RESTORED).exists()
 }
 
+/// Whether a restore into `path` has begun and not finished.
+pub(super) fn is_unfinished(path: &Path) -> io::Result<bool> {
+    is_present(&layout::files(path).join(MARKER))
+}
+
 /// Checks that no restore into `path` was interrupted.
 ///
 /// # Errors
-/// The directory is marked.
+/// The directory is marked, or cannot be read.
 pub(super) fn check_finished(path: &Path) -> Result<(), NodeError> {
-    if layout::files(path).join(MARKER).is_file() {
+    if is_unfinished(path).map_err(|error| io_error("read", path, &error))? {
         return Err(NodeError::other(format!(
             "a restore into data directory {} did not finish; run raft-kv restore again",
             path.display()

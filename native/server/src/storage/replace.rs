@@ -98,7 +98,7 @@ pub(crate) fn settle(path: &Path) -> Result<(), NodeError> {
 
 fn settle_locked(path: &Path) -> io::Result<()> {
     let (staging, staged) = (path.join(STAGING), member(&path.join(STAGING)));
-    let is_whole = is_present(&staged.join(IDENTITY))? && import::check_finished(&staging).is_ok();
+    let is_whole = is_present(&staged.join(IDENTITY))? && !import::is_unfinished(&staging)?;
     if is_whole && !is_present(&member(path))? {
         fs::rename(staged, member(path))?;
         sync_directory(path)?;

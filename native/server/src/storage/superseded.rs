@@ -4,7 +4,7 @@
 //! operator can decide what those writes are worth.
 
 use crate::error::NodeError;
-use crate::storage::datadir::create_marker;
+use crate::storage::datadir::{create_marker, io_error, is_present};
 use crate::storage::layout::member;
 use raft_kv_core::id::NodeId;
 use std::path::Path;
@@ -25,9 +25,9 @@ pub(crate) fn mark(dir: &Path, by: NodeId) -> NodeError {
 /// Checks that `dir` is not marked.
 ///
 /// # Errors
-/// It is marked.
+/// It is marked, or cannot be read.
 pub(crate) fn check(dir: &Path) -> Result<(), NodeError> {
-    if member(dir).join(MARKER).is_file() {
+    if is_present(&member(dir).join(MARKER)).map_err(|error| io_error("read", dir, &error))? {
         return Err(refusal(dir, "an earlier run found an older cluster"));
     }
     Ok(())
