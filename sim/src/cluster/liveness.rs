@@ -152,20 +152,27 @@ impl Sim {
     }
 
     /// Whether a removed node still takes itself for a voter, and has no pre-vote to hold it back.
+    /// Its removal need not be committed: a leader sends it nothing after appending that entry.
     fn is_disruptive(&self, index: usize) -> bool {
         let node = &self.nodes[index];
         let is_voter = |replica: &Replica| replica.raft().configuration().is_voter(node.id);
-        let mut configurations = self.checker.configurations();
+        let is_removed_in =
+            |replica: &Replica| !replica.raft().configuration().members.contains_key(&node.id);
         !self.options.extensions.pre_vote
             && node.replica().is_some_and(is_voter)
-            && configurations.all(|configuration| !configuration.members.contains_key(&node.id))
+            && self.most_up_to_date().is_some_and(is_removed_in)
+    }
+
+    /// The replica with the most up-to-date log, of those that have not failed permanently.
+    fn most_up_to_date(&self) -> Option<&Replica> {
+        let replicas = self.nodes.iter().filter(|node| !node.abandoned).filter_map(Node::replica);
+        replicas.max_by_key(|replica| replica.raft().log().last())
     }
 
     /// Returns how far the lowest commit index among members trails the most up-to-date log.
     fn lag(&self) -> u64 {
         let up = || self.nodes.iter().filter(|node| !node.abandoned);
-        let newest = up().filter_map(|node| node.replica()).max_by_key(|r| r.raft().log().last());
-        let Some(newest) = newest.map(Replica::raft) else { return 0 };
+        let Some(newest) = self.most_up_to_date().map(Replica::raft) else { return 0 };
         let members = &newest.configuration().members;
         let members = up().filter(|node| members.contains_key(&node.id));
         let commits = members.filter_map(|node| Some(node.replica()?.raft().commit_index()));
