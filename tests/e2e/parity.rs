@@ -19,7 +19,7 @@ pub(crate) const FULL: &[Scenario] = scenarios![next_900_seeds_match_native_runs
 const STEPS: u64 = 1_000;
 
 /// The number of seeds that one script plays. It must finish within WebDriver's script timeout.
-const BATCH: u64 = 50;
+const BATCH: u64 = 10;
 
 fn first_100_seeds_match_native_runs(page: &Page) {
     compare_seeds(page, 0..100);
