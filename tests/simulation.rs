@@ -212,6 +212,10 @@ fn a_leader_is_not_deposed_while_writes_saturate_its_links() {
         let faults = options.faults.as_mut().expect("a swarm has faults");
         (faults.phase_duration, faults.targeted) = (timeout * 1_000, TargetedFaults::default());
         options.has_upgrade = false;
+        // A node whose job stalls is also cut off.
+        let storage = options.storage.as_mut().expect("a swarm has storage");
+        storage.slow_job_ppm = 0;
+        storage.stalls_first_cold_read = false;
         let mut sim = Sim::with_commands(options, []);
         sim.run_until(Instant::default() + timeout * 100);
         assert_eq!(sim.violation(), None);

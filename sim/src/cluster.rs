@@ -100,6 +100,8 @@ pub struct Sim {
     fuzz_client: FuzzClient,
     targeted: Targeted,
     stalled_job: Option<StalledJob>,
+    /// Whether a follower's cold read has been stalled for being the first one.
+    has_stalled_cold_read: bool,
     triggers: Triggers,
     clocks: Clocks,
     coverage: Coverage,
@@ -189,6 +191,7 @@ impl Sim {
             fuzz_client: FuzzClient::new(seed, fuzz.unwrap_or_default()),
             targeted: Targeted::new(seed),
             stalled_job: None,
+            has_stalled_cold_read: false,
             workload,
             random: Random::new(seed, Purpose::Schedule),
             disk_random: Random::new(seed, Purpose::Disk),

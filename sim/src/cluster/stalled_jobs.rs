@@ -38,11 +38,21 @@ impl Sim {
     /// Draws when a job ends that a node has just started.
     pub(super) fn draw_end_of_job(&mut self, index: usize, job: &Job) -> Instant {
         let storage = self.options.storage.as_ref().filter(|_| !self.is_recovering);
-        let factor = if job.kind() == "load" { COLD_READ_FACTOR } else { 1 };
+        let node = self.nodes[index].id;
+        let is_cold_read = job.kind() == "load";
+        let factor = if is_cold_read { COLD_READ_FACTOR } else { 1 };
         let ppm = storage.map_or(0, |storage| storage.slow_job_ppm.saturating_mul(factor));
         let is_free = self.stalled_job.is_none_or(|stalled| stalled.ends_at < self.now);
-        if is_free && self.storage_random.chance(ppm) {
-            return self.stall_job(self.nodes[index].id);
+        // The first cold read of a follower stalls in every run with faults. Its values have low
+        // numbers, which the store from a leader's snapshot is likely to use for other values.
+        let is_first_cold_read = is_cold_read
+            && !self.has_stalled_cold_read
+            && storage.is_some_and(|storage| storage.stalls_first_cold_read)
+            && self.options.faults.is_some()
+            && self.leader_id().is_some_and(|leader| leader != node);
+        if is_free && (is_first_cold_read || self.storage_random.chance(ppm)) {
+            self.has_stalled_cold_read |= is_first_cold_read;
+            return self.stall_job(node);
         }
         let heartbeat = self.options.timing.heartbeat_interval;
         let longest = self.options.store().map_or(heartbeat, |store| store.job_max);

@@ -30,6 +30,8 @@ pub struct StorageOptions {
     pub checkpoint_failure_ppm: u32,
     /// Probability that a job, such as a read of cold values, takes several election timeouts.
     pub slow_job_ppm: u32,
+    /// Whether the first cold read of a follower takes that long in any case.
+    pub stalls_first_cold_read: bool,
     /// The events that happen until the faults end.
     pub events: Vec<StorageEvent>,
     /// The longest time between two of these events.
@@ -109,6 +111,7 @@ impl Options {
             checkpoint_max,
             checkpoint_failure_ppm: random.pick(&[0, 0, 100_000]),
             slow_job_ppm: random.pick(&[0, 0, 0, 30_000]),
+            stalls_first_cold_read: true,
             events,
             event_interval_max: timeout * random.pick(&[1, 3, 8]),
             has_repair_drill: random.chance(500_000),
