@@ -1,6 +1,6 @@
 //! Immutable files that consist of compressed, checksummed blocks.
 //!
-//! A block is only LZ4 data. Its length and its checksum are in the [`Block`] that refers to it,
+//! A block is only LZ4 data. Its length and its checksum are in the `Block` that refers to it,
 //! which is stored in a later block or in the file's *trailer*. A stale or misdirected sector
 //! therefore fails a checksum too, as in ZFS, and blocks can be copied into another file unchanged.
 //! The trailer's checksum has a salt, so a file of another data directory is not accepted.
