@@ -23,6 +23,5 @@ pub(crate) fn without_advisories() -> Result {
 }
 
 fn check(checks: &[&str]) -> Result {
-    tools::cargo_deny()?;
-    run::run(tools::tool("cargo-deny", ["check", "--hide-inclusion-graph"])?.args(checks))
+    run::run(tools::cargo_deny()?.args(["check", "--hide-inclusion-graph"]).args(checks))
 }

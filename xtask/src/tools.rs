@@ -13,7 +13,7 @@ const WASM_PACK_VERSION: &str = "0.15.1";
 /// The prebuilt package lags behind the source release. Both run the tests in the same way.
 const WASM_PACK_PACKAGE: &str = "wasm-pack=0.14.0";
 const CARGO_DEB_VERSION: &str = "3.8.0";
-const CARGO_DENY_VERSION: &str = "0.20.2";
+const CARGO_DENY_VERSION: &str = "0.19.0";
 const CARGO_FUZZ_VERSION: &str = "0.13.2";
 const CARGO_MUTANTS_VERSION: &str = "27.1.0";
 const MDBOOK_VERSION: &str = "0.5.2";
@@ -90,8 +90,9 @@ pub(crate) fn has_buildah() -> Result<bool> {
     Ok(on_path(Path::new("buildah")).is_some())
 }
 
-pub(crate) fn cargo_deny() -> Result {
-    cargo_tool("cargo-deny", "cargo-deny", CARGO_DENY_VERSION, &["--locked"])
+pub(crate) fn cargo_deny() -> Result<Command> {
+    let package = format!("cargo-deny={CARGO_DENY_VERSION}");
+    rust_program("CARGO_DENY", "cargo-deny", &package, CARGO_DENY_VERSION)
 }
 
 pub(crate) fn cargo_fuzz() -> Result {
