@@ -48,7 +48,7 @@ use raft_kv_core::raft::{Entry, HardState, Payload};
 use raft_kv_core::store::command::{self, Command, Condition};
 use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{Snapshot, Write};
+use raft_kv_core::wal::{DiskWrite, Snapshot};
 use raft_kv_testbed::sweep;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -68,7 +68,7 @@ const SEGMENT_BYTES: [u64; 3] = [384, 512, 1024];
 struct Run {
     name: String,
     segment_bytes: u64,
-    writes: Vec<Write>,
+    writes: Vec<DiskWrite>,
     recording: Recording,
 }
 
@@ -132,7 +132,7 @@ fn conflicts() -> Run {
 /// too small for that.
 fn saves() -> Run {
     let hard_state = Some(HardState { term: Term(1), vote: None });
-    let mut writes = vec![Write { hard_state, ..Write::default() }];
+    let mut writes = vec![DiskWrite { hard_state, ..DiskWrite::default() }];
     let mut state = Snapshot::default();
     state.store.set_value_limits(ValueLimits { inline_bytes_max: 0, ..ValueLimits::default() });
     for keys in ["a b c", "a b", "d", "a b d", "c", "a"] {
@@ -147,8 +147,8 @@ fn saves() -> Run {
         let entries =
             Vec::from_iter(keys.split(' ').map(set).chain([command::Write::Purge]).map(entry));
         entries.iter().for_each(|entry| state.apply(entry).expect("the command is valid"));
-        writes.push(Write { first, entries, ..Write::default() });
-        writes.push(Write { snapshot: Some(Box::new(state.clone())), ..Write::default() });
+        writes.push(DiskWrite { first, entries, ..DiskWrite::default() });
+        writes.push(DiskWrite { snapshot: Some(Box::new(state.clone())), ..DiskWrite::default() });
     }
     // With these choices, each snapshot completes before the next begins.
     Run::new("saves".to_owned(), writes, SEGMENT_BYTES[0], &[1; RUN_BYTES])
@@ -466,7 +466,7 @@ fn real_node_detects_every_harmful_bit_flip() {
 }
 
 impl Run {
-    fn new(name: String, writes: Vec<Write>, segment_bytes: u64, choices: &[u8]) -> Self {
+    fn new(name: String, writes: Vec<DiskWrite>, segment_bytes: u64, choices: &[u8]) -> Self {
         let tape = &mut Tape::new(choices);
         let recording = Recording::record(&Directory::default(), &writes, segment_bytes, tape);
         Self { name, segment_bytes, writes, recording }
@@ -493,7 +493,7 @@ impl Run {
 }
 
 /// Returns writes that diverge from the recorded run: a new term, new entries and a conflict.
-fn divergent_writes(state: &DurableState) -> Vec<Write> {
+fn divergent_writes(state: &DurableState) -> Vec<DiskWrite> {
     let HardState { term, .. } = state.hard_state;
     let (term, last) = (term.next(), last(state));
     let entry = |term, index: u64| Entry {
@@ -505,9 +505,9 @@ fn divergent_writes(state: &DurableState) -> Vec<Write> {
     let (first, entries) = (last.next(), vec![entry(term, 1), entry(term, 2)]);
     let conflict = vec![entry(term.next(), 3)];
     vec![
-        Write { hard_state, ..Write::default() },
-        Write { first, entries, ..Write::default() },
-        Write { first: first.next(), entries: conflict, ..Write::default() },
+        DiskWrite { hard_state, ..DiskWrite::default() },
+        DiskWrite { first, entries, ..DiskWrite::default() },
+        DiskWrite { first: first.next(), entries: conflict, ..DiskWrite::default() },
     ]
 }
 

@@ -57,7 +57,7 @@
 //!   sync 1 unreported            completes them without notifying the node
 //!   keep 1                       the node serves entries from its disk once they leave memory
 //!   read 1                       completes its oldest such read, which waits on a manual disk
-//!   damage 1                     overwrites its oldest retired segment with zeros
+//!   corruption 1                     overwrites its oldest retired segment with zeros
 //!   crash 1                      stops the node, which loses its memory and unsynced writes
 //!   configure 1                  sets `election_timeout=` and `read_lease_drift=` (default: off)
 //!                                for the node's next start

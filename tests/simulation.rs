@@ -53,7 +53,7 @@ fn seeds_run_the_shipped_configuration() {
     let is_shipped = |replica: &Replica| {
         let store = replica.store();
         replica.cluster_version() == CLUSTER_VERSION_MAX
-            && store.capacity().is_some()
+            && store.memory_limit().is_some()
             && store.disk_limit().is_some()
             && replica.undo_history().is_some()
     };

@@ -160,7 +160,7 @@ pub enum SnapshotWrite {
     Received(SnapshotMeta),
 }
 
-/// How stored state is damaged. The node must not run on it; start it with empty storage and a new
+/// How stored state is corrupt. The node must not run on it; start it with empty storage and a new
 /// [incarnation](crate::Config::incarnation) instead, and it catches up from the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

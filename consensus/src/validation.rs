@@ -35,7 +35,7 @@ impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Setting { name, requirement } => write!(f, "`{name}` must be {requirement}"),
-            Self::Storage(error) => write!(f, "the stored state is damaged: {error}"),
+            Self::Storage(error) => write!(f, "the stored state is corrupt: {error}"),
         }
     }
 }

@@ -114,7 +114,7 @@ fn reads_and_members_may_be_unlimited() {
 }
 
 #[test]
-fn damaged_state_is_refused() {
+fn corrupt_state_is_refused() {
     let error = |durable| Raft::restore(config(3), durable, NOW).err();
     assert_eq!(error(stored(5, &[1, 5], 2)), None);
     for (durable, expected) in [

@@ -16,7 +16,7 @@ use crate::id::{Incarnation, Index, Revision, Term};
 use crate::raft::{Configuration, Entry, Payload};
 use crate::store::changes::{ChangePage, ChangeQuery, Moment};
 use crate::store::command::{Command, Write};
-use crate::store::{Budget, Store};
+use crate::store::{Store, WorkBudget};
 use crate::time::{ClusterTime, UnixTime};
 use crate::wal::{ReplayError, Snapshot, command_of};
 use serde::{Deserialize, Serialize};
@@ -223,7 +223,7 @@ impl Replay {
                 if store.revision() >= self.revision_max =>
             {
                 let mut trial = store.clone();
-                // Damage leaves the revision as it is, and fails the entry itself.
+                // Corruption leaves the revision as it is, and fails the entry itself.
                 let _ = trial.try_apply(meta.last.index.next(), cluster_time, command);
                 trial.revision() > self.revision_max
             }
@@ -244,7 +244,9 @@ impl Replay {
     ///
     /// Those of [`Store::changes`].
     pub fn changes(&self, query: &ChangeQuery) -> Result<ChangePage, Error> {
-        Budget::unlimited(|budget| self.state.store.pinned_changes(self.oldest(), query, budget))
+        WorkBudget::unlimited(|budget| {
+            self.state.store.pinned_changes(self.oldest(), query, budget)
+        })
     }
 
     /// Keeps the store's memory dense. Call it after every few megabytes of entries.

@@ -25,7 +25,7 @@ const RATIO_MAX: u64 = 256;
 const COPY_BYTES: u64 = 256 << 10;
 
 /// A file that no longer changes. Reading may block, so it never happens on a node's main loop.
-pub trait Sealed {
+pub trait ReadAt {
     /// The length of the file in bytes.
     fn length(&self) -> u64;
 
@@ -34,7 +34,7 @@ pub trait Sealed {
     /// # Errors
     ///
     /// The file is too short or unreadable.
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged>;
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt>;
 
     /// Makes the next read of these bytes come from the device, if the system has a copy of them.
     fn uncache(&self, _range: Range<u64>) {}
@@ -43,20 +43,20 @@ pub trait Sealed {
     fn on_decompressed(&self, _bytes: u64) {}
 }
 
-impl Sealed for Bytes {
+impl ReadAt for Bytes {
     fn length(&self) -> u64 {
         self.len() as u64
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
         let rest = usize::try_from(offset).ok().and_then(|offset| self.get(offset..));
-        rest.and_then(|rest| rest.get(..bytes)).map(<[u8]>::to_vec).ok_or(Damaged)
+        rest.and_then(|rest| rest.get(..bytes)).map(<[u8]>::to_vec).ok_or(Corrupt)
     }
 }
 
 /// A file does not have the content that was written to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Damaged;
+pub struct Corrupt;
 
 /// A file cannot grow any further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,25 +82,25 @@ impl Block {
     }
 
     /// Reads, verifies and decompresses the block.
-    pub(crate) fn read(self, file: &dyn Sealed) -> Result<Vec<u8>, Damaged> {
+    pub(crate) fn read(self, file: &dyn ReadAt) -> Result<Vec<u8>, Corrupt> {
         let stored = self.verify(file)?;
         file.on_decompressed(self.raw_bytes.into());
-        lz4_flex::block::decompress(&stored, self.raw_bytes as usize).map_err(|_| Damaged)
+        lz4_flex::block::decompress(&stored, self.raw_bytes as usize).map_err(|_| Corrupt)
     }
 
     /// Reads and verifies the compressed bytes.
-    pub(crate) fn verify(self, file: &dyn Sealed) -> Result<Vec<u8>, Damaged> {
+    pub(crate) fn verify(self, file: &dyn ReadAt) -> Result<Vec<u8>, Corrupt> {
         let (bytes, raw_bytes) = (u64::from(self.bytes), u64::from(self.raw_bytes));
         if self.offset.saturating_add(bytes) > file.length() || raw_bytes > bytes * RATIO_MAX {
-            return Err(Damaged);
+            return Err(Corrupt);
         }
         let stored = file.read(self.offset, self.bytes as usize)?;
-        if crc32(0, &stored) == self.checksum { Ok(stored) } else { Err(Damaged) }
+        if crc32(0, &stored) == self.checksum { Ok(stored) } else { Err(Corrupt) }
     }
 
     /// Reads a block that holds one encoded value.
-    pub(crate) fn decode<T: DeserializeOwned>(self, file: &dyn Sealed) -> Result<T, Damaged> {
-        postcard::from_bytes(&self.read(file)?).map_err(|_| Damaged)
+    pub(crate) fn decode<T: DeserializeOwned>(self, file: &dyn ReadAt) -> Result<T, Corrupt> {
+        postcard::from_bytes(&self.read(file)?).map_err(|_| Corrupt)
     }
 }
 
@@ -147,13 +147,13 @@ impl<'a> BlockWriter<'a> {
     /// the part that was copied stays in the new file unused.
     pub(crate) fn copy(
         &mut self,
-        file: &dyn Sealed,
+        file: &dyn ReadAt,
         length: u64,
-    ) -> Result<Result<(), Damaged>, NoSpace> {
+    ) -> Result<Result<(), Corrupt>, NoSpace> {
         for offset in (0..length).step_by(COPY_BYTES as usize) {
             match file.read(offset, COPY_BYTES.min(length - offset) as usize) {
                 Ok(bytes) => self.append(&bytes)?,
-                Err(damaged) => return Ok(Err(damaged)),
+                Err(corrupt) => return Ok(Err(corrupt)),
             }
         }
         Ok(Ok(()))
@@ -176,14 +176,14 @@ impl<'a> BlockWriter<'a> {
 
 /// Reads the summary that [`BlockWriter::finish`] has written with this `magic` and `salt`.
 pub(crate) fn read_summary<T: DeserializeOwned>(
-    file: &dyn Sealed,
+    file: &dyn ReadAt,
     magic: &[u8; 8],
     salt: u32,
-) -> Result<T, Damaged> {
-    let offset = file.length().checked_sub(TRAILER_BYTES as u64).ok_or(Damaged)?;
+) -> Result<T, Corrupt> {
+    let offset = file.length().checked_sub(TRAILER_BYTES as u64).ok_or(Corrupt)?;
     let trailer = file.read(offset, TRAILER_BYTES)?;
-    let (content, checksum) = trailer.split_last_chunk().ok_or(Damaged)?;
+    let (content, checksum) = trailer.split_last_chunk().ok_or(Corrupt)?;
     let is_intact = crc32(salt, content) == u32::from_le_bytes(*checksum);
-    let summary = content.strip_prefix(magic).filter(|_| is_intact).ok_or(Damaged)?;
-    postcard::from_bytes(summary).map_err(|_| Damaged)
+    let summary = content.strip_prefix(magic).filter(|_| is_intact).ok_or(Corrupt)?;
+    postcard::from_bytes(summary).map_err(|_| Corrupt)
 }

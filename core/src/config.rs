@@ -247,8 +247,8 @@ pub struct Limits {
     pub log_bytes_max: usize,
     /// Maximum bytes in one InstallSnapshot chunk.
     pub snapshot_chunk_bytes: usize,
-    /// Maximum [work](crate::store::Budget) of one read or command on the main loop. A larger one
-    /// becomes a job for the driver.
+    /// Maximum [work](crate::store::WorkBudget) of one read or command on the main loop. A larger
+    /// one becomes a job for the driver.
     pub inline_work_max: usize,
     /// Maximum number of large results that jobs are building. As many jobs again may read cold
     /// values for small results, and for watches.
@@ -371,7 +371,7 @@ pub struct ValueLimits {
     pub cache_bytes: u64,
     /// The memory for unsaved values in bytes. A save is due at half of it. At three quarters a
     /// leader holds back puts, and at the limit a node applies no entry until the save has ended.
-    pub unsaved_bytes_max: u64,
+    pub dirty_bytes_max: u64,
     /// A block ends once its values have this many bytes. Larger blocks compress better, and make
     /// reading one value slower.
     pub block_bytes: usize,
@@ -384,7 +384,7 @@ impl Default for ValueLimits {
         Self {
             inline_bytes_max: SMALL_BYTES_MAX,
             cache_bytes: 128 << 20,
-            unsaved_bytes_max: 256 << 20,
+            dirty_bytes_max: 256 << 20,
             block_bytes: 32 << 10,
             file_bytes: 32 << 20,
         }

@@ -151,7 +151,7 @@ pub enum Error {
     },
     /// The node cannot read a value from its disk. The request was not executed, and another node
     /// may have an intact copy.
-    Damaged,
+    CorruptValue,
 }
 
 impl From<AuthError> for Error {
@@ -230,7 +230,7 @@ impl Error {
             Self::Diverged => "diverged",
             Self::Unavailable => "unavailable",
             Self::Alarm { .. } => "alarm",
-            Self::Damaged => "damaged",
+            Self::CorruptValue => "corrupt_value",
         }
     }
 
@@ -245,7 +245,7 @@ impl Error {
                 | Self::Incomplete
                 | Self::Diverged
                 | Self::Unavailable
-                | Self::Damaged
+                | Self::CorruptValue
         )
     }
 
@@ -343,9 +343,9 @@ impl fmt::Display for Error {
                 "this node is behind the cluster, cut off from its leader or removed; use another \
                  node, and run raft-cli doctor"
             ),
-            Self::Damaged => write!(
+            Self::CorruptValue => write!(
                 f,
-                "a value is damaged on this node's disk; use another node, and run raft-cli doctor"
+                "a value is corrupt on this node's disk; use another node, and run raft-cli doctor"
             ),
             Self::Diverged => write!(
                 f,

@@ -82,9 +82,9 @@
 //! 11. Run the [`fetches`](replica::Fetch) off the main loop. They read old entries and snapshots
 //!     for followers and archivers. Keep old segments of the log as
 //!     [`log_retention`](replica::Replica::log_retention) asks, and report where the log starts.
-//! 12. Store a local snapshot with [`Store::save_values`](store::Store::save_values), and report
+//! 12. Store a local snapshot with [`Store::flush_values`](store::Store::flush_values), and report
 //!     the files or the failure with `Input::Values`. Act on
-//!     [`needs_refill`](replica::Replica::needs_refill).
+//!     [`needs_resync`](replica::Replica::needs_resync).
 //!
 //! A driver whose network has connections runs [`Links`](link::Links) beside the replica. They turn
 //! `send` into frames, and frames into inputs.

@@ -95,7 +95,7 @@ use crate::store::undo::{UndoFailure, UndoTask};
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
 use crate::store::{Accounts, Store, Unlimited, command};
 use crate::time::{Instant, UnixTime};
-use crate::wal::{Snapshot, Write};
+use crate::wal::{DiskWrite, Snapshot};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 
@@ -214,7 +214,7 @@ pub enum Input {
 #[must_use]
 pub struct Effects {
     /// A write to make durable, in order, and then report with [`Input::Persisted`].
-    pub write: Option<Write>,
+    pub write: Option<DiskWrite>,
     /// A leader's snapshot that is now on disk. The driver reads it, after it has freed what was
     /// [dropped](Effects::dropped), and steps [`Input::SnapshotLoaded`].
     pub load: Option<Box<SnapshotMeta>>,
@@ -406,8 +406,8 @@ impl Replica {
             }
             Input::Profile(profile) => self.publisher.set(profile),
             Input::Undo(input) => {
-                if let UndoInput::Failed(_, UndoFailure::Damaged(damage)) = input {
-                    self.on_damage(damage);
+                if let UndoInput::Failed(_, UndoFailure::CorruptValue(corruption)) = input {
+                    self.on_corruption(corruption);
                 }
                 self.undo.on_input(input, &mut self.effects.undo);
             }
@@ -471,13 +471,13 @@ impl Replica {
         self.effects.fetches.extend(self.spools.release(&self.state));
         if !has_store {
             self.report_limits();
-            self.start_fills();
+            self.start_watch_loads();
             return self.urgent_effects();
         }
 
         // 3. Watches read the history before it is freed, and a snapshot holds only what is left.
         self.serve_watches(accounts);
-        self.start_fills();
+        self.start_watch_loads();
         self.collect_garbage();
         self.maintain_values();
         self.maybe_snapshot();
@@ -593,8 +593,15 @@ impl Replica {
         if let Some(write) = write {
             let WriteBatch { seq, hard_state, received, snapshot: kind, first, entries, commit } =
                 write;
-            let mut write =
-                Write { seq, hard_state, received, first, entries, commit, ..Write::default() };
+            let mut write = DiskWrite {
+                seq,
+                hard_state,
+                received,
+                first,
+                entries,
+                commit,
+                ..DiskWrite::default()
+            };
             match kind {
                 Some(SnapshotWrite::Taken(_)) => {
                     write.snapshot = self.snapshots.latest.clone().map(Box::new);

@@ -19,13 +19,13 @@ use crate::store::alarm::Alarm;
 use crate::store::auth::AuthInfo;
 use crate::store::backups::Backups;
 use crate::store::changes::ChangePage;
-use crate::store::command::{History, LeaseList, Outcome, Read, Session, StoreHash, Write};
+use crate::store::command::{KeyHistory, LeaseList, Outcome, Read, Session, StoreHash, Write};
 use crate::store::lease::{LeaseInfo, LeasePage, LeaseUsage, Renewed};
 use crate::store::range::RangeResult;
 use crate::store::txn::{Receipt, ReplicaCount, Txn, TxnResult};
 use crate::store::undo::UndoSource;
 use crate::store::usage::Usage;
-use crate::store::{Budget, ReadError, Store};
+use crate::store::{ReadError, Store, WorkBudget};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
@@ -120,7 +120,7 @@ pub enum Reply {
     /// The result of [`Read::Range`].
     Range(RangeResult),
     /// The result of [`Read::History`].
-    History(History),
+    History(KeyHistory),
     /// The result of [`Write::Grant`], [`Write::KeepAlive`] or [`Read::Lease`].
     Lease(LeaseInfo),
     /// The result of [`Read::Leases`].
@@ -334,15 +334,15 @@ pub struct ValueStatus {
     /// The size of the cache in bytes. It shrinks while the node is short of memory.
     pub cache_bytes_max: u64,
     /// The memory of those that are not in a file yet, in bytes.
-    pub unsaved_bytes: u64,
+    pub dirty_bytes: u64,
     /// The total length of the files in bytes.
     pub file_bytes: u64,
     /// How many were read from a file for clients.
     pub misses: u64,
-    /// How many reads have found damage.
+    /// How many reads have found corruption.
     pub failed_reads: u64,
-    /// How many files are damaged, and not yet repaired.
-    pub damaged_files: u64,
+    /// How many files are corrupt, and not yet repaired.
+    pub corrupt_files: u64,
     /// Whether the node's files may still have bytes from before the last [purge](Write::Purge).
     pub is_purging: bool,
     /// The length of the value files that it has yet to check or rewrite for that, in bytes.
@@ -512,7 +512,7 @@ macro_rules! typed_replies {
 typed_replies! {
     TxnResult: Reply::Txn(result) => result,
     RangeResult: Reply::Range(result) => result,
-    History: Reply::History(history) => history,
+    KeyHistory: Reply::History(history) => history,
     LeaseInfo: Reply::Lease(lease) => lease,
     LeaseList: Reply::Leases(leases) => leases,
     LeasePage: Reply::LeasePage(page) => page,
@@ -541,7 +541,7 @@ impl Store {
         &self,
         read: &Read,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Reply, ReadError> {
         self.read_with(UndoSource::default(), read, limits, budget)
     }
@@ -550,13 +550,13 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Those of [`Store::read`], or [`ReadError::Damaged`].
+    /// Those of [`Store::read`], or [`ReadError::CorruptUndo`].
     pub fn read_with(
         &self,
         undo: UndoSource<'_>,
         read: &Read,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Reply, ReadError> {
         Ok(match read {
             Read::Range(range) => Reply::Range(self.read_range(range, budget)?),

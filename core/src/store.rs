@@ -56,7 +56,7 @@ pub mod watch;
 
 pub use accounts::{Accounts, Unlimited};
 pub(crate) use budget::BYTES_PER_UNIT;
-pub use budget::{Budget, ReadError};
+pub use budget::{ReadError, WorkBudget};
 pub use capacity::write_bytes_max;
 pub use history::{Evictions, Purge};
 
@@ -82,7 +82,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 use txn::Plan;
 use value::Value;
-use values::DamagedValue;
+use values::CorruptFile;
 
 /// The most leases that one tick ends. The next tick follows at once if more have expired.
 const EXPIRIES_MAX: usize = 1_000;
@@ -137,13 +137,13 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// That value is in a damaged file. The store must then be discarded.
+    /// That value is in a corrupt file. The store must then be discarded.
     pub fn try_apply(
         &mut self,
         index: Index,
         time: ClusterTime,
         command: &Command,
-    ) -> Result<(Index, Result<Outcome, Error>), DamagedValue> {
+    ) -> Result<(Index, Result<Outcome, Error>), CorruptFile> {
         self.leases.clock = self.leases.clock.advanced_to(time);
         self.stamps.begin(command);
         let Command { session, write, caller, .. } = command;
@@ -223,7 +223,7 @@ impl Store {
         &self,
         write: &Write,
         time: ClusterTime,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<(), ReadError> {
         let mut charge_lease = |id| self.charge_lease(id, budget);
         match write {
@@ -240,7 +240,7 @@ impl Store {
         }
     }
 
-    fn charge_lease(&self, id: LeaseId, budget: &mut Budget) -> Result<(), ReadError> {
+    fn charge_lease(&self, id: LeaseId, budget: &mut WorkBudget) -> Result<(), ReadError> {
         self.leases.keys(id).try_for_each(|key| budget.spend(key.work()))
     }
 
@@ -248,7 +248,7 @@ impl Store {
         &mut self,
         index: Index,
         write: &Write,
-    ) -> Result<Result<Outcome, Failure>, DamagedValue> {
+    ) -> Result<Result<Outcome, Failure>, CorruptFile> {
         if let Err(failure) = self.check_alarms(write) {
             return Ok(Err(failure));
         }
@@ -387,8 +387,8 @@ impl Store {
         self.mvcc.has_garbage(pinned)
     }
 
-    /// Frees compacted changes for about `work_max` units of [work](Budget), but none that a read
-    /// at `pinned` or later needs.
+    /// Frees compacted changes for about `work_max` units of [work](WorkBudget), but none that a
+    /// read at `pinned` or later needs.
     pub fn collect_garbage(&mut self, pinned: Revision, work_max: usize) {
         self.mvcc.collect_garbage(pinned, work_max.max(1));
     }
@@ -396,7 +396,8 @@ impl Store {
     /// Does a bounded part of the work that lets the allocator free sparsely used pages. Returns
     /// `false` if there is none. The store must have no clone that lives on.
     pub(crate) fn defragment(&mut self, limits: &Limits) -> bool {
-        let is_due = self.mvcc.hole_bytes() > self.capacity().unwrap_or(u64::MAX) / HOLES_DIVISOR;
+        let is_due =
+            self.mvcc.hole_bytes() > self.memory_limit().unwrap_or(u64::MAX) / HOLES_DIVISOR;
         if is_due {
             let work_max = limits.inline_work_max.saturating_mul(2);
             self.mvcc.defragment(work_max, &mut self.leases, &mut self.claims);
@@ -407,7 +408,7 @@ impl Store {
     /// Whether the store with its holes may take much more than its capacity.
     pub(crate) fn must_defragment(&self) -> bool {
         let excess = self.mvcc.hole_bytes().saturating_sub(self.unused_bytes());
-        self.capacity().is_some_and(|capacity| excess > capacity / HOLES_DIVISOR * 3 / 2)
+        self.memory_limit().is_some_and(|capacity| excess > capacity / HOLES_DIVISOR * 3 / 2)
     }
 
     /// When a [`Write::Tick`] can end the next lease, or `None` if there are no leases.
@@ -453,7 +454,7 @@ impl Store {
         self.bytes() as u64 - self.mvcc.live_large_bytes() - self.mvcc.history_large_bytes()
     }
 
-    /// The most [work](Budget) that one scan can take.
+    /// The most [work](WorkBudget) that one scan can take.
     pub(crate) fn scan_work(&self) -> usize {
         self.mvcc.index().len() + self.mvcc.history().len() + self.bytes() / BYTES_PER_UNIT
     }

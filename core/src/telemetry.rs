@@ -1,13 +1,13 @@
 //! Status reports that a node streams to observers: its status, recent events and sent messages.
 //!
 //! Reports never contain keys or values. They are bounded in size and count what they omit. A node
-//! without observers collects nothing. Every node keeps a [`history`], though, which a [`bundle`]
-//! gathers into a file.
+//! without observers collects nothing. Every node keeps a [`node_history`], though, which a
+//! [`bundle`] gathers into a file.
 
 pub mod bundle;
 mod clients;
-pub mod history;
 pub mod mass_delete;
+pub mod node_history;
 
 pub use clients::ClientUsage;
 

@@ -1,7 +1,7 @@
 //! The write-ahead log (WAL) format.
 //!
-//! This module does no I/O. [`Wal::append`] turns a [`Write`] into disk operations for the driver
-//! to execute, and [`replay()`] recovers a node's durable state from the bytes on disk. The
+//! This module does no I/O. [`Wal::append`] turns a [`DiskWrite`] into disk operations for the
+//! driver to execute, and [`replay()`] recovers a node's durable state from the bytes on disk. The
 //! simulator therefore tears and corrupts the same bytes as a real disk. `docs/formats.md`
 //! specifies them.
 //!
@@ -70,7 +70,7 @@ impl fmt::Display for Unsupported {
 
 /// One atomic disk write: everything that changed since the previous write.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Write {
+pub struct DiskWrite {
     /// The sequence number, which the driver reports once the write is durable.
     pub seq: WriteSeq,
     /// Term and vote, if they changed.
@@ -90,7 +90,7 @@ pub struct Write {
     pub commit: Index,
 }
 
-impl Write {
+impl DiskWrite {
     /// A write that installs `snapshot` from a single chunk.
     pub fn installing(Snapshot { meta, store }: &Snapshot) -> Self {
         let received = vec![(0, snapshot::encode(meta, store).into())];
@@ -116,7 +116,7 @@ pub struct Snapshot {
 /// every segment it wrote to. Only then is the write durable, and only then may `Retire` run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
-    /// Saves the snapshot's [values](Store::save_values), and then stores it atomically as a
+    /// Saves the snapshot's [values](Store::flush_values), and then stores it atomically as a
     /// [local](snapshot::Encoder::local) one: write a temporary file, fsync, rename, fsync the
     /// directory.
     /// The snapshot is not encoded yet, so that the driver can stream it in chunks.

@@ -24,7 +24,7 @@ use crate::request::{Request, Response};
 use crate::store::auth::{Name, Secret};
 use crate::store::watch::{WatchRequest, WatchResponse};
 use crate::telemetry::bundle::Diagnostics;
-use crate::telemetry::history::{Cursor, NodeHistory};
+use crate::telemetry::node_history::{Cursor, NodeHistory};
 use crate::telemetry::{ClientUsage, StatusReport};
 use crate::{binary, text};
 use serde::{Deserialize, Serialize};
@@ -81,7 +81,7 @@ pub enum Frame {
     /// Gives the reason for closing the connection.
     Goodbye(Error),
     /// Messages between replicas, or pieces of them. The binary frame ends with a CRC-32, because
-    /// TCP's checksum lets damage through (etcd #12850), and the log's is computed too late.
+    /// TCP's checksum lets corruption through (etcd #12850), and the log's is computed too late.
     Peer(Packet),
     /// A client request.
     Request {
@@ -290,7 +290,7 @@ pub enum DecodeError {
     /// Extra bytes follow the frame.
     Trailing,
     /// The checksum of a packet does not match.
-    Damaged,
+    Corrupt,
 }
 
 impl fmt::Display for DecodeError {
@@ -302,7 +302,7 @@ impl fmt::Display for DecodeError {
             }
             Self::Malformed => write!(f, "a malformed frame"),
             Self::Trailing => write!(f, "a frame with trailing bytes"),
-            Self::Damaged => write!(f, "a packet that the network has damaged"),
+            Self::Corrupt => write!(f, "a packet that the network has corrupt"),
         }
     }
 }
@@ -367,7 +367,7 @@ impl Frame {
             Ok((frame, _)) if frame.version() != *version => Err(DecodeError::Malformed),
             Ok((frame @ Self::Peer(_), checksum)) => {
                 let expected = crc32fast::hash(&bytes[..bytes.len() - checksum.len()]);
-                (checksum == expected.to_le_bytes()).then_some(frame).ok_or(DecodeError::Damaged)
+                (checksum == expected.to_le_bytes()).then_some(frame).ok_or(DecodeError::Corrupt)
             }
             Ok((frame, [])) => Ok(frame),
             Ok(_) => Err(DecodeError::Trailing),

@@ -397,7 +397,7 @@ tests:
 
   - interval: 1m
     input_series:
-      - series: raft_kv_memory_backstop_steps_total{instance="db1", step="refuse_work"}
+      - series: raft_kv_load_shedding_steps_total{instance="db1", step="refuse_work"}
         values: 0 0 0 1x20
     alert_rule_test:
       - {alertname: RaftKvMemoryShort, eval_time: 2m, exp_alerts: []}
@@ -412,30 +412,30 @@ tests:
   # db1 cannot repair its file. db2 has repaired one between two scrapes.
   - interval: 1m
     input_series:
-      - series: raft_kv_damaged_value_files{instance="db1"}
+      - series: raft_kv_corrupt_value_files{instance="db1"}
         values: 0 0 0 1x20
-      - series: raft_kv_damaged_reads_total{instance="db2"}
+      - series: raft_kv_corrupt_reads_total{instance="db2"}
         values: 0 0 0 1x20
     alert_rule_test:
-      - {alertname: RaftKvValuesDamaged, eval_time: 2m, exp_alerts: []}
-      - alertname: RaftKvValuesDamaged
+      - {alertname: RaftKvValuesCorrupt, eval_time: 2m, exp_alerts: []}
+      - alertname: RaftKvValuesCorrupt
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: critical, instance: db1}
             exp_annotations:
-              summary: db1 has found a damaged value file
+              summary: db1 has found a corrupt value file
               description: >-
                 Check its disk, and start any member that is down so that it can send copies.
           - exp_labels: {severity: critical, instance: db2}
             exp_annotations:
-              summary: db2 has found a damaged value file
+              summary: db2 has found a corrupt value file
               description: >-
                 Check its disk, and start any member that is down so that it can send copies.
-      - alertname: RaftKvValuesDamaged
+      - alertname: RaftKvValuesCorrupt
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: critical, instance: db1}
             exp_annotations:
-              summary: db1 has found a damaged value file
+              summary: db1 has found a corrupt value file
               description: >-
                 Check its disk, and start any member that is down so that it can send copies.

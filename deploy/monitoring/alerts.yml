@@ -99,13 +99,13 @@ groups:
           summary: "{{ $labels.instance }} reports {{ $labels.alarm }}"
           description: Free some space, or check the device.
 
-      - alert: RaftKvValuesDamaged
+      - alert: RaftKvValuesCorrupt
         # A repair can end between two scrapes, and the disk is suspect all the same.
-        expr: raft_kv_damaged_value_files > 0 or increase(raft_kv_damaged_reads_total[10m]) > 0
+        expr: raft_kv_corrupt_value_files > 0 or increase(raft_kv_corrupt_reads_total[10m]) > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has found a damaged value file"
+          summary: "{{ $labels.instance }} has found a corrupt value file"
           description: Check its disk, and start any member that is down so that it can send copies.
 
       - alert: RaftKvQuotaExceeded
@@ -165,8 +165,8 @@ groups:
 
       - alert: RaftKvMemoryShort
         expr: >-
-          raft_kv_memory_backstop_active{step="refuse_work"} == 1
-          or increase(raft_kv_memory_backstop_steps_total{step="refuse_work"}[10m]) > 0
+          raft_kv_load_shedding_active{step="refuse_work"} == 1
+          or increase(raft_kv_load_shedding_steps_total{step="refuse_work"}[10m]) > 0
         labels:
           severity: warning
         annotations:

@@ -102,7 +102,7 @@ struct Args {
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<Address>,
 
-    /// Never create a new cluster: with an empty data directory, wait to be refilled by the
+    /// Never create a new cluster: with an empty data directory, wait to be resynced by the
     /// existing one. Use it in production, and create the cluster once with `raft-kv init`
     #[arg(long)]
     no_bootstrap: bool,

@@ -103,8 +103,8 @@ pub struct Checker {
     responses: Responses,
     watches: Watches,
     watch_access: WatchAccess,
-    /// The nodes whose value files have had a damaged byte.
-    rotten: BTreeSet<NodeId>,
+    /// The nodes whose value files have had a corrupt byte.
+    corrupted: BTreeSet<NodeId>,
     leases: Leases,
     clients: Clients,
     order: Order,
@@ -171,7 +171,7 @@ impl Checker {
             responses: Responses::default(),
             watches: Watches::default(),
             watch_access: WatchAccess::default(),
-            rotten: BTreeSet::new(),
+            corrupted: BTreeSet::new(),
             leases: Leases::default(),
             clients: Clients::default(),
             order: Order::default(),
@@ -398,12 +398,12 @@ impl Checker {
             self.reference.check_same_state(view.node, view.applied, view.store)?;
         }
         let ends = |(_, it): &(_, WatchResponse)| {
-            matches!(it.event, WatchEvent::Ended { error: Error::Damaged, .. })
+            matches!(it.event, WatchEvent::Ended { error: Error::CorruptValue, .. })
         };
-        let reports_damage = effects.watch.iter().any(ends)
-            || effects.reply.iter().any(|(_, response)| *response == Err(Error::Damaged));
-        if reports_damage {
-            self.check_damage(view.node)?;
+        let reports_corruption = effects.watch.iter().any(ends)
+            || effects.reply.iter().any(|(_, response)| *response == Err(Error::CorruptValue));
+        if reports_corruption {
+            self.check_corruption(view.node)?;
         }
         let model = &self.reference.model;
         for reply in &effects.reply {
@@ -468,9 +468,9 @@ impl Checker {
         self.order.has_links = true;
     }
 
-    /// Records that a byte of a node's value files has rotted.
-    pub(crate) fn on_rot(&mut self, node: NodeId) {
-        self.rotten.insert(node);
+    /// Records that a byte of a node's value files is corrupt.
+    pub(crate) fn on_corrupt_value_file(&mut self, node: NodeId) {
+        self.corrupted.insert(node);
     }
 
     /// Records that a node is refused the memory for which `holder` has waited.

@@ -18,7 +18,7 @@ use raft_kv_core::raft::{
 };
 use raft_kv_core::replica::{Effects, Replica};
 use raft_kv_core::time::Instant;
-use raft_kv_core::wal::Write;
+use raft_kv_core::wal::DiskWrite;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -190,7 +190,7 @@ impl Coverage {
         for event in &effects.events {
             self.on_event(nodes, node, raft, event, has_cuts);
         }
-        if let Some(write @ Write { seq, hard_state, .. }) = &effects.write {
+        if let Some(write @ DiskWrite { seq, hard_state, .. }) = &effects.write {
             let snapshot = write.snapshot_meta();
             let tracked = &mut self.nodes[node_index(stepped)];
             let second = snapshot.is_some() && !tracked.snapshots.is_empty();

@@ -12,7 +12,7 @@ mod pages;
 mod values;
 
 pub(crate) use files::Checkpoint;
-pub(crate) use values::{MISSING, Rot, ValueFiles, lacks_a_file, with_rot};
+pub(crate) use values::{BadBytes, MISSING, ValueFiles, lacks_a_file, with_bad_bytes};
 
 use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;
@@ -24,8 +24,8 @@ use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::snapshot::Decoder;
 use raft_kv_core::wal::{
-    LogIndex, LogRetention, Op, Owner, Rebuild, Replay, ReplayError, Replayed, Snapshot, Tail, Wal,
-    Write,
+    DiskWrite, LogIndex, LogRetention, Op, Owner, Rebuild, Replay, ReplayError, Replayed, Snapshot,
+    Tail, Wal,
 };
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ pub(crate) struct Disk {
     backup: Option<Box<Files>>,
     /// Whether corruption was injected since the node last started.
     is_corrupt: bool,
-    pub(crate) rot: Rot,
+    pub(crate) bad_bytes: BadBytes,
     /// How the node stores the values of a state that it loads.
     pub(crate) value_limits: ValueLimits,
 }
@@ -75,7 +75,7 @@ pub(crate) struct Disk {
 #[derive(Clone, Debug)]
 pub(crate) enum Append {
     /// A write of the replica.
-    Write(Box<Write>),
+    Write(Box<DiskWrite>),
     /// A checkpoint that was prepared in the background. Its files are stored, and then logged.
     Checkpoint(Box<Snapshot>),
     /// The first record of a new segment, with which a purge begins.
@@ -131,7 +131,7 @@ impl Disk {
             commit: Index(0),
             backup: None,
             is_corrupt: false,
-            rot: Rot::new(),
+            bad_bytes: BadBytes::new(),
             value_limits: ValueLimits::default(),
         }
     }
@@ -204,8 +204,8 @@ impl Disk {
     /// Reads the snapshot that the log describes as `meta`. All its value files must be there.
     pub(crate) fn read_snapshot(&self, meta: &SnapshotMeta) -> Result<Snapshot, String> {
         let snapshot = self.decode_snapshot(meta)?;
-        let unreadable = snapshot.store.saved_values().unreadable().next();
-        unreadable.map_or(Ok(snapshot), |damage| Err(damage.to_string()))
+        let unreadable = snapshot.store.value_files().unreadable().next();
+        unreadable.map_or(Ok(snapshot), |corruption| Err(corruption.to_string()))
     }
 
     /// Like [`Disk::read_snapshot`], but the store may list files that could not be opened.
@@ -225,9 +225,9 @@ impl Disk {
 
     /// Moves the values of a state that the node is loading into files, if they are many.
     pub(crate) fn spill(&mut self, loaded: &mut Snapshot, sometimes: &mut Sometimes) {
-        let before = loaded.store.unsaved_bytes();
+        let before = loaded.store.dirty_bytes();
         loaded.store.spill_values(&mut self.synced.values).expect("the disk has space");
-        sometimes.hit_if(loaded.store.unsaved_bytes() < before, Point::ValuesSpilled);
+        sometimes.hit_if(loaded.store.dirty_bytes() < before, Point::ValuesSpilled);
     }
 
     /// Takes the local snapshot that has become durable since the last call, if any.
@@ -242,7 +242,7 @@ impl Disk {
 
     /// Writes the value files of a checkpoint that then fails, so that no snapshot lists them.
     pub(crate) fn fail_checkpoint(&mut self, snapshot: &Snapshot) {
-        self.synced.save_values(&mut snapshot.clone());
+        self.synced.flush_values(&mut snapshot.clone());
     }
 
     /// Lets the [crash](Disk::crash) that follows interrupt a checkpoint in the background. Its
@@ -301,7 +301,7 @@ impl Disk {
         sometimes
             .hit_if(!self.synced.snapshots.keys().all(is_referenced), Point::SnapshotUnreferenced);
         self.synced.snapshots.retain(|name, _| is_referenced(name));
-        let listed = snapshot.as_ref().map(|it| it.store.saved_values().clone());
+        let listed = snapshot.as_ref().map(|it| it.store.value_files().clone());
         self.synced.values.on_stored(&listed.unwrap_or_default());
         sometimes.hit_if(self.synced.values.retire(), Point::ValueFileUnreferenced);
         (self.synced.saved, self.synced.unreported) = (None, None);
@@ -480,8 +480,8 @@ impl Disk {
             }
         }
         if let Some(Op::StoreSnapshot(mut snapshot)) = unfinished {
-            sometimes.hit_if(snapshot.store.unsaved_bytes() > 0, Point::CrashDuringValueFiles);
-            self.synced.save_values(&mut snapshot);
+            sometimes.hit_if(snapshot.store.dirty_bytes() > 0, Point::CrashDuringValueFiles);
+            self.synced.flush_values(&mut snapshot);
         }
     }
 }
@@ -513,7 +513,7 @@ mod tests {
         disk.open(Instant(0), found, &mut Sometimes::default());
         for term in [1, 2] {
             let hard_state = Some(HardState { term: Term(term), vote: None });
-            let write = Write { seq: WriteSeq(term), hard_state, ..Write::default() };
+            let write = DiskWrite { seq: WriteSeq(term), hard_state, ..DiskWrite::default() };
             disk.append(Append::Write(Box::new(write)));
         }
         disk.begin_sync(&mut Sometimes::default());

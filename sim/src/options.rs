@@ -139,8 +139,8 @@ pub struct OldEntries {
     pub segments_max: u16,
     /// Maximum latency of a read.
     pub read_max: Duration,
-    /// Probability that a read or a start finds a file damaged, until the faults end.
-    pub damage_ppm: u32,
+    /// Probability that a read or a start finds a file corrupt, until the faults end.
+    pub corruption_ppm: u32,
 }
 
 /// Controls random fault injection and the recovery that follows it.
@@ -646,7 +646,7 @@ impl Options {
             self.disk.old_entries = Some(OldEntries {
                 segments_max: random.pick(&[0, 2, 20, u16::MAX]),
                 read_max: self.timing.heartbeat_interval / random.pick(&[50, 5, 1]),
-                damage_ppm: random.pick(&[0, 10_000, 100_000]),
+                corruption_ppm: random.pick(&[0, 10_000, 100_000]),
             });
         }
         self

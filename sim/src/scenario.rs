@@ -224,7 +224,7 @@ impl fmt::Display for Scenario {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ParseError {
-    /// The code is damaged, or comes from another version.
+    /// The code is corrupt, or comes from another version.
     Corrupt,
     /// The scenario has too many nodes, clients or commands, or a setting is out of range.
     TooLarge,

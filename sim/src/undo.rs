@@ -30,7 +30,7 @@ pub(crate) struct UndoDisk {
     pub(crate) is_full: bool,
     /// The files that were removed since the directory was last synced.
     removed: Vec<(Revision, Bytes)>,
-    damaged: BTreeSet<Revision>,
+    corrupt: BTreeSet<Revision>,
     /// The last revision of any file so far.
     written: Revision,
     /// A fault explains the loss of the changes up to this revision.
@@ -65,7 +65,7 @@ impl UndoDisk {
             is_short,
             is_full: false,
             removed: Vec::new(),
-            damaged: BTreeSet::new(),
+            corrupt: BTreeSet::new(),
             written: Revision(0),
             excused: Revision(0),
             is_admitted: None,
@@ -86,7 +86,7 @@ impl UndoDisk {
         for (last, bytes) in std::mem::take(&mut self.removed) {
             self.files.extend(self.random.chance(500_000).then_some((last, bytes)));
         }
-        self.maybe_damage(self.fault_ppm * 10);
+        self.maybe_corrupt(self.fault_ppm * 10);
         let is_on = !self.random.chance(self.fault_ppm * 2);
         if !(std::mem::replace(&mut self.is_on, is_on) && is_on) {
             (self.files, self.settings.since) = (MemoryDirectory::new(), log_end);
@@ -104,8 +104,8 @@ impl UndoDisk {
                 points.hit(match reason {
                     Removal::Merged => Point::UndoMerged,
                     Removal::Expired => Point::UndoExpired,
-                    Removal::Space => Point::UndoGaveWay,
-                    Removal::Damage => Point::UndoDamaged,
+                    Removal::Space => Point::UndoEvicted,
+                    Removal::Corruption => Point::UndoCorrupt,
                     Removal::Gap => Point::UndoGap,
                     Removal::Purged => Point::UndoPurged,
                 });
@@ -114,7 +114,7 @@ impl UndoDisk {
             }
             UndoTask::Write(write) => {
                 let mut inputs = vec![self.write(*write)];
-                self.maybe_damage(self.fault_ppm);
+                self.maybe_corrupt(self.fault_ppm);
                 if self.is_short {
                     let available_bytes = self.random.pick(&[20 << 10, 1 << 30, 1 << 30]);
                     inputs.push(UndoInput::Space { disk_bytes: 40 << 10, available_bytes });
@@ -134,15 +134,15 @@ impl UndoDisk {
         let file = match result {
             Ok(file) => file,
             Err(failure) => {
-                if self.is_full || matches!(failure, UndoFailure::Damaged(_)) {
+                if self.is_full || matches!(failure, UndoFailure::CorruptValue(_)) {
                     self.excuse(last);
                 }
                 return UndoInput::Failed(last, failure);
             }
         };
-        // A merge copies damage without noticing it.
-        if self.damaged.range(file.after().next()..last).next().is_some() {
-            self.mark_damaged(last);
+        // A merge copies corruption without noticing it.
+        if self.corrupt.range(file.after().next()..last).next().is_some() {
+            self.mark_corrupt(last);
         }
         self.files.insert(last, bytes.into());
         self.removed.clear();
@@ -150,7 +150,7 @@ impl UndoDisk {
     }
 
     /// With probability `ppm`, flips a bit of a file, truncates it or removes it.
-    fn maybe_damage(&mut self, ppm: u32) {
+    fn maybe_corrupt(&mut self, ppm: u32) {
         let index = self.random.below(self.files.len() as u64) as usize;
         let file = self.files.iter().nth(index).filter(|_| self.random.chance(ppm));
         let Some((last, mut bytes)) = file.map(|(last, bytes)| (*last, bytes.to_vec())) else {
@@ -164,17 +164,17 @@ impl UndoDisk {
         }
         self.files.remove(&last);
         self.files.extend((!bytes.is_empty()).then(|| (last, bytes.into())));
-        self.mark_damaged(last);
+        self.mark_corrupt(last);
     }
 
-    fn mark_damaged(&mut self, last: Revision) {
-        self.damaged.insert(last);
+    fn mark_corrupt(&mut self, last: Revision) {
+        self.corrupt.insert(last);
         self.excuse(last);
     }
 
     /// Whether a fault has altered or removed the file that ends with revision `last`.
-    pub(crate) fn is_damaged(&self, last: Revision) -> bool {
-        self.damaged.contains(&last)
+    pub(crate) fn is_corrupt(&self, last: Revision) -> bool {
+        self.corrupt.contains(&last)
     }
 
     /// Allows the node to lose the changes up to `revision`.

@@ -6,7 +6,7 @@ use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::SnapshotMeta;
 use raft_kv_core::store::auth::{Caller, NAME_BYTES_MAX, Name};
 use raft_kv_core::store::command::{CLUSTER_VERSION_MAX, Command, Session, Settings, Write};
-use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wal::snapshot;
 use std::collections::BTreeSet;
@@ -92,7 +92,7 @@ impl Subject {
         // The state may keep the buffer of the log entry alive.
         let command = Command::decode(&command.encode()).unwrap();
         let (index, time) = (Index(self.index), ClusterTime(self.index * 1_000_000));
-        let mut budget = Budget::new(Limits::default().inline_work_max);
+        let mut budget = WorkBudget::new(Limits::default().inline_work_max);
         let is_job = self.store.charge(&command.write, time, &mut budget).is_err();
         let original = is_job.then(|| (self.store.clone(), self.heap(), self.counted()));
         let ((_, result), peak) = peak_of(|| self.store.apply(index, time, &command));

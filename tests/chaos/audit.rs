@@ -80,7 +80,7 @@ async fn compare(
         }
     }
     archiver.audit(revision, &items, &mut outcome.coverage).await?;
-    // The listings may have found damage.
+    // The listings may have found corruption.
     await_convergence(cluster).await?;
     cluster.stop_all().await?;
     for id in cluster.ids() {
@@ -99,7 +99,7 @@ async fn await_convergence(cluster: &FaultyCluster) -> Result<Index, String> {
     while Instant::now() < deadline {
         let statuses = cluster.statuses().await;
         let mut applied = statuses.iter().map(|status| {
-            let status = status.as_ref().filter(|it| it.store.values.damaged_files == 0)?;
+            let status = status.as_ref().filter(|it| it.store.values.corrupt_files == 0)?;
             (status.applied_index == status.last_index).then_some(status.last_index)
         });
         let first = applied.next().flatten();

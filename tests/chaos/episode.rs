@@ -33,7 +33,7 @@ const SECOND_FAULT_PERCENT: u64 = 25;
 /// The archiver is killed before one in this many faults, and restarted before that is healed.
 const ROUNDS_PER_ARCHIVER_KILL: u64 = 4;
 
-/// Runs an episode until `end`. Faults are taken from `deck`, which is refilled with a shuffled
+/// Runs an episode until `end`. Faults are taken from `deck`, which is resynced with a shuffled
 /// copy of `faults` when empty, so that every fault gets its turn.
 pub(crate) async fn play(
     dir: &Path,

@@ -3,14 +3,14 @@
 //! A seed gives a [`cluster`] with little memory, its [`data`], and a series of attacks. An attack
 //! is a few [`flood`]s at once. Each flood calls one of the [`methods`], with requests that
 //! [`protobuf`], [`frames`] or [`routes`] build from [`values`]. They are encoded once, as a
-//! [`payload`], and the [`attacker`] sends them. Some floods [`damage`] their messages, or write
-//! their own [`http2`] frames. All the while, the [`bystander`] must be served, and each node's
-//! [`heap`] must stay within what it has accounted for.
+//! [`payload`], and the [`attacker`] sends them. Some floods [`corruption`] their messages, or
+//! write their own [`http2`] frames. All the while, the [`bystander`] must be served, and each
+//! node's [`heap`] must stay within what it has accounted for.
 
 mod attacker;
 mod bystander;
 mod cluster;
-mod damage;
+mod corruption;
 mod data;
 mod flood;
 mod frames;
@@ -79,8 +79,8 @@ struct Search<'a> {
     /// Its p99 beside each attack.
     p99s: Vec<Duration>,
     called: BTreeSet<String>,
-    /// The number of attacks in which a backstop has refused work.
-    backstops: usize,
+    /// The number of attacks in which a node has refused work.
+    sheddings: usize,
     /// The floods of the latest attack on the current cluster, as `--attack` takes them.
     latest: Option<String>,
 }
@@ -95,7 +95,7 @@ pub(crate) fn run(options: &crate::Options, dir: &Path) -> Result<(), String> {
         baseline: None,
         p99s: Vec::new(),
         called: BTreeSet::new(),
-        backstops: 0,
+        sheddings: 0,
         latest: None,
     };
     let is_replay = !options.search.attack.is_empty();
@@ -242,7 +242,7 @@ impl Search<'_> {
         };
         let (verdict, service) = (verdict.await, bystander.take_service());
         let memory = heap.report();
-        self.backstops += usize::from(memory.has_refused);
+        self.sheddings += usize::from(memory.has_refused);
         println!("  {label}: {attack} in {seconds:.0} s | {memory} | {service}");
         self.p99s.push(service.percentile(99));
         verdict
@@ -265,7 +265,7 @@ impl Search<'_> {
         println!(
             "\n{attacks} attacks on {called} of {all} methods, {failures} failures; seed {seed}"
         );
-        println!("The backstop refused work in {} attacks", self.backstops);
+        println!("Load shedding refused work in {} attacks", self.sheddings);
         self.p99s.sort();
         let (Some(baseline), Some(worst)) = (self.baseline, self.p99s.last()) else { return };
         println!(

@@ -10,7 +10,7 @@ use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
 use raft_kv_core::request::{Consistency, Request};
 use raft_kv_core::store::command::{self, Condition, Read};
 use raft_kv_core::time::Instant;
-use raft_kv_core::wal::{Snapshot, Write, snapshot};
+use raft_kv_core::wal::{DiskWrite, Snapshot, snapshot};
 use raft_kv_testbed::{Storage, Testbed, config, member};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,11 +36,11 @@ pub(crate) struct Recorder {
     /// The chunks of a leader's snapshot.
     received: Vec<u8>,
     state: DurableState,
-    pub(crate) written: Vec<Write>,
+    pub(crate) written: Vec<DiskWrite>,
 }
 
 impl Storage for Recorder {
-    fn write(&mut self, write: Write) {
+    fn write(&mut self, write: DiskWrite) {
         let write = join_chunks(&mut self.received, write);
         apply(&mut self.state, &write);
         self.written.push(write);
@@ -189,7 +189,7 @@ impl Cluster {
 }
 
 /// Moves all chunks of a snapshot into the write that installs it, so that each write stands alone.
-fn join_chunks(received: &mut Vec<u8>, mut write: Write) -> Write {
+fn join_chunks(received: &mut Vec<u8>, mut write: DiskWrite) -> DiskWrite {
     for (offset, bytes) in write.received.drain(..) {
         received.truncate(offset as usize);
         received.extend_from_slice(&bytes);
@@ -232,7 +232,7 @@ impl DurableState {
 }
 
 /// The reference model of a disk write: applies `write` to `state` as simply as possible.
-pub(crate) fn apply(state: &mut DurableState, write: &Write) {
+pub(crate) fn apply(state: &mut DurableState, write: &DiskWrite) {
     state.hard_state = write.hard_state.unwrap_or(state.hard_state);
     let mut log: BTreeMap<u64, Entry> = (base(state) + 1..).zip(state.entries.drain(..)).collect();
     if let [(0, file)] = &write.received[..] {

@@ -28,7 +28,7 @@ use raft_kv_core::store::auth::{
 use raft_kv_core::store::backups::{BackupRecord, Backups};
 use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 use raft_kv_core::store::command::{
-    Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
+    Command, Condition, KeyHistory, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
 };
 use raft_kv_core::store::lease::{
     LeaseBatch, LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter,
@@ -43,10 +43,10 @@ use raft_kv_core::store::txn::{
 use raft_kv_core::store::usage::{PrefixUsage, Usage};
 use raft_kv_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
-use raft_kv_core::telemetry::history::{
-    Alarm, Cursor, HistoryEvent, Latency, NodeHistory, Recent, Record, Sample,
-};
 use raft_kv_core::telemetry::mass_delete::MassDelete;
+use raft_kv_core::telemetry::node_history::{
+    Alarm, Cursor, Latency, NodeEvent, NodeHistory, Recent, Record, Sample,
+};
 use raft_kv_core::telemetry::{ClientUsage, MessageKind, SentMessage, StatusReport};
 use raft_kv_core::time::{ClusterTime, Instant, UnixTime};
 use raft_kv_core::wire::{
@@ -248,7 +248,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::ResultOmitted { revision: Revision(9), succeeded: true },
         Error::Auth { reason: AuthError::PermissionDenied },
         Error::Diverged,
-        Error::Damaged,
+        Error::CorruptValue,
         Error::QuotaExceeded { quota: 8192, limit: Limit::Quota },
         Error::Alarm { kind: AlarmKind::Corrupt },
     ];
@@ -761,7 +761,7 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
         ("range", Ok(Reply::Range(range))),
         (
             "history",
-            Ok(Reply::History(History {
+            Ok(Reply::History(KeyHistory {
                 items,
                 stamps,
                 next: Some(revision),
@@ -804,18 +804,18 @@ fn node_history() -> NodeHistory {
     let (at, now) = (UnixTime(1_700_000_000_000_000), UnixTime(1_700_000_000_250_000));
     let (node, term) = (NodeId(2), Term(5));
     let events = [
-        HistoryEvent::Started { version: "0.2.0".to_owned(), term },
-        HistoryEvent::Raft(Event::BecameLeader { term }),
-        HistoryEvent::LeaderLost { leader: node, term, silent_ms: 420 },
-        HistoryEvent::PeerLost { node },
-        HistoryEvent::PeerBack { node },
-        HistoryEvent::CommitsResumed { term, paused_ms: 430 },
-        HistoryEvent::Stalled { duration_ms: 900 },
-        HistoryEvent::Stopped { is_clean: true },
-        HistoryEvent::MassDelete(MASS_DELETE),
-        HistoryEvent::Restored,
+        NodeEvent::Started { version: "0.2.0".to_owned(), term },
+        NodeEvent::Raft(Event::BecameLeader { term }),
+        NodeEvent::LeaderLost { leader: node, term, silent_ms: 420 },
+        NodeEvent::PeerLost { node },
+        NodeEvent::PeerBack { node },
+        NodeEvent::CommitsResumed { term, paused_ms: 430 },
+        NodeEvent::Stalled { duration_ms: 900 },
+        NodeEvent::Stopped { is_clean: true },
+        NodeEvent::MassDelete(MASS_DELETE),
+        NodeEvent::Restored,
     ];
-    let alarms = Alarm::ALL.map(|alarm| HistoryEvent::Alarm { alarm, is_raised: true });
+    let alarms = Alarm::ALL.map(|alarm| NodeEvent::Alarm { alarm, is_raised: true });
     let record = |(event, id)| Record { id, at, last_at: now, count: 3, event };
     let sample = Sample {
         at,
@@ -955,11 +955,11 @@ fn status() -> Status {
             values: ValueStatus {
                 cache_bytes: 1024,
                 cache_bytes_max: 2048,
-                unsaved_bytes: 512,
+                dirty_bytes: 512,
                 file_bytes: 900,
                 misses: 6,
                 failed_reads: 2,
-                damaged_files: 1,
+                corrupt_files: 1,
                 is_purging: true,
                 unpurged_bytes: 300,
             },
@@ -977,7 +977,7 @@ fn status() -> Status {
         txn_limits: TxnLimits { operations_max: 128, bytes_max: 4_096 },
         first_cluster: LINEAGE.first_cluster,
         wall_time_lead_seconds: 3,
-        waits: Waits { waited_us: [1, 2, 3, 4], refused_for: Some(Wait::Save) },
+        waits: Waits { waited_us: [1, 2, 3, 4], refused_for: Some(Wait::Checkpoint) },
         state_check: StateCheckStatus {
             result: StateCheckResult::Verified,
             verified_index: Index(880),

@@ -4,27 +4,27 @@ use raft_kv_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
 use raft_kv_core::raft::{Configuration, Entry, HardState, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{Snapshot, Write};
+use raft_kv_core::wal::{DiskWrite, Snapshot};
 
 /// Returns the writes. Their snapshots have this `configuration`, and an empty store.
-pub(crate) fn writes(configuration: &Configuration) -> Vec<Write> {
-    let term = |term, vote: Option<u64>| Write {
+pub(crate) fn writes(configuration: &Configuration) -> Vec<DiskWrite> {
+    let term = |term, vote: Option<u64>| DiskWrite {
         hard_state: Some(HardState { term: Term(term), vote: vote.map(NodeId) }),
-        ..Write::default()
+        ..DiskWrite::default()
     };
-    let entries = |first, terms: &[u64]| Write {
+    let entries = |first, terms: &[u64]| DiskWrite {
         first: Index(first),
         entries: (first..).zip(terms).map(|(index, term)| entry(index, *term)).collect(),
-        ..Write::default()
+        ..DiskWrite::default()
     };
-    let installed = |term, index| Write {
+    let installed = |term, index| DiskWrite {
         first: Index(index + 1),
-        ..Write::installing(&snapshot(term, index, configuration))
+        ..DiskWrite::installing(&snapshot(term, index, configuration))
     };
-    let snapshot = |term, index| Write {
+    let snapshot = |term, index| DiskWrite {
         snapshot: Some(Box::new(snapshot(term, index, configuration))),
         first: Index(index + 1),
-        ..Write::default()
+        ..DiskWrite::default()
     };
     let mut writes = vec![
         term(1, Some(1)),
@@ -37,7 +37,7 @@ pub(crate) fn writes(configuration: &Configuration) -> Vec<Write> {
         snapshot(2, 4),
         entries(7, &[2, 2]),
         // A new term, a vote and a conflict in one write.
-        Write { hard_state: term(3, Some(2)).hard_state, ..entries(8, &[3]) },
+        DiskWrite { hard_state: term(3, Some(2)).hard_state, ..entries(8, &[3]) },
         snapshot(3, 8),
         entries(9, &[3, 3]),
         entries(11, &[3]),
@@ -47,7 +47,7 @@ pub(crate) fn writes(configuration: &Configuration) -> Vec<Write> {
         entries(26, &[4]),
         entries(27, &[4, 4]),
         entries(29, &[4, 4, 4]),
-        Write { hard_state: term(5, Some(1)).hard_state, ..entries(32, &[4]) },
+        DiskWrite { hard_state: term(5, Some(1)).hard_state, ..entries(32, &[4]) },
         entries(33, &[5]),
         entries(34, &[5]),
         entries(35, &[5, 5, 5]),

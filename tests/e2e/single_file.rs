@@ -14,7 +14,7 @@ pub(crate) const MAIN: &[Scenario] = scenarios![
 /// A lecturer's own challenge, with markup that must stay text.
 pub(crate) const HOMEWORK: &str = "title: Week 3: <b>elect</b> node 2
 text: Node 1 leads term 1.
-session: nodes=3.prevote=0.checkquorum=0
+recipe: nodes=3.prevote=0.checkquorum=0
 seed: any
 setup: fire-1, until converged
 allow: timeouts

@@ -8,7 +8,7 @@ pub(crate) const NODES_MAX: usize = 4;
 /// A kind of event that may occur only a limited number of times in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
-pub(crate) enum Budget {
+pub(crate) enum FaultBudget {
     /// A client write.
     Write,
     /// A client read.
@@ -40,7 +40,7 @@ pub(crate) enum Budget {
     Tick,
 }
 
-/// The number of [`Budget`] variants.
+/// The number of [`FaultBudget`] variants.
 pub(crate) const BUDGET_KINDS: usize = 14;
 
 const NAMES: [&str; BUDGET_KINDS] = [
@@ -86,7 +86,7 @@ pub(crate) struct Bounds {
     /// The maximum number of messages in flight from one node to another. On overflow, every choice
     /// of messages to drop is explored.
     pub(crate) link: usize,
-    /// The limit for each [`Budget`]. At most 15, so that a count fits in 4 bits.
+    /// The limit for each [`FaultBudget`]. At most 15, so that a count fits in 4 bits.
     pub(crate) budgets: [u8; BUDGET_KINDS],
 }
 
@@ -95,7 +95,7 @@ impl Bounds {
         Self { start, nodes: 3, initial_members: 3, terms, link: 1, budgets: [0; BUDGET_KINDS] }
     }
 
-    pub(crate) fn with(mut self, kind: Budget, limit: u8) -> Self {
+    pub(crate) fn with(mut self, kind: FaultBudget, limit: u8) -> Self {
         self.budgets[kind as usize] = limit;
         self
     }
@@ -117,10 +117,10 @@ impl Bounds {
 
     /// Whether read leases are enabled.
     pub(crate) fn has_leases(&self) -> bool {
-        self.limit(Budget::Tick) > 0
+        self.limit(FaultBudget::Tick) > 0
     }
 
-    pub(crate) fn limit(&self, kind: Budget) -> u8 {
+    pub(crate) fn limit(&self, kind: FaultBudget) -> u8 {
         self.budgets[kind as usize]
     }
 }

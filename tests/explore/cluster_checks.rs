@@ -1,6 +1,6 @@
 //! Checks that involve several nodes. They run after every step, on what the step can have changed.
 
-use crate::bounds::{Bounds, Budget, Start};
+use crate::bounds::{Bounds, FaultBudget, Start};
 use crate::chain::ChainId;
 use crate::cluster::Cluster;
 use crate::node::Node;
@@ -32,8 +32,8 @@ impl Cluster {
                     check_progress(other, node)?;
                 }
             }
-            let has_changes = bounds.limit(Budget::Change) > 0 || bounds.start == Start::Joint;
-            if !has_changes && bounds.limit(Budget::Wipe) == 0 {
+            let has_changes = bounds.limit(FaultBudget::Change) > 0 || bounds.start == Start::Joint;
+            if !has_changes && bounds.limit(FaultBudget::Wipe) == 0 {
                 self.check_nothing_is_lost(space, bounds)?;
             }
         }

@@ -24,12 +24,12 @@ pub(crate) struct Disk {
     /// The persisted commit index.
     pub(crate) commit: Index,
     /// The unsynced writes, oldest first.
-    pub(crate) in_flight: VecDeque<Write>,
+    pub(crate) in_flight: VecDeque<PendingWrite>,
 }
 
 /// A write, with the snapshot and prefix ids that the disk stores for it.
 #[derive(Clone, Debug)]
-pub(crate) struct Write {
+pub(crate) struct PendingWrite {
     /// The write as the core issued it.
     pub(crate) out: WriteBatch,
     /// The snapshot, if the write includes one.
@@ -41,7 +41,7 @@ pub(crate) struct Write {
 impl Disk {
     /// Completes the oldest write in flight, if any, and returns its sequence number.
     pub(crate) fn sync(&mut self) -> Check<Option<WriteSeq>> {
-        let Some(Write { out, snapshot_data, prefixes }) = self.in_flight.pop_front() else {
+        let Some(PendingWrite { out, snapshot_data, prefixes }) = self.in_flight.pop_front() else {
             return Ok(None);
         };
         if let Some(hard_state) = out.hard_state {

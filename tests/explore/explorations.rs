@@ -1,7 +1,7 @@
 //! The bounds that are explored, each with budgets for a few kinds of event. A bug that needs more
 //! kinds at once, more messages in flight or a longer run is left to the randomized simulator.
 
-use crate::bounds::Budget::{
+use crate::bounds::FaultBudget::{
     Batch, Change, Crash, DiskFull, Duplicate, Heartbeat, LateWake, Read, SlowWrite, Snapshot,
     Tick, Transfer, Wipe, Write,
 };

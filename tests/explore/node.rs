@@ -4,7 +4,7 @@
 pub(crate) mod checks;
 
 use crate::chain::{ChainId, Chains};
-use crate::disk::{Disk, StoredSnapshot, Write};
+use crate::disk::{Disk, PendingWrite, StoredSnapshot};
 use crate::fingerprint::Origin;
 use crate::node::checks::PriorState;
 use crate::violation::{Check, violation};
@@ -301,7 +301,7 @@ impl Node {
             let chain =
                 |position| self.chain_at(index(position)).expect("written entries are in the log");
             let prefixes = (0..out.entries.len()).map(chain).collect();
-            self.disk.in_flight.push_back(Write { out, snapshot_data, prefixes });
+            self.disk.in_flight.push_back(PendingWrite { out, snapshot_data, prefixes });
             if handling == Handling::SlowDisk || self.disk.in_flight.len() > 1 {
                 continue;
             }

@@ -1,6 +1,6 @@
 //! The breadth-first search. The first violation it finds has a shortest counterexample.
 
-use crate::bounds::{BUDGET_KINDS, Bounds, Budget, Start};
+use crate::bounds::{BUDGET_KINDS, Bounds, FaultBudget, Start};
 use crate::cluster::Cluster;
 use crate::counterexample;
 use crate::fingerprint::Permutation;
@@ -131,9 +131,10 @@ fn start(space: &mut Space, bounds: &Bounds) -> Check<Cluster> {
     if bounds.start == Start::Empty {
         return Ok(cluster);
     }
-    let generous = Bounds { link: 8, terms: 1, ..bounds.clone() }.with(Budget::Heartbeat, 15);
-    let generous =
-        generous.with(Budget::Change, 1).with(Budget::Tick, 15 * u8::from(bounds.has_leases()));
+    let generous = Bounds { link: 8, terms: 1, ..bounds.clone() }.with(FaultBudget::Heartbeat, 15);
+    let generous = generous
+        .with(FaultBudget::Change, 1)
+        .with(FaultBudget::Tick, 15 * u8::from(bounds.has_leases()));
     // The first timeout elects node 1. The second sends a heartbeat with the commit index.
     for _ in 0..2 {
         cluster.run(Input::Timeout, space, &generous)?;

@@ -1,6 +1,6 @@
 //! The transition relation: the steps that a state enables within the bounds, and their successors.
 
-use crate::bounds::{Bounds, Budget};
+use crate::bounds::{Bounds, FaultBudget};
 use crate::cluster::Cluster;
 use crate::node::{Handling, Input, PacketId};
 use crate::space::Space;
@@ -37,14 +37,14 @@ impl Cluster {
             for i in first..steps.len() {
                 let step = steps[i];
                 // A write that queues behind another in flight is slow anyway.
-                if is_idle && self.has(Budget::SlowWrite, bounds) {
+                if is_idle && self.has(FaultBudget::SlowWrite, bounds) {
                     steps.push(Step { handling: Handling::SlowDisk, ..step });
                 }
-                if self.has(Budget::Batch, bounds) {
+                if self.has(FaultBudget::Batch, bounds) {
                     steps.push(Step { handling: Handling::Batched, ..step });
                 }
             }
-            if self.has(Budget::Duplicate, bounds) {
+            if self.has(FaultBudget::Duplicate, bounds) {
                 for once in first..steps.len() {
                     if matches!(steps[once].input, Input::Deliver(_)) {
                         steps.push(Step { duplicated: true, ..steps[once] });
@@ -57,7 +57,7 @@ impl Cluster {
         }
     }
 
-    fn has(&self, kind: Budget, bounds: &Bounds) -> bool {
+    fn has(&self, kind: FaultBudget, bounds: &Bounds) -> bool {
         self.used[kind as usize] < bounds.limit(kind)
     }
 
@@ -78,7 +78,7 @@ impl Cluster {
             }
         }
         let may_time_out = if leads {
-            has(Budget::Heartbeat)
+            has(FaultBudget::Heartbeat)
         } else {
             node.raft.term() < Term(u64::from(bounds.terms))
         };
@@ -88,16 +88,17 @@ impl Cluster {
         if !node.disk.in_flight.is_empty() {
             emit(Input::Synced);
         }
-        if leads && has(Budget::Write) {
-            emit(Input::Write(self.used[Budget::Write as usize]));
+        if leads && has(FaultBudget::Write) {
+            emit(Input::Write(self.used[FaultBudget::Write as usize]));
         }
-        if node.raft.leader().is_some() && has(Budget::Read) {
-            emit(Input::Read(self.used[Budget::Read as usize]));
+        if node.raft.leader().is_some() && has(FaultBudget::Read) {
+            emit(Input::Read(self.used[FaultBudget::Read as usize]));
         }
-        if node.raft.commit_index() > node.raft.snapshot_last().index && has(Budget::Snapshot) {
+        if node.raft.commit_index() > node.raft.snapshot_last().index && has(FaultBudget::Snapshot)
+        {
             emit(Input::Snapshot);
         }
-        if leads && has(Budget::Change) {
+        if leads && has(FaultBudget::Change) {
             others.clone().for_each(|other| emit(Input::Change(other)));
             let configuration = node.raft.configuration();
             let is_new = |id: &NodeId| !configuration.members.contains_key(id);
@@ -108,10 +109,10 @@ impl Cluster {
                     .for_each(|node| emit(Input::Replace { node: *node, by }));
             }
         }
-        if leads && has(Budget::Transfer) {
+        if leads && has(FaultBudget::Transfer) {
             others.filter(|other| *other != id).for_each(|other| emit(Input::Transfer(other)));
         }
-        if has(Budget::DiskFull) {
+        if has(FaultBudget::DiskFull) {
             emit(Input::DiskFull(!node.raft.inspect().disk_is_full()));
         }
     }
@@ -128,13 +129,13 @@ impl Cluster {
         if node.needs_flush {
             emit(Input::Flush);
         }
-        if node.until_deadline_us() > 0 && self.has(Budget::LateWake, bounds) {
+        if node.until_deadline_us() > 0 && self.has(FaultBudget::LateWake, bounds) {
             emit(Input::LateWake);
         }
-        if self.has(Budget::Crash, bounds) {
+        if self.has(FaultBudget::Crash, bounds) {
             (0..=node.disk.in_flight.len() as u8).for_each(|kept| emit(Input::Crash { kept }));
         }
-        if self.has(Budget::Wipe, bounds) {
+        if self.has(FaultBudget::Wipe, bounds) {
             emit(Input::Wipe);
         }
     }
@@ -163,10 +164,10 @@ impl Cluster {
         let mut next = *self;
         let elapsed_us = space.node(before).until_deadline_us();
         if bounds.has_leases() && input == Input::Timeout && elapsed_us > 0 {
-            if !self.has(Budget::Tick, bounds) {
+            if !self.has(FaultBudget::Tick, bounds) {
                 return Ok(());
             }
-            next.used[Budget::Tick as usize] += 1;
+            next.used[FaultBudget::Tick as usize] += 1;
             for other in (0..usize::from(bounds.nodes)).filter(|other| *other != node_index) {
                 let node = &mut next.nodes[other];
                 *node = space.lookup(*node, Input::Pass(elapsed_us), Handling::Immediate)?.to;
@@ -215,26 +216,26 @@ impl Cluster {
 
 impl Step {
     /// The budgets that this step consumes. `led` tells whether the node was leader before it.
-    fn budgets_used(&self, led: bool) -> impl Iterator<Item = Budget> {
+    fn budgets_used(&self, led: bool) -> impl Iterator<Item = FaultBudget> {
         let for_input = match self.input {
             Input::Deliver(_) | Input::Synced | Input::Pass(_) | Input::Flush => None,
-            Input::Timeout => led.then_some(Budget::Heartbeat),
-            Input::LateWake => Some(Budget::LateWake),
-            Input::Crash { .. } => Some(Budget::Crash),
-            Input::Write(_) => Some(Budget::Write),
-            Input::Read(_) => Some(Budget::Read),
-            Input::Snapshot => Some(Budget::Snapshot),
-            Input::Change(_) | Input::Replace { .. } => Some(Budget::Change),
-            Input::Transfer(_) => Some(Budget::Transfer),
-            Input::DiskFull(_) => Some(Budget::DiskFull),
-            Input::Wipe => Some(Budget::Wipe),
+            Input::Timeout => led.then_some(FaultBudget::Heartbeat),
+            Input::LateWake => Some(FaultBudget::LateWake),
+            Input::Crash { .. } => Some(FaultBudget::Crash),
+            Input::Write(_) => Some(FaultBudget::Write),
+            Input::Read(_) => Some(FaultBudget::Read),
+            Input::Snapshot => Some(FaultBudget::Snapshot),
+            Input::Change(_) | Input::Replace { .. } => Some(FaultBudget::Change),
+            Input::Transfer(_) => Some(FaultBudget::Transfer),
+            Input::DiskFull(_) => Some(FaultBudget::DiskFull),
+            Input::Wipe => Some(FaultBudget::Wipe),
         };
         let for_handling = match self.handling {
             Handling::Immediate => None,
-            Handling::SlowDisk => Some(Budget::SlowWrite),
-            Handling::Batched => Some(Budget::Batch),
+            Handling::SlowDisk => Some(FaultBudget::SlowWrite),
+            Handling::Batched => Some(FaultBudget::Batch),
         };
-        let for_duplicate = self.duplicated.then_some(Budget::Duplicate);
+        let for_duplicate = self.duplicated.then_some(FaultBudget::Duplicate);
         [for_input, for_handling, for_duplicate].into_iter().flatten()
     }
 }

@@ -80,11 +80,11 @@ fn truncated_frames_and_trailing_bytes_are_rejected() {
         let checksum_start = bytes.len() - if is_packet { size_of::<u32>() } else { 0 };
         for length in 1..bytes.len() {
             let error =
-                if length < checksum_start { DecodeError::Malformed } else { DecodeError::Damaged };
+                if length < checksum_start { DecodeError::Malformed } else { DecodeError::Corrupt };
             assert_eq!(Frame::decode(&bytes[..length]), Err(error), "{name}");
         }
         bytes.push(0);
-        let error = if is_packet { DecodeError::Damaged } else { DecodeError::Trailing };
+        let error = if is_packet { DecodeError::Corrupt } else { DecodeError::Trailing };
         assert_eq!(Frame::decode(&bytes), Err(error), "{name}");
     }
 }

@@ -8,7 +8,7 @@ use crate::writes::{entry, snapshot};
 use crate::{flip_every_bit, golden, hex};
 use raft_kv_core::id::Index;
 use raft_kv_core::wal::{
-    Op, Owner, ReplayError, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, Write, replay,
+    DiskWrite, Op, Owner, ReplayError, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, replay,
 };
 
 /// The size of a segment header.
@@ -56,12 +56,12 @@ fn log_round_trips_across_many_segments() {
 fn log_continues_after_a_snapshot_that_covers_entries_in_the_same_write() {
     let mut disk = Disk::default();
     let mut wal = disk.wal(NODE, INCARNATION, 4_096).unwrap();
-    let installed = Write {
+    let installed = DiskWrite {
         first: Index(5),
         entries: vec![entry(5, 1), entry(6, 1)],
-        ..Write::installing(&snapshot(1, 8, &configuration()))
+        ..DiskWrite::installing(&snapshot(1, 8, &configuration()))
     };
-    let next = Write { first: Index(9), entries: vec![entry(9, 1)], ..Write::default() };
+    let next = DiskWrite { first: Index(9), entries: vec![entry(9, 1)], ..DiskWrite::default() };
     for write in [installed, next] {
         disk.execute(wal.append(&write));
         wal.on_synced();

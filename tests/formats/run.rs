@@ -5,7 +5,7 @@ use crate::samples::configuration;
 use crate::writes::writes;
 use raft_kv_core::id::{Incarnation, NodeId};
 use raft_kv_core::raft::Durable;
-use raft_kv_core::wal::{Op, Snapshot, Wal, Write};
+use raft_kv_core::wal::{DiskWrite, Op, Snapshot, Wal};
 
 /// The owner of the WAL.
 pub(crate) const NODE: NodeId = NodeId(1);
@@ -18,7 +18,7 @@ const SEGMENT_BYTES: [u64; 4] = [256, 384, 512, 768];
 /// The sequence of writes, executed with one segment length.
 pub(crate) struct Run {
     pub(crate) segment_bytes: u64,
-    pub(crate) writes: Vec<Write>,
+    pub(crate) writes: Vec<DiskWrite>,
     /// The operations of each write.
     pub(crate) ops: Vec<Vec<Op>>,
     /// The disk and the WAL writer before each write, and after the last.
@@ -58,7 +58,7 @@ pub(crate) fn run(segment_bytes: u64) -> Run {
 }
 
 /// The reference model of a write's effect on the durable state.
-fn apply((durable, newest): &mut (Durable, Option<Snapshot>), write: &Write) {
+fn apply((durable, newest): &mut (Durable, Option<Snapshot>), write: &DiskWrite) {
     durable.hard_state = write.hard_state.unwrap_or(durable.hard_state);
     let base = |durable: &Durable| durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
     let received =

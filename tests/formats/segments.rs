@@ -7,7 +7,7 @@ use crate::run::{INCARNATION, NODE, run, runs};
 use crate::writes::entry;
 use raft_kv_core::id::{Index, Term};
 use raft_kv_core::raft::HardState;
-use raft_kv_core::wal::{Op, ReplayError, SegmentHeader, Write};
+use raft_kv_core::wal::{DiskWrite, Op, ReplayError, SegmentHeader};
 use std::collections::BTreeMap;
 
 #[test]
@@ -94,8 +94,12 @@ fn commit_index_is_recorded_by_writes_and_sync_markers() {
     let commits = |disk: &Disk| disk.recover().expect("the log is intact").0.commit;
     for index in 1..=30 {
         let entries = vec![entry(index, 1)];
-        let write =
-            Write { first: Index(index), entries, commit: Index(index - 1), ..Write::default() };
+        let write = DiskWrite {
+            first: Index(index),
+            entries,
+            commit: Index(index - 1),
+            ..DiskWrite::default()
+        };
         disk.execute(wal.append(&write));
         wal.on_synced();
         assert_eq!(commits(&disk), Index(index - 1));
@@ -109,7 +113,7 @@ fn commit_index_is_recorded_by_writes_and_sync_markers() {
     assert!(wal.is_fully_committed(), "no further marker is needed");
     let mut wal = disk.wal(NODE, INCARNATION, 512).expect("the log is intact");
     let hard_state = Some(HardState { term: Term(2), vote: None });
-    disk.execute(wal.append(&Write { hard_state, ..Write::default() }));
+    disk.execute(wal.append(&DiskWrite { hard_state, ..DiskWrite::default() }));
     assert_eq!(commits(&disk), Index(30), "the commit index survives a restart");
 }
 
@@ -118,7 +122,7 @@ fn commit_index_is_recorded_by_writes_and_sync_markers() {
 fn lost_snapshot_record_is_detected_from_retired_segments() {
     let mut disk = Disk::default();
     let mut wal = disk.wal(NODE, INCARNATION, 512).expect("an empty disk is valid");
-    let mut durably = |disk: &mut Disk, write: &Write| {
+    let mut durably = |disk: &mut Disk, write: &DiskWrite| {
         let ops = wal.append(write);
         disk.execute(ops.clone());
         wal.on_synced();
@@ -126,12 +130,12 @@ fn lost_snapshot_record_is_detected_from_retired_segments() {
     };
     for term in 1.. {
         let hard_state = Some(HardState { term: Term(term), vote: None });
-        durably(&mut disk, &Write { hard_state, ..Write::default() });
+        durably(&mut disk, &DiskWrite { hard_state, ..DiskWrite::default() });
         if disk.segments.len() == 2 {
             break;
         }
     }
-    let installed = |write: &&Write| write.installed.is_some();
+    let installed = |write: &&DiskWrite| write.installed.is_some();
     let installed =
         run(512).writes.iter().find(installed).expect("a write replaces the log").clone();
     let ops = durably(&mut disk, &installed);

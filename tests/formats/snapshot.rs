@@ -37,7 +37,7 @@ fn local_snapshot_and_its_value_file_match_the_golden_file() {
         let write = Write::set(key.into(), key.repeat(200).into(), Condition::Any);
         apply(&mut store, index, &Command::new(None, write));
     }
-    store.save_values(&mut files, u64::MAX).unwrap();
+    store.flush_values(&mut files, u64::MAX).unwrap();
     let mut encoder = Encoder::local(Snapshot { meta: meta(), store }, usize::MAX);
     let (local, _) = encoder.chunk(0).unwrap().unwrap();
     let named = [("local snapshot", &local[..]), ("value file", &files[&1][..])];

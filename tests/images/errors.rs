@@ -13,7 +13,7 @@ use raft_kv_core::raft::{Entry, HardState, Payload};
 use raft_kv_core::store::command::{self, Command, Condition};
 use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{Snapshot, Write};
+use raft_kv_core::wal::{DiskWrite, Snapshot};
 use raft_kv_launcher::{Port, WAIT_TIMEOUT, wait_until};
 use raft_kv_server::testing::StandaloneStorage;
 use raft_kv_server::{Node, NodeError, NodeOptions};
@@ -184,7 +184,7 @@ impl Checkpoints<'_> {
         storage: &mut StandaloneStorage,
     ) -> Result<(), NodeError> {
         let hard_state = Some(HardState { term: Term(1), vote: None });
-        storage.write(Write { hard_state, ..Write::default() })?;
+        storage.write(DiskWrite { hard_state, ..DiskWrite::default() })?;
         self.append(storage, (0..12).map(|key| set(key, 'a')))?;
         self.checkpoint(storage)?;
         let delete = |key: u8| command::Write::delete(vec![key].into(), Condition::Any);
@@ -200,14 +200,16 @@ impl Checkpoints<'_> {
     fn restart_and_install(&mut self, storage: &mut StandaloneStorage) -> Result<(), NodeError> {
         self.state = storage.load(self.state.meta.clone(), Self::limits())?;
         self.append(storage, [set(0, 'b')])?;
-        storage
-            .write(Write { snapshot: Some(Box::new(self.state.clone())), ..Write::default() })?;
+        storage.write(DiskWrite {
+            snapshot: Some(Box::new(self.state.clone())),
+            ..DiskWrite::default()
+        })?;
 
         self.extend_log([set(1, 'c')]);
         let mut leader = Snapshot::default();
         self.log.iter().for_each(|entry| leader.apply(entry).unwrap());
         self.state = Snapshot::default();
-        storage.write(Write::installing(&leader))?;
+        storage.write(DiskWrite::installing(&leader))?;
         self.disk.acknowledge(self.log.len() as u64);
         self.state = storage.load(leader.meta, Self::limits())?;
         self.checkpoint(storage)?;
@@ -222,7 +224,7 @@ impl Checkpoints<'_> {
         let first = Index(self.log.len() as u64 + 1);
         let entries = self.extend_log(writes);
         entries.iter().for_each(|entry| self.state.apply(entry).unwrap());
-        storage.write(Write { first, entries, ..Write::default() })?;
+        storage.write(DiskWrite { first, entries, ..DiskWrite::default() })?;
         self.disk.acknowledge(self.log.len() as u64);
         Ok(())
     }
@@ -247,7 +249,7 @@ impl Checkpoints<'_> {
         self.wait_for_background_work();
         let files = storage.checkpoint(self.state.clone())?;
         let numbers = files.files().map(|(number, _)| number).collect();
-        self.state.store.adopt_saved(files);
+        self.state.store.adopt_files(files);
         Ok(numbers)
     }
 
@@ -255,7 +257,7 @@ impl Checkpoints<'_> {
     /// deletion would otherwise queue behind that work, and the node could stop before its turn.
     fn wait_for_background_work(&self) {
         let member = self.disk.path().join("member");
-        let listed = self.state.store.saved_values().files().count();
+        let listed = self.state.store.value_files().files().count();
         wait_until("the writer is idle", || {
             self.disk.injected().is_some()
                 || (count_files(&member, |name| name.starts_with("spare-")) == 3

@@ -103,6 +103,6 @@ fn read(
 ) -> Result<cluster::DurableState, RecoveryError> {
     let snapshot = snapshot.map(|snapshot| snapshot.read(|| true)).transpose()?;
     let verified = snapshot.iter().try_for_each(|snapshot| snapshot.store.verify_values());
-    verified.map_err(|damage| RecoveryError::Corrupt(damage.to_string()))?;
+    verified.map_err(|corruption| RecoveryError::Corrupt(corruption.to_string()))?;
     Ok(cluster::DurableState::new(durable, snapshot))
 }

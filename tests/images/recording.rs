@@ -9,9 +9,9 @@ use crate::cluster::{DurableState, apply};
 use crate::directory::{Directory, FileId, Name, SALT, Step};
 use crate::tape::Tape;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
-use raft_kv_core::store::values::{MemoryValues, SavedValues};
+use raft_kv_core::store::values::{FileSet, MemoryValues};
 use raft_kv_core::wal::snapshot::Encoder;
-use raft_kv_core::wal::{Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal, Write};
+use raft_kv_core::wal::{DiskWrite, Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal};
 use std::collections::BTreeMap;
 
 /// The owner of the WAL.
@@ -56,7 +56,7 @@ impl Recording {
     /// Records `writes` for a node that starts on `dir`. `tape` decides how they are batched.
     pub(crate) fn record(
         dir: &Directory,
-        writes: &[Write],
+        writes: &[DiskWrite],
         segment_bytes: u64,
         tape: &mut Tape,
     ) -> Self {
@@ -64,7 +64,7 @@ impl Recording {
         let mut writes = writes.iter();
         while writes.len() > 0 {
             let snapshot_completes = tape.below(3) > 0;
-            let batch: Vec<&Write> = writes.by_ref().take(1 + tape.below(BATCH_MAX)).collect();
+            let batch: Vec<&DiskWrite> = writes.by_ref().take(1 + tape.below(BATCH_MAX)).collect();
             driver.batch(snapshot_completes, &batch);
             if tape.below(4) == 0 {
                 driver.idle();
@@ -136,7 +136,7 @@ struct Driver {
     snapshots: Vec<EntryId>,
     /// All value files so far, and those of the latest snapshot that a record references.
     values: MemoryValues,
-    listed: SavedValues,
+    listed: FileSet,
     files: usize,
     /// A local snapshot that has been stored, but that no record references yet.
     storing: Option<Snapshot>,
@@ -156,7 +156,7 @@ impl Driver {
             spares: Vec::new(),
             snapshots: Vec::new(),
             values: dir.values(),
-            listed: SavedValues::default(),
+            listed: FileSet::default(),
             files: dir.files.len(),
             storing: None,
             has_new_names: false,
@@ -179,14 +179,14 @@ impl Driver {
 
     /// Writes and syncs a batch. If `snapshot_completes` is set, a background snapshot completes
     /// first.
-    fn batch(&mut self, snapshot_completes: bool, batch: &[&Write]) {
+    fn batch(&mut self, snapshot_completes: bool, batch: &[&DiskWrite]) {
         let before = self.listed.clone();
         if let Some(snapshot) = self.storing.take_if(|_| snapshot_completes) {
-            self.listed = snapshot.store.saved_values().clone();
+            self.listed = snapshot.store.value_files().clone();
             let ops = self.wal.append_stored_snapshot(snapshot.meta.clone());
             self.execute_ops(
                 ops,
-                &Write { snapshot: Some(Box::new(snapshot)), ..Write::default() },
+                &DiskWrite { snapshot: Some(Box::new(snapshot)), ..DiskWrite::default() },
             );
         }
         for write in batch {
@@ -210,12 +210,12 @@ impl Driver {
     /// Appends a sync marker if one is needed, as the disk thread does when it is idle.
     fn idle(&mut self) {
         if let Some(ops) = self.wal.append_sync_marker(Index(0)) {
-            self.execute_ops(ops, &Write::default());
+            self.execute_ops(ops, &DiskWrite::default());
             self.sync();
         }
     }
 
-    fn execute_ops(&mut self, ops: Vec<Op>, write: &Write) {
+    fn execute_ops(&mut self, ops: Vec<Op>, write: &DiskWrite) {
         for op in ops {
             match op {
                 Op::StoreSnapshot(_) => {
@@ -298,8 +298,8 @@ impl Driver {
             return;
         }
         let known = self.values.len();
-        snapshot.store.adopt_saved(self.listed.clone());
-        snapshot.store.save_values(&mut self.values, u64::MAX).expect("memory has space");
+        snapshot.store.adopt_files(self.listed.clone());
+        snapshot.store.flush_values(&mut self.values, u64::MAX).expect("memory has space");
         for (number, bytes) in self.values.clone().into_iter().skip(known) {
             let file = self.create(Name::Values(number), 0);
             self.step(Step::Write { file, offset: 0, bytes: bytes.to_vec() });

@@ -126,7 +126,7 @@ fn member_is_added_promoted_moved_removed_and_replaced() {
 }
 
 #[test]
-fn member_that_was_added_later_is_refilled_under_the_flags_of_a_new_cluster() {
+fn member_that_was_added_later_is_resynced_under_the_flags_of_a_new_cluster() {
     let mut members = Members::prepare(2);
     members.start(1, &[1], "new");
     members.wait_until_ready();
@@ -144,7 +144,7 @@ fn member_that_was_added_later_is_refilled_under_the_flags_of_a_new_cluster() {
 }
 
 #[test]
-fn restored_members_refill_one_that_was_not_restored() {
+fn restored_members_resync_one_that_was_not_restored() {
     let source = Cluster::start_with_size(1, 0);
     let file = source.dir().join("backup").display().to_string();
     assert_eq!([source.cli(["set", "a", "1"]).code, source.cli(["backup", &file]).code], [0, 0]);

@@ -300,7 +300,7 @@ fn survivor_without_a_quorum_is_exported_unchanged() {
 }
 
 #[test]
-fn salvage_exports_the_writes_before_the_damage_and_none_after_it() {
+fn salvage_exports_the_writes_before_the_corruption_and_none_after_it() {
     for has_snapshot in [false, true] {
         let mut old = Cluster::start_with_size(1, 0);
         parse(&cli(&old, &["set", "first", "1"]));
@@ -309,13 +309,13 @@ fn salvage_exports_the_writes_before_the_damage_and_none_after_it() {
         }
         let revision = parse(&cli(&old, &["set", "before", "1"]))["revision"].clone();
         let expected = items(&old);
-        for (key, value) in [("hit", "DAMAGE"), ("after", "1"), ("last", "1")] {
+        for (key, value) in [("hit", "CORRUPTION"), ("after", "1"), ("last", "1")] {
             parse(&cli(&old, &["set", key, value]));
         }
         old.kill(1);
         let (dir, file) = (old.data_dir(1), old.dir().join("rescue"));
         let mut bytes = fs::read(&segments(&dir)[0]).unwrap();
-        let position = bytes.windows(6).position(|it| it == b"DAMAGE").unwrap();
+        let position = bytes.windows(6).position(|it| it == b"CORRUPTION").unwrap();
         bytes[position] ^= 1;
         fs::write(&segments(&dir)[0], bytes).unwrap();
 

@@ -55,7 +55,7 @@ fn follower_gets_entries_after_its_peers_restart_and_their_space_then_returns() 
 }
 
 #[test]
-fn damaged_retired_segment_costs_a_snapshot() {
+fn corrupt_retired_segment_costs_a_snapshot() {
     let (mut cluster, _) = cluster_with_a_lagging_node();
     for id in [1, 2] {
         flip_a_bit(&files(&cluster.data_dir(id), "retired-")[0]);

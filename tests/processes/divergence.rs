@@ -83,7 +83,7 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
 
     fs::rename(cluster.data_dir(3), cluster.dir().join("evidence")).unwrap();
     start(&mut cluster, 3, &["--no-bootstrap"]);
-    wait_until("the refilled node is verified", || {
+    wait_until("the resynced node is verified", || {
         cluster.cli(["transfer", "3"]);
         (1..=3).all(|id| {
             let check = &status(&cluster, id)["state_check"];

@@ -67,7 +67,7 @@ fn start_all(cluster: &mut Cluster) {
 
 #[test]
 #[ignore = "takes minutes; `cargo xtask verify full-store` runs it"]
-fn survives_overwrites_a_slow_backup_refills_and_a_restart() {
+fn survives_overwrites_a_slow_backup_resyncs_and_a_restart() {
     let mut cluster = start(3);
     let (client, backup) = (connect(&cluster), cluster.dir().join("backup"));
     block_on(async {
@@ -95,14 +95,14 @@ fn survives_overwrites_a_slow_backup_refills_and_a_restart() {
             fs::remove_dir_all(cluster.data_dir(follower)).unwrap();
         }
         block_on(put_groups(&connect(&cluster), 0..GROUPS / 3, VALUE_BYTES)).unwrap();
-        let (client, refilling) = (connect(&cluster), Arc::new(()));
-        let wanted = Arc::downgrade(&refilling);
+        let (client, resyncing) = (connect(&cluster), Arc::new(()));
+        let wanted = Arc::downgrade(&resyncing);
         // No write waits for a follower, so an endless writer could stay ahead of it for good.
         let groups = (0..GROUPS).take_while(move |_| wanted.strong_count() > 0);
         let writer = std::thread::spawn(move || block_on(put_groups(&client, groups, VALUE_BYTES)));
         start_with_memory(&mut cluster, follower, MEMORY_KIB);
         cluster.wait_until_ready();
-        drop(refilling);
+        drop(resyncing);
         writer.join().unwrap().unwrap();
     }
 

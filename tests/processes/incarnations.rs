@@ -67,13 +67,13 @@ fn node_with_corrupt_log_rejoins_and_no_acknowledged_write_is_lost() {
         cluster.start_node(id);
         cluster.diagnostics(id).wait_for("the corruption report", |line| {
             line.contains("has a corrupt record at byte")
-                && line.contains("quarantined as damaged-*")
+                && line.contains("quarantined as corrupt-*")
         });
         cluster.lines(id).wait_for("the waiting line", |line| line == WAITING_LINE);
         cluster.lines(id).wait_for("the promotion", |line| line == VOTER_LINE);
         wait_for_readmission(&cluster, id, before);
         wait_until("the quarantined files are deleted", || {
-            files(&cluster.data_dir(id), "damaged-").is_empty()
+            files(&cluster.data_dir(id), "corrupt-").is_empty()
         });
     }
     load.stop_and_check();
@@ -163,7 +163,7 @@ fn second_cluster_on_the_same_addresses_stops_when_a_node_of_the_first_returns()
 }
 
 #[test]
-fn empty_node_with_no_bootstrap_serves_nothing_until_it_is_refilled() {
+fn empty_node_with_no_bootstrap_serves_nothing_until_it_is_resynced() {
     let mut cluster = Cluster::start_with_size(1, 2);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     for id in [2, 3] {
@@ -289,7 +289,7 @@ fn corruption_on_a_majority_stops_the_cluster_and_is_reported() {
     assert!(status.contains("Nodes 1 and 2 are running without this cluster's data"), "{status}");
     let list = cluster.cli(["--cluster", cluster.address(3), "list", "--local", "--keys-only"]);
     assert_eq!(list.all(), (0, "key\n", ""));
-    assert_eq!(files(&cluster.data_dir(1), "damaged-").len(), 2);
+    assert_eq!(files(&cluster.data_dir(1), "corrupt-").len(), 2);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The backstop, and messages that are larger than a node's memory allows.
+//! Load shedding, and messages that are larger than a node's memory allows.
 
 use crate::etcd::{connect, next, post, put};
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
@@ -45,7 +45,7 @@ async fn watch(channel: &Channel, fragments: &'static [bool]) -> Streaming<pb::W
 }
 
 #[test]
-fn backstop_sheds_in_steps_keeps_control_requests_and_ends_by_itself() {
+fn load_is_shed_in_steps_which_keeps_control_requests_and_ends_by_itself() {
     let (cluster, gauge) = (Cluster::with_size(1, 0), Arc::<Percent>::default());
     let address = cluster.address(1);
     let options = NodeOptions::initial_member(1, &[address], cluster.data_dir(1));
@@ -53,7 +53,7 @@ fn backstop_sheds_in_steps_keeps_control_requests_and_ends_by_itself() {
         Node::spawn(options, Hooks { memory: Some(gauge.clone()), ..Hooks::default() }).unwrap();
     let status = |line| http::call(address, line, "", "").0;
     let reaches = |step, value| {
-        let series = format!("raft_kv_memory_backstop_active{{step=\"{step}\"}}");
+        let series = format!("raft_kv_load_shedding_active{{step=\"{step}\"}}");
         wait_until(&series, || metric(&cluster, 1, &series) == Some(value));
     };
     block_on(async {

@@ -7,7 +7,7 @@ use raft_kv_client::{ConnectOptions, Monitor};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::bundle::Bundle;
-use raft_kv_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
+use raft_kv_core::telemetry::node_history::{Cursor, NodeEvent, NodeHistory};
 use serde_json::Value;
 use std::fs;
 
@@ -88,16 +88,16 @@ fn failover_is_in_the_history_and_the_bundle_and_an_outage_fails_the_doctor() {
     cluster.kill(old);
     wait_until("a write", || cluster.cli(["set", "secret-key", "secret-value"]).code == 0);
     let survivors = cluster.running();
-    let lost = HistoryEvent::PeerLost { node: NodeId(old) };
+    let lost = NodeEvent::PeerLost { node: NodeId(old) };
     wait_until("the failover and the write are in the histories", || {
         let histories: Vec<_> = survivors.iter().map(|id| history(&cluster, *id, None)).collect();
-        let has = |wanted: &dyn Fn(&HistoryEvent) -> bool| {
+        let has = |wanted: &dyn Fn(&NodeEvent) -> bool| {
             histories.iter().flat_map(|it| &it.events).any(|record| wanted(&record.event))
         };
         has(&|event| *event == lost)
-            && has(&|event| matches!(event, HistoryEvent::LeaderLost { silent_ms: 1.., .. }))
-            && has(&|event| matches!(event, HistoryEvent::Raft(Event::BecameLeader { .. })))
-            && has(&|event| matches!(event, HistoryEvent::CommitsResumed { paused_ms: 1.., .. }))
+            && has(&|event| matches!(event, NodeEvent::LeaderLost { silent_ms: 1.., .. }))
+            && has(&|event| matches!(event, NodeEvent::Raft(Event::BecameLeader { .. })))
+            && has(&|event| matches!(event, NodeEvent::CommitsResumed { paused_ms: 1.., .. }))
             && histories.iter().flat_map(|it| &it.seconds).any(|it| it.writes > 0 && it.keys == 1)
     });
     wait_until("the doctor finds no margin", || {
@@ -131,8 +131,8 @@ fn failover_is_in_the_history_and_the_bundle_and_an_outage_fails_the_doctor() {
     wait_until("the peer's return, and nothing from before the cursor", || {
         let new = history(&cluster, last, Some(cursor));
         let events: Vec<_> = new.events.into_iter().map(|it| it.event).collect();
-        assert!(!events.iter().any(|it| matches!(it, HistoryEvent::Started { .. })), "{events:?}");
-        events.contains(&HistoryEvent::PeerBack { node: NodeId(old) })
+        assert!(!events.iter().any(|it| matches!(it, NodeEvent::Started { .. })), "{events:?}");
+        events.contains(&NodeEvent::PeerBack { node: NodeId(old) })
     });
 }
 
@@ -152,8 +152,8 @@ fn history_survives_restarts_and_tells_a_kill_from_a_shutdown() {
     cluster.leader();
     let NodeHistory { events, seconds, .. } = history(&cluster, 1, None);
     let outline = events.iter().filter_map(|record| match record.event {
-        HistoryEvent::Started { .. } => Some("start"),
-        HistoryEvent::Stopped { is_clean } => Some(if is_clean { "shutdown" } else { "kill" }),
+        NodeEvent::Started { .. } => Some("start"),
+        NodeEvent::Stopped { is_clean } => Some(if is_clean { "shutdown" } else { "kill" }),
         _ => None,
     });
     assert_eq!(outline.collect::<Vec<_>>(), ["start", "kill", "start", "shutdown", "start"]);
@@ -161,20 +161,20 @@ fn history_survives_restarts_and_tells_a_kill_from_a_shutdown() {
 }
 
 #[test]
-fn damaged_history_does_not_affect_the_store() {
+fn corrupt_history_does_not_affect_the_store() {
     let mut cluster = Cluster::start_with_size(1, 0);
     let file = cluster.data_dir(1).join("member/raft-kv.history");
-    let damages: [&dyn Fn(); 4] = [
+    let corruptions: [&dyn Fn(); 4] = [
         &|| fs::write(&file, vec![0xff; 9 << 20]).unwrap(),
         &|| assert!(std::process::Command::new("mkfifo").arg(&file).status().unwrap().success()),
         &|| std::os::unix::fs::symlink("identity", &file).unwrap(),
         &|| fs::create_dir(&file).unwrap(),
     ];
-    for (number, damage) in damages.into_iter().enumerate() {
+    for (number, corruption) in corruptions.into_iter().enumerate() {
         assert_eq!(cluster.cli(["set", "round", &number.to_string()]).code, 0);
         cluster.terminate(1);
         fs::remove_file(&file).unwrap();
-        damage();
+        corruption();
         cluster.start_node(1);
         cluster.leader();
         assert_eq!(cluster.cli(["--raw", "get", "round"]).stdout, number.to_string());

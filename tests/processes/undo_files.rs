@@ -60,13 +60,13 @@ fn deleted_prefix_comes_back_after_two_compactions_and_a_crash_of_all_nodes() {
 }
 
 #[test]
-fn node_with_a_damaged_file_says_so_and_the_cli_asks_another() {
+fn node_with_a_corrupt_file_says_so_and_the_cli_asks_another() {
     let cluster = Cluster::start();
     for value in ["first", "second"] {
         ok(&cluster, &format!("set key {value}"));
         compact(&cluster);
     }
-    let damage = |id| {
+    let corruption = |id| {
         let file = &undo_files(&cluster, id)[0];
         let mut bytes = fs::read(file).unwrap();
         bytes[3] ^= 1;
@@ -77,20 +77,20 @@ fn node_with_a_damaged_file_says_so_and_the_cli_asks_another() {
             cli_command().args(["--cluster", cluster.address(1)]).args(line.split(' ')).output();
         output.map(|it| String::from_utf8([it.stdout, it.stderr].concat()).unwrap()).unwrap()
     };
-    damage(1);
+    corruption(1);
     for line in ["history key --revision 1", "history key", "history k --prefix"] {
         assert_eq!(through_first(line).matches("PUT").count(), 2, "{line}");
     }
     assert_eq!([1, 2].map(|id| oldest_revision(&cluster, id)), [2, 1]);
-    cluster.diagnostics(1).wait_for("a warning", |line| line.contains("file is damaged"));
+    cluster.diagnostics(1).wait_for("a warning", |line| line.contains("file is corrupt"));
 
-    [2, 3].into_iter().for_each(damage);
+    [2, 3].into_iter().for_each(corruption);
     assert!(through_first("diff key --revision 1").contains("starts later, at revision 2"));
     assert!(through_first("history k --prefix").contains("history starts at revision 2"));
 }
 
 #[test]
-fn refilled_node_revives_nothing_from_the_log_of_the_others() {
+fn resynced_node_revives_nothing_from_the_log_of_the_others() {
     let mut cluster = Cluster::start();
     ok(&cluster, "set key secret");
     ok(&cluster, "delete key");

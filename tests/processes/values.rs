@@ -1,4 +1,4 @@
-//! Large values in files: more of them than memory, their damage, and the purge.
+//! Large values in files: more of them than memory, their corruption, and the purge.
 
 use crate::auth::{PASSWORD, cli, enable, ok};
 use crate::backup::{offline, text};
@@ -95,7 +95,7 @@ fn data_beyond_the_memory_survives_a_crash_a_backup_and_a_restore() {
 }
 
 #[test]
-fn nodes_repair_a_damaged_file_and_a_missing_one_from_each_other() {
+fn nodes_repair_a_corrupt_file_and_a_missing_one_from_each_other() {
     let cluster = without_a_cache(3);
     ok(&cluster, &format!("set key {}", large("value")));
     save(&cluster);
@@ -103,14 +103,14 @@ fn nodes_repair_a_damaged_file_and_a_missing_one_from_each_other() {
     let before = [1, 2].map(|id| value_files(id).remove(0));
     flip_a_bit(&before[0]);
     fs::remove_file(&before[1]).unwrap();
-    for (id, damaged) in (1..).zip(before) {
+    for (id, corrupt) in (1..).zip(before) {
         wait_until("the node serves the value from a new file", || {
             let (status, body) = get_at(&cluster, id, "key");
             assert!(status == 503 || body.contains(&large("value")), "{status} {body}");
-            status == 200 && matches!(&value_files(id)[..], [file] if *file != damaged)
+            status == 200 && matches!(&value_files(id)[..], [file] if *file != corrupt)
         });
-        cluster.diagnostics(id).wait_for("a warning", |it| it.contains("is damaged or missing"));
-        assert!(metric(&cluster, id, "raft_kv_damaged_reads_total") > Some(0.0));
+        cluster.diagnostics(id).wait_for("a warning", |it| it.contains("is corrupt or missing"));
+        assert!(metric(&cluster, id, "raft_kv_corrupt_reads_total") > Some(0.0));
     }
 }
 
@@ -149,7 +149,9 @@ fn sole_member_serves_its_other_keys_and_an_export_names_the_lost_one() {
     bytes[5] ^= 1;
     fs::write(file, bytes).unwrap();
     assert_eq!(["lost", "kept"].map(|key| get_at(&cluster, 1, key).0), [503, 200]);
-    assert!(cli(&cluster, "doctor").stdout.contains("node 1 has damage in 1 of its value files"));
+    assert!(
+        cli(&cluster, "doctor").stdout.contains("node 1 has corruption in 1 of its value files")
+    );
 
     let compare = ["set", "lost", "new", "--if-value", &large("lost")];
     let _blocked = Node::spawn(cli_command().envs(cluster.environment()).args(compare));

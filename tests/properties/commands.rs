@@ -11,7 +11,7 @@ use raft_kv_core::store::changes::{ChangeQuery, Moment};
 use raft_kv_core::store::command::{Command, Condition, Outcome, Read, Session, Settings, Write};
 use raft_kv_core::store::range::{KeyRange, Range, SortBy};
 use raft_kv_core::store::txn::{Compare, DEPTH_MAX, Delete, Op, Put, Relation, Target, Txn};
-use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wal::snapshot::{decode, encode};
 
@@ -34,7 +34,8 @@ pub(crate) fn check(bytes: &[u8]) {
             _ => {}
         }
         let (read, limits) = (read(&mut tape), Limits::default());
-        let run = |store: &Store| Budget::unlimited(|budget| store.read(&read, &limits, budget));
+        let run =
+            |store: &Store| WorkBudget::unlimited(|budget| store.read(&read, &limits, budget));
         if read.validate().is_ok() {
             assert_eq!(run(&store), run(&other), "{read:?}");
         }
@@ -45,7 +46,7 @@ pub(crate) fn check(bytes: &[u8]) {
 
 fn apply_to_both(store: &mut Store, other: &mut Store, index: Index, command: &Command) {
     let (before, time) = (store.clone(), time(index));
-    let charged = Budget::unlimited(|budget| store.charge(&command.write, time, budget));
+    let charged = WorkBudget::unlimited(|budget| store.charge(&command.write, time, budget));
     let (executed_at, result) = store.apply(index, time, command);
     assert_eq!(other.apply(index, time, command), (executed_at, result.clone()), "{command:?}");
     assert_eq!(charged, Ok(()));
@@ -56,8 +57,9 @@ fn apply_to_both(store: &mut Store, other: &mut Store, index: Index, command: &C
             assert_eq!(store.lease_count(), before.lease_count());
         }
         (Write::Txn(txn), Ok(Outcome::Txn(outcome))) => {
-            let run =
-                |store: &Store| Budget::unlimited(|budget| store.txn_result(txn, outcome, budget));
+            let run = |store: &Store| {
+                WorkBudget::unlimited(|budget| store.txn_result(txn, outcome, budget))
+            };
             let (result, other_result) = (run(store), run(other));
             // A retry may have the outcome of another transaction, or need freed history.
             if executed_at == index {

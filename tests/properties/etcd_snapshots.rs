@@ -1,4 +1,4 @@
-//! A damaged database of etcd is read in bounded memory. If it is accepted, its store survives both
+//! A corrupt database of etcd is read in bounded memory. If it is accepted, its store survives both
 //! backup formats. Any store keeps its content in etcd's format.
 
 use crate::heap::peak_of;
@@ -19,7 +19,8 @@ const CHECKSUM_BYTES: usize = 32;
 /// The memory that reading one of these small files may take.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Mutates a snapshot of etcd or one of ours. Without its checksum, the damage reaches the reader.
+/// Mutates a snapshot of etcd or one of ours. Without its checksum, the corruption reaches the
+/// reader.
 pub(crate) fn check(bytes: &[u8]) {
     let mut tape = Tape::new(bytes);
     let mut file = if tape.below(4) == 0 {

@@ -11,7 +11,7 @@ use raft_kv_core::raft::{Entry, HardState, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{
-    Op, Owner, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot, Wal, Write, replay,
+    DiskWrite, Op, Owner, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot, Wal, replay,
 };
 
 const NODE: NodeId = NodeId(1);
@@ -45,7 +45,7 @@ fn read(segments: &[(u64, &[u8])]) {
     let tail = &replayed.tail;
     assert!(tail.offset <= tail.length, "{tail:?}");
     let mut wal = Wal::resume(OWNER, SALT, SEGMENT_BYTES, &replayed);
-    let write = Write { first: Index(1), entries: samples::entries(), ..Write::default() };
+    let write = DiskWrite { first: Index(1), entries: samples::entries(), ..DiskWrite::default() };
     let _ = wal.append(&write);
 }
 
@@ -178,12 +178,12 @@ fn copy(bytes: &mut [u8], at: usize, block: &[u8]) {
 }
 
 /// Generates a valid sequence of writes: terms, votes, entries, conflicts and snapshots.
-fn writes(tape: &mut Tape) -> Vec<Write> {
+fn writes(tape: &mut Tape) -> Vec<DiskWrite> {
     let (mut log, mut writes) = (DurableState::default(), Vec::new());
     for _ in 0..1 + tape.below(12) {
         let base = log.snapshot.as_ref().map_or(0, |snapshot| snapshot.meta.last.index.0);
         let last = base + log.entries.len() as u64;
-        let mut write = Write::default();
+        let mut write = DiskWrite::default();
         let kind = tape.below(8);
         if kind < 2 {
             let vote = Some(NodeId(tape.below(4) as u64)).filter(|vote| vote.0 > 0);
@@ -197,7 +197,7 @@ fn writes(tape: &mut Tape) -> Vec<Write> {
         if kind >= 6 {
             let index = base + 1 + tape.below(log.entries.len() + 4) as u64;
             if index > last {
-                write = Write::installing(&snapshot(&log, index));
+                write = DiskWrite::installing(&snapshot(&log, index));
             } else {
                 write.snapshot = Some(Box::new(snapshot(&log, index)));
             }

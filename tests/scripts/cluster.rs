@@ -16,7 +16,7 @@ use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::undo::MemoryDirectory;
 use raft_kv_core::store::watch::WatchRequest;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wal::{LogIndex, LogRange, Op, Replay, Run, Snapshot, Wal, Write};
+use raft_kv_core::wal::{DiskWrite, LogIndex, LogRange, Op, Replay, Run, Snapshot, Wal};
 use raft_kv_testbed::{Node, Storage, Testbed, config};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -98,7 +98,7 @@ impl Storage for Host {
         self.wal = self.disk.wal(config.id, config.incarnation, SEGMENT_BYTES).ok();
     }
 
-    fn write(&mut self, write: Write) {
+    fn write(&mut self, write: DiskWrite) {
         let wal = self.wal.as_mut().expect("script disks are never corrupt");
         let ops = wal.append(&write);
         self.index.add_write(&write, &ops);
@@ -182,7 +182,11 @@ impl Cluster {
     }
 
     /// Replaces a freshly created node with one that starts with `write` on its disk.
-    pub(crate) fn set_initial_state(&mut self, id: NodeId, write: &Write) -> Result<(), String> {
+    pub(crate) fn set_initial_state(
+        &mut self,
+        id: NodeId,
+        write: &DiskWrite,
+    ) -> Result<(), String> {
         let node = self.node(id)?;
         node.storage.write(write.clone());
         node.start(Instant(0));
@@ -370,7 +374,7 @@ impl Cluster {
     }
 
     /// Overwrites a node's oldest retired segment with zeros.
-    pub(crate) fn damage(&mut self, id: NodeId) -> Result<(), String> {
+    pub(crate) fn corruption(&mut self, id: NodeId) -> Result<(), String> {
         let oldest = self.node(id)?.storage.retired.values_mut().next();
         oldest.ok_or("there is no retired segment")?.fill(0);
         Ok(())

@@ -10,7 +10,7 @@ use raft_kv_core::raft::{Entry, HardState, Payload, Profile};
 use raft_kv_core::replica::{DiskCapacity, Envelope, Input, Replica};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::Write;
+use raft_kv_core::wal::DiskWrite;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             | "partition" | "heal" => network(cluster, name, &mut args)?,
             "disk" | "configure" | "sync" | "crash" | "restart" | "load" | "join" | "wipe"
             | "corrupt" | "backup" | "restore" | "freed" | "finish" | "keep" | "read"
-            | "damage" => {
+            | "corruption" => {
                 machine(cluster, name, &mut args)?;
             }
             "time" | "timeout" | "heartbeat" | "wake" => clock(cluster, name, &mut args)?,
@@ -167,7 +167,7 @@ fn setup(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
 }
 
 /// Parses a node's initial term, vote and log into a disk write.
-fn initial_state(args: &mut Args<'_>) -> Result<Write, String> {
+fn initial_state(args: &mut Args<'_>) -> Result<DiskWrite, String> {
     let terms: Vec<u64> = match args.text("log") {
         Some(log) => log.split(',').map(parse).collect::<Result<_, _>>()?,
         None => Vec::new(),
@@ -175,12 +175,12 @@ fn initial_state(args: &mut Args<'_>) -> Result<Write, String> {
     let term = args.named("term")?.or(terms.last().copied()).unwrap_or_default();
     let vote = args.named("vote")?.map(NodeId);
     let entry = |term| Entry { term: Term(term), time: ClusterTime(0), payload: Payload::Noop };
-    Ok(Write {
+    Ok(DiskWrite {
         seq: WriteSeq(1),
         hard_state: Some(HardState { term: Term(term), vote }),
         first: Index(1),
         entries: terms.into_iter().map(entry).collect(),
-        ..Write::default()
+        ..DiskWrite::default()
     })
 }
 
@@ -255,7 +255,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         "finish" => cluster.finish_job(id),
         "keep" => cluster.keep_log(id),
         "read" => cluster.finish_read(id),
-        "damage" => cluster.damage(id),
+        "corruption" => cluster.corruption(id),
         "crash" => cluster.crash(id),
         "join" => {
             cluster.join(id);

@@ -76,7 +76,7 @@ pub(crate) fn incarnations(replica: &Replica) -> String {
 }
 
 /// Formats the contents of a disk write.
-pub(crate) fn write(write: &wal::Write) -> String {
+pub(crate) fn write(write: &wal::DiskWrite) -> String {
     let mut parts = Vec::new();
     if let Some(hard_state) = write.hard_state {
         let vote = hard_state.vote.map(|vote| format!(", vote n{vote}")).unwrap_or_default();

@@ -134,7 +134,7 @@ fn race(seed: u64) -> bool {
     let stopped = Vec::from_iter(rafts.filter(|it| it.inspect().is_superseded()).map(Raft::id));
     assert!(!is_brief || stopped.is_empty(), "seed {seed}: bootstrapped within the redial delay");
 
-    // The operator replaces the stopped nodes one by one, and a cluster with a quorum refills them.
+    // The operator replaces the stopped nodes one by one, and a cluster with a quorum resyncs them.
     for id in &stopped {
         world.start(*id, 0);
         world.run(300);

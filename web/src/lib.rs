@@ -9,7 +9,7 @@
 //! browser                    DOM patching, events, addresses and files; shared widgets
 //! render                     scene -> virtual DOM
 //! view                       run -> scene, the view model
-//! simulation                 sessions, playback, history, branches and seed search
+//! simulation                 recipes, playback, history, branches and seed search
 //! ```
 //!
 //! Only `app`, `browser` and each tab's controller call browser APIs. The rest is tested natively.

@@ -1,9 +1,9 @@
-//! A simulation session: its definition, playback, recorded history and branches.
+//! A simulation recipe: its definition, playback, recorded history and branches.
 //!
 //! Each of the main types builds on the one before it:
 //!
-//! - [`Session`](session::Session) defines a run: a seed, a cluster and timed commands.
-//! - [`Play`](play::Play) executes a session forwards, one *step* (event or command) at a time.
+//! - [`Recipe`](recipe::Recipe) defines a run: a seed, a cluster and timed commands.
+//! - [`Play`](play::Play) executes a recipe forwards, one *step* (event or command) at a time.
 //! - [`Run`](run::Run) adds checkpoints for seeking, and a [`Record`](record::Record) of the past.
 //! - [`Branches`](branches::Branches) keeps the runs that result from acting in the past.
 //! - [`Link`](link::Link) encodes all of this in a URL fragment.
@@ -20,6 +20,7 @@ pub mod link;
 pub mod message;
 pub mod play;
 pub mod playback;
+pub mod recipe;
 pub mod record;
 pub mod role;
 pub mod rule;
@@ -27,6 +28,5 @@ pub mod run;
 pub mod script;
 pub mod search;
 pub mod selection;
-pub mod session;
 pub mod text;
 pub mod trace;

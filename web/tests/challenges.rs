@@ -5,15 +5,15 @@ use raft_kv_core::config::Extensions;
 use raft_kv_core::time::Instant;
 use raft_web::sandbox::challenge::{ALL, Attempt, Challenge, Verdict, file};
 use raft_web::simulation::link::Link;
+use raft_web::simulation::recipe::{Cluster, Recipe, Timing, parse_command};
 use raft_web::simulation::run::Run;
-use raft_web::simulation::session::{Cluster, Session, Timing, parse_command};
 use raft_web::simulation::{bugs, script};
 use std::fs;
 use std::time::Duration;
 
 /// Without `--cfg injected_bugs`, this omits the challenges that inject a bug.
 fn supported() -> impl Iterator<Item = &'static Challenge> {
-    ALL.iter().filter(|challenge| challenge.start().session().is_supported())
+    ALL.iter().filter(|challenge| challenge.start().recipe().is_supported())
 }
 
 fn solution(challenge: &Challenge) -> Run {
@@ -22,9 +22,9 @@ fn solution(challenge: &Challenge) -> Run {
     run
 }
 
-/// Judges a session after a simulated minute, as the page does for a link to that moment.
-fn verdict_of_link(challenge: &'static Challenge, session: Session) -> Verdict {
-    let mut run = Run::new(session);
+/// Judges a recipe after a simulated minute, as the page does for a link to that moment.
+fn verdict_of_link(challenge: &'static Challenge, recipe: Recipe) -> Verdict {
+    let mut run = Run::new(recipe);
     run.seek_time(Instant(60_000_000));
     let (branches, _) = Link::parse(&Link::to_run(&run).to_string()).unwrap().restore();
     Attempt::new(challenge).judge(branches.run())
@@ -49,8 +49,8 @@ fn solution_is_judged_as_solved_from_its_step_on_and_again_from_its_link() {
             (challenge.name, Attempt::new(challenge), solution(challenge));
         let verdict = attempt.judge(&run);
         let Verdict::Solved(step) = verdict else { panic!("{name}: {verdict:?}") };
-        assert_eq!(verdict_of_link(challenge, run.session().clone()), verdict, "{name}");
-        assert!(run.session().bug.is_some() || run.sim().violation().is_none(), "{name}");
+        assert_eq!(verdict_of_link(challenge, run.recipe().clone()), verdict, "{name}");
+        assert!(run.recipe().bug.is_some() || run.sim().violation().is_none(), "{name}");
         run.seek(step - 1);
         assert!(matches!(attempt.judge(&run), Verdict::Open(_)), "{name}");
     }
@@ -71,22 +71,22 @@ fn waiting_alone_solves_nothing() {
 
 #[test]
 fn link_with_other_settings_or_controls_is_not_judged() {
-    let forgeries: [fn(&mut Session); 9] = [
-        |session| session.seed += 1,
-        |session| session.cluster = Cluster::Playground(9),
-        |session| session.extensions = Extensions::default(),
-        |session| session.timing = Timing { latency: 100, ..session.timing },
-        |session| session.bug = bugs::named("counts-old-terms"),
-        |session| session.lease = Some(10),
-        |session| session.commands.insert(0, (Instant(0), parse_command("wipe-2").unwrap())),
-        |session| session.commands.push((Instant(50_000_000), parse_command("transfer").unwrap())),
-        |session| session.commands.push((Instant(50_000_000), parse_command("restart-9").unwrap())),
+    let forgeries: [fn(&mut Recipe); 9] = [
+        |recipe| recipe.seed += 1,
+        |recipe| recipe.cluster = Cluster::Playground(9),
+        |recipe| recipe.extensions = Extensions::default(),
+        |recipe| recipe.timing = Timing { latency: 100, ..recipe.timing },
+        |recipe| recipe.bug = bugs::named("counts-old-terms"),
+        |recipe| recipe.lease = Some(10),
+        |recipe| recipe.commands.insert(0, (Instant(0), parse_command("wipe-2").unwrap())),
+        |recipe| recipe.commands.push((Instant(50_000_000), parse_command("transfer").unwrap())),
+        |recipe| recipe.commands.push((Instant(50_000_000), parse_command("restart-9").unwrap())),
     ];
     for challenge in supported() {
         for (index, forge) in forgeries.iter().enumerate() {
-            let mut session = solution(challenge).session().clone();
-            forge(&mut session);
-            let verdict = verdict_of_link(challenge, session);
+            let mut recipe = solution(challenge).recipe().clone();
+            forge(&mut recipe);
+            let verdict = verdict_of_link(challenge, recipe);
             assert_eq!(verdict, Verdict::Invalid, "{}, forgery {index}", challenge.name);
         }
     }
@@ -95,9 +95,9 @@ fn link_with_other_settings_or_controls_is_not_judged() {
 #[test]
 fn command_during_the_setup_is_not_judged() {
     let challenge = Challenge::named("choose-the-leader").unwrap();
-    let mut session = challenge.start().session().clone();
-    session.commands.push((Instant(1), parse_command("fire-3").unwrap()));
-    assert_eq!(verdict_of_link(challenge, session), Verdict::Invalid);
+    let mut recipe = challenge.start().recipe().clone();
+    recipe.commands.push((Instant(1), parse_command("fire-3").unwrap()));
+    assert_eq!(verdict_of_link(challenge, recipe), Verdict::Invalid);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn another_branch_is_judged_afresh() {
 }
 
 const HOMEWORK: &str = "title: Elect node 2
-session: seed=2.nodes=3.prevote=0.checkquorum=0
+recipe: seed=2.nodes=3.prevote=0.checkquorum=0
 setup: fire-1, until converged
 allow: timeouts
 goal: Node 2 leads. | leader 2
@@ -132,7 +132,7 @@ fn file_keeps_its_name_without_its_solution_but_not_with_other_goals() {
 fn only_a_file_that_takes_any_seed_judges_another_seed() {
     let [fixed, any] = ["", "seed: any"].map(|it| file::open(&format!("{HOMEWORK}{it}")).unwrap());
     let mut run = Attempt::with_seed(any, 77).start().clone();
-    assert_eq!(run.session().seed, 77);
+    assert_eq!(run.recipe().seed, 77);
     run.issue(parse_command("fire-2").unwrap());
     run.seek_time(Instant(10_000_000));
     assert!(matches!(Attempt::with_seed(any, 77).judge(&run), Verdict::Solved(_)));
@@ -143,7 +143,7 @@ fn only_a_file_that_takes_any_seed_judges_another_seed() {
 fn faulty_or_hostile_file_is_refused_with_the_cause() {
     for (line, cause) in [
         ("allow: everything".to_owned(), "cannot parse line 6: allow: everything"),
-        ("session: run=swarm".to_owned(), "must have `nodes`"),
+        ("recipe: run=swarm".to_owned(), "must have `nodes`"),
         ("setup: until leader 3".to_owned(), "setup, `until leader 3`: the condition never holds"),
         ("setup: wait 4000000000".to_owned(), "it is too long"),
         (format!("setup: {}wait 1", "wait 100000, ".repeat(70)), "exceeds 10000 events"),

@@ -128,7 +128,7 @@ fn check_clip(step: &Step, clip: &Clip) -> Vec<String> {
 fn print_step(index: usize, step: &Step, clip: &Clip) {
     let [start, end] = [&clip.start, &clip.end].map(|run| run.sim().now().0 / 1_000);
     println!("\n{}. [{start}..{end} ms] {}", index + 1, step.text);
-    if step.session.is_none() && step.setup.is_empty() && step.script.is_empty() {
+    if step.recipe.is_none() && step.setup.is_empty() && step.script.is_empty() {
         return;
     }
     let events = clip.end.record().events().iter().filter(|it| it.step > clip.baseline.steps);

@@ -14,7 +14,7 @@ use web_sys::{Element, Event, EventInit, HtmlElement, KeyboardEvent, KeyboardEve
 
 wasm_bindgen_test_configure!(run_in_browser);
 
-const SESSION: &str = "sandbox/v1.seed=2.nodes=5";
+const RECIPE: &str = "sandbox/v1.seed=2.nodes=5";
 
 const STYLES: &str = concat!(
     include_str!("../styles/base.css"),
@@ -46,7 +46,7 @@ fn open(fragment: &str) {
 
 /// Opens the Sandbox, paused, with an elected leader.
 fn open_with_leader() {
-    open(&format!("{SESSION}.at=100-0"));
+    open(&format!("{RECIPE}.at=100-0"));
     assert_eq!(count(".node.leader"), 1);
 }
 
@@ -186,7 +186,7 @@ fn selection_is_inspected_and_announced() {
 
 #[wasm_bindgen_test]
 fn selecting_a_message_pauses_the_run() {
-    open(SESSION);
+    open(RECIPE);
     play_until("#stage .message");
     press(&["m"]);
     assert_eq!(count("#play[data-playing=false], .message.selected"), 2);
@@ -194,7 +194,7 @@ fn selecting_a_message_pauses_the_run() {
 
 #[wasm_bindgen_test]
 fn run_pauses_at_the_chosen_event() {
-    open(&format!("{SESSION}.do=5000000-crash-2"));
+    open(&format!("{RECIPE}.do=5000000-crash-2"));
     change("#pause-when", "elected");
     play_until("#play[data-playing=false]");
     assert_eq!((count(".node.leader"), count(".node.down")), (1, 0));
@@ -207,7 +207,7 @@ fn run_pauses_at_the_chosen_event() {
 
 #[wasm_bindgen_test]
 fn new_setup_starts_a_run_that_keeps_the_injected_bug() {
-    open(&format!("{SESSION}.bug=half"));
+    open(&format!("{RECIPE}.bug=half"));
     change("#nodes", "3");
     change("#seed", "7");
     assert_eq!(count(".node"), 3);

@@ -7,8 +7,8 @@ use raft_kv_sim::Command;
 use raft_web::render::stage::{self, MessageMode, StageFrame, StageOptions};
 use raft_web::render::vnode::{VNode, points};
 use raft_web::render::{logs, shapes};
+use raft_web::simulation::recipe::{Recipe, parse_commands};
 use raft_web::simulation::run::Run;
-use raft_web::simulation::session::{Session, parse_commands};
 use raft_web::view::geometry::{Point, Rect};
 use raft_web::view::layout::Viewport;
 use raft_web::view::options::ViewOptions;
@@ -17,7 +17,7 @@ use raft_web::view::{builder, input};
 use std::time::Duration;
 
 fn played(fields: &str, until_us: u64) -> Run {
-    let mut run = Run::new(Session::from_link(&format!("v1.{fields}")).unwrap());
+    let mut run = Run::new(Recipe::from_link(&format!("v1.{fields}")).unwrap());
     run.seek_time(Instant(until_us));
     run
 }

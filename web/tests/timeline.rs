@@ -10,9 +10,9 @@ use raft_web::render::{self, timeline::Plot, vnode::VNode};
 use raft_web::simulation::branches::Branches;
 use raft_web::simulation::event::EventKind;
 use raft_web::simulation::link::Link;
+use raft_web::simulation::recipe::{Recipe, parse_commands};
 use raft_web::simulation::role::Role;
 use raft_web::simulation::selection::Selection;
-use raft_web::simulation::session::{Session, parse_commands};
 use raft_web::view::builder::timeline::{self as builder, ARROWS_MAX};
 use raft_web::view::scene::timeline::{IN_FLIGHT, Omission, Timeline, Window};
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn ms(ms: u64) -> Instant {
 }
 
 fn played(link: &str, until_ms: u64) -> Branches {
-    let mut branches = Branches::new(Session::from_link(link).unwrap());
+    let mut branches = Branches::new(Recipe::from_link(link).unwrap());
     branches.run_mut().advance(ms(until_ms), u64::MAX, None);
     branches
 }

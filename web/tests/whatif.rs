@@ -4,8 +4,8 @@
 use raft_kv_core::time::Instant;
 use raft_web::simulation::bugs;
 use raft_web::simulation::demos::Demo;
+use raft_web::simulation::recipe::Recipe;
 use raft_web::simulation::run::Run;
-use raft_web::simulation::session::Session;
 use raft_web::view::builder::checks;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -19,9 +19,9 @@ fn lock() -> MutexGuard<'static, ()> {
     LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Plays a session for a simulated minute, or until it fails.
-fn play(session: Session) -> Run {
-    let mut run = Run::new(session);
+/// Plays a recipe for a simulated minute, or until it fails.
+fn play(recipe: Recipe) -> Run {
+    let mut run = Run::new(recipe);
     run.seek_time(Instant(60_000_000));
     run
 }
@@ -30,7 +30,7 @@ fn play(session: Session) -> Run {
 fn correct_code_passes_every_check_in_every_demo() {
     let _lock = lock();
     for bug in bugs::ALL {
-        let run = play(Session { bug: None, ..Demo::of(bug).session });
+        let run = play(Recipe { bug: None, ..Demo::of(bug).recipe });
         assert_eq!(run.sim().violation(), None, "{}", bug.name);
         assert_eq!(checks::banner(&run), None);
         // Two halves have no majority, so correct code must leave that request pending.
@@ -48,8 +48,8 @@ mod injected {
     use raft_web::render;
     use raft_web::simulation::event::EventKind;
     use raft_web::simulation::link::Link;
+    use raft_web::simulation::recipe::parse_command;
     use raft_web::simulation::search::{self, Search, Task};
-    use raft_web::simulation::session::parse_command;
     use raft_web::view::builder::checks::Status;
     use raft_web::view::options::ViewOptions;
     use raft_web::view::{builder, narration};
@@ -99,8 +99,8 @@ mod injected {
     fn every_demo_ends_with_harm_to_the_client_within_20_seconds() {
         let _lock = lock();
         for (name, property, kind) in EXPECTED {
-            let Demo { session, start, speed, .. } = demo(name);
-            let mut run = play(session);
+            let Demo { recipe, start, speed, .. } = demo(name);
+            let mut run = play(recipe);
             let sim = run.sim();
             assert_eq!(sim.harm().map(|harm| harm.kind), Some(kind), "{name}");
             assert_eq!(violated(&run), [property, kind.property()].into(), "{name}");
@@ -119,7 +119,7 @@ mod injected {
     fn seeking_shows_the_checks_as_they_were() {
         let _lock = lock();
         for (name, property, _) in EXPECTED {
-            let mut run = play(demo(name).session);
+            let mut run = play(demo(name).recipe);
             let (end, harm) = (run.steps(), run.sim().harm().cloned());
             let failure = checks::checks(&run).failure.unwrap();
             assert!(!failure.is_ahead && !failure.suspects.is_empty(), "{name}");
@@ -137,8 +137,8 @@ mod injected {
     #[test]
     fn banner_shows_the_bug_then_the_violation_then_the_harm() {
         let _lock = lock();
-        let Demo { session, summary, .. } = demo("reads-locally");
-        let mut run = Run::new(session);
+        let Demo { recipe, summary, .. } = demo("reads-locally");
+        let mut run = Run::new(recipe);
         let mut banners = Vec::new();
         while run.step() {
             banners.push(render::checks::banner(checks::banner(&run).as_ref())[0].print());
@@ -156,7 +156,7 @@ mod injected {
     fn both_sides_show_a_quorum_after_an_unsafe_membership_change() {
         let _lock = lock();
         for (name, voters) in [("one-step", [3, 3]), ("two-changes", [5, 3])] {
-            let sides = builder::scene(&play(demo(name).session), &ViewOptions::DEFAULT).sides;
+            let sides = builder::scene(&play(demo(name).recipe), &ViewOptions::DEFAULT).sides;
             let found: Vec<_> =
                 sides.iter().map(|it| (it.has_quorum, it.own_voter_count)).collect();
             assert_eq!(found, voters.map(|count| (true, Some(count))), "{name}");
@@ -166,10 +166,10 @@ mod injected {
     #[test]
     fn stall_that_also_affects_correct_code_is_not_harm() {
         let _lock = lock();
-        let mut session = demo("votes-at-once").session;
-        let (end, _) = *session.commands.last().unwrap();
-        session.commands.push((end, parse_command("crash-2").unwrap()));
-        let run = play(session);
+        let mut recipe = demo("votes-at-once").recipe;
+        let (end, _) = *recipe.commands.last().unwrap();
+        recipe.commands.push((end, parse_command("crash-2").unwrap()));
+        let run = play(recipe);
         assert!(run.sim().violation().is_some() && run.sim().pending_operation().is_some());
         assert_eq!(run.sim().harm(), None);
     }
@@ -182,7 +182,7 @@ mod injected {
             hasher.finish() as usize % limit
         };
         let extensions = if seed % 3 == 2 { Extensions::NONE } else { Extensions::default() };
-        let mut run = play(Session { extensions, ..demo(name).session });
+        let mut run = play(Recipe { extensions, ..demo(name).recipe });
         run.seek(run.steps() - below(run.steps() as usize / 2) as u64);
         let mut run = run.fork();
         let templates: Vec<_> = RANDOM_COMMANDS.split(' ').filter(|_| below(3) > 0).collect();
@@ -235,7 +235,7 @@ mod injected {
             let (branches, warning) = Link::parse(&found.link().to_string()).unwrap().restore();
             assert_eq!(warning, None, "{}", bug.name);
             assert!(branches.run().sim().violation().is_some(), "{}", bug.name);
-            let mut correct = Run::new(Session { bug: None, ..found.session });
+            let mut correct = Run::new(Recipe { bug: None, ..found.recipe });
             correct.seek(2 * found.moment.steps);
             assert_eq!(correct.sim().violation(), None, "{}", bug.name);
         }
@@ -244,9 +244,9 @@ mod injected {
     #[test]
     fn headline_counts_a_majority_as_the_buggy_code_does() {
         let _lock = lock();
-        let session = Session::from_link("v1.seed=42.nodes=4.do=0-crash-3~0-crash-4").unwrap();
+        let recipe = Recipe::from_link("v1.seed=42.nodes=4.do=0-crash-3~0-crash-4").unwrap();
         for (bug, expected) in [(None, "2 of 4"), (bugs::named("half"), "term 1")] {
-            let text = headline(&play(Session { bug, ..session.clone() }));
+            let text = headline(&play(Recipe { bug, ..recipe.clone() }));
             assert!(text.contains(expected), "{text}");
         }
     }

@@ -47,7 +47,7 @@ It needs Linux, but no privileges.
 An attack is a few floods at once. Its line gives for each flood
   CALLER API METHOD CONNECTIONSxSTREAMSxMESSAGESxSIZE MANNER (SENT > RECEIVED)
 and then the most memory that a node has held, the most that it could not account
-for, whether its backstop has refused work, and the bystander's latency.
+for, whether it has refused work, and the bystander's latency.
 
   --seed S             start with the cluster that was printed with this seed
   --attack FLOOD,...   run only these floods on it; omit some to find the cause

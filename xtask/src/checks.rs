@@ -65,7 +65,7 @@ variable CI is set. --list prints the names of the steps as a JSON array.
   chaos           1 minute of real nodes under real faults
   network         2 minutes of loss, delay, little bandwidth and resets
   overload        1 minute of hostile clients against nodes with little memory
-  full-store      a full store on nodes with 1 GiB: backup, refill, restart
+  full-store      a full store on nodes with 1 GiB: backup, resync, restart
   browser         the released page: at most 2 MB gzipped; all end-to-end tests
   site            the documentation site builds, and has no broken link
   tutorial        its commands, and its programs while leaders are killed

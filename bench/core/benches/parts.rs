@@ -8,9 +8,9 @@ use raft_kv_core::config::Limits;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
 use raft_kv_core::raft::{Configuration, Entry, Payload, SnapshotMeta};
 use raft_kv_core::store::command::{Command, Condition, Read};
-use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{Op, Owner, Replayed, SEGMENT_BYTES, Wal, Write, replay, snapshot};
+use raft_kv_core::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Wal, replay, snapshot};
 use raft_kv_core::wire::Frame;
 use raft_kv_core_bench::requests::{gets, puts};
 use raft_kv_core_bench::{Cluster, Scale};
@@ -85,7 +85,7 @@ fn wal() -> Wal {
 #[divan::bench]
 fn wal_append(bencher: Bencher) {
     let mut wal = wal();
-    let mut write = Write { first: Index(1), entries: entries(1), ..Write::default() };
+    let mut write = DiskWrite { first: Index(1), entries: entries(1), ..DiskWrite::default() };
     bencher.counter(ItemsCount::new(BATCH)).bench_local(|| {
         write.seq = WriteSeq(write.seq.0 + 1);
         let ops = wal.append(&write);
@@ -100,7 +100,7 @@ fn wal_replay(bencher: Bencher) {
     let (mut wal, mut segment) = (wal(), Vec::new());
     for first in (1..40_000).step_by(BATCH as usize) {
         let (first, entries) = (Index(first), entries(first));
-        let ops = wal.append(&Write { first, entries, ..Write::default() });
+        let ops = wal.append(&DiskWrite { first, entries, ..DiskWrite::default() });
         if segment.len() > SEGMENT_BYTES as usize / 2 {
             break;
         }
@@ -146,7 +146,7 @@ fn store_read(bencher: Bencher) {
     let read = Read::get(format!("key-{:012}", 4_711).into());
     bencher
         .counter(ItemsCount::new(1_u32))
-        .bench(|| store.read(black_box(&read), &limits, &mut Budget::new(1)));
+        .bench(|| store.read(black_box(&read), &limits, &mut WorkBudget::new(1)));
 }
 
 #[divan::bench]

@@ -1,13 +1,13 @@
 //! A node's files in memory, with a count of the bytes that pass through them.
 
-use raft_kv_core::blocks::{Damaged, NoSpace, Sealed, Sink};
+use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::config::Config;
 use raft_kv_core::id::{ClusterId, Revision};
 use raft_kv_core::replica::{Input, UndoInput, ValueInput};
 use raft_kv_core::store::undo::{UndoDirectory, UndoTask};
 use raft_kv_core::store::values::{SharedFile, ValueDirectory};
 use raft_kv_core::wal::snapshot::Encoder;
-use raft_kv_core::wal::{Op, Owner, Replayed, SEGMENT_BYTES, Snapshot, Wal, Write};
+use raft_kv_core::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Snapshot, Wal};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
@@ -72,7 +72,7 @@ impl Disk {
     }
 
     /// Executes a write, and passes its results to `report`.
-    pub(crate) fn write(&mut self, mut write: Write, mut report: impl FnMut(Input)) {
+    pub(crate) fn write(&mut self, mut write: DiskWrite, mut report: impl FnMut(Input)) {
         // A real node writes a checkpoint outside the log, and logs it when it is complete.
         let snapshot = write.snapshot.take();
         let ops = self.wal.append(&write);
@@ -92,7 +92,7 @@ impl Disk {
                     content.extend_from_slice(bytes);
                     Ok(())
                 });
-                let written = written.expect("the disk has space, and no file is damaged");
+                let written = written.expect("the disk has space, and no file is corrupt");
                 self.undo_files.insert(written.last(), self.new_file(content));
                 self.traffic.get().undo_files += 1;
                 Some(Input::Undo(UndoInput::Written(Box::new(written))))
@@ -120,8 +120,8 @@ impl Disk {
     }
 
     fn write_checkpoint(&mut self, mut snapshot: Snapshot) -> ValueInput {
-        snapshot.store.save_values(self, u64::MAX).expect("the disk has space");
-        let files = snapshot.store.saved_values().clone();
+        snapshot.store.flush_values(self, u64::MAX).expect("the disk has space");
+        let files = snapshot.store.value_files().clone();
         let meta = snapshot.meta.clone();
         let last = meta.last.index;
 
@@ -175,7 +175,7 @@ impl ValueDirectory for Disk {
 }
 
 impl UndoDirectory for Disk {
-    fn open(&self, last: Revision) -> Option<Box<dyn Sealed>> {
+    fn open(&self, last: Revision) -> Option<Box<dyn ReadAt>> {
         Some(Box::new(OpenUndoFile(self.undo_files.get(&last)?.clone())))
     }
 
@@ -191,15 +191,15 @@ struct File {
     traffic: SharedTraffic,
 }
 
-impl Sealed for File {
+impl ReadAt for File {
     fn length(&self) -> u64 {
         self.content.len() as u64
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
         self.traffic.get().read_bytes += bytes as u64;
         let start = offset as usize;
-        self.content.get(start..start + bytes).map(<[u8]>::to_vec).ok_or(Damaged)
+        self.content.get(start..start + bytes).map(<[u8]>::to_vec).ok_or(Corrupt)
     }
 
     fn on_decompressed(&self, bytes: u64) {
@@ -216,12 +216,12 @@ impl Drop for File {
 /// A reader's handle to an undo file.
 struct OpenUndoFile(Arc<File>);
 
-impl Sealed for OpenUndoFile {
+impl ReadAt for OpenUndoFile {
     fn length(&self) -> u64 {
         self.0.length()
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
         self.0.read(offset, bytes)
     }
 

@@ -57,7 +57,7 @@ impl Scale {
             snapshot_log_entries: log_bytes as u64 / 2 / 128,
             values: ValueLimits {
                 cache_bytes: self.of(CACHE_BYTES),
-                unsaved_bytes_max: log_bytes as u64,
+                dirty_bytes_max: log_bytes as u64,
                 file_bytes: self.of(default.values.file_bytes),
                 ..default.values
             },

@@ -46,7 +46,7 @@ pub enum Input {
         /// The request.
         request: EntriesRequest,
         /// The entries from the requested index on. The caller may return fewer than requested.
-        /// None at all means that the first is gone or damaged, and the follower gets a snapshot.
+        /// None at all means that the first is gone or corrupt, and the follower gets a snapshot.
         entries: Vec<Entry>,
     },
     /// The caller can read the entries after this index from its disk, also once they are

@@ -59,7 +59,7 @@ mod tests {
     use crate::id::Index;
     use crate::store::command::{Command, Condition, Write};
     use crate::store::range::KeyRange;
-    use crate::store::{Budget, Store};
+    use crate::store::{Store, WorkBudget};
 
     fn put(store: &mut Store, key: u64) {
         let write = Write::set(key.to_string().into(), "value".into(), Condition::Any);
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn pages_add_up_to_the_range_as_of_the_first() {
         let read = |store: &Store, range: &Range| {
-            Budget::unlimited(|it| store.read_range(range, it)).unwrap()
+            WorkBudget::unlimited(|it| store.read_range(range, it)).unwrap()
         };
         for limit in (1..12).map(Some).chain([None]) {
             for revision in [None, Some(Revision(7))] {

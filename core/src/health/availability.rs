@@ -15,7 +15,7 @@ pub(super) fn quorum(state: &ClusterState) -> Finding {
             &format!(
                 "if all nodes have lost their data, restore it with raft-cli restore {source} \
                  (without TLS, stop each node and run raft-kv restore {source} --replace), and \
-                 keep any damaged-* files in their directories; otherwise add the node to its \
+                 keep any corrupt-* files in their directories; otherwise add the node to its \
                  cluster with raft-cli member add, or create a new, empty cluster with raft-kv \
                  init{flag}"
             ),
@@ -159,7 +159,7 @@ fn fault(state: &ClusterState, fault: Fault) -> Option<Finding> {
         Fault::NoData => finding(
             Level::Warn,
             "running without this cluster's data, and cannot vote",
-            "wait until a leader has refilled the data directory",
+            "wait until a leader has resynced the data directory",
         ),
         Fault::Foreign => finding(
             Level::Fail,

@@ -7,8 +7,8 @@ use crate::request::Wait;
 use crate::request::{StateCheckResult, Status};
 use crate::store::backups::{BackupRecord, Backups};
 use crate::telemetry::bundle::Diagnostics;
-use crate::telemetry::history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, Latency};
 use crate::telemetry::mass_delete::MassDelete;
+use crate::telemetry::node_history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, Latency};
 use crate::text::size;
 use crate::time::UnixTime;
 use std::cmp::Reverse;
@@ -297,16 +297,16 @@ fn writes(state: &ClusterState) -> Finding {
     worst(problems, &summary)
 }
 
-/// Whether a node has a damaged value file.
+/// Whether a node has a corrupt value file.
 fn values(state: &ClusterState) -> Finding {
     let problems = state.statuses().filter_map(|Status { node, store, .. }| {
-        let count = Some(store.values.damaged_files).filter(|count| *count > 0)?;
-        let found = format!("node {node} has damage in {count} of its value files");
+        let count = Some(store.values.corrupt_files).filter(|count| *count > 0)?;
+        let found = format!("node {node} has corruption in {count} of its value files");
         let advice = "check its disk; the node repairs the files from the other members, so \
                       start any that are down, or restore a backup if this persists";
-        Some(Level::Fail.because("Values are damaged", found, advice))
+        Some(Level::Fail.because("Values are corrupt", found, advice))
     });
-    worst(problems, "no node has found a damaged value file")
+    worst(problems, "no node has found a corrupt value file")
 }
 
 /// Whether the capacity has recently forced out history.

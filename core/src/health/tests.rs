@@ -6,8 +6,8 @@ use crate::store::backups::{BackupRecord, Backups};
 use crate::telemetry::bundle::{
     CertificateStatus, ClockOffset, Diagnostics, NodeReport, NodeSettings, PeerStatus,
 };
-use crate::telemetry::history::Latency;
 use crate::telemetry::mass_delete::MassDelete;
+use crate::telemetry::node_history::Latency;
 use std::time::Duration;
 
 const DAY_US: u64 = 86_400_000_000;

@@ -124,7 +124,7 @@ impl Peer {
     }
 
     /// Also checks for a stale directory. That verdict makes the peer discard its data, so a
-    /// handshake postpones it until a packet has shown that the hello was not damaged.
+    /// handshake postpones it until a packet has shown that the hello was not corrupt.
     pub(super) fn check_process(&mut self, now: Instant, new: &PeerId) -> Result<(), Error> {
         self.check_vacancy(now, new)?;
         let old = self.process.as_ref().map(PeerId::process).filter(|old| *old != new.process());

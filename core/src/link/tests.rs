@@ -129,7 +129,7 @@ fn only_a_member_can_declare_a_directory_stale() {
 }
 
 #[test]
-fn damaged_hello_gets_neither_a_link_nor_the_verdict_that_its_sender_is_stale() {
+fn corrupt_hello_gets_neither_a_link_nor_the_verdict_that_its_sender_is_stale() {
     let mut links = links(1);
     let first = link_to(&mut links, at(0), process(2, 5)).unwrap();
     links.closed(at(0), first, Failure::Refused);
@@ -147,11 +147,11 @@ fn damaged_hello_gets_neither_a_link_nor_the_verdict_that_its_sender_is_stale() 
 fn no_flipped_bit_leaves_a_packet_that_decodes() {
     let bytes = packet(Part::Message(append(100))).encode();
     for bit in 0..8 * bytes.len() {
-        let mut damaged = bytes.clone();
-        damaged[bit / 8] ^= 1 << (bit % 8);
-        assert!(Frame::decode(&damaged).is_err(), "bit {bit}");
+        let mut corrupt = bytes.clone();
+        corrupt[bit / 8] ^= 1 << (bit % 8);
+        assert!(Frame::decode(&corrupt).is_err(), "bit {bit}");
     }
-    assert_eq!(Frame::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Damaged));
+    assert_eq!(Frame::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Corrupt));
 }
 
 #[test]

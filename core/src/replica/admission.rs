@@ -59,7 +59,9 @@ fn validate(state: &State, origin: Origin, request: &Request) -> Result<(), Erro
     let limits = &state.config.limits;
     let Request::Write { write, .. } = request else { return request.validate(limits) };
     let (valid, bytes_max) = match origin {
-        Origin::Client(..) => (request.validate(limits), write_bytes_max(state.store.capacity())),
+        Origin::Client(..) => {
+            (request.validate(limits), write_bytes_max(state.store.memory_limit()))
+        }
         Origin::Peer { .. } => (write.validate(), REQUEST_BYTES_CEILING),
     };
     valid.and_then(|()| Error::check_size(bytes_max, write.size()))

@@ -9,7 +9,7 @@ use crate::replica::{PeerBody, Replica};
 use crate::request::{Applied, Reply};
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Outcome, Write};
-use crate::store::{BYTES_PER_UNIT, Budget, ReadError, Store};
+use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 
 impl Replica {
     /// Applies a bounded number of committed entries, so that heartbeats are not delayed.
@@ -40,7 +40,7 @@ impl Replica {
             // Decoding and checksums take too little time for a job, but add up over many entries.
             self.work.0 += bytes.len() / BYTES_PER_UNIT;
             let charge =
-                |budget: &mut Budget| self.state.store.charge(&command.write, time, budget);
+                |budget: &mut WorkBudget| self.state.store.charge(&command.write, time, budget);
             if self.work.run(&self.state.config.limits, charge).is_ok() {
                 let result = self.state.store.apply(index, time, &command);
                 self.on_applied(id, command, result);
@@ -104,7 +104,7 @@ impl Replica {
                             std::mem::swap(&mut self.state.store, &mut store);
                             self.on_applied(id, command, result);
                         }
-                        Err(damage) => self.on_damage_in_entry(damage),
+                        Err(corruption) => self.on_corruption_in_entry(corruption),
                     }
                 }
                 self.drop_store(store);
@@ -118,23 +118,23 @@ impl Replica {
             }
             Done::Loaded { answers, origin, values } => {
                 self.queries.end_load();
-                self.state.store.recall(origin, values);
+                self.state.store.insert_cached(origin, values);
                 answers.into_iter().for_each(|answer| self.on_answer(answer));
             }
-            Done::Filled { fill, misses, damage } => {
+            Done::WatchValuesLoaded { load, misses, corruption } => {
                 self.values.misses += misses;
-                self.watchers.on_filled(fill, &self.state.store, &mut self.effects.watch);
-                damage.into_iter().for_each(|damage| self.on_damage(damage));
+                self.watchers.on_loaded(load, &self.state.store, &mut self.effects.watch);
+                corruption.into_iter().for_each(|corruption| self.on_corruption(corruption));
             }
-            Done::Scrubbed(damage) => {
+            Done::Scrubbed(corruption) => {
                 self.scrubber.on_done(&self.state);
-                damage.into_iter().for_each(|damage| self.on_damage(damage));
+                corruption.into_iter().for_each(|corruption| self.on_corruption(corruption));
             }
-            Done::Surveyed { origin, file, lost } => self.on_surveyed(origin, file, lost),
-            Done::Copied { to, message, damage } => {
+            Done::Scanned { origin, file, lost } => self.on_scanned(origin, file, lost),
+            Done::Copied { to, message, corruption } => {
                 self.repairs.is_answering = false;
                 self.send(to, PeerBody::Repair(message));
-                damage.into_iter().for_each(|damage| self.on_damage(damage));
+                corruption.into_iter().for_each(|corruption| self.on_corruption(corruption));
             }
         }
     }
@@ -142,14 +142,14 @@ impl Replica {
     fn on_answer(&mut self, Answer { ticket, result, work, misses }: Answer) {
         self.values.misses += misses;
         match result {
-            Err(ReadError::Damaged(last)) => self.undo.on_damaged(last, &mut self.effects.undo),
-            Err(ReadError::DamagedValue(damage)) => self.on_damage(damage),
+            Err(ReadError::CorruptUndo(last)) => self.undo.on_corrupt(last, &mut self.effects.undo),
+            Err(ReadError::CorruptValue(corruption)) => self.on_corruption(corruption),
             _ => {}
         }
-        let is_damaged = matches!(result, Err(ReadError::DamagedValue(_)));
+        let is_corrupt = matches!(result, Err(ReadError::CorruptValue(_)));
         match self.queries.on_answer(ticket, result, work) {
             // Another node can answer at once, so this one does not retry.
-            Some(response) if is_damaged && !self.calls.is_abandoned(ticket) => {
+            Some(response) if is_corrupt && !self.calls.is_abandoned(ticket) => {
                 self.calls.cancel(ticket, false);
                 self.effects.reply.push((ticket, response));
             }

@@ -45,7 +45,7 @@ pub enum Fetched {
         /// Whether these are the last bytes.
         done: bool,
     },
-    /// The file of the snapshot that ends at this entry is damaged, or had to be deleted.
+    /// The file of the snapshot that ends at this entry is corrupt, or had to be deleted.
     SpoolLost(EntryId),
     /// The log on disk now [starts](crate::wal::LogIndex::start) after this entry. Without any
     /// report, only the entries in memory are served.

@@ -4,47 +4,47 @@ use crate::id::{Index, NodeId};
 use crate::replica::jobs::Job;
 use crate::replica::repairs::{Message, RepairMessage, Step};
 use crate::replica::{PeerBody, Replica, ValueInput};
-use crate::store::values::{DamagedValue, Wanted};
+use crate::store::values::{CorruptFile, Wanted};
 
 impl Replica {
     pub(super) fn on_value_input(&mut self, input: ValueInput) {
         match input {
             ValueInput::Saved { last, files } => {
                 self.values.saving.take_if(|saving| *saving <= last);
-                if files.origin() == self.state.store.saved_values().origin() {
-                    self.state.store.adopt_saved(files);
+                if files.origin() == self.state.store.value_files().origin() {
+                    self.state.store.adopt_files(files);
                     self.on_new_files();
                 }
             }
-            ValueInput::SaveFailed => self.values.saving = None,
-            ValueInput::SaveNeeded => self.snapshots.has_stale_files = true,
+            ValueInput::CheckpointFailed => self.values.saving = None,
+            ValueInput::CheckpointNeeded => self.snapshots.has_stale_files = true,
             ValueInput::Purged(index) => self.values.purged = index,
-            ValueInput::Damaged(damage) => self.on_damage(damage),
+            ValueInput::Corrupt(corruption) => self.on_corruption(corruption),
             ValueInput::CacheRoom(bytes) => self.values.cache_room = Some(bytes),
         }
     }
 
     /// Follows up on the files of a save, or of a state that has been loaded.
     pub(super) fn on_new_files(&mut self) {
-        let files = self.state.store.saved_values().clone();
+        let files = self.state.store.value_files().clone();
         self.snapshots.on_new_files(&files);
-        files.damage().into_iter().for_each(|damage| self.on_damage(damage));
+        files.corruption().into_iter().for_each(|corruption| self.on_corruption(corruption));
     }
 
     /// Counts a failed read, and starts to repair its file.
-    pub(super) fn on_damage(&mut self, damage: DamagedValue) {
-        self.repairs.failures = (self.repairs.failures.0 + 1, Some(damage));
-        self.state.store.mark_damaged(damage.file);
+    pub(super) fn on_corruption(&mut self, corruption: CorruptFile) {
+        self.repairs.failures = (self.repairs.failures.0 + 1, Some(corruption));
+        self.state.store.mark_corrupt(corruption.file);
     }
 
     /// Stops applying, because the next entry compares a value that cannot be read.
-    pub(super) fn on_damage_in_entry(&mut self, damage: DamagedValue) {
-        self.on_damage(damage);
+    pub(super) fn on_corruption_in_entry(&mut self, corruption: CorruptFile) {
+        self.on_corruption(corruption);
         // A leader that has already failed to get the value leaves the clients to another node.
         if self.repairs.has_failed_at(&self.state) && self.state.is_leader() {
             let _ = self.state.raft.transfer(self.state.now, None);
         }
-        self.repairs.block_apply(&self.state, damage);
+        self.repairs.block_apply(&self.state, corruption);
     }
 
     pub(super) fn exceeds_cache(&self) -> bool {
@@ -61,8 +61,8 @@ impl Replica {
         }
         self.effects.jobs.extend(self.scrubber.poll(&self.state).map(Job::scrub));
         match self.repairs.poll(&self.state) {
-            Some(Step::Survey(file)) => {
-                self.effects.jobs.push(Job::survey(self.state.store.clone(), file));
+            Some(Step::Scan(file)) => {
+                self.effects.jobs.push(Job::scan(self.state.store.clone(), file));
             }
             Some(Step::Send(to, message)) => self.send(to, PeerBody::Repair(message)),
             Some(Step::Complete(file)) => {
@@ -74,19 +74,19 @@ impl Replica {
     }
 
     /// Starts the jobs that read the cold values of watch responses.
-    pub(super) fn start_fills(&mut self) {
+    pub(super) fn start_watch_loads(&mut self) {
         let jobs_max = self.state.config.limits.query_jobs_max;
-        let fills = std::iter::from_fn(|| self.watchers.start_fill(jobs_max));
-        self.effects.jobs.extend(fills.map(Job::fill));
+        let loads = std::iter::from_fn(|| self.watchers.start_load(jobs_max));
+        self.effects.jobs.extend(loads.map(Job::watch_load));
     }
 
     /// Handles the list of the values that a file has lost, from a clone with this `origin`.
-    pub(super) fn on_surveyed(&mut self, origin: Index, file: u64, mut lost: Vec<Wanted>) {
+    pub(super) fn on_scanned(&mut self, origin: Index, file: u64, mut lost: Vec<Wanted>) {
         let store = &mut self.state.store;
         let is_current =
-            origin == store.saved_values().origin() && !self.state.raft.inspect().is_loading();
+            origin == store.value_files().origin() && !self.state.raft.inspect().is_loading();
         lost.retain(|it| is_current && !store.add_copy(file, it.handle, None));
-        self.repairs.on_surveyed(&self.state, file, is_current.then_some(lost));
+        self.repairs.on_scanned(&self.state, file, is_current.then_some(lost));
     }
 
     pub(super) fn on_repair_message(
@@ -97,16 +97,16 @@ impl Replica {
         match message {
             Message::Request(_) if !self.state.has_complete_state() => {}
             Message::Request(request) => {
-                if let Some(may_refill) = self.repairs.on_request(&self.state, from, &request) {
+                if let Some(may_resync) = self.repairs.on_request(&self.state, from, &request) {
                     let (store, limits) = (self.state.store.clone(), &self.state.config.limits);
                     let bytes_max = limits.snapshot_chunk_bytes;
-                    self.effects.jobs.push(Job::copy(store, from, request, bytes_max, may_refill));
+                    self.effects.jobs.push(Job::copy(store, from, request, bytes_max, may_resync));
                 }
             }
-            Message::Copies { number, values, may_refill } => {
+            Message::Copies { number, values, may_resync } => {
                 let store = &mut self.state.store;
                 let add = |file, it: &Wanted, bytes| store.add_copy(file, it.handle, Some(bytes));
-                self.repairs.on_copies((from, number), values, may_refill, add);
+                self.repairs.on_copies((from, number), values, may_resync, add);
             }
         }
     }

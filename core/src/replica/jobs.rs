@@ -1,6 +1,6 @@
 //! Work that is too large for the node's main loop, where it would delay heartbeats.
 //!
-//! Every read and every command is first tried against a small [`Budget`]. If that does not
+//! Every read and every command is first tried against a small [`WorkBudget`]. If that does not
 //! suffice, it becomes a [`Job`] with its own clone of the store, which the driver runs on another
 //! thread. While a command is applied that way, reads see the state before it and later entries
 //! wait.
@@ -19,9 +19,9 @@ use crate::store::command::{Command, Outcome, Read};
 use crate::store::txn::{Receipt, Shape, Txn, TxnOutcome};
 use crate::store::undo::{UndoDirectory, UndoHistory, UndoSource};
 use crate::store::value::ValueId;
-use crate::store::values::{DamagedValue, Scrub, ValueReader, Wanted};
-use crate::store::watch::Fill;
-use crate::store::{BYTES_PER_UNIT, Budget, ReadError, Store};
+use crate::store::values::{CorruptFile, Scrub, ValueReader, Wanted};
+use crate::store::watch::WatchLoad;
+use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 use crate::time::ClusterTime;
 
 /// A phase of `effects` stops after this many times [`Limits::inline_work_max`].
@@ -41,8 +41,8 @@ impl Work {
     }
 
     /// Runs `task` with the budget of the main loop, and counts what it used.
-    pub(super) fn run<T>(&mut self, limits: &Limits, task: impl FnOnce(&mut Budget) -> T) -> T {
-        let mut budget = Budget::in_memory(limits.inline_work_max);
+    pub(super) fn run<T>(&mut self, limits: &Limits, task: impl FnOnce(&mut WorkBudget) -> T) -> T {
+        let mut budget = WorkBudget::in_memory(limits.inline_work_max);
         let result = task(&mut budget);
         self.0 += budget.spent();
         result
@@ -77,9 +77,9 @@ enum Task {
         store: Store,
         round: u64,
     },
-    Fill(Fill),
+    WatchLoad(WatchLoad),
     Scrub(Scrub),
-    Survey {
+    Scan {
         store: Store,
         file: u64,
     },
@@ -88,7 +88,7 @@ enum Task {
         to: NodeId,
         request: Request,
         bytes_max: usize,
-        may_refill: bool,
+        may_resync: bool,
     },
 }
 
@@ -111,18 +111,18 @@ pub(super) struct Reserved {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobResult(pub(super) Box<Done>);
 
-/// An `origin` is that of the store's [values](crate::store::values::SavedValues).
+/// An `origin` is that of the store's [values](crate::store::values::FileSet).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 pub(super) enum Done {
-    Applied { id: EntryId, command: Command, result: Result<Executed, DamagedValue>, store: Store },
+    Applied { id: EntryId, command: Command, result: Result<Executed, CorruptFile>, store: Store },
     Answered(Answer),
     Loaded { answers: Vec<Answer>, origin: Index, values: Vec<(ValueId, Bytes)> },
     Hashed(u32),
-    Filled { fill: Fill, misses: u64, damage: Option<DamagedValue> },
-    Scrubbed(Option<DamagedValue>),
-    Surveyed { origin: Index, file: u64, lost: Vec<Wanted> },
-    Copied { to: NodeId, message: RepairMessage, damage: Option<DamagedValue> },
+    WatchValuesLoaded { load: WatchLoad, misses: u64, corruption: Option<CorruptFile> },
+    Scrubbed(Option<CorruptFile>),
+    Scanned { origin: Index, file: u64, lost: Vec<Wanted> },
+    Copied { to: NodeId, message: RepairMessage, corruption: Option<CorruptFile> },
 }
 
 /// What a job has made of a query.
@@ -179,7 +179,7 @@ impl Query {
         store: &Store,
         undo: UndoSource<'_>,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Built, ReadError> {
         let reply = self.evaluate(store, undo, limits, budget)?;
         let bytes = budget.shortfall().unwrap_or_else(|| reply.size().memory());
@@ -193,7 +193,7 @@ impl Query {
         store: &Store,
         undo: UndoSource<'_>,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Reply, ReadError> {
         match self {
             Self::Read(caller, read) => {
@@ -224,7 +224,7 @@ impl JobSource {
         &self,
         directory: &dyn UndoDirectory,
         (ticket, query): (Ticket, &Query),
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Answer {
         let undo = UndoSource { history: self.undo.as_ref(), directory: Some(directory) };
         let result = query.run(&self.store, undo, &self.limits, budget);
@@ -235,12 +235,12 @@ impl JobSource {
     fn load(&self, directory: &dyn UndoDirectory, queries: &[(Ticket, Query)]) -> Done {
         let (mut answers, mut values, mut room) = (Vec::new(), Vec::new(), self.unreserved_bytes());
         for (ticket, query) in queries {
-            let mut budget = Budget::new(self.limits.inline_work_max);
+            let mut budget = WorkBudget::new(self.limits.inline_work_max);
             budget.limit_result(usize::MAX, room);
             answers.push(self.answer(directory, (*ticket, query), &mut budget));
             values.extend(budget.take_loaded().into_iter().inspect(|it| room -= it.1.len()));
         }
-        Done::Loaded { answers, origin: self.store.saved_values().origin(), values }
+        Done::Loaded { answers, origin: self.store.value_files().origin(), values }
     }
 }
 
@@ -269,16 +269,16 @@ impl Job {
         Self(Box::new(Task::Hash { store, round }))
     }
 
-    pub(super) fn fill(fill: Fill) -> Self {
-        Self(Box::new(Task::Fill(fill)))
+    pub(super) fn watch_load(load: WatchLoad) -> Self {
+        Self(Box::new(Task::WatchLoad(load)))
     }
 
     pub(super) fn scrub(step: Scrub) -> Self {
         Self(Box::new(Task::Scrub(step)))
     }
 
-    pub(super) fn survey(store: Store, file: u64) -> Self {
-        Self(Box::new(Task::Survey { store, file }))
+    pub(super) fn scan(store: Store, file: u64) -> Self {
+        Self(Box::new(Task::Scan { store, file }))
     }
 
     pub(super) fn copy(
@@ -286,9 +286,9 @@ impl Job {
         to: NodeId,
         request: Request,
         bytes_max: usize,
-        may_refill: bool,
+        may_resync: bool,
     ) -> Self {
-        Self(Box::new(Task::Copy { store, to, request, bytes_max, may_refill }))
+        Self(Box::new(Task::Copy { store, to, request, bytes_max, may_resync }))
     }
 
     /// What the job does, as a word for traces and tests.
@@ -298,9 +298,9 @@ impl Job {
             Task::Query { .. } => "query",
             Task::Load { .. } => "load",
             Task::Hash { .. } => "hash",
-            Task::Fill(_) => "fill",
+            Task::WatchLoad(_) => "watch load",
             Task::Scrub(_) => "scrub",
-            Task::Survey { .. } => "survey",
+            Task::Scan { .. } => "scan",
             Task::Copy { .. } => "copy",
         }
     }
@@ -315,26 +315,26 @@ impl Job {
             }
             Task::Hash { store, round } => Done::Hashed(store.state_hash(round)),
             Task::Query { source, ticket, query, reserved } => {
-                let mut budget = Budget::new(usize::MAX);
+                let mut budget = WorkBudget::new(usize::MAX);
                 let items = source.limits.inline_work_max.saturating_mul(UNRESERVED_FACTOR);
                 let bytes = reserved.bytes.saturating_add(source.unreserved_bytes());
                 budget.limit_result(reserved.items.saturating_add(items), bytes);
                 Done::Answered(source.answer(directory, (ticket, &query), &mut budget))
             }
             Task::Load { source, queries } => source.load(directory, &queries),
-            Task::Fill(mut fill) => {
+            Task::WatchLoad(mut load) => {
                 let mut reader = ValueReader::default();
-                let damage = fill.run(&mut reader).err();
-                Done::Filled { fill, misses: reader.values, damage }
+                let corruption = load.run(&mut reader).err();
+                Done::WatchValuesLoaded { load, misses: reader.values, corruption }
             }
             Task::Scrub(step) => Done::Scrubbed(step.run().err()),
-            Task::Survey { store, file } => {
-                let origin = store.saved_values().origin();
-                Done::Surveyed { origin, file, lost: store.lost_values(file) }
+            Task::Scan { store, file } => {
+                let origin = store.value_files().origin();
+                Done::Scanned { origin, file, lost: store.lost_values(file) }
             }
-            Task::Copy { store, to, request, bytes_max, may_refill } => {
-                let (message, damage) = request.answer(&store, bytes_max, may_refill);
-                Done::Copied { to, message, damage }
+            Task::Copy { store, to, request, bytes_max, may_resync } => {
+                let (message, corruption) = request.answer(&store, bytes_max, may_resync);
+                Done::Copied { to, message, corruption }
             }
         }))
     }

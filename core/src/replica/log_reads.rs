@@ -18,7 +18,7 @@ use crate::replica::jobs::Built;
 use crate::replica::state::State;
 use crate::request::Reply;
 use crate::store::auth::Caller;
-use crate::store::{Budget, ReadError};
+use crate::store::{ReadError, WorkBudget};
 use crate::wal::LogRange;
 use std::collections::VecDeque;
 
@@ -169,7 +169,7 @@ impl PageEnds {
         caller: &Caller,
         after: Option<Index>,
         hash: Option<(Index, u32)>,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Built, ReadError> {
         state.store.auth().require_root(caller).map_err(Error::from)?;
         if state.raft.inspect().is_loading() {

@@ -73,7 +73,7 @@ impl Replica {
     pub fn memory_bytes(&self) -> Option<u64> {
         let freed = self.state.store.freed_bytes() - self.garbage.freed_before_clones;
         let in_clones =
-            u64::try_from(freed).unwrap_or(0).min(self.state.store.capacity().unwrap_or(0));
+            u64::try_from(freed).unwrap_or(0).min(self.state.store.memory_limit().unwrap_or(0));
         // A job that deletes all keys copies the indexes, and adds a tombstone for each key.
         let in_job = if self.state.applying.is_some() {
             self.state.store.len() as u64 * JOB_BYTES_PER_KEY

@@ -16,7 +16,7 @@ use crate::replica::state_check::StateChecks;
 use crate::request::{Reply, Response};
 use crate::store::command::Read;
 use crate::store::undo::{UndoHistory, UndoSource};
-use crate::store::{Accounts, Budget, ReadError};
+use crate::store::{Accounts, ReadError, WorkBudget};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A job takes no further small query once they have this many comparisons and operations.
@@ -156,10 +156,10 @@ impl Queries {
             // Only a node that is behind may acknowledge a write that it has not applied, so this
             // result must not wait until the node serves again. It reads no keys.
             query @ Query::TxnResult(_, it, _) if it.revision > state.store.revision() => {
-                let run = |budget: &mut Budget| {
+                let run = |budget: &mut WorkBudget| {
                     query.run(&state.store, source.undo, &state.config.limits, budget)
                 };
-                return Some(Budget::unlimited(run).and_then(|it| it.reply.ok_or(OVERLOADED)));
+                return Some(WorkBudget::unlimited(run).and_then(|it| it.reply.ok_or(OVERLOADED)));
             }
             _ => self.run_inline(source, work, &deferred),
         };
@@ -207,13 +207,13 @@ impl Queries {
     fn on_result(&mut self, ticket: Ticket, result: Result<Built, ReadError>) -> Option<Response> {
         match result {
             Ok(built) => self.built.push((ticket, built)),
-            // After damage, the next job sees the undo files that remain.
-            Err(ReadError::OverBudget | ReadError::Damaged(_)) => self.await_job(ticket),
+            // After corruption, the next job sees the undo files that remain.
+            Err(ReadError::OverBudget | ReadError::CorruptUndo(_)) => self.await_job(ticket),
             Err(ReadError::Cold) => self.await_load(ticket),
-            Err(ReadError::DamagedValue(_)) => {
+            Err(ReadError::CorruptValue(_)) => {
                 // A write has been executed, and its retry at another node gets the result.
                 let error = |it: Query| {
-                    if it.is_of_write() { Error::OutcomeUnknown } else { Error::Damaged }
+                    if it.is_of_write() { Error::OutcomeUnknown } else { Error::CorruptValue }
                 };
                 return self.remove(ticket).map(|query| Err(error(query)));
             }

@@ -188,7 +188,7 @@ impl Quotas {
             && term <= state.raft.term()
             && state.is_current_leader()
             && let Some((bytes, capacity)) =
-                self.reported_capacity(state, node).zip(state.store.capacity())
+                self.reported_capacity(state, node).zip(state.store.memory_limit())
         {
             if is_too_small(bytes, capacity) {
                 return Some(QuotaMessage::Refused(capacity));
@@ -218,13 +218,13 @@ impl Quotas {
         // The keys are on the disks too.
         let memory = self.memory_limit(state)?.min(disk);
         let is_right =
-            state.store.capacity() == Some(memory) && state.store.disk_limit() == Some(disk);
+            state.store.memory_limit() == Some(memory) && state.store.disk_limit() == Some(disk);
         (!is_right).then_some(Write::SetLimits { memory, disk })
     }
 
     /// What the members' memory allows, if any has reported it.
     fn memory_limit(&self, state: &State) -> Option<u64> {
-        let current = state.store.capacity();
+        let current = state.store.memory_limit();
         let configuration = state.raft.configuration();
         let is_confirmed =
             configuration.all_voters().any(|voter| self.reported_capacity(state, voter) >= current);

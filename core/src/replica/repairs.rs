@@ -1,4 +1,4 @@
-//! Refills a damaged value file from the other members.
+//! Repairs a corrupt value file from the other members.
 //!
 //! A job first lists the values that the file has lost. The node then asks one member after another
 //! for them, and verifies each copy against its own checksum. A save finally rewrites the file. The
@@ -13,7 +13,7 @@ use crate::collections::bounded;
 use crate::id::{Index, NodeId};
 use crate::replica::state::State;
 use crate::store::Store;
-use crate::store::values::{DamagedValue, ValueName, ValueReader, Wanted};
+use crate::store::values::{CorruptFile, ValueName, ValueReader, Wanted};
 use crate::time::Instant;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ pub(super) enum Message {
         #[serde(deserialize_with = "deserialize_batch")]
         values: Vec<Option<Bytes>>,
         /// Whether the sender is a leader that is ahead of the node, and has a quorum without it.
-        may_refill: bool,
+        may_resync: bool,
     },
 }
 
@@ -64,31 +64,32 @@ fn deserialize_batch<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 }
 
 impl Request {
-    /// Reads the values until they have `bytes_max`. Blocks. Also returns any damage that it finds.
+    /// Reads the values until they have `bytes_max`. Blocks. Also returns any corruption that it
+    /// finds.
     pub(super) fn answer(
         &self,
         store: &Store,
         bytes_max: usize,
-        may_refill: bool,
-    ) -> (RepairMessage, Option<DamagedValue>) {
-        let (mut values, mut bytes, mut damage) = (Vec::new(), 0, None);
+        may_resync: bool,
+    ) -> (RepairMessage, Option<CorruptFile>) {
+        let (mut values, mut bytes, mut corruption) = (Vec::new(), 0, None);
         let reader = &mut ValueReader::default();
         for name in &self.names {
-            let value = store.named_value(name, reader).inspect_err(|it| damage = Some(*it));
+            let value = store.named_value(name, reader).inspect_err(|it| corruption = Some(*it));
             values.push(value.ok().flatten().inspect(|value| bytes += value.len()));
             if bytes >= bytes_max {
                 break;
             }
         }
-        let may_refill = may_refill && damage.is_none();
-        (RepairMessage(Message::Copies { number: self.number, values, may_refill }), damage)
+        let may_resync = may_resync && corruption.is_none();
+        (RepairMessage(Message::Copies { number: self.number, values, may_resync }), corruption)
     }
 }
 
 /// What the wiring has to do next.
 pub(super) enum Step {
     /// List the lost values of this file in a job.
-    Survey(u64),
+    Scan(u64),
     Send(NodeId, RepairMessage),
     /// Every lost value of this file has a copy.
     Complete(u64),
@@ -107,25 +108,25 @@ struct Search {
     /// When the request that is under way times out.
     timeout_at: Option<Instant>,
     /// Whether the leader has permitted a new start and has lacked a value, or the node is alone.
-    may_refill: bool,
+    may_resync: bool,
 }
 
 /// A node's own repairs, and its help for those of others.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Repairs {
     /// How often a value could not be read since the node started, and the latest such file.
-    pub(super) failures: (u64, Option<DamagedValue>),
+    pub(super) failures: (u64, Option<CorruptFile>),
     /// Set while the next entry cannot be applied.
-    pub(super) blocks_apply: Option<DamagedValue>,
+    pub(super) blocks_apply: Option<CorruptFile>,
     /// Set once only a new start without data can end that.
-    pub(super) must_refill: Option<DamagedValue>,
+    pub(super) must_resync: Option<CorruptFile>,
     /// The last applied entry when a search has last failed to end that.
     failed_at: Option<Index>,
-    is_surveying: bool,
+    is_scanning: bool,
     search: Option<Search>,
     /// The files take turns, so that one which cannot be repaired holds up no other.
     last_file: u64,
-    next_survey_at: Instant,
+    next_scan_at: Instant,
     last_number: u64,
     /// Whether a job is answering a request.
     pub(super) is_answering: bool,
@@ -135,7 +136,7 @@ pub(super) struct Repairs {
 
 impl Repairs {
     pub(super) fn has_job(&self) -> bool {
-        self.is_surveying || self.is_answering
+        self.is_scanning || self.is_answering
     }
 
     /// Forgets what concerns a store that has been replaced.
@@ -149,15 +150,15 @@ impl Repairs {
     }
 
     /// Stops applying until the next search has ended. That begins soon.
-    pub(super) fn block_apply(&mut self, state: &State, damage: DamagedValue) {
-        self.blocks_apply = Some(damage);
+    pub(super) fn block_apply(&mut self, state: &State, corruption: CorruptFile) {
+        self.blocks_apply = Some(corruption);
         let soon = state.now + state.config.timing.election_timeout_max;
-        self.next_survey_at = self.next_survey_at.min(soon);
+        self.next_scan_at = self.next_scan_at.min(soon);
     }
 
     /// Heartbeats wake a node often enough that this needs no deadline of its own.
     pub(super) fn poll(&mut self, state: &State) -> Option<Step> {
-        let Some(search) = &mut self.search else { return self.next_survey(state) };
+        let Some(search) = &mut self.search else { return self.next_scan(state) };
         match search.timeout_at {
             Some(at) if state.now < at => return None,
             Some(_) => search.missing.append(&mut search.wanted),
@@ -183,11 +184,11 @@ impl Repairs {
         Some(Step::Send(*member, RepairMessage(Message::Request(request))))
     }
 
-    fn next_survey(&mut self, state: &State) -> Option<Step> {
-        if self.is_surveying || state.now < self.next_survey_at {
+    fn next_scan(&mut self, state: &State) -> Option<Step> {
+        if self.is_scanning || state.now < self.next_scan_at {
             return None;
         }
-        let lossy = state.store.damaged_files().filter(|(_, is_complete)| !is_complete);
+        let lossy = state.store.corrupt_files().filter(|(_, is_complete)| !is_complete);
         let blocking = self.blocks_apply.map(|it| it.file);
         let turn = |file: &u64| (Some(*file) != blocking, *file <= self.last_file, *file);
         let Some(file) = lossy.map(|(file, _)| file).min_by_key(turn) else {
@@ -198,37 +199,37 @@ impl Repairs {
         if state.store.has_many_copies() && blocking.is_none() {
             return None;
         }
-        (self.last_file, self.is_surveying) = (file, true);
-        Some(Step::Survey(file))
+        (self.last_file, self.is_scanning) = (file, true);
+        Some(Step::Scan(file))
     }
 
     fn end_search(&mut self, state: &State) -> Option<Step> {
-        let Search { file, wanted, may_refill, .. } = self.search.take()?;
+        let Search { file, wanted, may_resync, .. } = self.search.take()?;
         // The entry is tried again, since it may need none of the values that are still lost. If it
         // is still the next one when another search has ended, it does need one.
         let was_blocked = self.blocks_apply.take().is_some_and(|it| it.file == file);
         if wanted.is_empty() {
             return Some(Step::Complete(file));
         }
-        if was_blocked && may_refill && self.has_failed_at(state) {
-            self.must_refill = Some(DamagedValue { file });
+        if was_blocked && may_resync && self.has_failed_at(state) {
+            self.must_resync = Some(CorruptFile { file });
         }
         self.failed_at = was_blocked.then_some(state.applied.index);
         let pause = state.config.timing.election_timeout_max * RETRY_TIMEOUTS;
-        self.next_survey_at = state.now + pause + state.store.hash_time() * RETRY_FACTOR;
+        self.next_scan_at = state.now + pause + state.store.hash_time() * RETRY_FACTOR;
         None
     }
 
     /// Starts to search for the values that a job has found lost. With `None`, its store is gone.
-    pub(super) fn on_surveyed(&mut self, state: &State, file: u64, wanted: Option<Vec<Wanted>>) {
-        self.is_surveying = false;
+    pub(super) fn on_scanned(&mut self, state: &State, file: u64, wanted: Option<Vec<Wanted>>) {
+        self.is_scanning = false;
         let others = state.raft.configuration().members.keys().copied();
         let mut members = Vec::from_iter(others.filter(|id| *id != state.config.id));
         // The leader goes first, because it is known to be up.
         members.sort_by_key(|id| Some(*id) == state.raft.leader());
-        let (missing, timeout_at, may_refill) = (Vec::new(), None, members.is_empty());
+        let (missing, timeout_at, may_resync) = (Vec::new(), None, members.is_empty());
         self.search =
-            wanted.map(|wanted| Search { file, wanted, missing, members, timeout_at, may_refill });
+            wanted.map(|wanted| Search { file, wanted, missing, members, timeout_at, may_resync });
     }
 
     /// Passes each copy in an answer to `add`, with its file. That returns whether it is right.
@@ -236,7 +237,7 @@ impl Repairs {
         &mut self,
         (from, number): (NodeId, u64),
         values: Vec<Option<Bytes>>,
-        may_refill: bool,
+        may_resync: bool,
         mut add: impl FnMut(u64, &Wanted, Bytes) -> bool,
     ) {
         let is_expected = |it: &&mut Search| {
@@ -248,14 +249,14 @@ impl Repairs {
         search.timeout_at.take_if(|_| !values.is_empty());
         for value in values {
             let Some(wanted) = search.wanted.pop() else { break };
-            search.may_refill |= may_refill && value.is_none();
+            search.may_resync |= may_resync && value.is_none();
             if !value.is_some_and(|bytes| add(search.file, &wanted, bytes)) {
                 search.missing.push(wanted);
             }
         }
     }
 
-    /// Accepts a request, unless another is being answered. Returns whether its sender may refill.
+    /// Accepts a request, unless another is being answered. Returns whether its sender may resync.
     pub(super) fn on_request(
         &mut self,
         state: &State,

@@ -1,4 +1,5 @@
-//! Reads all value files now and then, so that rot is found while other nodes still have a copy.
+//! Reads all value files now and then, so that corruption is found while other nodes still have a
+//! copy.
 //!
 //! A *pass* reads one step at a time, at a rate that leaves the disk to the clients. The pause
 //! before the next pass grows with the data, up to a day.

@@ -14,7 +14,7 @@ use crate::injected::{Bug, injected};
 use crate::raft::{self, ChunkRequest, Hint, LogSize};
 use crate::replica::{Dropped, Fetched, LogRead, Replica};
 use crate::store::Store;
-use crate::store::values::SavedValues;
+use crate::store::values::FileSet;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::Decoder;
 
@@ -53,9 +53,9 @@ impl Snapshots {
         (self.since_latest, self.unapplied) = (self.since_latest + entry, self.unapplied - entry);
     }
 
-    pub(super) fn on_new_files(&mut self, files: &SavedValues) {
+    pub(super) fn on_new_files(&mut self, files: &FileSet) {
         self.file_bytes = files.value_bytes() as usize;
-        self.has_stale_files |= files.needs_save();
+        self.has_stale_files |= files.needs_flush();
     }
 }
 
@@ -73,14 +73,14 @@ impl Replica {
         }
         self.state.raft.step(self.state.now, raft::Input::Loaded(meta.last));
         self.snapshots.saved_bytes = store.index_bytes() as usize;
-        self.snapshots.added_value_bytes = store.added_value_bytes() - store.unsaved_bytes();
+        self.snapshots.added_value_bytes = store.added_value_bytes() - store.dirty_bytes();
         store.set_value_limits(self.state.config.limits.values);
         if !std::mem::take(&mut self.snapshots.is_installing) || !injected(Bug::KeepsOldState) {
             self.state.store = store;
             self.watchers.on_store_replaced(&self.state.store, &self.state.config.limits);
             self.on_new_files();
-            let unreadable = Vec::from_iter(self.state.store.saved_values().unreadable());
-            unreadable.into_iter().for_each(|damage| self.on_damage(damage));
+            let unreadable = Vec::from_iter(self.state.store.value_files().unreadable());
+            unreadable.into_iter().for_each(|corruption| self.on_corruption(corruption));
         }
         self.page_ends.end_page(&self.state);
     }
@@ -182,7 +182,7 @@ impl Replica {
         let scale = (saved_bytes / limits.snapshot_log_bytes.max(1)).max(1);
         std::mem::take(&mut self.snapshots.is_requested)
             || has_shrunk
-            || added > limits.values.unsaved_bytes_max / 2
+            || added > limits.values.dirty_bytes_max / 2
             || self.has_grown(log, scale)
             || log.memory() >= self.state.store.log_bytes_max(limits)
     }

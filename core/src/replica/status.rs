@@ -10,7 +10,7 @@ use crate::request::{
     FollowerStatus, Resources, Status, StoreStatus, TxnLimits, ValueStatus, Waits,
 };
 use crate::store::undo::UndoHistory;
-use crate::store::values::DamagedValue;
+use crate::store::values::CorruptFile;
 use crate::store::{Store, write_bytes_max};
 use crate::wal::{LogRetention, Snapshot};
 use std::time::Duration;
@@ -57,7 +57,7 @@ impl Replica {
             waits: self.waits(),
             txn_limits: TxnLimits {
                 operations_max: self.state.config.limits.txn_ops_max as u64,
-                bytes_max: write_bytes_max(self.state.store.capacity())
+                bytes_max: write_bytes_max(self.state.store.memory_limit())
                     .min(self.state.config.limits.request_bytes_max)
                     as u64,
             },
@@ -77,7 +77,7 @@ impl Replica {
             used_bytes: store.logical_bytes(),
             quota_bytes: store.quota().into_iter().chain(capacity_bytes).min(),
             capacity_bytes,
-            memory_limit_bytes: store.capacity(),
+            memory_limit_bytes: store.memory_limit(),
             memory_used_bytes: store.used_of(Limit::Memory),
             nearest_limit,
             leases: store.lease_count() as u64,
@@ -91,13 +91,13 @@ impl Replica {
             values: ValueStatus {
                 cache_bytes: store.cached_bytes(),
                 cache_bytes_max: self.values.cache_bytes(&self.state),
-                unsaved_bytes: store.unsaved_bytes(),
-                file_bytes: store.saved_values().file_bytes(),
+                dirty_bytes: store.dirty_bytes(),
+                file_bytes: store.value_files().file_bytes(),
                 misses: self.values.misses,
                 failed_reads: self.repairs.failures.0,
-                damaged_files: store.damaged_files().count() as u64,
+                corrupt_files: store.corrupt_files().count() as u64,
                 is_purging: store.last_purge().index != self.values.purged,
-                unpurged_bytes: store.saved_values().unpurged_bytes(store.last_purge().index),
+                unpurged_bytes: store.value_files().unpurged_bytes(store.last_purge().index),
             },
         };
         if nearest_limit != Limit::Quota {
@@ -147,19 +147,19 @@ impl Replica {
     /// Whether responses on watch streams are waiting for cold values. They were chosen, and
     /// checked against the permissions, in an earlier state.
     pub fn holds_watch_responses(&self) -> bool {
-        self.watchers.is_filling()
+        self.watchers.is_loading()
     }
 
     /// The file of the latest value that could not be read, if there has been one.
-    pub fn last_damage(&self) -> Option<DamagedValue> {
+    pub fn last_corruption(&self) -> Option<CorruptFile> {
         self.repairs.failures.1
     }
 
-    /// The damage that keeps this node from applying entries, if no member has a copy of the value,
-    /// and a quorum does not need this node. The driver should then start it again without data.
-    /// A sole member reports it too. Its driver must stop, and keep the data for a rescue.
-    pub fn needs_refill(&self) -> Option<DamagedValue> {
-        self.repairs.must_refill
+    /// The corruption that keeps this node from applying entries, if no member has a copy of the
+    /// value, and a quorum does not need this node. The driver should then start it again without
+    /// data. A sole member reports it too. Its driver must stop, and keep the data for a rescue.
+    pub fn needs_resync(&self) -> Option<CorruptFile> {
+        self.repairs.must_resync
     }
 
     /// Which retired segments of the log the driver should keep for members and archivers.
@@ -195,7 +195,7 @@ impl Replica {
     }
 
     /// Whether the node has asked its driver to save a snapshot, and has no answer yet.
-    pub fn awaits_save(&self) -> bool {
+    pub fn awaits_checkpoint(&self) -> bool {
         self.values.saving.is_some()
     }
 

@@ -77,8 +77,8 @@ impl Undo {
             (UndoInput::Failed(last, UndoFailure::NoSpace), Some(history)) => {
                 history.skip_to(last, Removal::Space, tasks);
             }
-            (UndoInput::Failed(last, UndoFailure::Damaged(_)), Some(history)) => {
-                history.skip_to(last, Removal::Damage, tasks);
+            (UndoInput::Failed(last, UndoFailure::CorruptValue(_)), Some(history)) => {
+                history.skip_to(last, Removal::Corruption, tasks);
             }
             (UndoInput::Space { disk_bytes, available_bytes }, _) => {
                 self.space = Some((disk_bytes, available_bytes));
@@ -97,11 +97,11 @@ impl Undo {
 
     /// Handles a read that has failed in the file that ends with revision `last`. That file may
     /// merely have been removed while the read was running.
-    pub(super) fn on_damaged(&mut self, last: Revision, tasks: &mut Vec<UndoTask>) {
+    pub(super) fn on_corrupt(&mut self, last: Revision, tasks: &mut Vec<UndoTask>) {
         if let Some(history) = &mut self.history
             && history.files().iter().any(|file| file.last() == last)
         {
-            history.remove_oldest(Removal::Damage, tasks, |file, _| file.last() <= last);
+            history.remove_oldest(Removal::Corruption, tasks, |file, _| file.last() <= last);
         }
     }
 

@@ -7,29 +7,29 @@
 
 use crate::id::Index;
 use crate::replica::state::State;
-use crate::store::values::{DamagedValue, SavedValues};
+use crate::store::values::{CorruptFile, FileSet};
 use std::time::Duration;
 
 /// What the driver reports about the values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueInput {
-    /// The local snapshot of a [write](crate::wal::Write::snapshot) is durable, with these files.
-    /// It also answers the earlier ones, which a driver may skip.
+    /// The local snapshot of a [write](crate::wal::DiskWrite::snapshot) is durable, with these
+    /// files. It also answers the earlier ones, which a driver may skip.
     Saved {
         /// The last entry of the snapshot.
         last: Index,
-        /// The result of [`Store::save_values`](crate::store::Store::save_values).
-        files: SavedValues,
+        /// The result of [`Store::flush_values`](crate::store::Store::flush_values).
+        files: FileSet,
     },
     /// A local snapshot could not be saved. The driver may try again later.
-    SaveFailed,
+    CheckpointFailed,
     /// The driver needs another local snapshot for a purge, even if no entry has been applied since
     /// the last one.
-    SaveNeeded,
+    CheckpointNeeded,
     /// No file has anything left that the purge of this entry has removed.
     Purged(Index),
     /// The driver could not read a value from a clone of the store, as for a backup.
-    Damaged(DamagedValue),
+    Corrupt(CorruptFile),
     /// From now on, the cache may take at most this many bytes, however large its limit is.
     CacheRoom(u64),
 }
@@ -57,10 +57,10 @@ impl ValueMemory {
     /// The save of a million keys takes seconds. Puts are therefore only slowed at first, which
     /// makes the remaining memory last, and lets none of them time out.
     pub(super) fn put_delay(&self, state: &State) -> Duration {
-        let eighth = state.config.limits.values.unsaved_bytes_max / 8;
-        if self.awaits_save(state, 7 * eighth) {
+        let eighth = state.config.limits.values.dirty_bytes_max / 8;
+        if self.awaits_checkpoint(state, 7 * eighth) {
             Duration::MAX
-        } else if self.awaits_save(state, 6 * eighth) {
+        } else if self.awaits_checkpoint(state, 6 * eighth) {
             state.config.timing.election_timeout_max
         } else {
             Duration::ZERO
@@ -69,10 +69,10 @@ impl ValueMemory {
 
     /// Whether the node must not apply an entry before the save has ended.
     pub(super) fn is_full(&self, state: &State) -> bool {
-        self.awaits_save(state, state.config.limits.values.unsaved_bytes_max)
+        self.awaits_checkpoint(state, state.config.limits.values.dirty_bytes_max)
     }
 
-    fn awaits_save(&self, state: &State, unsaved_bytes_max: u64) -> bool {
-        self.saving.is_some() && state.store.unsaved_bytes() > unsaved_bytes_max
+    fn awaits_checkpoint(&self, state: &State, dirty_bytes_max: u64) -> bool {
+        self.saving.is_some() && state.store.dirty_bytes() > dirty_bytes_max
     }
 }

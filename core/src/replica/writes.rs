@@ -223,12 +223,12 @@ impl Writes {
     /// Why `write` must not start now, if anything holds it back.
     fn reason_to_wait(&self, load: Load<'_>, write: &Waiting) -> Option<Wait> {
         let (Load { state, pending, put_delay }, limits) = (load, &load.state.config.limits);
-        let awaits_save = state.now - write.since < put_delay;
+        let awaits_checkpoint = state.now - write.since < put_delay;
         let paced_until = self.paced_until.get(&write.slot.lane);
         let is_early =
             paced_until.is_some_and(|until| *until + write.duration > state.now + TURNOVER);
-        if state.is_leader() && write.can_put && (is_early || awaits_save) {
-            return Some(if awaits_save { Wait::Save } else { Wait::Pace });
+        if state.is_leader() && write.can_put && (is_early || awaits_checkpoint) {
+            return Some(if awaits_checkpoint { Wait::Checkpoint } else { Wait::Pace });
         }
         let (window, (total, own)) =
             (limits.write_window_bytes, pending.in_flight(write.slot.lane));

@@ -6,7 +6,7 @@ use crate::raft::Entry;
 use crate::request::Reply;
 use crate::store::auth::Name;
 use crate::store::changes::StampedChange;
-use crate::store::command::{History, LeaseList};
+use crate::store::command::{KeyHistory, LeaseList};
 use crate::store::range::Item;
 use crate::store::txn::{OpResult, TxnResult};
 
@@ -69,7 +69,7 @@ impl Reply {
     pub fn size(&self) -> ReplySize {
         let mut size = ReplySize::default();
         match self {
-            Self::History(History { items, stamps, .. }) => {
+            Self::History(KeyHistory { items, stamps, .. }) => {
                 size.add_each(items.iter().zip(stamps).map(|(item, it)| item.size() + it.size()));
             }
             Self::Changes(page) => size.add_each(page.changes.iter().map(StampedChange::size)),

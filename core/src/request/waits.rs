@@ -14,16 +14,16 @@ pub enum Wait {
     /// The tenant's puts would replace the whole history within a second.
     Pace,
     /// The leader's unsaved values are near their limit, and a save is under way.
-    Save,
+    Checkpoint,
 }
 
 impl Wait {
     /// All reasons, in the order of [`Waits::waited_us`].
-    pub const ALL: [Self; 4] = [Self::Window, Self::Congestion, Self::Pace, Self::Save];
+    pub const ALL: [Self; 4] = [Self::Window, Self::Congestion, Self::Pace, Self::Checkpoint];
 
     /// Its name in JSON and in metrics.
     pub fn code(self) -> &'static str {
-        ["window", "congestion", "pace", "save"][self as usize]
+        ["window", "congestion", "pace", "checkpoint"][self as usize]
     }
 
     /// What has happened, and what an operator can do about it.
@@ -37,7 +37,9 @@ impl Wait {
                 "puts would replace the whole history",
                 "give every node more memory or disk space",
             ),
-            Self::Save => ("saving values is slower than writing them", "give it a faster disk"),
+            Self::Checkpoint => {
+                ("saving values is slower than writing them", "give it a faster disk")
+            }
         }
     }
 }

@@ -25,7 +25,7 @@ pub trait Accounts {
     /// Releases any memory that a watch `stream` has waited for, and has not used in its turn.
     fn release(&mut self, _stream: Ticket) {}
 
-    /// Records that `flow` has caused `units` of [work](crate::store::Budget).
+    /// Records that `flow` has caused `units` of [work](crate::store::WorkBudget).
     fn add_work(&mut self, _flow: Flow, _units: usize) {}
 }
 

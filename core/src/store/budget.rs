@@ -7,7 +7,7 @@ use crate::store::failure::Failure;
 use crate::store::mvcc::Version;
 use crate::store::range::Item;
 use crate::store::value::{Value, ValueId};
-use crate::store::values::{DamagedValue, ValueReader, Values};
+use crate::store::values::{CorruptFile, ValueReader, Values};
 
 /// Comparing this many bytes is one unit of work.
 pub(crate) const BYTES_PER_UNIT: usize = 512;
@@ -15,7 +15,7 @@ pub(crate) const BYTES_PER_UNIT: usize = 512;
 /// Limits the work of an operation, and the items that its result keeps. A unit of work is a visit
 /// to one key or version, or a comparison of 512 bytes.
 #[derive(Debug)]
-pub struct Budget {
+pub struct WorkBudget {
     work: usize,
     work_max: usize,
     items: usize,
@@ -36,19 +36,19 @@ pub struct Budget {
 pub enum ReadError {
     /// The read has failed.
     Failed(Error),
-    /// The read needs a larger [`Budget`].
+    /// The read needs a larger [`WorkBudget`].
     OverBudget,
-    /// The [undo file](super::undo) that ends with this revision is damaged or gone.
-    Damaged(Revision),
+    /// The [undo file](super::undo) that ends with this revision is corrupt or gone.
+    CorruptUndo(Revision),
     /// The read needs a [cold value](super::values), and its budget does not let it block.
     Cold,
     /// A value cannot be read.
-    DamagedValue(DamagedValue),
+    CorruptValue(CorruptFile),
 }
 
-impl From<DamagedValue> for ReadError {
-    fn from(damage: DamagedValue) -> Self {
-        Self::DamagedValue(damage)
+impl From<CorruptFile> for ReadError {
+    fn from(corruption: CorruptFile) -> Self {
+        Self::CorruptValue(corruption)
     }
 }
 
@@ -64,7 +64,7 @@ impl From<Failure> for ReadError {
     }
 }
 
-impl Budget {
+impl WorkBudget {
     /// Allows `work_max` units of work, and reading cold values.
     pub fn new(work_max: usize) -> Self {
         Self { reader: Some(ValueReader::default()), ..Self::in_memory(work_max) }
@@ -93,8 +93,8 @@ impl Budget {
     pub fn unlimited<T>(read: impl FnOnce(&mut Self) -> Result<T, ReadError>) -> Result<T, Error> {
         read(&mut Self::new(usize::MAX)).map_err(|error| match error {
             ReadError::Failed(error) => error,
-            ReadError::Damaged(compact_revision) => Error::Compacted { compact_revision },
-            ReadError::DamagedValue(_) => Error::Damaged,
+            ReadError::CorruptUndo(compact_revision) => Error::Compacted { compact_revision },
+            ReadError::CorruptValue(_) => Error::CorruptValue,
             ReadError::OverBudget | ReadError::Cold => unreachable!("the budget is unlimited"),
         })
     }
@@ -141,7 +141,7 @@ impl Budget {
     /// that the cache cannot decide whether an operation exceeds a limit.
     pub(super) fn with_reader<T>(
         &mut self,
-        read: impl FnOnce(&mut ValueReader) -> Result<T, DamagedValue>,
+        read: impl FnOnce(&mut ValueReader) -> Result<T, CorruptFile>,
     ) -> Result<T, ReadError> {
         Ok(read(self.reader.as_mut().ok_or(ReadError::Cold)?)?)
     }
@@ -152,7 +152,7 @@ impl Budget {
         values.peek(value).cloned().or_else(cold)
     }
 
-    /// The item of `version` for the result, which [`Budget::keeps`] must have measured.
+    /// The item of `version` for the result, which [`WorkBudget::keeps`] must have measured.
     #[inline]
     pub(super) fn item(&mut self, values: &Values, version: &Version) -> Result<Item, ReadError> {
         let Some(value) = &version.value else { return Ok(version.item_with(None)) };

@@ -119,7 +119,7 @@ fn claim_bytes(count: usize, key_bytes: usize) -> u64 {
 impl Store {
     /// The replicated limit on memory in bytes, or `None` if no leader has set one. A leader never
     /// sets it above the [one on the disks](Store::disk_limit).
-    pub fn capacity(&self) -> Option<u64> {
+    pub fn memory_limit(&self) -> Option<u64> {
         self.capacity.map(|capacity| capacity.memory_bytes)
     }
 
@@ -130,7 +130,7 @@ impl Store {
 
     /// The limits of the capacity: first the one on memory, then the one on the disks.
     pub(super) fn bounds(&self) -> impl Iterator<Item = Bound> + use<> {
-        let memory = self.capacity().map(|bytes| Bound { limit: Limit::Memory, bytes });
+        let memory = self.memory_limit().map(|bytes| Bound { limit: Limit::Memory, bytes });
         let disk = self.disk_limit().map(|bytes| Bound { limit: Limit::Disk, bytes });
         memory.into_iter().chain(disk)
     }
@@ -145,7 +145,7 @@ impl Store {
 
     /// The memory that the keys and the history leave for the cache, in bytes.
     pub(crate) fn cache_room(&self) -> u64 {
-        let Some(memory_limit) = self.capacity() else { return u64::MAX };
+        let Some(memory_limit) = self.memory_limit() else { return u64::MAX };
         self.unused_bytes().saturating_add(memory_limit / CACHE_DIVISOR)
     }
 
@@ -261,13 +261,13 @@ impl Store {
     /// After how many bytes of log a node must save a snapshot. The disk must hold that log, and
     /// even a write that changes nothing adds to it.
     pub(crate) fn log_bytes_max(&self, limits: &Limits) -> usize {
-        let bytes = self.capacity().map(|capacity| limits.backlog_bytes_min.max(capacity / 2));
+        let bytes = self.memory_limit().map(|capacity| limits.backlog_bytes_min.max(capacity / 2));
         bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
     }
 
     /// The limit on sessions that a leader should replicate.
     pub(crate) fn sessions_max(&self, limits: &Limits) -> u32 {
-        let fitting = self.capacity().unwrap_or(u64::MAX) / CAPACITY_BYTES_PER_SESSION;
+        let fitting = self.memory_limit().unwrap_or(u64::MAX) / CAPACITY_BYTES_PER_SESSION;
         fitting.max(SESSIONS_MIN).min(limits.sessions_max as u64).try_into().unwrap_or(u32::MAX)
     }
 }

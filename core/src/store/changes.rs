@@ -8,8 +8,8 @@ use crate::store::mvcc::{Position, Version};
 use crate::store::range::{Item, KeyRange};
 use crate::store::stamp::Stamp;
 use crate::store::undo::{Reader, UndoSource};
-use crate::store::values::{DamagedValue, ValueReader};
-use crate::store::{Budget, ReadError, Store};
+use crate::store::values::{CorruptFile, ValueReader};
+use crate::store::{ReadError, Store, WorkBudget};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -159,7 +159,7 @@ impl Store {
         &self,
         undo: &mut Reader<'_>,
         revision: Revision,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<UnixTime, ReadError> {
         if revision >= undo.boundary {
             Ok(self.time_of(revision))
@@ -175,7 +175,7 @@ impl Store {
         &self,
         undo: &mut Reader<'_>,
         moment: Moment,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Revision, ReadError> {
         let (oldest, oldest_time) = undo.oldest;
         let revision = match moment {
@@ -196,11 +196,11 @@ impl Store {
     }
 
     /// Iterates over the retained changes after `revision`, to all keys. A change whose value is in
-    /// a damaged file gives an error.
+    /// a corrupt file gives an error.
     pub fn changes_after(
         &self,
         revision: Revision,
-    ) -> impl Iterator<Item = Result<StampedChange, DamagedValue>> {
+    ) -> impl Iterator<Item = Result<StampedChange, CorruptFile>> {
         let first = Position::start_of(revision.next().max(self.compact_revision()));
         let mut reader = ValueReader::default();
         self.mvcc.history().iter_from(&first).map(move |(_, change)| {
@@ -214,13 +214,13 @@ impl Store {
     /// # Errors
     ///
     /// Either end is older than `undo` reaches or in the future, the budget is too small, or an
-    /// undo file is damaged.
+    /// undo file is corrupt.
     pub fn changes(
         &self,
         undo: UndoSource<'_>,
         query: &ChangeQuery,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<ChangePage, ReadError> {
         self.read_changes(&mut undo.reader(self), query, limits, budget)
     }
@@ -230,7 +230,7 @@ impl Store {
         &self,
         pinned: Revision,
         query: &ChangeQuery,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<ChangePage, ReadError> {
         let mut undo = UndoSource::default().reader(self);
         (undo.boundary, undo.oldest) = (pinned, (pinned, self.time_of(pinned)));
@@ -242,7 +242,7 @@ impl Store {
         undo: &mut Reader<'_>,
         query: &ChangeQuery,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<ChangePage, ReadError> {
         let oldest = undo.oldest.0;
         let since = self.resolve(undo, query.since.unwrap_or(Moment::Revision(oldest)), budget)?;
@@ -252,7 +252,7 @@ impl Store {
         let replaced_at = self.time_in(undo, since.next(), budget)?;
 
         let (mut changes, mut count, mut bytes) = (Vec::new(), 0, 0);
-        let mut add = |new: &Version, previous: Option<&Version>, budget: &mut Budget| {
+        let mut add = |new: &Version, previous: Option<&Version>, budget: &mut WorkBudget| {
             let previous = previous.filter(|old| query.previous && old.is_live());
             let size = new.item_size() + previous.map_or(0, Version::item_size) + new.stamp.size();
             (count, bytes) = (count + 1, bytes + size);
@@ -304,8 +304,9 @@ mod tests {
         let found = [1, 3, 5, 9].map(|at| {
             let (moment, limits) = (Moment::Time(minute(at)), Limits::default());
             let query = ChangeQuery::resolving(&KeyRange::Key("k".into()), moment);
-            let page =
-                Budget::unlimited(|it| store.changes(UndoSource::default(), &query, &limits, it));
+            let page = WorkBudget::unlimited(|it| {
+                store.changes(UndoSource::default(), &query, &limits, it)
+            });
             moment.exact(&page.unwrap(), minute(6)).ok()
         });
         assert_eq!(found, [None, None, Some(Revision(103)), None]);

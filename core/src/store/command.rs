@@ -139,7 +139,7 @@ pub enum Read {
         #[serde(with = "text")]
         key: Bytes,
         /// Start below this revision: the `next` cursor of the previous page. With any other one,
-        /// the pages may lack a version that was written before [`History::oldest`].
+        /// the pages may lack a version that was written before [`KeyHistory::oldest`].
         #[serde(default)]
         before: Option<Revision>,
     },
@@ -215,7 +215,7 @@ pub enum Outcome {
 
 /// A page of a key's versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct History {
+pub struct KeyHistory {
     /// The versions, newest first. A delete has no value, and version 0.
     pub items: Vec<Item>,
     /// The time and the author of each of the `items`.

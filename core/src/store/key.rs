@@ -36,7 +36,7 @@ impl Key {
         }
     }
 
-    /// The [work](super::Budget) of visiting and comparing this key.
+    /// The [work](super::WorkBudget) of visiting and comparing this key.
     pub(crate) fn work(&self) -> usize {
         1 + self.as_bytes().len() / BYTES_PER_UNIT
     }

@@ -5,7 +5,7 @@ use crate::config::Limits;
 use crate::id::{LeaseId, Revision};
 use crate::store::mvcc::Version;
 use crate::store::values::Values;
-use crate::store::{Budget, ReadError};
+use crate::store::{ReadError, WorkBudget};
 use crate::text;
 use serde::{Deserialize, Serialize};
 
@@ -290,7 +290,7 @@ impl Page {
         values: &Values,
         version: &Version,
         keys_only: bool,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<bool, ReadError> {
         let bytes = if keys_only { version.key.as_bytes().len() } else { version.data_bytes() };
         self.bytes += bytes as u64;

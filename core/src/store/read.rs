@@ -5,20 +5,20 @@ use crate::checksum::crc32;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{LeaseId, Revision};
-use crate::store::command::{History, LeaseList, StoreHash};
+use crate::store::command::{KeyHistory, LeaseList, StoreHash};
 use crate::store::key::Key;
 use crate::store::lease::LeaseInfo;
 use crate::store::mvcc::{Position, Version};
 use crate::store::range::{Item, Page, Range, RangeResult};
 use crate::store::undo::UndoSource;
-use crate::store::values::{DamagedValue, ValueReader};
-use crate::store::{Budget, ReadError, Store};
+use crate::store::values::{CorruptFile, ValueReader};
+use crate::store::{ReadError, Store, WorkBudget};
 
 impl Store {
     pub(crate) fn read_range(
         &self,
         range: &Range,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<RangeResult, ReadError> {
         range.revision.map_or(Ok(()), |revision| self.mvcc.check_readable(revision))?;
         self.mvcc.range(range, self.mvcc.head(), budget)
@@ -27,7 +27,7 @@ impl Store {
     pub(crate) fn lease_list(
         &self,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<LeaseList, ReadError> {
         Error::check_size(limits.reply_bytes_max, self.lease_count() * LeaseList::ID_BYTES)?;
         budget.spend(self.lease_count())?;
@@ -39,7 +39,7 @@ impl Store {
     ///
     /// # Panics
     ///
-    /// If its value is in a damaged file. Use [`Store::read`] for a store with files on a real
+    /// If its value is in a corrupt file. Use [`Store::read`] for a store with files on a real
     /// disk.
     pub fn get(&self, key: &[u8]) -> Option<Item> {
         let item = self.item_of(self.mvcc.get(key)?, &mut ValueReader::default());
@@ -55,8 +55,8 @@ impl Store {
         self.try_items().map(|item| item.expect("the files are intact"))
     }
 
-    /// Like [`Store::items`], with an error for each value that is in a damaged file.
-    pub fn try_items(&self) -> impl Iterator<Item = Result<Item, DamagedValue>> {
+    /// Like [`Store::items`], with an error for each value that is in a corrupt file.
+    pub fn try_items(&self) -> impl Iterator<Item = Result<Item, CorruptFile>> {
         let versions = self.mvcc.index().iter().map(|(_, newest)| newest);
         let mut reader = ValueReader::default();
         versions.filter(|newest| newest.is_live()).map(move |it| self.item_of(it, &mut reader))
@@ -67,7 +67,7 @@ impl Store {
         &self,
         version: &Version,
         reader: &mut ValueReader,
-    ) -> Result<Item, DamagedValue> {
+    ) -> Result<Item, CorruptFile> {
         let value = version.value.as_ref().map(|value| self.mvcc.values.read(value, reader));
         Ok(version.item_with(value.transpose()?))
     }
@@ -78,14 +78,14 @@ impl Store {
         key: &[u8],
         before: Option<Revision>,
         limits: &Limits,
-        budget: &mut Budget,
-    ) -> Result<History, ReadError> {
+        budget: &mut WorkBudget,
+    ) -> Result<KeyHistory, ReadError> {
         let mut undo = undo.reader(self);
         let (oldest, boundary) = (undo.oldest.0, undo.boundary);
         budget.spend_bytes(key.len())?;
         let mut page = Page::new(limits.list_keys_max.max(1) as u64, limits.list_bytes_max as u64);
         let mut stamps = Vec::new();
-        let mut add = |version: &Version, budget: &mut Budget| {
+        let mut add = |version: &Version, budget: &mut WorkBudget| {
             let fits = page.push(&self.mvcc.values, version, false, budget);
             stamps.resize(page.items.len(), version.stamp.clone());
             fits
@@ -110,14 +110,14 @@ impl Store {
         let pause = if has_room { undo.versions(key, end, budget, add)? } else { None };
         let next = page.items.last().filter(|_| page.is_cut).map(|last| last.mod_revision);
         let (next, compact_revision) = (next.or(pause), self.compact_revision());
-        Ok(History { items: page.items, stamps, next, compact_revision, oldest })
+        Ok(KeyHistory { items: page.items, stamps, next, compact_revision, oldest })
     }
 
     pub(crate) fn lease_info(
         &self,
         id: LeaseId,
         with_keys: bool,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<LeaseInfo, ReadError> {
         let lease = self.leases.get(id).ok_or(Error::LeaseNotFound)?;
         let mut keys = Vec::new();
@@ -138,12 +138,12 @@ impl Store {
     pub(crate) fn checksum(
         &self,
         revision: Revision,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<StoreHash, ReadError> {
         self.mvcc.check_readable(revision)?;
         let compact_revision = self.compact_revision();
         let (mut hash, mut buffer) = (0, Vec::new());
-        let mut add = |version: &Version, budget: &mut Budget| {
+        let mut add = |version: &Version, budget: &mut WorkBudget| {
             let value = version.value.as_ref().map(|it| budget.read(&self.mvcc.values, it));
             let Version { key, position, create_revision, version, lease, .. } = version;
             let fields = (key, value.transpose()?, position, create_revision, version, lease);

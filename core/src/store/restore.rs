@@ -9,7 +9,7 @@ use crate::store::lease::{TTL_MAX, TTL_MIN};
 use crate::store::mvcc::{Position, Version};
 use crate::store::range::Item;
 use crate::store::stamp::Stamp;
-use crate::store::values::{DamagedValue, ValueReader};
+use crate::store::values::{CorruptFile, ValueReader};
 use crate::store::{Purge, Store};
 use crate::time::ClusterTime;
 use std::sync::Arc;
@@ -56,8 +56,8 @@ impl Store {
     /// Every version and delete that a read or a watch can still see, in the order of writing.
     ///
     /// Sorts the versions from before the compacted revision, which takes 16 bytes for each. A
-    /// version whose value is in a damaged file gives an error.
-    pub fn versions(&self) -> impl Iterator<Item = Result<Item, DamagedValue>> {
+    /// version whose value is in a corrupt file gives an error.
+    pub fn versions(&self) -> impl Iterator<Item = Result<Item, CorruptFile>> {
         let compacted = self.compact_revision();
         let history = move |from| self.mvcc.history().iter_from(&from).map(|(_, change)| change);
         let base = || {

@@ -16,7 +16,7 @@ use crate::store::lease::{Lease, LeaseClock, Leases};
 use crate::store::mvcc::{Mvcc, Position, Version};
 use crate::store::session::{CachedResponse, Sessions};
 use crate::store::stamp::Stamp;
-use crate::store::values::{DamagedValue, Manifest, ValueDirectory, ValueReader, Values};
+use crate::store::values::{CorruptFile, Manifest, ValueDirectory, ValueReader, Values};
 use crate::store::{Purge, Store};
 use crate::time::{ClusterTime, UnixTime};
 use serde::ser::SerializeTuple as _;
@@ -273,7 +273,7 @@ impl Store {
     /// checksum. All builds that support the current cluster version must compute the same value.
     /// The key for tokens does not count, so a backup has the same hash as its cluster.
     ///
-    /// To detect damage in memory, it recomputes some checksums of values there. Sixteen
+    /// To detect corruption in memory, it recomputes some checksums of values there. Sixteen
     /// consecutive values of `round` cover all. `round` does not affect the result for an intact
     /// store.
     pub fn state_hash(&self, round: u64) -> u32 {
@@ -334,7 +334,7 @@ impl Store {
         &self,
         part: &mut Part,
         reader: &mut ValueReader,
-    ) -> Result<(), DamagedValue> {
+    ) -> Result<(), CorruptFile> {
         part.versions_mut().try_for_each(|version| self.mvcc.values.inline(version, reader))
     }
 

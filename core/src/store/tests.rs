@@ -30,13 +30,13 @@ impl Fixture {
         let txn = txn.into();
         txn.validate()?;
         let Outcome::Txn(outcome) = self.write(Write::Txn(txn.clone()))? else { panic!() };
-        Budget::unlimited(|budget| self.store.txn_result(&txn, outcome, budget))
+        WorkBudget::unlimited(|budget| self.store.txn_result(&txn, outcome, budget))
     }
 
     /// The keys and values at `revision`, as `key=value`.
     fn at(&self, revision: u64) -> Result<String, Error> {
         let range = Range { revision: Some(Revision(revision)), ..Range::new(all()) };
-        let range = Budget::unlimited(|budget| self.store.read_range(&range, budget))?;
+        let range = WorkBudget::unlimited(|budget| self.store.read_range(&range, budget))?;
         let show = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let items = range.items.iter();
         let items =
@@ -390,7 +390,7 @@ fn sorting_counts_bytes_and_a_transaction_cannot_repeat_it_without_bound() {
         drop(it.txn(put(&number.to_string(), &number.to_string().repeat(1 << 20))));
     });
     let sorted = Range { sort_by: range::SortBy::Value, ..Range::new(all()) };
-    let fits = |range| it.store.read_range(range, &mut Budget::new(2_048)).is_ok();
+    let fits = |range| it.store.read_range(range, &mut WorkBudget::new(2_048)).is_ok();
     assert_eq!([&Range::new(all()), &sorted].map(fits), [true, false]);
     let mut read = |times| it.txn(ops(vec![Op::Range(sorted.clone()); times])).err();
     assert_eq!(read(16), None);
@@ -437,7 +437,7 @@ fn single_key_results_need_neither_the_history_nor_an_up_to_date_store() {
         let Ok(Outcome::Txn(outcome)) = outcome else { panic!() };
         let receipt = Some(outcome.receipt(Index(1), None));
         for store in [&it.store, &Store::default()] {
-            let result = Budget::unlimited(|budget| store.txn_result(&txn, outcome, budget));
+            let result = WorkBudget::unlimited(|budget| store.txn_result(&txn, outcome, budget));
             let written = result.and_then(|result| TxnResult { receipt, ..result }.written());
             assert_eq!(written.map(|it| (it.revision.0, it.existed)), expected, "{txn:?}");
         }
@@ -450,7 +450,7 @@ fn a_page_stops_at_its_limits_without_visiting_the_rest() {
     (10..99).for_each(|number| _ = it.txn(put(&number.to_string(), "abc")).unwrap());
     for (limit, list_bytes_max, items) in [(3, 99, 3), (9, 10, 2), (9, 9, 1), (9, 0, 1)] {
         let range = Range::page(all(), limit, &Limits { list_bytes_max, ..Limits::default() });
-        let page = it.store.read_range(&range, &mut Budget::new(items + 1)).unwrap();
+        let page = it.store.read_range(&range, &mut WorkBudget::new(items + 1)).unwrap();
         assert_eq!((page.items.len(), page.count, page.more), (items, items as u64, true));
     }
 }

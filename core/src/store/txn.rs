@@ -12,14 +12,14 @@ use crate::config::{REQUEST_BYTES_CEILING, SMALL_BYTES_MAX, TXN_OPS_CEILING, TXN
 use crate::error::{Error, Limit};
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
-use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
+use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
 use crate::store::capacity::counted;
 use crate::store::failure::Failure;
 use crate::store::key::Key;
 use crate::store::mvcc::{Change, Position, VERSION_OVERHEAD_BYTES, Version, large_bytes};
 use crate::store::range::{Item, KeyRange, Range, RangeResult};
 use crate::store::value::Value;
-use crate::store::values::DamagedValue;
+use crate::store::values::CorruptFile;
 use crate::text;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -45,8 +45,9 @@ pub const OVERLAP_MAX: usize = 16;
 /// command with more might not decode.
 pub const ELEMENTS_MAX: usize = 3 * TXN_OPS_CEILING;
 
-/// The ranges of one transaction may take the [work](Budget) of [`OVERLAP_MAX`] scans of the store,
-/// and this much more. That bounds how long a job keeps its thread and its clone of the store.
+/// The ranges of one transaction may take the [work](WorkBudget) of [`OVERLAP_MAX`] scans of the
+/// store, and this much more. That bounds how long a job keeps its thread and its clone of the
+/// store.
 const EXTRA_WORK_MAX: usize = 1 << 21;
 
 /// The most bytes of large values that one transaction may compare, and the least that each counts
@@ -591,7 +592,7 @@ impl Compare {
         &self,
         store: &Store,
         version: Option<&Version>,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<bool, ReadError> {
         let number = |field: fn(&Version) -> u64, operand: i64| {
             version.map_or(0, field).cast_signed().cmp(&operand)
@@ -677,7 +678,7 @@ impl Store {
         &self,
         txn: &'a Txn,
         plan: &mut Plan<'a>,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<(), ReadError> {
         let mut succeeded = true;
         for compare in &txn.compare {
@@ -730,14 +731,14 @@ impl Store {
 
     /// Evaluates the comparisons of a transaction that is to be applied. Blocks if they need a cold
     /// value.
-    pub(super) fn plan<'a>(&self, txn: &'a Txn) -> Result<Result<Plan<'a>, Failure>, DamagedValue> {
+    pub(super) fn plan<'a>(&self, txn: &'a Txn) -> Result<Result<Plan<'a>, Failure>, CorruptFile> {
         let mut plan = Plan::default();
-        match self.choose_branches(txn, &mut plan, &mut Budget::new(usize::MAX)) {
+        match self.choose_branches(txn, &mut plan, &mut WorkBudget::new(usize::MAX)) {
             Ok(()) => Ok(Ok(plan)),
             Err(ReadError::Failed(Error::TooManyOperations)) => {
                 Ok(Err(Failure::TooManyComparisons))
             }
-            Err(ReadError::DamagedValue(damage)) => Err(damage),
+            Err(ReadError::CorruptValue(corruption)) => Err(corruption),
             Err(_) => unreachable!("the budget is unlimited"),
         }
     }
@@ -749,7 +750,7 @@ impl Store {
         txn: &Txn,
         plan: Plan<'_>,
     ) -> Result<TxnOutcome, Failure> {
-        let (mut replaced, unlimited) = (0, &mut Budget::new(usize::MAX));
+        let (mut replaced, unlimited) = (0, &mut WorkBudget::new(usize::MAX));
         self.check_plan(&plan)?;
         if let Some(key) = txn.key_to_create() {
             self.claims.remove(&Key::new(key));
@@ -797,8 +798,8 @@ impl Store {
 
     /// Charges `budget` for the most keys that applying `txn` can visit, and checks that it may
     /// read the values that are compared.
-    pub(super) fn charge_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<(), ReadError> {
-        let charge = |keys: &KeyRange, operand_bytes: usize, budget: &mut Budget| {
+    pub(super) fn charge_txn(&self, txn: &Txn, budget: &mut WorkBudget) -> Result<(), ReadError> {
+        let charge = |keys: &KeyRange, operand_bytes: usize, budget: &mut WorkBudget| {
             if let KeyRange::Key(key) = keys {
                 return budget.spend(1 + (key.len() + operand_bytes) / BYTES_PER_UNIT);
             }
@@ -811,7 +812,7 @@ impl Store {
             charge(keys, if let Target::Value(value) = target { value.len() } else { 0 }, budget)?;
             if let Target::Value(_) = target {
                 // The charge has bounded this scan.
-                let (mvcc, unlimited) = (&self.mvcc, &mut Budget::new(usize::MAX));
+                let (mvcc, unlimited) = (&self.mvcc, &mut WorkBudget::new(usize::MAX));
                 mvcc.scan_while(keys, mvcc.head(), false, unlimited, |version, _| {
                     let value = compare.compared_value(version);
                     value
@@ -849,7 +850,11 @@ impl Store {
     }
 
     /// Evaluates a read-only transaction at the current revision.
-    pub(crate) fn read_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<TxnResult, ReadError> {
+    pub(crate) fn read_txn(
+        &self,
+        txn: &Txn,
+        budget: &mut WorkBudget,
+    ) -> Result<TxnResult, ReadError> {
         let mut plan = Plan::default();
         self.charge_txn(txn, budget)?;
         self.choose_branches(txn, &mut plan, budget)?;
@@ -872,7 +877,7 @@ impl Store {
         &self,
         txn: &Txn,
         outcome: TxnOutcome,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<TxnResult, ReadError> {
         let TxnOutcome { revision, changed, path, .. } = outcome;
         let is_ahead = revision > self.revision();
@@ -887,7 +892,7 @@ impl Store {
         &self,
         txn: &Txn,
         replay: &mut OutcomeReader,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<TxnResult, ReadError> {
         let succeeded = replay.path & 1 == 1;
         replay.path >>= 1;
@@ -948,7 +953,7 @@ impl Store {
     fn previous_item(
         &self,
         change: Option<&Change>,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Option<Item>, ReadError> {
         let replaced =
             change.and_then(Change::replaced).filter(|old| budget.keeps(old.item_size()));
@@ -961,7 +966,7 @@ impl Store {
         &self,
         delete: &Delete,
         replay: &mut OutcomeReader,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<OpResult, ReadError> {
         let (mut deleted, mut previous) = (0, Vec::new());
         for (position, change) in self.mvcc.history().iter_from(&replay.position) {

@@ -29,7 +29,7 @@ pub(super) use read::Reader;
 pub use read::UndoSource;
 pub use write::{UndoFailure, UndoWrite};
 
-use crate::blocks::Sealed;
+use crate::blocks::ReadAt;
 use crate::bytes::Bytes;
 use crate::id::{Incarnation, Index, Revision};
 use crate::store::Store;
@@ -42,7 +42,7 @@ use std::time::Duration;
 /// The undo files of a node, each named by its last revision.
 pub trait UndoDirectory {
     /// Opens the file that ends with revision `last`. Returns `None` if that is impossible.
-    fn open(&self, last: Revision) -> Option<Box<dyn Sealed>>;
+    fn open(&self, last: Revision) -> Option<Box<dyn ReadAt>>;
 
     /// Reports that this many `bytes` have been passed to the compressor for a new file.
     fn on_compressed(&self, _bytes: u64) {}
@@ -52,7 +52,7 @@ pub trait UndoDirectory {
 pub type MemoryDirectory = BTreeMap<Revision, Bytes>;
 
 impl UndoDirectory for MemoryDirectory {
-    fn open(&self, last: Revision) -> Option<Box<dyn Sealed>> {
+    fn open(&self, last: Revision) -> Option<Box<dyn ReadAt>> {
         Some(Box::new(self.get(&last)?.clone()))
     }
 }
@@ -116,8 +116,8 @@ pub enum Removal {
     Expired,
     /// The disk is short of space.
     Space,
-    /// It is damaged or missing, or a later file is.
-    Damage,
+    /// It is corrupt or missing, or a later file is.
+    Corruption,
     /// The node lacks some of the changes after it, for example after a leader's snapshot.
     Gap,
     /// An administrator has purged the history.
@@ -153,7 +153,7 @@ impl UndoHistory {
             let found = match files.last().map(|later| last.cmp(&later.after())) {
                 Some(Ordering::Greater) => Err(Removal::Merged),
                 Some(Ordering::Less) => Err(Removal::Gap),
-                _ => read().filter(|file| file.last() == last).ok_or(Removal::Damage),
+                _ => read().filter(|file| file.last() == last).ok_or(Removal::Corruption),
             };
             match found {
                 Ok(file) => files.push(file),
@@ -235,7 +235,7 @@ impl UndoHistory {
 
     /// Gives up what `store` does not have, and what it must not keep after entry `applied`.
     ///
-    /// Until it has applied its own admission, a new or refilled node replays what the others may
+    /// Until it has applied its own admission, a new or resynced node replays what the others may
     /// have removed from their files, such as a leaked secret.
     pub(crate) fn follow(
         &mut self,

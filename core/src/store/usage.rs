@@ -8,7 +8,7 @@ use crate::store::capacity::key_bytes;
 use crate::store::key::Key;
 use crate::store::mvcc::Version;
 use crate::store::quota::ITEM_BYTES;
-use crate::store::{Budget, ReadError, Store};
+use crate::store::{ReadError, Store, WorkBudget};
 use crate::text;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
@@ -68,7 +68,7 @@ impl Store {
         prefix: &Bytes,
         since: UnixTime,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Usage, ReadError> {
         let since = since.max(self.time_of(self.compact_revision()));
         let mut total = PrefixUsage { prefix: prefix.clone(), ..PrefixUsage::default() };
@@ -107,7 +107,7 @@ impl Store {
         &self,
         newest: &Version,
         since: UnixTime,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<PrefixUsage, ReadError> {
         budget.spend(newest.work())?;
         let mut usage = PrefixUsage::default();

@@ -4,7 +4,7 @@
 //! 128 bytes is replaced there by a *handle*: its length, its checksum and a number. The table maps
 //! that number to the bytes, as the value log does in WiscKey (FAST 2016).
 //!
-//! A new value is *unsaved*: it is only in memory and in the log. A [save](Store::save_values)
+//! A new value is *unsaved*: it is only in memory and in the log. A [save](Store::flush_values)
 //! writes it to an immutable file. It then stays in the *cache* until that needs the room, and is
 //! *cold* afterwards. Reading a cold value blocks, so it never happens on a node's main loop.
 //!
@@ -41,22 +41,22 @@ const SLOT_BYTES: u64 = 96;
 
 /// A value cannot be read, because its file does not have what was written to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DamagedValue {
+pub struct CorruptFile {
     /// The number of the file.
     pub file: u64,
 }
 
-impl fmt::Display for DamagedValue {
+impl fmt::Display for CorruptFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "value file {:016x} is damaged or missing", self.file)
+        write!(f, "value file {:016x} is corrupt or missing", self.file)
     }
 }
 
-impl std::error::Error for DamagedValue {}
+impl std::error::Error for CorruptFile {}
 
 /// The files of a table. They have every value below a certain number that a version still uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SavedValues {
+pub struct FileSet {
     /// The last entry of the snapshot from which the table was loaded. Tables of different origins
     /// give the same number to different values.
     origin: Index,
@@ -66,14 +66,14 @@ pub struct SavedValues {
     files: Arc<[ValueFile]>,
     /// Whether another save should follow soon, because a snapshot does not list these files yet,
     /// or because more of them are mostly dead.
-    needs_save: bool,
+    needs_flush: bool,
     /// What the save that has produced these files could not read.
-    damage: Option<DamagedValue>,
+    corruption: Option<CorruptFile>,
     /// The latest purge that this save has completed, or 0.
     purged: Index,
 }
 
-impl SavedValues {
+impl FileSet {
     /// The files with their numbers. Each stays readable for as long as a clone of it exists.
     pub fn files(&self) -> impl Iterator<Item = (u64, &SharedFile)> {
         self.files.iter().map(|file| (file.entry.number, &file.content))
@@ -90,8 +90,8 @@ impl SavedValues {
     }
 
     /// The files that could not be opened.
-    pub fn unreadable(&self) -> impl Iterator<Item = DamagedValue> {
-        self.files.iter().filter(|file| !file.is_open()).map(ValueFile::damage)
+    pub fn unreadable(&self) -> impl Iterator<Item = CorruptFile> {
+        self.files.iter().filter(|file| !file.is_open()).map(ValueFile::corruption)
     }
 
     /// The index of the latest [purge](crate::store::Purge), if the save that has produced these
@@ -110,13 +110,13 @@ impl SavedValues {
     }
 
     /// Whether another save should follow soon, because this one has left work undone.
-    pub fn needs_save(&self) -> bool {
-        self.needs_save
+    pub fn needs_flush(&self) -> bool {
+        self.needs_flush
     }
 
     /// A value that the save could not read, if there was one. Its file was not rewritten.
-    pub fn damage(&self) -> Option<DamagedValue> {
-        self.damage
+    pub fn corruption(&self) -> Option<CorruptFile> {
+        self.corruption
     }
 
     /// The file that has value `id`, if any has.
@@ -129,9 +129,9 @@ impl SavedValues {
         &self,
         handle: Handle,
         reader: &mut ValueReader,
-    ) -> Result<Bytes, DamagedValue> {
-        let file = self.file_of(handle.id).ok_or(DamagedValue { file: 0 })?;
-        reader.read(file, handle).map_err(|_| file.damage())
+    ) -> Result<Bytes, CorruptFile> {
+        let file = self.file_of(handle.id).ok_or(CorruptFile { file: 0 })?;
+        reader.read(file, handle).map_err(|_| file.corruption())
     }
 }
 
@@ -149,15 +149,15 @@ pub(crate) struct Values {
     /// The unsaved values, and the cache.
     resident: CowMap<ValueId, Bytes>,
     resident_bytes: u64,
-    unsaved_bytes: u64,
+    dirty_bytes: u64,
     /// A running total of the memory of new values.
     added_bytes: u64,
     next: ValueId,
     /// Where the eviction continues. It sweeps over the numbers like the hand of a clock, so values
     /// leave in the order of their writes, and one that was read again stays for a whole turn.
     hand: ValueId,
-    saved: SavedValues,
-    /// The files that are known to be damaged, by number.
+    saved: FileSet,
+    /// The files that are known to be corrupt, by number.
     repairs: BTreeMap<u64, Repair>,
 }
 
@@ -169,10 +169,10 @@ pub(crate) fn memory_of(length: usize) -> u64 {
 impl Values {
     /// An empty table for the snapshot that ends with entry `origin`.
     pub(crate) fn new(limits: ValueLimits, origin: Index) -> Self {
-        Self { limits, saved: SavedValues { origin, ..SavedValues::default() }, ..Self::default() }
+        Self { limits, saved: FileSet { origin, ..FileSet::default() }, ..Self::default() }
     }
 
-    pub(crate) fn saved(&self) -> &SavedValues {
+    pub(crate) fn saved(&self) -> &FileSet {
         &self.saved
     }
 
@@ -184,7 +184,7 @@ impl Values {
                 let (id, memory) = (self.next, memory_of(bytes.len()));
                 self.next += 1;
                 self.resident_bytes += memory;
-                self.unsaved_bytes += memory;
+                self.dirty_bytes += memory;
                 self.added_bytes += memory;
                 self.resident.insert(id, bytes);
                 Value::Stored(Handle { id, length, checksum })
@@ -198,7 +198,7 @@ impl Values {
         if let Some(bytes) = self.resident.remove(&id) {
             let memory = memory_of(bytes.len());
             self.resident_bytes -= memory;
-            self.unsaved_bytes -= if id >= self.saved.until { memory } else { 0 };
+            self.dirty_bytes -= if id >= self.saved.until { memory } else { 0 };
         }
     }
 
@@ -218,7 +218,7 @@ impl Values {
         &self,
         value: &Value,
         reader: &mut ValueReader,
-    ) -> Result<Bytes, DamagedValue> {
+    ) -> Result<Bytes, CorruptFile> {
         self.peek(value).cloned().or_else(|handle| self.saved.read(handle, reader))
     }
 
@@ -228,7 +228,7 @@ impl Values {
         &self,
         version: &mut Arc<Version>,
         reader: &mut ValueReader,
-    ) -> Result<(), DamagedValue> {
+    ) -> Result<(), CorruptFile> {
         if let Some(value @ Value::Stored(handle)) = &version.value {
             let inline =
                 Value::Inline { bytes: self.read(value, reader)?, checksum: handle.checksum };
@@ -237,7 +237,8 @@ impl Values {
         Ok(())
     }
 
-    /// The checksum of `value`. If it is in memory, that is computed again, to detect damage there.
+    /// The checksum of `value`. If it is in memory, that is computed again, to detect corruption
+    /// there.
     pub(crate) fn current_checksum(&self, value: &Value) -> u32 {
         self.peek(value).map_or(value.checksum(), |bytes| crc32(0, bytes))
     }
@@ -273,7 +274,7 @@ impl Values {
         self.resident_bytes + self.repaired_bytes() + tables
     }
 
-    fn adopt(&mut self, saved: SavedValues) {
+    fn adopt(&mut self, saved: FileSet) {
         if saved.origin != self.saved.origin
             || !(self.saved.until..=self.next).contains(&saved.until)
         {
@@ -281,14 +282,14 @@ impl Values {
         }
         if saved.until > self.saved.until {
             let unsaved = self.resident.iter_from(&saved.until);
-            self.unsaved_bytes = unsaved.map(|(_, bytes)| memory_of(bytes.len())).sum();
+            self.dirty_bytes = unsaved.map(|(_, bytes)| memory_of(bytes.len())).sum();
         }
         self.repairs.retain(|number, _| saved.files().any(|(it, _)| it == *number));
         self.saved = saved;
     }
 
     fn exceeds(&self, cache_bytes: u64) -> bool {
-        self.resident_bytes > cache_bytes.max(self.unsaved_bytes)
+        self.resident_bytes > cache_bytes.max(self.dirty_bytes)
     }
 
     fn evict(&mut self, cache_bytes: u64, count_max: usize) {
@@ -314,13 +315,13 @@ impl Store {
     }
 
     /// The files that have the saved values.
-    pub fn saved_values(&self) -> &SavedValues {
+    pub fn value_files(&self) -> &FileSet {
         &self.mvcc.values.saved
     }
 
     /// Takes over the files of a save of an earlier clone of this store. The values in them may
     /// then leave the memory. Files from before the store was loaded are ignored.
-    pub fn adopt_saved(&mut self, saved: SavedValues) {
+    pub fn adopt_files(&mut self, saved: FileSet) {
         self.mvcc.values.adopt(saved);
     }
 
@@ -328,12 +329,12 @@ impl Store {
     /// it.
     pub(crate) fn adopt_files_of(&mut self, original: &Self) {
         self.mvcc.values.repairs.clone_from(&original.mvcc.values.repairs);
-        self.adopt_saved(original.saved_values().clone());
+        self.adopt_files(original.value_files().clone());
     }
 
     /// The memory of the large values that are not in a file yet, in bytes.
-    pub fn unsaved_bytes(&self) -> u64 {
-        self.mvcc.values.unsaved_bytes
+    pub fn dirty_bytes(&self) -> u64 {
+        self.mvcc.values.dirty_bytes
     }
 
     /// The memory of all large values, saved or not, in bytes.
@@ -358,7 +359,7 @@ impl Store {
     }
 
     /// Returns values to the cache that were read from a clone with this `origin`.
-    pub(crate) fn recall(&mut self, origin: Index, values: Vec<(ValueId, Bytes)>) {
+    pub(crate) fn insert_cached(&mut self, origin: Index, values: Vec<(ValueId, Bytes)>) {
         let table = &mut self.mvcc.values;
         for (id, bytes) in values {
             let memory = memory_of(bytes.len());

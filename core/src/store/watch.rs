@@ -18,7 +18,7 @@ mod index;
 mod outbox;
 mod search;
 
-pub(crate) use outbox::Fill;
+pub(crate) use outbox::WatchLoad;
 
 use crate::config::Limits;
 use crate::error::Error;
@@ -237,9 +237,9 @@ pub(crate) struct Watchers {
     /// The generation of users and roles against which all watches were last checked.
     auth_generation: u64,
     /// The streams whose next response waits for a job to read its values.
-    awaiting_fill: FairQueue<Ticket, ()>,
+    awaiting_load: FairQueue<Ticket, ()>,
     /// The number of such jobs.
-    fills: usize,
+    loads: usize,
     /// The stream of each reservation that is no longer needed.
     discarded: Vec<Ticket>,
 }
@@ -264,7 +264,7 @@ struct Stream {
     /// The store's revision when a progress report was last requested.
     progress_target: Revision,
     /// Whether a job has some of its responses, and the responses that wait behind those.
-    is_filling: bool,
+    is_loading: bool,
     held: Vec<Held>,
 }
 
@@ -408,7 +408,7 @@ impl Watchers {
                 let Some(stream) = self.streams.remove(&ticket) else { return };
                 self.count -= stream.watchers.len();
                 self.runnable.remove(ticket);
-                self.awaiting_fill.remove(ticket);
+                self.awaiting_load.remove(ticket);
                 for (id, watcher) in stream.watchers {
                     self.index.remove(&watcher.watch.keys, (ticket, id));
                 }

@@ -3,7 +3,7 @@
 
 use crate::id::NodeId;
 use crate::request::Status;
-use crate::telemetry::history::{NodeHistory, Recent};
+use crate::telemetry::node_history::{NodeHistory, Recent};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;

@@ -19,7 +19,7 @@ pub struct ClientUsage {
     pub received_bytes: u64,
     /// The total size of its responses and events.
     pub sent_bytes: u64,
-    /// The total [work](crate::store::Budget) for its results and its lagging watches.
+    /// The total [work](crate::store::WorkBudget) for its results and its lagging watches.
     pub work: u64,
     /// The total of its requests and watches that were refused as overloaded.
     pub refusals: u64,

@@ -6,13 +6,14 @@
 //! log.
 //!
 //! A segment that recovery no longer needs is *retired*. A driver keeps it while somebody needs its
-//! entries, but never depends on it. A read verifies each record, so damage only shortens the log.
+//! entries, but never depends on it. A read verifies each record, so corruption only shortens the
+//! log.
 
 use crate::id::{EntryId, Index};
 use crate::raft::Entry;
 use crate::wal::record::{self, Body};
 use crate::wal::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
-use crate::wal::{Op, Write};
+use crate::wal::{DiskWrite, Op};
 use std::collections::VecDeque;
 
 /// A run takes no further record once it is this long.
@@ -65,7 +66,7 @@ impl LogIndex {
     }
 
     /// Adds a write. `ops` are what [`Wal::append`](super::Wal::append) has returned for it.
-    pub fn add_write(&mut self, write: &Write, ops: &[Op]) {
+    pub fn add_write(&mut self, write: &DiskWrite, ops: &[Op]) {
         if let Some(meta) = &write.installed {
             *self = Self { start: meta.last.index, ..Self::default() };
         }
@@ -113,8 +114,8 @@ impl LogIndex {
     }
 
     /// Gives up a run that cannot be read, and all before it.
-    pub fn discard(&mut self, damaged: &Run) {
-        self.discard_while(|run| run.position <= damaged.position);
+    pub fn discard(&mut self, corrupt: &Run) {
+        self.discard_while(|run| run.position <= corrupt.position);
     }
 
     fn discard_while(&mut self, is_gone: impl Fn(&Run) -> bool) {
@@ -161,7 +162,7 @@ impl LogRange {
     /// Reads the entries from a log that was written with `salt`. `locate` is
     /// [`LogIndex::locate`], and `read` returns the bytes of a run, or `None` if that fails.
     ///
-    /// Returns the entries up to the first that is missing. If that is because a run is damaged, it
+    /// Returns the entries up to the first that is missing. If that is because a run is corrupt, it
     /// also returns the run, which the driver should [discard](LogIndex::discard).
     pub fn read(
         self,

@@ -10,7 +10,7 @@ use crate::raft::{Entry, Payload};
 use crate::store::Store;
 use crate::store::command::Command;
 use crate::store::undo::{Removal, UndoHistory, UndoWrite};
-use crate::store::values::DamagedValue;
+use crate::store::values::CorruptFile;
 use crate::wal::record::VERSION;
 use crate::wal::{Replay, ReplayError, Snapshot, Unsupported};
 
@@ -19,7 +19,7 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// Another version has written the command, or it compares a damaged value. The state must then
+    /// Another version has written the command, or it compares a corrupt value. The state must then
     /// be discarded.
     pub fn apply(&mut self, entry: &Entry) -> Result<(), ReplayError> {
         self.advance(entry, command_of(entry)?.as_ref()).map_err(ReplayError::Value)?;
@@ -31,7 +31,7 @@ impl Snapshot {
         &mut self,
         entry: &Entry,
         command: Option<&Command>,
-    ) -> Result<(), DamagedValue> {
+    ) -> Result<(), CorruptFile> {
         self.meta.advance(entry);
         if let Some(command) = command {
             // The result is for the client. A rejected write leaves the store consistent.
@@ -78,7 +78,7 @@ impl Rebuild {
     ///
     /// # Errors
     ///
-    /// The segment is corrupt or of another version, or an entry compares a damaged value.
+    /// The segment is corrupt or of another version, or an entry compares a corrupt value.
     pub fn push(
         &mut self,
         number: u64,

@@ -3,7 +3,7 @@
 use crate::id::{EntryId, Index};
 use crate::injected::{Bug, injected};
 use crate::raft::{Entry, HardState, SnapshotMeta};
-use crate::store::values::DamagedValue;
+use crate::store::values::CorruptFile;
 use crate::wal::Unsupported;
 use crate::wal::index::{LogIndex, Scan};
 use crate::wal::record::{self, ALIGN, Body, Record};
@@ -81,7 +81,7 @@ pub enum ReplayError {
     /// Another version wrote a segment header or a record. Nothing is lost.
     Unsupported(Unsupported),
     /// An entry compares a value that cannot be read.
-    Value(DamagedValue),
+    Value(CorruptFile),
 }
 
 impl From<Unsupported> for ReplayError {
@@ -100,7 +100,7 @@ impl fmt::Display for ReplayError {
             Self::Missing { segment } => write!(f, "log segment {segment} is missing"),
             Self::Gap { index } => write!(f, "log entry {index} is missing"),
             Self::Unsupported(format) => write!(f, "the log has {format}"),
-            Self::Value(damage) => damage.fmt(f),
+            Self::Value(corruption) => corruption.fmt(f),
         }
     }
 }
@@ -143,7 +143,7 @@ impl Replay {
     }
 
     /// Adds a retired segment to the [index](Replay::take_index). Such segments come before all
-    /// others, in ascending order. They may be damaged in any way, and recovery ignores them.
+    /// others, in ascending order. They may be corrupt in any way, and recovery ignores them.
     pub fn push_retired(&mut self, number: u64, bytes: &[u8]) {
         self.scan.add_retired(self.salt, number, bytes);
     }

@@ -80,7 +80,7 @@ pub fn length(meta: &SnapshotMeta, store: &Store) -> u64 {
 ///
 /// # Panics
 ///
-/// If a value is in a damaged file. Use an [`Encoder`] for a store with files on a real disk.
+/// If a value is in a corrupt file. Use an [`Encoder`] for a store with files on a real disk.
 pub fn encode(meta: &SnapshotMeta, store: &Store) -> Vec<u8> {
     let snapshot = Snapshot { meta: meta.clone(), store: store.clone() };
     let chunk = Encoder::new(snapshot, usize::MAX).chunk(0).expect("the files are intact");

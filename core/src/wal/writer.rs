@@ -6,7 +6,7 @@ use crate::raft::{HardState, SnapshotMeta};
 use crate::wal::record::{self, Body};
 use crate::wal::replay::{Replayed, Tail};
 use crate::wal::segment::{Owner, SEGMENT_HEADER_BYTES, SegmentHeader};
-use crate::wal::{Op, Write};
+use crate::wal::{DiskWrite, Op};
 
 /// The WAL writer. Tracks where the next record goes and which segments are still needed.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ impl Wal {
     }
 
     /// Returns the operations that make `write` durable, once they are executed and synced.
-    pub fn append(&mut self, write: &Write) -> Vec<Op> {
+    pub fn append(&mut self, write: &DiskWrite) -> Vec<Op> {
         let mut ops = Vec::new();
         ops.extend(
             write.received.iter().cloned().map(|(offset, bytes)| Op::Receive { offset, bytes }),

@@ -40,7 +40,7 @@ pub fn rows(old: Value<'_>, new: Value<'_>, format: Option<Format>) -> Rows {
     if old.bytes.len().max(new.bytes.len()) > DECODED_BYTES_MAX {
         return vec![note("The values differ, but are too large to compare. Show each by itself.")];
     }
-    // If one version is a secret, the other may be a damaged copy of it.
+    // If one version is a secret, the other may be a corrupt copy of it.
     let is_masked = old.is_masked || new.is_masked;
     let [old, new] = [old, new].map(|value| {
         let value = Value { is_masked: is_masked && !value.bytes.is_empty(), ..value };

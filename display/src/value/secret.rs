@@ -11,7 +11,7 @@ const PUBLIC: [&str; 4] = ["apiVersion", "kind", "type", "immutable"];
 const PUBLIC_METADATA: [&str; 4] = ["name", "namespace", "uid", "creationTimestamp"];
 
 /// Whether a value is in a folder named `secrets`, is a Kubernetes Secret, or contains the manifest
-/// of one. The checks need no valid encoding, so a damaged Secret is masked too.
+/// of one. The checks need no valid encoding, so a corrupt Secret is masked too.
 pub(super) fn is_secret(key: &[u8], value: &[u8]) -> bool {
     let is_in_folder = key.rsplit(|byte| *byte == b'/').skip(1).any(|name| name == b"secrets");
     let is_protobuf = value.strip_prefix(kubernetes::MAGIC).is_some_and(|envelope| {

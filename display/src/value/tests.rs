@@ -98,9 +98,9 @@ fn hostile_protobuf_has_bounded_output() {
     let wide = envelope("Widget", &[0x10, 0].repeat(1_000_000));
     assert!(format(wide, None, usize::MAX).text.ends_with("Show the value as hex."));
     for index in 0..DEPLOYMENTS[0].len() {
-        let mut damaged = DEPLOYMENTS[0].to_vec();
-        damaged[index] ^= 0x82;
-        assert!(!format(&damaged, None, 0).text.is_empty());
+        let mut corrupt = DEPLOYMENTS[0].to_vec();
+        corrupt[index] ^= 0x82;
+        assert!(!format(&corrupt, None, 0).text.is_empty());
     }
 }
 

@@ -94,8 +94,8 @@ impl Archive {
         }
         // Another writer may have come first.
         let descriptor = self.descriptor().await?.ok_or_else(|| {
-            ErrorKind::Damaged.because(format!(
-                "{url}/{DESCRIPTOR} is damaged, so the archive's cluster is unknown; if it is this \
+            ErrorKind::Corrupt.because(format!(
+                "{url}/{DESCRIPTOR} is corrupt, so the archive's cluster is unknown; if it is this \
                  one, delete that object"
             ))
         })?;
@@ -109,7 +109,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Reads the descriptor, unless it is missing or damaged. A restore can do without it.
+    /// Reads the descriptor, unless it is missing or corrupt. A restore can do without it.
     async fn descriptor(&self) -> Result<Option<Descriptor>, BackupError> {
         let Some(json) = self.bucket.get(DESCRIPTOR).await? else { return Ok(None) };
         let json: serde_json::Value = serde_json::from_slice(&json).unwrap_or_default();

@@ -2,7 +2,7 @@
 
 #[cfg(feature = "archive")]
 use raft_kv_client::ClientError;
-use raft_kv_core::store::values::DamagedValue;
+use raft_kv_core::store::values::CorruptFile;
 use std::fmt;
 
 /// Why an operation on a file or an archive has failed. `Display` prints `what happened; what to
@@ -27,9 +27,9 @@ pub enum ErrorKind {
     Foreign,
     /// Another version of raft-kv has written it.
     Unsupported,
-    /// A file or an object is missing or damaged, or does not lead to the state that the cluster
+    /// A file or an object is missing or corrupt, or does not lead to the state that the cluster
     /// had.
-    Damaged,
+    Corrupt,
     /// The archive does not have the requested moment.
     NotRestorable,
     /// A request to the cluster has failed.
@@ -78,7 +78,7 @@ impl BackupError {
             ErrorKind::Storage => "io",
             ErrorKind::Foreign => "cluster_mismatch",
             ErrorKind::Unsupported => "version_mismatch",
-            ErrorKind::Damaged => "damaged",
+            ErrorKind::Corrupt => "corrupt_value",
             ErrorKind::NotRestorable => "not_restorable",
             #[cfg(feature = "archive")]
             ErrorKind::Cluster(error) => error.code(),
@@ -93,9 +93,9 @@ impl From<ClientError> for BackupError {
     }
 }
 
-impl From<DamagedValue> for BackupError {
-    fn from(damage: DamagedValue) -> Self {
-        ErrorKind::Damaged.because(format!("{damage}; check the disk, and try again"))
+impl From<CorruptFile> for BackupError {
+    fn from(corruption: CorruptFile) -> Self {
+        ErrorKind::Corrupt.because(format!("{corruption}; check the disk, and try again"))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::file;
 use crate::format::{CHUNK_BYTES, Checksum, consistent_index};
 use crate::progress::Progress;
 use log::Log;
-use raft_kv_core::store::values::DamagedValue;
+use raft_kv_core::store::values::CorruptFile;
 use raft_kv_core::wal::snapshot::Encoder;
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
@@ -84,7 +84,7 @@ impl EtcdDirectory {
                 return Err("its cluster has other members, whose data may differ".to_owned());
             }
             let applied = consistent_index(&mut database, &progress)
-                .ok_or_else(|| format!("{} is damaged", path.display()))?;
+                .ok_or_else(|| format!("{} is corrupt", path.display()))?;
             if applied < log.last_write {
                 return Err(format!(
                     "its log has writes up to entry {}, and its database is known to have them \
@@ -111,7 +111,7 @@ fn files_in(dir: &Path, extension: &str) -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-fn checksum(cluster: u64, backup: &Backup) -> Result<Checksum, DamagedValue> {
+fn checksum(cluster: u64, backup: &Backup) -> Result<Checksum, CorruptFile> {
     let mut hash = Context::new(&SHA256);
     hash.update(&cluster.to_le_bytes());
     let (mut encoder, mut offset) = (Encoder::new(backup.snapshot.clone(), CHUNK_BYTES), 0);

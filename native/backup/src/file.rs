@@ -168,7 +168,7 @@ pub fn print(backup: &Backup, format: Format) -> Result<(), BackupError> {
 /// because it is read twice. The large values of a large state go to a [`Scratch`] file.
 ///
 /// # Errors
-/// The file is unreadable, damaged, of another version, or not a backup.
+/// The file is unreadable, corrupt, of another version, or not a backup.
 pub fn read(
     path: &Path,
     allows_no_checksum: bool,
@@ -217,7 +217,7 @@ fn read_error(path: &Path, error: &FormatError) -> BackupError {
     let kind = match error {
         FormatError::Unsupported => ErrorKind::Unsupported,
         FormatError::Io(_) => ErrorKind::Storage,
-        _ => ErrorKind::Damaged,
+        _ => ErrorKind::Corrupt,
     };
     kind.because(match error {
         FormatError::Older => return BackupError::older_version("backup", &path.to_string()),
@@ -230,17 +230,17 @@ fn read_error(path: &Path, error: &FormatError) -> BackupError {
              data directory, which can lack the last writes in etcd's WAL; use a file from etcdctl \
              snapshot save, or accept that with --skip-hash-check"
         ),
-        FormatError::Damaged(reason) => {
-            format!("snapshot {path} is damaged: {reason}; copy it again, or take a new one")
+        FormatError::Corrupt(reason) => {
+            format!("snapshot {path} is corrupt: {reason}; copy it again, or take a new one")
         }
         FormatError::Incompatible(reason) => format!("cannot convert snapshot {path}: {reason}"),
         FormatError::Length { actual, expected } => format!(
             "backup {path} is {}: it has {actual} bytes instead of {expected}; copy it again, or \
              use another backup",
-            if actual < expected { "truncated or damaged" } else { "damaged" }
+            if actual < expected { "truncated or corrupt" } else { "corrupt_value" }
         ),
         FormatError::Checksum => format!(
-            "backup {path} is damaged: its SHA-256 checksum does not match; copy it again, or use \
+            "backup {path} is corrupt: its SHA-256 checksum does not match; copy it again, or use \
              another backup"
         ),
         FormatError::Unsupported => format!(

@@ -9,7 +9,7 @@ pub(crate) use etcd::consistent_index;
 use crate::content::Backup;
 use crate::progress::Progress;
 use crate::scratch::Scratch;
-use raft_kv_core::store::values::DamagedValue;
+use raft_kv_core::store::values::CorruptFile;
 use ring::digest::{Context, SHA256};
 use std::cell::Cell;
 use std::fmt;
@@ -31,7 +31,7 @@ pub type Chunk = (Vec<u8>, u64);
 type Content<'a> = (u64, Box<dyn Iterator<Item = Vec<u8>> + 'a>);
 
 /// Where an encoder notes a value that it cannot read. Its pieces are then useless.
-type Failure = Rc<Cell<Option<DamagedValue>>>;
+type Failure = Rc<Cell<Option<CorruptFile>>>;
 
 /// The format of a backup file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Format {
         self,
         backup: &Backup,
         on_measured: impl FnMut(usize),
-    ) -> Result<Chunks<'_>, DamagedValue> {
+    ) -> Result<Chunks<'_>, CorruptFile> {
         let failure = Failure::default();
         let (length, pieces) = match self {
             Self::RaftKv => raft_kv::encode(backup, &failure, on_measured),
@@ -90,7 +90,7 @@ pub(crate) enum FormatError {
     /// The file is a database of etcd without a checksum, or a truncated snapshot.
     NoChecksum,
     /// A page or a record of etcd's database is invalid, as described.
-    Damaged(String),
+    Corrupt(String),
     /// The store cannot hold what etcd's database has. The text says why, and what to do.
     Incompatible(String),
     /// The file is shorter or longer than its header says.
@@ -136,7 +136,7 @@ impl Chunks<'_> {
 }
 
 impl Iterator for Chunks<'_> {
-    type Item = Result<Chunk, DamagedValue>;
+    type Item = Result<Chunk, CorruptFile>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let content_bytes = self.remaining_bytes.checked_sub(CHECKSUM_BYTES as u64)?;
@@ -145,9 +145,9 @@ impl Iterator for Chunks<'_> {
         while chunk.len() < length {
             if self.offset == self.piece.len() {
                 let piece = self.pieces.next();
-                if let Some(damage) = self.failure.get() {
+                if let Some(corruption) = self.failure.get() {
                     self.remaining_bytes = 0;
-                    return Some(Err(damage));
+                    return Some(Err(corruption));
                 }
                 self.piece = piece.expect("the content has the measured length");
                 self.offset = 0;
@@ -177,7 +177,7 @@ pub(crate) struct Checked {
 /// With `allows_no_checksum`, the database from etcd's data directory is accepted too.
 ///
 /// # Errors
-/// The file is unreadable, damaged, or not a backup.
+/// The file is unreadable, corrupt, or not a backup.
 pub(crate) fn verify(
     file: &mut (impl Read + Seek),
     allows_no_checksum: bool,
@@ -191,7 +191,7 @@ pub(crate) fn verify(
         None if !bbolt::has_magic(&header) => return Err(FormatError::NotABackup),
         None if actual % BLOCK_BYTES == CHECKSUM_BYTES as u64 => (Format::Etcd, true),
         None if actual % BLOCK_BYTES != 0 => {
-            return Err(FormatError::Damaged("it is truncated".to_owned()));
+            return Err(FormatError::Corrupt("it is truncated".to_owned()));
         }
         None if allows_no_checksum => (Format::Etcd, false),
         None => return Err(FormatError::NoChecksum),

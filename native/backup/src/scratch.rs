@@ -1,7 +1,7 @@
 //! Keeps the large values of a state in a temporary file, so that a command needs memory only for
 //! the keys.
 
-use raft_kv_core::blocks::{Damaged, NoSpace, Sealed, Sink};
+use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::store::Store;
 use raft_kv_core::store::values::{SharedFile, ValueDirectory};
@@ -90,14 +90,14 @@ struct Part {
     length: u64,
 }
 
-impl Sealed for Part {
+impl ReadAt for Part {
     fn length(&self) -> u64 {
         self.length
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
         let mut buffer = vec![0; bytes];
-        self.file.read_exact_at(&mut buffer, self.start + offset).map_err(|_| Damaged)?;
+        self.file.read_exact_at(&mut buffer, self.start + offset).map_err(|_| Corrupt)?;
         Ok(buffer)
     }
 }

@@ -76,7 +76,7 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         | Error::NotLeader { .. }
         | Error::Incomplete
         | Error::Diverged
-        | Error::Damaged
+        | Error::CorruptValue
         | Error::Unavailable => 5,
         Error::Invalid { .. } | Error::DuplicateKey | Error::TooManyOperations => 2,
         Error::NotFound | Error::LeaseNotFound => 3,

@@ -1,6 +1,6 @@
 //! Reads the past from a node that reaches far enough back.
 //!
-//! Each node keeps its own undo history. One that was refilled, or has a damaged file, reaches less
+//! Each node keeps its own undo history. One that was resynced, or has a corrupt file, reaches less
 //! far than the others.
 
 use super::survey::{Contact, Survey};

@@ -13,7 +13,7 @@ use raft_kv_core::client::plan::{Filter, Selection, Step};
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::TxnLimits;
 use raft_kv_core::store::changes::{ChangeQuery, Moment, StampedChange};
-use raft_kv_core::store::command::{History, Read};
+use raft_kv_core::store::command::{KeyHistory, Read};
 use raft_kv_core::time::UnixTime;
 use raft_kv_display::history::{Row, Rows, detail, revisions};
 use raft_kv_display::value::Value;
@@ -335,7 +335,7 @@ async fn read_versions(
 ) -> Result<Revision, ClientError> {
     let mut before = None;
     loop {
-        let cut_at = |page: &History| page.next.is_none().then_some(page.oldest);
+        let cut_at = |page: &KeyHistory| page.next.is_none().then_some(page.oldest);
         let page = past.nodes.read(Read::History { key: key.clone(), before }, cut_at).await?;
         versions.extend(page.items.into_iter().zip(page.stamps));
         let Some(next) = page.next else { return Ok(page.oldest) };

@@ -17,7 +17,7 @@ use raft_kv_core::request::{Reply, Request, Response, Status, TxnLimits};
 use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::{Range, RangeResult};
-use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_net::clock::wall_time;
 
 /// The step that the progress line names.
@@ -303,7 +303,7 @@ fn refusal(message: String) -> CliError {
 }
 
 fn read_state(store: &Store, read: &Read) -> Result<Reply, CliError> {
-    Budget::unlimited(|budget| store.read(read, &Limits::default(), budget)).map_err(|_| {
+    WorkBudget::unlimited(|budget| store.read(read, &Limits::default(), budget)).map_err(|_| {
         let message = "a value cannot be read from the temporary file; check TMPDIR".to_owned();
         CliError::Other { code: "io", message, exit_code: EXIT_OTHER }
     })

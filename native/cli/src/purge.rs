@@ -30,7 +30,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What no node can remove.
 const UNREACHED: &str = "backups, archives, removed members, and copies of a data directory, \
-    including its damaged-* files and its folders before-restore-* and member/etcd, are not \
+    including its corrupt-* files and its folders before-restore-* and member/etcd, are not \
     changed, nor are earlier logs in a --wal-dir";
 
 pub(super) async fn run(

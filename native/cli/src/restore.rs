@@ -223,7 +223,7 @@ impl<'a> Restore<'a> {
         let statuses = contacts.into_iter().map(|contact| Ok(contact?.1));
         let statuses = statuses.collect::<Result<Vec<Status>, ClientError>>()?;
         if statuses.iter().any(has_formed) {
-            // Its leader refills the other nodes.
+            // Its leader resyncs the other nodes.
             return Ok(());
         }
         let waiting = addresses.iter().zip(&statuses).filter(|(_, status)| is_empty(status));
@@ -280,7 +280,7 @@ fn has_formed(status: &Status) -> bool {
 fn has_other_data(status: &Status) -> CliError {
     let message = format!(
         "node {} has data, which this command never replaces; if a majority has its data, the \
-         other nodes are refilled by themselves; otherwise see \"Lost quorum\" in \
+         other nodes are resynced by themselves; otherwise see \"Lost quorum\" in \
          docs/operations.md, or stop the node, move its data directory away and start it again",
         status.node
     );

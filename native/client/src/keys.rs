@@ -10,7 +10,7 @@ use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::command::{Condition, History, Read, Write};
+use raft_kv_core::store::command::{Condition, KeyHistory, Read, Write};
 use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult};
 use raft_kv_core::store::stamp::Stamp;
 use raft_kv_core::store::txn::{Delete, Op, OpResult, Put, Txn, TxnResult};
@@ -98,7 +98,7 @@ impl Client {
     pub async fn history(&self, key: impl Into<Bytes>) -> Result<Vec<(Item, Stamp)>, ClientError> {
         let (key, mut before, mut items) = (key.into(), None, Vec::new());
         loop {
-            let page: History = self.call(Read::History { key: key.clone(), before }).await?;
+            let page: KeyHistory = self.call(Read::History { key: key.clone(), before }).await?;
             items.extend(page.items.into_iter().zip(page.stamps));
             before = page.next;
             if before.is_none() {

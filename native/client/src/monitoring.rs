@@ -9,7 +9,7 @@ use raft_kv_core::request::Reply;
 use raft_kv_core::request::{Request, Status};
 use raft_kv_core::telemetry::ClientUsage;
 use raft_kv_core::telemetry::bundle::{ClockOffset, Diagnostics};
-use raft_kv_core::telemetry::history::{Cursor, NodeHistory};
+use raft_kv_core::telemetry::node_history::{Cursor, NodeHistory};
 use raft_kv_core::wire::{Frame, RestoreStep, Welcome};
 use raft_kv_net::clock::wall_time;
 use raft_kv_net::websocket::{Encoding, next_frame};

@@ -243,7 +243,7 @@ impl MemoryBudget {
     }
 
     fn warn_of_overload(&self) {
-        // The backstop has its own warning.
+        // Load shedding has its own warning.
         if !self.memory.refuses_work()
             && self.shortage_throttle.allows()
             && let Some(largest) = self.clients().into_iter().max_by_key(|it| it.memory_bytes)

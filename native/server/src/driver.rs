@@ -50,7 +50,7 @@ use raft_kv_core::replica::{Effects, Input, Job, Replica, UndoInput};
 use raft_kv_core::request::{Reply, Request, Resources};
 use raft_kv_core::store::auth::{AuthChange, AuthInfo, ROOT, Secret};
 use raft_kv_core::store::command::Write;
-use raft_kv_core::store::values::{DamagedValue, SavedValues};
+use raft_kv_core::store::values::{CorruptFile, FileSet};
 use raft_kv_core::store::watch::{KeyChange, WatchRequest};
 use raft_kv_core::telemetry::Collector;
 use raft_kv_core::time::UnixTime;
@@ -105,8 +105,8 @@ pub(crate) struct Driver {
     fatal: Fatal,
     /// Set, with the reason, if the stored state turns out to be corrupt.
     pub(crate) corruption: Arc<SetOnce<String>>,
-    /// Set if the log cannot be replayed before a damaged value is repaired.
-    pub(crate) replay_damage: Arc<SetOnce<DamagedValue>>,
+    /// Set if the log cannot be replayed before a corrupt value is repaired.
+    pub(crate) replay_corruption: Arc<SetOnce<CorruptFile>>,
     replica: Replica,
     clock: Clock,
     writer: WriterHandle,
@@ -156,7 +156,7 @@ impl Driver {
             shared,
             fatal,
             corruption: Arc::default(),
-            replay_damage: Arc::default(),
+            replay_corruption: Arc::default(),
             replica,
             clock,
             writer,
@@ -179,7 +179,7 @@ impl Driver {
     /// Loads the state that the replica waits for, if it has one, in the background.
     pub(crate) fn load(&mut self, state: Option<StoredState>) {
         let (values, inbox) = (self.writer.values.clone(), self.shared.inbox.clone());
-        let Some(mut state) = state else { return values.on_loaded(&SavedValues::default()) };
+        let Some(mut state) = state else { return values.on_loaded(&FileSet::default()) };
         state.is_sole_member = self.is_sole_member();
         self.replica.set_skipped(state.skipped);
         if let Err(error) = self.loader.load(state, values, inbox, self.fatal.clone()) {
@@ -242,7 +242,7 @@ impl Driver {
                 let Shared { settings, budget, .. } = &self.shared;
                 let status = self.replica.store_status();
                 self.quota_log.update(status, settings, budget);
-                self.values.log(status.values, self.replica.last_damage());
+                self.values.log(status.values, self.replica.last_corruption());
             }
             self.stop_if_a_lost_value_blocks();
             self.writer.set_commit(self.replica.raft().inspect().durable_commit());
@@ -355,7 +355,9 @@ impl Driver {
                 {
                     match error {
                         RecoveryError::Corrupt(reason) => drop(self.corruption.set(reason)),
-                        RecoveryError::Value(damage) => drop(self.replay_damage.set(damage)),
+                        RecoveryError::Value(corruption) => {
+                            drop(self.replay_corruption.set(corruption))
+                        }
                         RecoveryError::Unsupported(file, format) => {
                             self.fatal.set(unsupported_error(&file, format));
                         }
@@ -498,15 +500,16 @@ impl Driver {
         self.replica.raft().configuration().members.len() == 1
     }
 
-    /// Refills or stops the node, if the next entry compares a value that no member has.
+    /// Resyncs or stops the node, if the next entry compares a value that no member has.
     fn stop_if_a_lost_value_blocks(&self) {
-        match self.replica.needs_refill() {
-            Some(damage) if self.is_sole_member() => self.fatal.set(NodeError::other(format!(
-                "{damage}, and a logged write compares a value in it; restore a backup, or rescue \
-                 the other keys with raft-kv export --salvage"
+        match self.replica.needs_resync() {
+            Some(corruption) if self.is_sole_member() => self.fatal.set(NodeError::other(format!(
+                "{corruption}, and a logged write compares a value in it; restore a backup, or \
+                 rescue the other keys with raft-kv export --salvage"
             ))),
-            Some(damage) => {
-                let _ = self.corruption.set(format!("{damage}, and no member has a copy any more"));
+            Some(corruption) => {
+                let reason = format!("{corruption}, and no member has a copy any more");
+                let _ = self.corruption.set(reason);
             }
             None => {}
         }

@@ -1,7 +1,7 @@
 //! The memory that the process really holds, as opposed to what the [budget](crate::budget) and the
 //! capacity estimate.
 //!
-//! The node's backstop takes a reading every few milliseconds, and sheds load in [`steps`] as it
+//! Load shedding takes a reading every few milliseconds, and sheds load in [`steps`] as it
 //! nears the limit. In between, [`Memory`] adds what the heap has grown by, so that a burst of
 //! requests cannot slip through. All this concerns only the node's own clients. It never changes
 //! what the node replicates or applies.
@@ -116,7 +116,7 @@ impl Memory {
     /// Whether there is no room even for renewals and deletes.
     pub(crate) fn is_exhausted(&self) -> bool {
         // Near the limit of a control group, the kernel evicts the program's code, and the
-        // backstop's thread can wait for the disk for seconds.
+        // thread that sheds load can wait for the disk for seconds.
         if self.is_active(Step::Release) {
             self.read();
         }

@@ -4,12 +4,12 @@
 //! write is an atomic addition; the locks are taken a few times per second.
 
 pub(crate) mod histogram;
-pub(crate) mod history;
+pub(crate) mod node_history;
 pub(crate) mod peers;
 pub(crate) mod requests;
 
 use histogram::Histogram;
-use history::SharedHistory;
+use node_history::SharedNodeHistory;
 use peers::Peers;
 use raft_kv_core::telemetry::bundle::NodeSettings;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub struct Metrics {
     /// The contact with the other members.
     pub peers: Peers,
     /// Recent events and samples.
-    pub history: SharedHistory,
+    pub history: SharedNodeHistory,
 }
 
 /// The durations of fsyncs, by the kind of file.
@@ -72,7 +72,7 @@ impl Metrics {
             snapshots_installed: AtomicU64::new(0),
             disk_free_bytes: watch::Sender::default(),
             peers: Peers::default(),
-            history: SharedHistory::default(),
+            history: SharedNodeHistory::default(),
         }
     }
 }

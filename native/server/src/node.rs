@@ -5,7 +5,6 @@
 //! that talks to the driver through the [inbox](crate::inbox). Peer and WebSocket connections
 //! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
 
-mod backstop;
 mod bootstrap;
 mod by_address;
 mod capacity;
@@ -13,6 +12,7 @@ mod certificates;
 pub(crate) mod control;
 mod force;
 mod init;
+mod load_shedding;
 pub(crate) mod resources;
 mod restored;
 mod systemd;
@@ -29,17 +29,17 @@ use crate::net::listener::Listener;
 use crate::options::{BootstrapMode, NodeOptions, Port, Traffic};
 use crate::settings::{Settings, Tls};
 use crate::storage::capacity::memory_bytes;
-use crate::storage::history_file::Recorder;
+use crate::storage::node_history::Recorder;
 use crate::storage::recovery::Opened;
 use crate::storage::undo::{UndoQueue, UndoTasks};
 use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::storage::{bootstrap_marker, diverged, import, superseded, upload};
 use crate::view::ReplicaView;
-use backstop::Sampler;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap};
 use certificates::Certificates;
 use control::{BLOCKING_TIMEOUT, Control};
 use futures_util::future::OptionFuture;
+use load_shedding::Sampler;
 use raft_kv_core::config::{Config, Extensions, Limits};
 use raft_kv_core::id::{Incarnation, Process};
 use raft_kv_core::link;
@@ -70,9 +70,9 @@ enum Exit {
     Stopped,
     /// The data directory is stale or corrupt, so the node restarts as a new incarnation.
     DataLoss(DataLoss),
-    /// An entry in the log compares a damaged value. The node restarts with its data, and leaves
+    /// An entry in the log compares a corrupt value. The node restarts with its data, and leaves
     /// the whole log to the replica, which can get a copy from another member.
-    ReplayDamage,
+    ReplayCorruption,
     /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
     Init,
     /// `raft-cli restore` has uploaded a backup, so the node restores it and restarts.
@@ -123,7 +123,7 @@ pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), NodeEr
         let _ = threads.undo.map(JoinHandle::join);
         control.fatal.check()?;
         match previous.insert(exit?) {
-            Exit::DataLoss(_) | Exit::ReplayDamage | Exit::Init => {}
+            Exit::DataLoss(_) | Exit::ReplayCorruption | Exit::Init => {}
             Exit::Restore(order, resolved) => {
                 if let Err(error) = upload::restore(resolved, order) {
                     warn!("cannot restore the uploaded backup: {error}");
@@ -209,7 +209,7 @@ async fn run_incarnation(
     let Api { settings, view, inbox, metrics, transport, .. } = &*api;
     let has_quarantined_files = opened.has_quarantined_files;
     let mut state = opened.take_state(match previous {
-        Some(Exit::ReplayDamage) => usize::MAX,
+        Some(Exit::ReplayCorruption) => usize::MAX,
         _ => inbox.limits().log_keep_bytes,
     });
     let (mut replica, writer, disk_state, thread, undo_tasks) = restore(
@@ -261,7 +261,8 @@ async fn run_incarnation(
     let (shared, fatal) = (api.for_driver(), control.fatal.clone());
     let mut driver =
         Driver::new(shared, fatal, replica, clock, writer, console.clone(), has_quarantined_files);
-    let (corruption, replay_damage) = (driver.corruption.clone(), driver.replay_damage.clone());
+    let (corruption, replay_corruption) =
+        (driver.corruption.clone(), driver.replay_corruption.clone());
     threads.undo = driver.open_undo(undo_tasks, state.as_mut())?;
     let undo_files = driver.undo_files.clone();
     tokio::spawn(capacity::measure_disk(
@@ -295,9 +296,9 @@ async fn run_incarnation(
         reason = corruption.wait() => {
             return Ok(Exit::DataLoss(DataLoss { reason: reason.clone(), restored: None }));
         }
-        damage = replay_damage.wait() => {
-            warn!("{damage}, and the log compares a value in it; starting again to repair it");
-            return Ok(Exit::ReplayDamage);
+        corruption = replay_corruption.wait() => {
+            warn!("{corruption}, and the log compares a value in it; starting again to repair it");
+            return Ok(Exit::ReplayCorruption);
         }
         cluster = restored::dialed_by(settings, transport, inbox) => {
             let reason = restored::REASON.to_owned();

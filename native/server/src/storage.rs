@@ -6,7 +6,7 @@
 //! `live_files` detects files that are removed while the node runs. [`capacity`] reads the limits
 //! on memory and disk space. [`export`] and [`import`] convert between backups and data
 //! directories, and [`replace`] keeps the data that a restore replaces. [`pacing`] bounds the cost
-//! of clones. [`history_file`] keeps the events and samples, and [`undo`] the compacted changes.
+//! of clones. [`node_history`] keeps the events and samples, and [`undo`] the compacted changes.
 //! [`values`] has the files of large values. [`old_entries`] and [`outgoing`] serve the nodes that
 //! lag behind. [`wal_dir`] keeps the log on another disk.
 
@@ -17,12 +17,12 @@ pub(crate) mod diverged;
 pub(crate) mod etcd_directory;
 pub(crate) mod export;
 pub(crate) mod forced;
-pub(crate) mod history_file;
 pub(crate) mod import;
 pub(crate) mod labels;
 pub(crate) mod layout;
 mod live_files;
 mod name;
+pub(crate) mod node_history;
 pub(crate) mod old_entries;
 pub(crate) mod outgoing;
 pub(crate) mod pacing;

@@ -116,7 +116,7 @@ pub(super) fn inspect(
     let faults: usize = timelines.iter().map(|(timeline, _)| timeline.faults.len()).sum();
     let is_empty = timelines.iter().all(|(timeline, _)| timeline.periods.is_empty());
     let verdict = match (faults, verify) {
-        (1.., _) => "is damaged",
+        (1.., _) => "is corrupt",
         _ if is_empty => "has no complete full backup",
         (0, true) => "is intact",
         (0, false) => "lacks no object; --verify also reads and replays them",
@@ -135,7 +135,7 @@ pub(super) fn inspect(
             row("Gaps:", format!("{}, where an archiver had fallen behind", timeline.gaps));
         }
         hashes_compared.inspect(|it| row("Replayed:", format!("state hashes compared: {it}")));
-        faults.iter().for_each(|fault| row("Damage:", fault.clone()));
+        faults.iter().for_each(|fault| row("Corruption:", fault.clone()));
         json.push(json!(timeline));
         json.last_mut().expect("it was just added")["hashes_compared"] = json!(hashes_compared);
     }

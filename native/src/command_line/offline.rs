@@ -89,7 +89,7 @@ pub(crate) struct Export {
     archive: ArchiveArgs,
     /// The file to write, which must not exist, or - for standard output
     file: PathBuf,
-    /// If the directory is corrupt, export the writes before the damage, and say what is lost
+    /// If the directory is corrupt, export the writes before the corruption, and say what is lost
     #[arg(long, conflicts_with = "from")]
     salvage: bool,
     /// The format to write

@@ -6,7 +6,8 @@ use crate::rule::Rule;
 /// What the checker has found in one trace. Steps are positions in [`Trace::steps`](crate::Trace).
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The first step that breaks each rule, the earliest first. A later one may be mere damage.
+    /// The first step that breaks each rule, the earliest first. A later one may be mere
+    /// corruption.
     pub violations: Vec<Violation>,
     /// What keeps the cluster from making progress, the most likely cause first.
     pub remarks: Vec<Remark>,

@@ -158,7 +158,7 @@ impl WatchAccess {
             {
                 return Ok(());
             }
-            WatchEvent::Ended { error: Error::Damaged, .. } => return Ok(()),
+            WatchEvent::Ended { error: Error::CorruptValue, .. } => return Ok(()),
             WatchEvent::Ended { id, error } if !(error.is_retriable() && is_unavailable) => {
                 sometimes.hit(Point::WatchRevoked);
                 (id, true, Err(error.clone()))

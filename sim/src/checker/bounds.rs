@@ -6,7 +6,7 @@ use crate::checker::violation::{Check, Property, ensure};
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{EntryId, Index, NodeId};
 use raft_kv_core::raft::{Body, Entry, Message, Mode, Payload, Progress};
-use raft_kv_core::wal::Write;
+use raft_kv_core::wal::DiskWrite;
 use std::collections::BTreeMap;
 
 /// For each follower that is receiving a snapshot: its last entry, and the acknowledged bytes.
@@ -48,7 +48,7 @@ pub(super) fn check_writes(node: NodeId, in_flight: usize, limits: &Limits) -> C
 }
 
 /// A full disk must get no commands: its reserve is for terms, votes and configurations.
-pub(super) fn check_reserve(view: &View<'_>, write: &Write) -> Check {
+pub(super) fn check_reserve(view: &View<'_>, write: &DiskWrite) -> Check {
     let commands = write.entries.iter().filter(|e| matches!(e.payload, Payload::Command(_)));
     let count = commands.count();
     ensure(!view.disk_is_full || count == 0, Property::Bounds, || {

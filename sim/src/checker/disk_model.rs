@@ -6,7 +6,7 @@ use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use raft_kv_core::collections::Queue;
 use raft_kv_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
 use raft_kv_core::raft::{Durable, HardState};
-use raft_kv_core::wal::Write;
+use raft_kv_core::wal::DiskWrite;
 use std::collections::BTreeMap;
 
 /// A node's durable state and its unsynced writes.
@@ -55,7 +55,7 @@ impl DiskModel {
     }
 
     /// Records a write that the node has submitted to its disk.
-    pub(super) fn submit(&mut self, write: &Write) {
+    pub(super) fn submit(&mut self, write: &DiskWrite) {
         let pending = Pending {
             hard_state: write.hard_state,
             snapshot: write.snapshot_meta().map(|meta| meta.last),

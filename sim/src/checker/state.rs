@@ -20,7 +20,7 @@ use raft_kv_core::raft::{Durable, Entry, Payload};
 use raft_kv_core::request::{Reply, Response};
 use raft_kv_core::store::command::{Command, Outcome as Applied, Read, Session};
 use raft_kv_core::store::range::{KeyRange, Range};
-use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::store::{Store, WorkBudget};
 use std::collections::BTreeMap;
 
 /// Hashing a store takes time in proportion to its history. For each this many retained revisions,
@@ -227,7 +227,8 @@ impl Reference {
         });
         let leases = state.leases.keys().map(|id| Read::Lease { id: *id, keys: true });
         for read in ranges.into_iter().chain(leases).chain([Read::Leases]) {
-            let found = Budget::unlimited(|budget| store.read(&read, &Limits::default(), budget));
+            let found =
+                WorkBudget::unlimited(|budget| store.read(&read, &Limits::default(), budget));
             let expected = self.model.read(applied, &read);
             ensure(found == expected, Property::Restore, || {
                 format!(

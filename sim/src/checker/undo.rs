@@ -12,7 +12,7 @@ use raft_kv_core::store::changes::{ChangeQuery, Moment};
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::undo::UndoSource;
-use raft_kv_core::store::{Budget, ReadError};
+use raft_kv_core::store::{ReadError, WorkBudget};
 
 /// How many pages of each read are compared.
 const PAGES_MAX: usize = 12;
@@ -50,13 +50,13 @@ impl Checker {
             [Read::Changes(ChangeQuery { previous: true, ..query }), Read::History { key, before }];
         for mut read in reads {
             for _ in 0..PAGES_MAX {
-                let budget = &mut Budget::new(usize::MAX);
+                let budget = &mut WorkBudget::new(usize::MAX);
                 let found = match replica.store().read_with(undo, &read, &model.limits, budget) {
                     Ok(reply) => Ok(reply),
                     Err(ReadError::Failed(error)) => Err(error),
                     Err(error) => {
                         let has_cause =
-                            matches!(error, ReadError::Damaged(last) if disk.is_damaged(last));
+                            matches!(error, ReadError::CorruptUndo(last) if disk.is_corrupt(last));
                         let facts = || format!("node {node} fails {read:?} with {error:?}");
                         return ensure(has_cause, Property::Undo, facts);
                     }

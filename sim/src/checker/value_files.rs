@@ -20,12 +20,12 @@ impl Checker {
     ) -> Check {
         let store = &checkpoint.snapshot.store;
         let last = checkpoint.snapshot.meta.last;
-        let files = store.saved_values();
+        let files = store.value_files();
         let stored_bytes = files.value_bytes();
 
         // A file is rewritten once more than half of it is dead, unless it cannot be read.
-        let is_damaged = files.damage().is_some() || store.damaged_files().next().is_some();
-        if checkpoint.had_room && !files.needs_save() && !is_damaged {
+        let is_corrupt = files.corruption().is_some() || store.corrupt_files().next().is_some();
+        if checkpoint.had_room && !files.needs_flush() && !is_corrupt {
             let live_bytes = store.live_value_bytes();
             ensure(stored_bytes <= 2 * live_bytes, Property::ValueFiles, || {
                 format!(
@@ -51,8 +51,8 @@ impl Checker {
     }
 
     /// Checks that a node which cannot read a value has had a fault that explains it.
-    pub(crate) fn check_damage(&self, node: NodeId) -> Check {
-        ensure(self.rotten.contains(&node), Property::ValueFiles, || {
+    pub(crate) fn check_corruption(&self, node: NodeId) -> Check {
+        ensure(self.corrupted.contains(&node), Property::ValueFiles, || {
             format!("node {node} cannot read a value, although its disk is intact")
         })
     }
@@ -70,8 +70,8 @@ impl Checker {
 
 /// Checks that the files of `node` have every value of `store`, which it has read from its disk.
 pub(super) fn check_readable(node: NodeId, store: &Store) -> Check {
-    store.verify_values().map_err(|damage| CheckFailure {
+    store.verify_values().map_err(|corruption| CheckFailure {
         property: Property::ValueFiles,
-        facts: format!("the snapshot of node {node} lacks a value: {damage}"),
+        facts: format!("the snapshot of node {node} lacks a value: {corruption}"),
     })
 }

@@ -7,7 +7,7 @@
 //! ```text
 //! Idle --> Writing --> Logging --> Idle, and `ValueInput::Saved`
 //!           |   ^
-//!           '---' `ValueInput::SaveFailed`, if the disk has no space
+//!           '---' `ValueInput::CheckpointFailed`, if the disk has no space
 //! ```
 
 use crate::checker::{Check, Property, ensure};
@@ -90,7 +90,7 @@ impl Sim {
             let newest = node.checkpoints.waiting.take().unwrap_or(snapshot);
             let delay = self.options.timing.election_timeout_max * RETRY_TIMEOUTS;
             self.write_checkpoint(index, newest, delay);
-            return self.deliver(id, Input::Values(ValueInput::SaveFailed));
+            return self.deliver(id, Input::Values(ValueInput::CheckpointFailed));
         }
         // Only the log has the compacted changes, until they are in undo files.
         self.finish_undo_tasks(index);
@@ -122,7 +122,7 @@ impl Sim {
 
         let node = &mut self.nodes[index];
         let last = checkpoint.snapshot.meta.last.index;
-        let files = checkpoint.snapshot.store.saved_values().clone();
+        let files = checkpoint.snapshot.store.value_files().clone();
         let purged = files.purged();
         let input = Input::Values(ValueInput::Saved { last, files });
         if self.options.storage.is_some() {
@@ -142,12 +142,12 @@ impl Sim {
     fn note_replaced_files(&mut self, index: usize, checkpoint: &Checkpoint) {
         let node = &self.nodes[index];
         let Some(replica) = node.replica() else { return };
-        let files = checkpoint.snapshot.store.saved_values();
-        let before = replica.store().saved_values().files().map(|(number, _)| number);
+        let files = checkpoint.snapshot.store.value_files();
+        let before = replica.store().value_files().files().map(|(number, _)| number);
         let is_gone = |number: &u64| files.files().all(|(listed, _)| listed != *number);
         let gone: Vec<u64> = before.filter(is_gone).collect();
-        let was_rotten = node.disk.rot.iter().any(|(file, _)| gone.contains(file));
-        let is_repaired = was_rotten && replica.store_status().values.damaged_files > 0;
+        let was_corrupt = node.disk.bad_bytes.iter().any(|(file, _)| gone.contains(file));
+        let is_repaired = was_corrupt && replica.store_status().values.corrupt_files > 0;
         self.coverage.sometimes.hit_if(!gone.is_empty(), Point::ValueFileReplaced);
         self.coverage.sometimes.hit_if(is_repaired, Point::ValueFileRepaired);
     }
@@ -157,7 +157,7 @@ impl Sim {
         let node = &self.nodes[index];
         let may_be_answered =
             !node.checkpoints.is_idle() || node.disk.has_writes_in_flight() || node.waiting() > 0;
-        let is_waiting = node.replica().is_some_and(Replica::awaits_save);
+        let is_waiting = node.replica().is_some_and(Replica::awaits_checkpoint);
         ensure(may_be_answered || !is_waiting, Property::ValueFiles, || {
             format!("node {} waits for a checkpoint that is not in progress", node.id)
         })
@@ -196,6 +196,6 @@ impl Sim {
         self.queue.at(self.now + purge.pause, Event::PollPurge(id, start));
         let pause_max = self.options.timing.election_timeout_max * PURGE_PAUSE_TIMEOUTS_MAX;
         purge.pause = pause_max.min(purge.pause * 2);
-        if is_idle { self.deliver(id, Input::Values(ValueInput::SaveNeeded)) } else { Ok(()) }
+        if is_idle { self.deliver(id, Input::Values(ValueInput::CheckpointNeeded)) } else { Ok(()) }
     }
 }

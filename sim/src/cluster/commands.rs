@@ -479,7 +479,7 @@ impl Sim {
         self.for_each_node(|_, _| true, Self::reset_clock_rate)?;
         self.release_held_messages();
         // Corruption heals now, but a node opens its value files only when it starts.
-        self.nodes.iter_mut().for_each(|node| node.disk.rot.clear());
+        self.nodes.iter_mut().for_each(|node| node.disk.bad_bytes.clear());
         self.for_each_node(Self::lacks_value_file, Self::crash)?;
         self.for_each_node(|sim, index| !sim.nodes[index].abandoned, Self::restart)?;
         self.for_each_node(|_, _| true, Self::resume)?;

@@ -3,7 +3,7 @@
 use crate::checker::{Check, Exemption, Property, View, check_quorum_active, ensure};
 use crate::cluster::Sim;
 use crate::cluster::startup::cannot_load;
-use crate::disk::{Append, with_rot};
+use crate::disk::{Append, with_bad_bytes};
 use crate::network::{Endpoint, Packet};
 use crate::queue::Event;
 use crate::random::mix;
@@ -92,7 +92,7 @@ impl Sim {
         self.execute_effects(index, Replica::effects_within)?;
         self.check_awaited_checkpoint(index)?;
         self.follow_purge(index);
-        self.refill_if_needed(index)?;
+        self.resync_if_needed(index)?;
         self.enlarge_if_refused(index)?;
         self.replace_if_superseded(index)
     }
@@ -302,9 +302,9 @@ impl Sim {
             self.coverage.sometimes.hit(Point::SyncFailed);
             return self.crash(index);
         }
-        let (id, rot) = (node.id, self.rot_of(index));
+        let (id, bad_bytes) = (node.id, self.bad_bytes_of(index));
         let (disk, sometimes) = (&mut self.nodes[index].disk, &mut self.coverage.sometimes);
-        let batch = with_rot(rot, || disk.finish_sync(self.now, sometimes));
+        let batch = with_bad_bytes(bad_bytes, || disk.finish_sync(self.now, sometimes));
         self.counters.syncs += 1;
         if let Some(seq) = batch.write {
             self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Synced(seq));

@@ -1,8 +1,8 @@
-//! Serves lagging followers and archivers from a node's disk, with late reads and damaged files.
+//! Serves lagging followers and archivers from a node's disk, with late reads and corrupt files.
 
 use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
-use crate::disk::with_rot;
+use crate::disk::with_bad_bytes;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::bytes::Bytes;
@@ -26,10 +26,10 @@ impl Sim {
         self.options.disk.old_entries.is_some() || self.is_recovering
     }
 
-    /// Draws whether a file turns out to be damaged.
-    pub(super) fn is_file_damaged(&mut self) -> bool {
+    /// Draws whether a file turns out to be corrupt.
+    pub(super) fn is_file_corrupt(&mut self) -> bool {
         let old_entries = self.options.disk.old_entries.filter(|_| !self.is_recovering);
-        old_entries.is_some_and(|it| self.fetch_random.chance(it.damage_ppm))
+        old_entries.is_some_and(|it| self.fetch_random.chance(it.corruption_ppm))
     }
 
     /// Recycles the retired segments that a node does not keep, and tells it where its log starts.
@@ -53,17 +53,17 @@ impl Sim {
 
     /// Writes or deletes a snapshot's file at once, or schedules the end of a read.
     pub(super) fn begin_fetch(&mut self, index: usize, fetch: Fetch) {
-        let (rot, node) = (self.rot_of(index), &mut self.nodes[index]);
+        let (bad_bytes, node) = (self.bad_bytes_of(index), &mut self.nodes[index]);
         match fetch {
             Fetch::Spool(snapshot) => {
                 let (last, mut encoder) = (snapshot.meta.last, Encoder::new(*snapshot, usize::MAX));
-                match with_rot(rot, || encoder.chunk(0)) {
+                match with_bad_bytes(bad_bytes, || encoder.chunk(0)) {
                     Ok(chunk) => {
                         node.spools.insert(last, chunk.expect("offset 0 needs no seek").0.into());
                         node.spooled_at.get_or_insert(last.index);
                     }
-                    Err(damage) => {
-                        node.receive(Input::Values(ValueInput::Damaged(damage)));
+                    Err(corruption) => {
+                        node.receive(Input::Values(ValueInput::Corrupt(corruption)));
                         node.receive(Input::Fetched(Fetched::SpoolLost(last)));
                         self.schedule_run(index);
                     }
@@ -120,9 +120,9 @@ impl Sim {
     }
 
     fn read_entries(&mut self, index: usize, read: LogRead) -> Fetched {
-        let damage = self.is_file_damaged().then_some(&mut self.fetch_random);
+        let corruption = self.is_file_corrupt().then_some(&mut self.fetch_random);
         let (node, sometimes) = (&mut self.nodes[index], &mut self.coverage.sometimes);
-        let entries = node.disk.read_log(read.range, damage, sometimes);
+        let entries = node.disk.read_log(read.range, corruption, sometimes);
         match read.follower {
             Some(_) if !node.is_leader() => sometimes.hit(Point::DeposedDuringLogRead),
             Some(_) if entries.is_empty() => sometimes.hit(Point::LogReadFailed),
@@ -133,8 +133,8 @@ impl Sim {
     }
 
     fn read_chunk(&mut self, index: usize, request: ChunkRequest) -> Option<Fetched> {
-        // A snapshot has many chunks, so one is damaged less often than other files.
-        let is_lost = self.is_file_damaged() && self.fetch_random.below(8) == 0;
+        // A snapshot has many chunks, so one is corrupt less often than other files.
+        let is_lost = self.is_file_corrupt() && self.fetch_random.below(8) == 0;
         let node = &self.nodes[index];
         let rest =
             node.spools.get(&request.last)?.get(request.offset as usize..).unwrap_or_default();

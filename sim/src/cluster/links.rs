@@ -2,7 +2,7 @@
 //!
 //! The ordinary faults apply to connections as they do to TCP. A cut holds frames back until it is
 //! healed. A loss mostly delays a frame and all that follow, and sometimes breaks the connection or
-//! damages the frame.
+//! corrupts the frame.
 
 use crate::checker::{Check, CheckFailure, Property, ensure};
 use crate::cluster::{Sim, address, cluster_id};
@@ -299,9 +299,9 @@ impl Sim {
                 let mut bytes = frame.encode();
                 let bit = random.below(8 * bytes.len() as u64) as usize;
                 bytes[bit / 8] ^= 1 << (bit % 8);
-                self.coverage.sometimes.hit(Point::PacketDamaged);
+                self.coverage.sometimes.hit(Point::PacketCorrupt);
                 match Frame::decode(&bytes) {
-                    Ok(damaged) => frame = damaged,
+                    Ok(corrupt) => frame = corrupt,
                     Err(_) => return self.break_connection(to, told, delay),
                 }
             }

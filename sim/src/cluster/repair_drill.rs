@@ -7,13 +7,13 @@
 
 use crate::checker::{Check, CheckFailure, Property, ensure};
 use crate::cluster::Sim;
-use crate::disk::{MISSING, Rot};
+use crate::disk::{BadBytes, MISSING};
 use crate::node::Node;
 use crate::queue::Event;
 use crate::sometimes::Point;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::replica::{Input, ValueInput};
-use raft_kv_core::store::values::DamagedValue;
+use raft_kv_core::store::values::CorruptFile;
 
 /// The repair may take this many recovery periods. A request to each member that is gone has to
 /// time out, and a search that has failed is repeated only after a pause.
@@ -44,7 +44,7 @@ impl Sim {
             let listed = node
                 .replica()
                 .into_iter()
-                .flat_map(|replica| replica.store().saved_values().files());
+                .flat_map(|replica| replica.store().value_files().files());
             files.extend(listed.map(|(file, _)| (node.id, file)));
         }
         let Some(faults) = self.options.faults.as_ref().filter(|_| is_wanted) else {
@@ -59,10 +59,10 @@ impl Sim {
         let (id, file) = self.storage_random.pick(&files);
         let index = self.index_of(id);
         self.repair_drill = RepairDrill::Started(id, file);
-        self.nodes[index].disk.rot = Rot::from([(file, MISSING)]);
-        self.checker.on_rot(id);
+        self.nodes[index].disk.bad_bytes = BadBytes::from([(file, MISSING)]);
+        self.checker.on_corrupt_value_file(id);
         self.coverage.sometimes.hit(Point::RepairDrillStarted);
-        self.deliver(id, Input::Values(ValueInput::Damaged(DamagedValue { file })))?;
+        self.deliver(id, Input::Values(ValueInput::Corrupt(CorruptFile { file })))?;
         Ok(true)
     }
 
@@ -71,10 +71,10 @@ impl Sim {
         let RepairDrill::Started(id, file) = self.repair_drill else { return Ok(()) };
         let node = &self.nodes[self.index_of(id)];
         // A late fault may have given the node a new disk, whose files have the same numbers.
-        let Some(replica) = node.replica().filter(|_| !node.disk.rot.is_empty()) else {
+        let Some(replica) = node.replica().filter(|_| !node.disk.bad_bytes.is_empty()) else {
             return Ok(());
         };
-        let is_replaced = replica.store().saved_values().files().all(|(listed, _)| listed != file);
+        let is_replaced = replica.store().value_files().files().all(|(listed, _)| listed != file);
         ensure(is_replaced, Property::ValueFiles, || {
             format!("node {id} never replaces value file {file}, although others have its values")
         })

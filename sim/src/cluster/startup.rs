@@ -3,7 +3,7 @@
 
 use crate::checker::{Check, CheckFailure, Property, check_foreign_leader};
 use crate::cluster::Sim;
-use crate::disk::{Found, Recovered, lacks_a_file, with_rot};
+use crate::disk::{Found, Recovered, lacks_a_file, with_bad_bytes};
 use crate::memory::Memory;
 use crate::network::Endpoint;
 use crate::queue::Event;
@@ -27,7 +27,7 @@ const UNDO_DISK_BYTES: u64 = 1 << 40;
 enum Replay {
     /// While it loads its state, so that they are never all in memory.
     WhileLoading,
-    /// Through the replica, which can get a copy of a damaged value that an entry compares.
+    /// Through the replica, which can get a copy of a corrupt value that an entry compares.
     ThroughReplica,
 }
 
@@ -58,8 +58,8 @@ impl Sim {
         if !self.nodes.iter().any(|node| node.is_up()) {
             self.checker.on_blackout();
         }
-        if self.is_file_damaged() {
-            self.nodes[index].disk.damage_retired(&mut self.fetch_random);
+        if self.is_file_corrupt() {
+            self.nodes[index].disk.corrupt_retired(&mut self.fetch_random);
         }
         let id = self.nodes[index].id;
         self.nodes[index].disk.value_limits = self.options.limits_of(id).values;
@@ -92,7 +92,7 @@ impl Sim {
             match self.rebuild_state(index, &mut prepared, undo) {
                 Ok(()) => {}
                 Err(ReplayError::Value(_)) => {
-                    self.checker.check_damage(id)?;
+                    self.checker.check_corruption(id)?;
                     self.coverage.sometimes.hit(Point::RestartedForRepair);
                     let disk = &mut self.nodes[index].disk;
                     disk.crash(&mut self.disk_random, &mut self.coverage.sometimes);
@@ -130,9 +130,10 @@ impl Sim {
         // A sole member refuses to start without a value file, so its files always open.
         if let Some(meta) = &recovered.durable.snapshot
             && meta.configuration.members.len() > 1
-            && !node.disk.rot.is_empty()
+            && !node.disk.bad_bytes.is_empty()
         {
-            let snapshot = with_rot(node.disk.rot.clone(), || node.disk.decode_snapshot(meta));
+            let snapshot =
+                with_bad_bytes(node.disk.bad_bytes.clone(), || node.disk.decode_snapshot(meta));
             let snapshot = snapshot.map_err(|error| cannot_load(node.id, error))?;
             let sometimes = &mut self.coverage.sometimes;
             sometimes.hit_if(lacks_a_file(&snapshot.store), Point::StartedWithoutValueFile);
@@ -187,8 +188,10 @@ impl Sim {
             empty.meta.configuration = Configuration::initial(&prepared.config.initial_members);
             empty
         });
-        let rot = node.disk.rot.clone();
-        let rebuilt = with_rot(rot, || node.disk.rebuild(stored, meta.last.index, undo, &mut save));
+        let bad_bytes = node.disk.bad_bytes.clone();
+        let rebuilt = with_bad_bytes(bad_bytes, || {
+            node.disk.rebuild(stored, meta.last.index, undo, &mut save)
+        });
         prepared.snapshot = Some(rebuilt?);
         Ok(())
     }

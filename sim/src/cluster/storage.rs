@@ -88,7 +88,7 @@ impl Sim {
         match event {
             StorageEvent::Purge => self.call_directly(id, Caller::Node, Write::Purge.into()),
             StorageEvent::Corruption => {
-                self.add_rot(index);
+                self.corrupt_value_file(index);
                 Ok(())
             }
             StorageEvent::Backup => self.back_up_values(index),

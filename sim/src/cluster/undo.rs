@@ -2,7 +2,7 @@
 
 use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
-use crate::disk::with_rot;
+use crate::disk::with_bad_bytes;
 use crate::queue::Event;
 use crate::undo::UndoDisk;
 use raft_kv_core::id::{Index, NodeId};
@@ -64,11 +64,12 @@ impl Sim {
 
     /// Returns whether there was a task.
     fn execute_undo_task(&mut self, index: usize) -> bool {
-        let (rot, node) = (self.rot_of(index), &mut self.nodes[index]);
+        let (bad_bytes, node) = (self.bad_bytes_of(index), &mut self.nodes[index]);
         let Some((_, undo)) = &mut node.undo else { return false };
         let Some(task) = undo.tasks.pop_front() else { return false };
         undo.is_full = node.disk_is_full;
-        for input in with_rot(rot, || undo.execute(task, &mut self.coverage.sometimes)) {
+        for input in with_bad_bytes(bad_bytes, || undo.execute(task, &mut self.coverage.sometimes))
+        {
             node.receive(Input::Undo(input));
         }
         if node.waiting() > 0 && !node.is_paused() {

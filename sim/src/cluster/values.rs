@@ -1,33 +1,34 @@
-//! Runs the nodes' jobs on disks that rot, and stands in for the backups that find the rot.
+//! Runs the nodes' jobs on disks that corrupt files, and stands in for the backups that find the
+//! corruption.
 
 use crate::checker::Check;
 use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
-use crate::disk::{MISSING, Rot, lacks_a_file, with_rot};
+use crate::disk::{BadBytes, MISSING, lacks_a_file, with_bad_bytes};
 use crate::sometimes::Point;
 use raft_kv_core::error::Error;
 use raft_kv_core::replica::{Effects, Input, Job, Replica, ValueInput};
 use raft_kv_core::request::Wait;
 use raft_kv_core::store::undo::MemoryDirectory;
 
-/// A disk has at most this many rotten bytes at a time.
-const ROT_MAX: usize = 3;
+/// A disk has at most this many bad bytes at a time.
+const BAD_BYTES_MAX: usize = 3;
 
 impl Sim {
     /// What a node's disk reads wrongly. It heals when the faults end, because the last copy of a
     /// value may have been hit.
-    pub(super) fn rot_of(&self, index: usize) -> Rot {
-        self.nodes[index].disk.rot.clone()
+    pub(super) fn bad_bytes_of(&self, index: usize) -> BadBytes {
+        self.nodes[index].disk.bad_bytes.clone()
     }
 
-    /// Runs a job, perhaps after another byte of a value file has rotted.
+    /// Runs a job, perhaps after another byte of a value file is corrupt.
     pub(super) fn run_job(&mut self, index: usize, job: Job) -> Check {
-        if self.is_file_damaged() {
-            self.add_rot(index);
+        if self.is_file_corrupt() {
+            self.corrupt_value_file(index);
         }
         let point = match job.kind() {
             "load" => Some(Point::ColdRead),
-            "fill" => Some(Point::ColdWatch),
+            "watch load" => Some(Point::ColdWatch),
             "scrub" => Some(Point::ValuesScrubbed),
             "copy" => Some(Point::ValueCopied),
             _ => None,
@@ -35,47 +36,52 @@ impl Sim {
         point.into_iter().for_each(|point| self.coverage.sometimes.hit(point));
         let (node, none) = (&self.nodes[index], MemoryDirectory::new());
         let undo = node.undo.as_ref().map_or(&none, |(_, undo)| &undo.files);
-        let result = with_rot(self.rot_of(index), || job.run(undo));
+        let result = with_bad_bytes(self.bad_bytes_of(index), || job.run(undo));
         self.deliver(node.id, Input::JobDone(result))
     }
 
     /// Flips a bit in one of the node's value files, or loses the whole file.
-    pub(super) fn add_rot(&mut self, index: usize) {
+    pub(super) fn corrupt_value_file(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let Some(replica) = &node.replica else { return };
-        let files = Vec::from_iter(replica.store().saved_values().files());
-        node.disk.rot.retain(|(file, _)| files.iter().any(|(number, _)| number == file));
-        if !files.is_empty() && node.disk.rot.len() < ROT_MAX {
+        let files = Vec::from_iter(replica.store().value_files().files());
+        node.disk.bad_bytes.retain(|(file, _)| files.iter().any(|(number, _)| number == file));
+        if !files.is_empty() && node.disk.bad_bytes.len() < BAD_BYTES_MAX {
             let (number, file) = self.fetch_random.pick(&files);
             let offset = self.fetch_random.below(file.length());
-            node.disk.rot.insert((number, self.fetch_random.pick(&[offset, offset, MISSING])));
-            self.checker.on_rot(node.id);
+            node.disk
+                .bad_bytes
+                .insert((number, self.fetch_random.pick(&[offset, offset, MISSING])));
+            self.checker.on_corrupt_value_file(node.id);
         }
     }
 
     /// Starts a node without its data if it asks for that, unless the faults so far make that one
     /// too many. The node then waits until its disk heals.
-    pub(super) fn refill_if_needed(&mut self, index: usize) -> Check {
+    pub(super) fn resync_if_needed(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
         let has_peers = |it: &&Replica| it.raft().configuration().members.len() > 1;
-        match node.replica().filter(has_peers).and_then(Replica::needs_refill) {
-            Some(damage) if self.atlas().may_lose(index, Loss::Detected) => {
+        match node.replica().filter(has_peers).and_then(Replica::needs_resync) {
+            Some(corruption) if self.atlas().may_lose(index, Loss::Detected) => {
                 self.crash(index)?;
-                self.start_new_incarnation(index, &damage.to_string())
+                self.start_new_incarnation(index, &corruption.to_string())
             }
             _ => Ok(()),
         }
     }
 
-    /// Reads all values from a clone of a node's state, as a backup does, and reports any damage.
+    /// Reads all values from a clone of a node's state, as a backup does, and reports any
+    /// corruption.
     pub(super) fn back_up_values(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
         let Some(snapshot) = node.replica().and_then(Replica::clone_state) else { return Ok(()) };
-        let Err(damage) = with_rot(self.rot_of(index), || snapshot.store.verify_values()) else {
+        let Err(corruption) =
+            with_bad_bytes(self.bad_bytes_of(index), || snapshot.store.verify_values())
+        else {
             return Ok(());
         };
-        self.checker.check_damage(node.id)?;
-        self.deliver(node.id, Input::Values(ValueInput::Damaged(damage)))
+        self.checker.check_corruption(node.id)?;
+        self.deliver(node.id, Input::Values(ValueInput::Corrupt(corruption)))
     }
 
     /// Whether a node has started without one of its value files, and has not repaired it yet.
@@ -94,12 +100,12 @@ impl Sim {
                     Wait::Window => Point::WaitedForWindow,
                     Wait::Congestion => Point::WaitedForCongestion,
                     Wait::Pace => Point::WaitedForPace,
-                    Wait::Save => Point::WaitedForSave,
+                    Wait::Checkpoint => Point::WaitedForCheckpoint,
                 };
                 self.coverage.sometimes.hit_if(waited_us > 0, point);
             }
         }
-        let is_damaged = |it: &(_, _)| it.1 == Err(Error::Damaged);
-        self.coverage.sometimes.hit_if(effects.reply.iter().any(is_damaged), Point::ValueDamaged);
+        let is_corrupt = |it: &(_, _)| it.1 == Err(Error::CorruptValue);
+        self.coverage.sometimes.hit_if(effects.reply.iter().any(is_corrupt), Point::ValueCorrupt);
     }
 }

@@ -6,7 +6,7 @@ use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{EntryId, Index};
-use raft_kv_core::store::values::SavedValues;
+use raft_kv_core::store::values::FileSet;
 use raft_kv_core::wal::snapshot::Encoder;
 use raft_kv_core::wal::{self, Op, ReplayError, SEGMENT_HEADER_BYTES, Snapshot};
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ pub(super) struct Files {
     pub(super) spares: Vec<Pages>,
     pub(super) values: ValueFiles,
     /// The files of the running node's latest checkpoint.
-    pub(super) saved: Option<SavedValues>,
+    pub(super) saved: Option<FileSet>,
     /// That checkpoint, until the node is told of it.
     pub(super) unreported: Option<Checkpoint>,
     /// Whether the faults have ended, so that no checkpoint is short of space.
@@ -119,19 +119,19 @@ impl Files {
 
     /// Writes the value files for a local snapshot. While there are faults, every other one has
     /// little room for rewrites. Returns whether this one had enough.
-    pub(super) fn save_values(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
-        self.saved.iter().for_each(|files| store.adopt_saved(files.clone()));
+    pub(super) fn flush_values(&mut self, Snapshot { meta, store }: &mut Snapshot) -> bool {
+        self.saved.iter().for_each(|files| store.adopt_files(files.clone()));
         let has_room = self.always_has_room || meta.last.index.0.is_multiple_of(2);
-        let free_bytes = if has_room { u64::MAX } else { store.save_bytes() + 1_000 };
-        store.save_values(&mut self.values, free_bytes).expect("the disk has space");
+        let free_bytes = if has_room { u64::MAX } else { store.checkpoint_bytes() + 1_000 };
+        store.flush_values(&mut self.values, free_bytes).expect("the disk has space");
         has_room
     }
 
     pub(super) fn execute(&mut self, op: Op) {
         match op {
             Op::StoreSnapshot(mut snapshot) => {
-                let had_room = self.save_values(&mut snapshot);
-                let files = self.saved.insert(snapshot.store.saved_values().clone());
+                let had_room = self.flush_values(&mut snapshot);
+                let files = self.saved.insert(snapshot.store.value_files().clone());
                 self.values.on_stored(files);
                 let snapshot: Arc<Snapshot> = snapshot.into();
                 self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.clone()));
@@ -140,7 +140,7 @@ impl Files {
             Op::Receive { offset: 0, bytes } => self.received = vec![bytes],
             Op::Receive { bytes, .. } => self.received.push(bytes),
             Op::StoreReceived(last) => {
-                self.values.on_stored(&SavedValues::default());
+                self.values.on_stored(&FileSet::default());
                 let chunks = std::mem::take(&mut self.received);
                 let bytes = chunks.iter().map(|chunk| &chunk[..]).collect::<Vec<_>>().concat();
                 self.snapshots.insert(last, SnapshotFile::Encoded(bytes.into()));

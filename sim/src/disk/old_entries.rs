@@ -23,22 +23,22 @@ impl Disk {
             let was_served = self.index.start() <= self.retention.after;
             let first_kept = self.index.retain(*first_live, self.retention, self.segment_bytes);
             let is_lost = was_served && self.index.start() > self.retention.after;
-            sometimes.hit_if(is_lost, Point::NeededSegmentGaveWay);
+            sometimes.hit_if(is_lost, Point::NeededSegmentEvicted);
             self.synced.recycle(first_kept);
         }
     }
 
-    /// Reads entries. With `damage`, the first of them is in a file that cannot be read or, if that
-    /// is retired, in a damaged one.
+    /// Reads entries. With `corruption`, the first of them is in a file that cannot be read or, if
+    /// that is retired, in a corrupt one.
     pub(crate) fn read_log(
         &mut self,
         range: LogRange,
-        mut damage: Option<&mut Random>,
+        mut corruption: Option<&mut Random>,
         sometimes: &mut Sometimes,
     ) -> Vec<Entry> {
         let (salt, files) = (self.salt(), &mut self.synced);
         let read = |run: &Run| {
-            let file = match (files.retired.get_mut(&run.segment), damage.take()) {
+            let file = match (files.retired.get_mut(&run.segment), corruption.take()) {
                 (Some(file), Some(random)) => {
                     flip_bit(file, run.offset + random.below(run.bytes), random);
                     &*file
@@ -52,10 +52,10 @@ impl Disk {
             };
             Some(file.read_at(run.offset as usize, run.bytes as usize))
         };
-        let (entries, damaged) = range.read(salt, |index| self.index.locate(index), read);
-        if let Some(run) = damaged {
+        let (entries, corrupt) = range.read(salt, |index| self.index.locate(index), read);
+        if let Some(run) = corrupt {
             sometimes
-                .hit_if(files.retired.contains_key(&run.segment), Point::RetiredSegmentDamaged);
+                .hit_if(files.retired.contains_key(&run.segment), Point::RetiredSegmentCorrupt);
             self.index.discard(&run);
         }
         entries
@@ -77,7 +77,7 @@ impl Disk {
     }
 
     /// Deletes a retired segment of a stopped node, or flips one of its bits.
-    pub(crate) fn damage_retired(&mut self, random: &mut Random) {
+    pub(crate) fn corrupt_retired(&mut self, random: &mut Random) {
         let retired = &mut self.synced.retired;
         let position = random.below(retired.len() as u64) as usize;
         let Some((&number, file)) = retired.iter_mut().nth(position) else { return };

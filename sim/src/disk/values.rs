@@ -1,39 +1,39 @@
-//! The value files of a simulated data directory, and their rot.
+//! The value files of a simulated data directory, and their corruption.
 //!
-//! A store holds the content of its files, and every earlier state of a run shares that. Rot is
-//! therefore not written into it. It belongs to the [`Disk`](super::Disk), and affects only what
-//! the node reads [within](with_rot) its own work. The checker reads the intact bytes.
+//! A store holds the content of its files, and every earlier state of a run shares that. Corruption
+//! is therefore not written into it. It belongs to the [`Disk`](super::Disk), and affects only what
+//! the node reads [within](with_bad_bytes) its own work. The checker reads the intact bytes.
 
-use raft_kv_core::blocks::{Damaged, NoSpace, Sealed, Sink};
+use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::store::Store;
-use raft_kv_core::store::values::{MemoryValues, SavedValues, SharedFile, ValueDirectory};
+use raft_kv_core::store::values::{FileSet, MemoryValues, SharedFile, ValueDirectory};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The bytes that read wrongly, each as the number of its file and its offset.
-pub(crate) type Rot = BTreeSet<(u64, u64)>;
+pub(crate) type BadBytes = BTreeSet<(u64, u64)>;
 
 /// In place of an offset: no byte of the file can be read.
 pub(crate) const MISSING: u64 = u64::MAX;
 
 thread_local! {
-    static ROT: RefCell<Rot> = const { RefCell::new(Rot::new()) };
+    static BAD_BYTES: RefCell<BadBytes> = const { RefCell::new(BadBytes::new()) };
 }
 
-/// Runs `work` of a node whose disk has this `rot`.
-pub(crate) fn with_rot<T>(rot: Rot, work: impl FnOnce() -> T) -> T {
-    ROT.set(rot);
+/// Runs `work` of a node whose disk has this `bad_bytes`.
+pub(crate) fn with_bad_bytes<T>(bad_bytes: BadBytes, work: impl FnOnce() -> T) -> T {
+    BAD_BYTES.set(bad_bytes);
     let result = work();
-    ROT.take();
+    BAD_BYTES.take();
     result
 }
 
 /// Whether `store` was loaded without one of its files. The simulator cannot read its values then,
-/// not even outside [`with_rot`], until the node has repaired that file.
+/// not even outside [`with_bad_bytes`], until the node has repaired that file.
 pub(crate) fn lacks_a_file(store: &Store) -> bool {
-    store.saved_values().unreadable().next().is_some()
+    store.value_files().unreadable().next().is_some()
 }
 
 /// The files that are on the disk.
@@ -47,7 +47,7 @@ pub(crate) struct ValueFiles {
 
 impl ValueFiles {
     /// Notes that a snapshot with these files has been stored.
-    pub(crate) fn on_stored(&mut self, listed: &SavedValues) {
+    pub(crate) fn on_stored(&mut self, listed: &FileSet) {
         let is_listed = |number: &u64| listed.files().any(|(it, _)| it == *number);
         self.obsolete = self.files.keys().copied().filter(|number| !is_listed(number)).collect();
     }
@@ -81,19 +81,19 @@ struct File {
     bytes: Bytes,
 }
 
-impl Sealed for File {
+impl ReadAt for File {
     fn length(&self) -> u64 {
         self.bytes.length()
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
-        if ROT.with_borrow(|rot| rot.contains(&(self.number, MISSING))) {
-            return Err(Damaged);
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
+        if BAD_BYTES.with_borrow(|bad_bytes| bad_bytes.contains(&(self.number, MISSING))) {
+            return Err(Corrupt);
         }
         let mut read = self.bytes.read(offset, bytes)?;
         let range = (self.number, offset)..(self.number, offset + bytes as u64);
-        ROT.with_borrow(|rot| {
-            rot.range(range).for_each(|(_, at)| read[(at - offset) as usize] ^= 1);
+        BAD_BYTES.with_borrow(|bad_bytes| {
+            bad_bytes.range(range).for_each(|(_, at)| read[(at - offset) as usize] ^= 1);
         });
         Ok(read)
     }

@@ -9,7 +9,7 @@ use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::request::{Reply, Response};
 use raft_kv_core::store::auth::{AuthChange, Caller};
 use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_kv_core::store::command::{Command, History, Read, Write};
+use raft_kv_core::store::command::{Command, KeyHistory, Read, Write};
 use raft_kv_core::store::range::{Item, Range, RangeResult};
 use raft_kv_core::store::usage::{NAME_BYTES_MAX, PrefixUsage, Usage};
 use raft_kv_core::time::UnixTime;
@@ -89,9 +89,9 @@ impl Model {
         state: &State,
         key: &Bytes,
         before: Option<Revision>,
-        found: Option<&History>,
+        found: Option<&KeyHistory>,
         compact_revision: Revision,
-    ) -> History {
+    ) -> KeyHistory {
         let (oldest, before) = (state.compacted, before.unwrap_or(Revision(u64::MAX)));
         let changes = (oldest.0 + 1..=state.revision.0).rev();
         let changes = changes.flat_map(|revision| self.changes(Revision(revision)));
@@ -109,7 +109,7 @@ impl Model {
         let next = (length < items.len()).then(|| items[length - 1].mod_revision).or(pause);
         items.truncate(length);
         let stamps = items.iter().map(|it| self.stamp(it.mod_revision).clone()).collect();
-        History { items, stamps, next, compact_revision, oldest }
+        KeyHistory { items, stamps, next, compact_revision, oldest }
     }
 
     /// The page ends at `pause` at the latest, if that is beyond its start.

@@ -17,7 +17,7 @@ pub enum Focus {
     Store,
     /// Leases, locks and elections, with failovers right after their acknowledgements.
     Coordination,
-    /// Crashes, snapshots, and damaged or lost disks.
+    /// Crashes, snapshots, and corrupt or lost disks.
     Recovery,
     /// Nodes run the core's links over connections that stall and break.
     Links,

@@ -73,7 +73,7 @@ pub(super) fn values(random: &mut Random) -> ValueLimits {
     ValueLimits {
         inline_bytes_max: random.pick(&[0, 0, 3, default.inline_bytes_max]),
         cache_bytes: random.pick(&[0, 0, 1 << 10, default.cache_bytes]),
-        unsaved_bytes_max: random.pick(&[1 << 10, 8 << 10, default.unsaved_bytes_max]),
+        dirty_bytes_max: random.pick(&[1 << 10, 8 << 10, default.dirty_bytes_max]),
         block_bytes: random.pick(&[1, 40, default.block_bytes]),
         file_bytes: random.pick(&[50, 1 << 10, default.file_bytes]),
     }
@@ -101,7 +101,7 @@ pub(super) fn enlarge(limits: Limits, random: &mut Random) -> Limits {
         watch_window_bytes: random.pick(&[64 << 10, 1 << 20]),
         watch_work_max: random.pick(&[500, 16_384]),
         values: ValueLimits {
-            unsaved_bytes_max: limits.values.unsaved_bytes_max.max(128 << 10),
+            dirty_bytes_max: limits.values.dirty_bytes_max.max(128 << 10),
             file_bytes: limits.values.file_bytes.max(1 << 10),
             ..limits.values
         },

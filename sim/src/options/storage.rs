@@ -56,7 +56,7 @@ pub enum Resource {
 pub enum StorageEvent {
     /// An administrator purges the history.
     Purge,
-    /// A byte of a value file rots, or the whole file is lost.
+    /// A byte of a value file is corrupted, or the whole file is lost.
     Corruption,
     /// A backup reads all values, and reports a file that it cannot read.
     Backup,

@@ -239,8 +239,8 @@ impl<'a> Driver<'a> {
                 self.checker.on_sync(NODE, write.seq)?;
                 inputs.push(Input::Persisted(write.seq));
                 if let Some(Snapshot { meta, mut store }) = write.snapshot.map(|it| *it) {
-                    store.save_values(&mut self.values, u64::MAX).expect("the disk has space");
-                    let (last, files) = (meta.last.index, store.saved_values().clone());
+                    store.flush_values(&mut self.values, u64::MAX).expect("the disk has space");
+                    let (last, files) = (meta.last.index, store.value_files().clone());
                     inputs.push(Input::Values(ValueInput::Saved { last, files }));
                 }
             }

@@ -50,7 +50,7 @@ pub(super) enum Theme {
     /// Many connections that write their own HTTP/2 frames.
     Framing,
     /// A user's malformed messages.
-    Damage,
+    Corruption,
     /// A reader's few calls, which stay open.
     Listening,
 }
@@ -58,7 +58,7 @@ pub(super) enum Theme {
 impl Theme {
     /// The theme of the flood with this seed.
     pub(super) fn of(seed: u32) -> Self {
-        [Self::Mixed, Self::Framing, Self::Damage, Self::Listening][seed as usize % 4]
+        [Self::Mixed, Self::Framing, Self::Corruption, Self::Listening][seed as usize % 4]
     }
 }
 
@@ -140,7 +140,7 @@ impl Flood {
         // a stream.
         let (reader, writer) = (Caller::User("reader"), Caller::User("writer"));
         let caller = match random.below(10) {
-            _ if theme == Theme::Damage => writer,
+            _ if theme == Theme::Corruption => writer,
             _ if theme == Theme::Listening => reader,
             0..2 => random.pick(&[Caller::Anonymous, Caller::Forger, Caller::Guesser]),
             // The node reads frames before it knows the caller.
@@ -153,8 +153,8 @@ impl Flood {
         let (mut values, messages) = loop {
             let mut values =
                 Values::new(&mut random, data, matches!(caller, Caller::User("writer")));
-            values.is_damaged =
-                theme == Theme::Damage || (theme == Theme::Mixed && random.chance(10));
+            values.is_corrupt =
+                theme == Theme::Corruption || (theme == Theme::Mixed && random.chance(10));
             let messages = encode(method, &mut values);
             if !messages.is_empty() {
                 break (values, messages);
@@ -172,7 +172,7 @@ impl Flood {
         let (streams, burst) = match &transport {
             _ if is_listening => (1, burst.min(16)),
             // Thousands of uploads at once would only be refused.
-            Transport::Http2(_) if theme == Theme::Damage => (1, 1),
+            Transport::Http2(_) if theme == Theme::Corruption => (1, 1),
             Transport::Http2(head) => (streams, if head.is_streaming { burst } else { 1 }),
             Transport::Frames(..) => (random.pick(&[1, 1, streams]), 1),
             _ => (1, burst),
@@ -194,7 +194,7 @@ impl Flood {
             _ => Reading::Freezes,
         };
         let nodes = random.pick(&[&(0..1), &(0..1), &(1..2), &(0..3)]).clone();
-        let name = format!("{}{method}", if values.is_damaged { "damaged " } else { "" });
+        let name = format!("{}{method}", if values.is_corrupt { "corrupt " } else { "" });
         let payload = Payload::new(&messages);
         Self {
             name,

@@ -35,7 +35,7 @@ struct Sample {
     is_quiet: bool,
     unaccounted_mib: i64,
     unaccounted_peak_mib: i64,
-    /// How often the backstop has begun to refuse work.
+    /// How often load shedding has begun to refuse work.
     refusals: i64,
 }
 
@@ -140,14 +140,14 @@ impl Sample {
             store_mib: value("store_bytes")? >> 20,
             unaccounted_mib: value("memory_unaccounted_bytes")? >> 20,
             unaccounted_peak_mib: value("memory_unaccounted_peak_bytes")? >> 20,
-            refusals: value("memory_backstop_steps_total{step=\"refuse_work\"}").unwrap_or(0),
+            refusals: value("load_shedding_steps_total{step=\"refuse_work\"}").unwrap_or(0),
         })
     }
 }
 
 impl fmt::Display for HeapReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let backstop = if self.has_refused { ", backstop" } else { "" };
-        write!(f, "held {} MiB, {} unaccounted{backstop}", self.held_mib, self.unaccounted_mib)
+        let shedding = if self.has_refused { ", load shed" } else { "" };
+        write!(f, "held {} MiB, {} unaccounted{shedding}", self.held_mib, self.unaccounted_mib)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::flood::Theme;
 use super::values::Values;
-use super::{damage, data, frames, protobuf, routes};
+use super::{corruption, data, frames, protobuf, routes};
 use crate::random::Random;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, MethodDescriptor};
@@ -92,14 +92,17 @@ impl Methods {
             let suitable = self.selected.iter().filter(|at| self.all[**at].0.suits(theme));
             suitable.flat_map(|at| vec![*at; self.all[*at].0.weight()]).collect()
         };
-        let themed = random.pick(&[(Theme::Framing, 2), (Theme::Damage, 6), (Theme::Listening, 5)]);
+        let themed =
+            random.pick(&[(Theme::Framing, 2), (Theme::Corruption, 6), (Theme::Listening, 5)]);
         let is_themed = random.chance(50) && !weighted(themed.0).is_empty();
         let (theme, count) =
             if is_themed { themed } else { (Theme::Mixed, random.pick(&[1, 2, 2])) };
         let choices = weighted(theme);
         let mut wanted: Vec<_> = (0..count).map(|_| random.pick(&choices)).collect();
         wanted.extend(match theme {
-            Theme::Mixed | Theme::Damage => random.chance(60).then(|| random.pick(&self.selected)),
+            Theme::Mixed | Theme::Corruption => {
+                random.chance(60).then(|| random.pick(&self.selected))
+            }
             // Watches cost most when everything changes at once.
             Theme::Listening => self.all.iter().position(|(it, _)| matches!(it, Method::DeleteAll)),
             Theme::Framing => None,
@@ -120,7 +123,7 @@ impl Method {
             Theme::Mixed => true,
             Theme::Framing => matches!(self, Self::Grpc { .. }),
             // A renewal has a single number, and would crowd out the richer messages.
-            Theme::Damage => !self.mentions(&["keepalive", "http"]),
+            Theme::Corruption => !self.mentions(&["keepalive", "http"]),
             Theme::Listening => self.mentions(&["watch", "observe"]),
         }
     }
@@ -156,12 +159,12 @@ impl Method {
     /// Encodes one message or request body. Returns `None` if there is none with these values.
     pub(super) fn encode(&self, values: &mut Values) -> Option<Vec<u8>> {
         values.begin_request();
-        let (random, is_damaged) = (&mut values.random("damage"), values.is_damaged);
+        let (random, is_corrupt) = (&mut values.random("corruption"), values.is_corrupt);
         Some(match self {
             Self::Grpc { descriptor, .. } => {
                 let message = protobuf::message(&descriptor.input(), values).encode_to_vec();
-                if is_damaged {
-                    damage::grpc(&descriptor.input(), message, random)
+                if is_corrupt {
+                    corruption::grpc(&descriptor.input(), message, random)
                 } else {
                     protobuf::framed(&message)
                 }
@@ -169,13 +172,13 @@ impl Method {
             Self::Gateway { descriptor, .. } => {
                 let message =
                     serde_json::to_vec(&protobuf::message(&descriptor.input(), values)).ok()?;
-                if is_damaged { damage::json(message, random) } else { message }
+                if is_corrupt { corruption::json(message, random) } else { message }
             }
             Self::Http { route } => routes::body(route, values),
             Self::Frame { path, is_json } => {
                 let message = frames::encode(&frames::frame(path, values)?, *is_json);
-                let damage = if *is_json { damage::json } else { damage::bytes };
-                let message = if is_damaged { damage(message, random) } else { message };
+                let corruption = if *is_json { corruption::json } else { corruption::bytes };
+                let message = if is_corrupt { corruption(message, random) } else { message };
                 let bytes_max =
                     if random.chance(15) { random.pick(&[1, 125, 5_000]) } else { usize::MAX };
                 frames::fragments(&message, *is_json, bytes_max)

@@ -28,8 +28,8 @@ pub(super) struct Values {
     is_mixed: bool,
     /// Whether choices are the same at every depth, so that nesting goes on to the limit.
     is_recursive: bool,
-    /// Whether messages are [damaged](super::damage).
-    pub(super) is_damaged: bool,
+    /// Whether messages are [corrupt](super::corruption).
+    pub(super) is_corrupt: bool,
     requests: u64,
     keys: usize,
     /// How many lists enclose the current field.
@@ -49,7 +49,7 @@ impl Values {
             may_write,
             is_mixed: random.chance(15),
             is_recursive: random.chance(10),
-            is_damaged: false,
+            is_corrupt: false,
             requests: 0,
             keys: 0,
             depth: 0,

@@ -67,14 +67,14 @@ fn members_that_etcd_has_restored_are_converted_into_one_cluster() {
 
 #[test]
 fn etcd_that_may_have_more_than_its_database_is_refused_untouched() {
-    for (name, is_damaged, reason) in [
+    for (name, is_corrupt, reason) in [
         ("behind", false, "only up to entry"),
         ("grown", false, "other members"),
-        ("stopped", true, "damaged"),
+        ("stopped", true, "corrupt_value"),
     ] {
         let members = Members::prepare(1);
         let member = unpack(&members, name, 1);
-        if is_damaged {
+        if is_corrupt {
             flip_a_bit(&member.join(ETCDS_LOG));
         }
         let before = contents(&members.cluster.data_dir(1));

@@ -8,10 +8,10 @@ use raft_kv_core::raft::{
 use raft_kv_core::replica::{Effects, Envelope, PeerBody};
 use raft_kv_core::request::Reply;
 use raft_kv_core::store::Store;
-use raft_kv_core::store::command::{Command, Condition, Write as StoreWrite};
+use raft_kv_core::store::command::{Command, Condition, Write};
 use raft_kv_core::store::txn::{OpResult, Receipt, ReplicaCount, TxnResult};
 use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::Write;
+use raft_kv_core::wal::DiskWrite;
 use raft_kv_sim::Sometimes;
 use raft_kv_sim::checker::{Check, Checker, Property, View};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ pub(crate) fn voters(ids: &[u64]) -> Configuration {
 }
 
 pub(crate) fn set(key: &'static str, value: &'static str) -> Payload {
-    let write = StoreWrite::set(key.into(), value.into(), Condition::Any);
+    let write = Write::set(key.into(), value.into(), Condition::Any);
     Payload::Command(Command::new(None, write).encode())
 }
 
@@ -198,7 +198,7 @@ impl Fixture {
         self.writes += 1;
         let seq = WriteSeq(self.writes);
         let hard_state = Some(HardState { term: Term(term), vote: Some(NodeId(vote)) });
-        let write = Write { seq, hard_state, first: Index(1), entries, ..Write::default() };
+        let write = DiskWrite { seq, hard_state, first: Index(1), entries, ..DiskWrite::default() };
         let effects = Effects { write: Some(write), ..Effects::default() };
         let node = self.nodes[&id].clone();
         let leads = node.leads && node.term == term;
@@ -226,7 +226,7 @@ impl Fixture {
     /// Makes node `id` submit a disk write that is never synced.
     pub(crate) fn submit_write(&mut self, id: u64) -> Check {
         self.writes += 1;
-        let write = Write { seq: WriteSeq(self.writes), ..Write::default() };
+        let write = DiskWrite { seq: WriteSeq(self.writes), ..DiskWrite::default() };
         let effects = Effects { write: Some(write), ..Effects::default() };
         self.step(self.nodes[&id].clone(), &effects)
     }

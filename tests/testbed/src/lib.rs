@@ -13,7 +13,7 @@ use raft_kv_core::replica::{Envelope, Fetch, Fetched, Input, Replica};
 use raft_kv_core::request::Request;
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::Instant;
-use raft_kv_core::wal::{LogRange, Snapshot, Write, snapshot};
+use raft_kv_core::wal::{DiskWrite, LogRange, Snapshot, snapshot};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A node's disk. The default is an empty one, and `()` is one that keeps nothing.
@@ -22,7 +22,7 @@ pub trait Storage: Default {
     fn open(&mut self, _config: &Config) {}
 
     /// Makes a write durable.
-    fn write(&mut self, _write: Write) {}
+    fn write(&mut self, _write: DiskWrite) {}
 
     /// What a node would recover.
     fn read(&self) -> (Durable, Option<Snapshot>) {
@@ -61,7 +61,7 @@ pub struct Node<S> {
     /// What survives a crash.
     pub storage: S,
     /// Writes that are not yet durable, oldest first.
-    pub unsynced: VecDeque<Write>,
+    pub unsynced: VecDeque<DiskWrite>,
     /// The encoded snapshots that followers are receiving.
     pub spools: BTreeMap<EntryId, Vec<u8>>,
 }

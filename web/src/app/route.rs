@@ -25,7 +25,7 @@ impl TabId {
 
 /// Splits a fragment into its tab and the path within that tab. Returns `None` if it names no tab.
 pub(super) fn parse(fragment: &str) -> Option<(TabId, &str)> {
-    // Links to a session had no tab name before the page had tabs.
+    // Links to a recipe had no tab name before the page had tabs.
     if fragment.starts_with("v1.") {
         return Some((TabId::Sandbox, fragment));
     }

@@ -4,8 +4,8 @@
 use super::connection::{Connection, Event, LoginState, NO_RESPONSE, Pool};
 use super::model::clients::Clients;
 use super::model::format;
-use super::model::history::History;
 use super::model::logs::LogSampler;
+use super::model::node_history::NodeHistories;
 use super::seed::Seed;
 use super::traffic::Traffic;
 use crate::browser::dom;
@@ -36,7 +36,7 @@ pub(super) struct Feed {
     /// The nodes' statuses and diagnostics.
     pub(super) observer: Observer,
     /// The nodes' histories.
-    pub(super) history: History,
+    pub(super) history: NodeHistories,
     /// The nodes' clients. They are polled only while this is set.
     pub(super) clients: Option<Clients>,
     /// The ends of the nodes' logs.
@@ -102,7 +102,7 @@ impl Feed {
         let mut feed = Self {
             pool: Pool::new(seed),
             observer: Observer::default(),
-            history: History::default(),
+            history: NodeHistories::default(),
             clients: None,
             logs: LogSampler::default(),
             traffic: Traffic::default(),
@@ -326,7 +326,7 @@ impl Feed {
 }
 
 impl Endpoint {
-    fn poll(&mut self, history: &History) {
+    fn poll(&mut self, history: &NodeHistories) {
         self.poll = Poll::SentAt(wall_time());
         self.queries.send(&Frame::GetDiagnostics);
         self.queries.send(&Frame::GetHistory { since: history.cursor(self.node) });

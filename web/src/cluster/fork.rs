@@ -1,11 +1,11 @@
-//! Builds a Sandbox session that resembles a real cluster: the same members, leader, term and
+//! Builds a Sandbox recipe that resembles a real cluster: the same members, leader, term and
 //! faults, as far as the simulator's commands can produce them.
 
 use super::model::format;
 use crate::simulation::link::Link;
+use crate::simulation::recipe::{Cluster, Recipe};
 use crate::simulation::role::Role;
 use crate::simulation::run::Run;
-use crate::simulation::session::{Cluster, Session};
 use crate::view::layout::NODES_MAX;
 use crate::view::query;
 use raft_kv_core::health::{ClusterState, Fault, Member};
@@ -27,7 +27,7 @@ const STAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A simulation that starts in a cluster's state.
 #[derive(Clone, Debug)]
 pub struct Fork {
-    /// The session, at the end of its setup.
+    /// The recipe, at the end of its setup.
     pub link: Link,
     /// What was copied and what was not, for the user.
     pub summary: String,
@@ -47,7 +47,7 @@ impl Fork {
         let writer = state.leader.unwrap_or(state.reference.node);
         let &(leader, _) = voters.iter().find(|(_, it)| it.id == writer).or(voters.first())?;
 
-        let mut run = Run::new(Session::new(1, Cluster::Playground(voters.len() as u64)));
+        let mut run = Run::new(Recipe::new(1, Cluster::Playground(voters.len() as u64)));
         let term = elect(&mut run, leader, state.reference.term.0);
         learners.iter().for_each(|(learner, _)| add_learner(&mut run, leader, *learner));
         write_log(&mut run, leader, &nodes, state.reference.last_index.0);

@@ -1,13 +1,13 @@
 //! Reads the files that record a cluster: bundles and traces. Both are untrusted.
 
 use super::model::format;
-use super::model::history::{History, TIME_MAX_US};
+use super::model::node_history::{NodeHistories, TIME_MAX_US};
 use raft_kv_core::health::{Failure, NODES_MAX, Observer, REPORT_TIMEOUT};
 use raft_kv_core::id::{NodeId, Term};
 use raft_kv_core::raft::Event;
 use raft_kv_core::telemetry::StatusReport;
 use raft_kv_core::telemetry::bundle::{BUNDLE_FORMAT, Bundle};
-use raft_kv_core::telemetry::history::{HistoryEvent, NodeHistory, Record};
+use raft_kv_core::telemetry::node_history::{NodeEvent, NodeHistory, Record};
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_sim::trace::{read_report, read_run};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub struct Recording {
     /// The nodes' statuses at the end.
     pub observer: Observer,
     /// The nodes' events and samples.
-    pub history: History,
+    pub history: NodeHistories,
     /// When the recording ends.
     pub end: Instant,
     /// Whether the file is a trace, which has neither samples nor wall-clock times.
@@ -154,7 +154,7 @@ impl TraceReader {
             node.silence += elapsed.min(REPORT_TIMEOUT / 2);
             if node.silence >= REPORT_TIMEOUT {
                 node.leadership = None;
-                node.record(node.reported_at, HistoryEvent::PeerLost { node: node.id });
+                node.record(node.reported_at, NodeEvent::PeerLost { node: node.id });
             }
         }
     }
@@ -174,10 +174,10 @@ impl TracedNode {
     fn add_report(&mut self, at: Instant, report: &StatusReport) {
         self.reported_at = at;
         if std::mem::take(&mut self.silence) >= REPORT_TIMEOUT {
-            self.record(at, HistoryEvent::PeerBack { node: self.id });
+            self.record(at, NodeEvent::PeerBack { node: self.id });
         }
         for event in report.events.iter().filter(|it| !matches!(it, Event::Committed { .. })) {
-            self.record(at, HistoryEvent::Raft(event.clone()));
+            self.record(at, NodeEvent::Raft(event.clone()));
         }
         // The status reveals an election that happened while the recorder was not connected.
         let leadership = report.status.leader.map(|leader| (leader, report.status.term));
@@ -185,16 +185,16 @@ impl TracedNode {
             && !report.events.iter().any(names_leader)
             && let Some((leader, term)) = leadership
         {
-            self.record(at, HistoryEvent::Raft(Event::LeaderKnown { leader, term, behind: 0 }));
+            self.record(at, NodeEvent::Raft(Event::LeaderKnown { leader, term, behind: 0 }));
         }
     }
 
     /// Appends an event, or counts it as a repeat if the leader has not changed in between.
-    fn record(&mut self, at: Instant, event: HistoryEvent) {
+    fn record(&mut self, at: Instant, event: NodeEvent) {
         let (id, at) = (self.records.len() as u64, UnixTime(at.0));
         let recent = self.records.iter_mut().rev().take(REPEAT_WINDOW);
         let earlier = recent
-            .take_while(|it| matches!(&it.event, HistoryEvent::Raft(it) if !names_leader(it)))
+            .take_while(|it| matches!(&it.event, NodeEvent::Raft(it) if !names_leader(it)))
             .find(|record| record.event == event);
         match earlier {
             Some(record) => (record.last_at, record.count) = (at, record.count + 1),

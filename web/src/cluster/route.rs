@@ -1,6 +1,6 @@
 //! The part of an address after `#cluster/`.
 
-use super::model::history::TIME_MAX_US;
+use super::model::node_history::TIME_MAX_US;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::time::Instant;
 

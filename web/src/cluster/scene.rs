@@ -12,7 +12,7 @@ use crate::view::scene::{Machine, Membership, Message, Node, Scene};
 use raft_kv_core::health::ClusterState;
 use raft_kv_core::id::{Index, NodeId, Term};
 use raft_kv_core::raft::{DiskHealth, Event};
-use raft_kv_core::telemetry::history::HistoryEvent;
+use raft_kv_core::telemetry::node_history::NodeEvent;
 
 /// The cluster as it is now.
 pub fn present(state: Option<&ClusterState>, flights: &[Flight], options: &ViewOptions) -> Scene {
@@ -46,7 +46,7 @@ pub fn past(replay: &Replay, options: &ViewOptions) -> Scene {
 
 /// The message that `event` sends to a node.
 fn message_to(to: NodeId, event: &ClusterEvent) -> Option<Flight> {
-    let HistoryEvent::Raft(raft) = &event.event else { return None };
+    let NodeEvent::Raft(raft) = &event.event else { return None };
     let (kind, reply, term) = match *raft {
         Event::PreVoteStarted { election_term } => (MessageKind::PreVote, None, election_term),
         Event::ElectionStarted { term } => (MessageKind::Vote, None, term),

@@ -2,7 +2,7 @@
 
 use super::feed::{self, Feed};
 use super::model::format::{self, Clock, LocalDate};
-use super::model::history::History;
+use super::model::node_history::NodeHistories;
 use super::recording::Recording;
 use raft_kv_core::health::{ClusterState, Health, Level};
 use raft_kv_core::time::{Instant, UnixTime};
@@ -33,7 +33,7 @@ impl Source {
     }
 
     /// The nodes' histories.
-    pub(super) fn history(&self) -> &History {
+    pub(super) fn history(&self) -> &NodeHistories {
         let (Self::Live(Feed { history, .. }) | Self::File(Recording { history, .. })) = self;
         history
     }

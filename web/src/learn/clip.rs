@@ -22,8 +22,8 @@ impl Clip {
     /// Runs the step at `index`, after the steps that it continues.
     pub fn record(lesson: &Lesson, index: usize) -> Self {
         let step = &lesson.steps[index];
-        let mut start = match &step.session {
-            Some(session) => Run::new(session.clone()),
+        let mut start = match &step.recipe {
+            Some(recipe) => Run::new(recipe.clone()),
             None => Self::record(lesson, step.parent).end,
         };
         let baseline = Baseline::of(&start);
@@ -41,7 +41,7 @@ impl Clip {
     /// The first moment, with the script's commands scheduled. Advancing it replays the clip.
     pub fn replay(&self) -> Run {
         let mut run = self.start.clone();
-        run.schedule(&self.end.session().commands[self.start.session().commands.len()..]);
+        run.schedule(&self.end.recipe().commands[self.start.recipe().commands.len()..]);
         run
     }
 }

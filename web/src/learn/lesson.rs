@@ -1,9 +1,9 @@
 //! The contents of a lesson file.
 
+use crate::simulation::recipe::Recipe;
 use crate::simulation::script::Instruction;
 use crate::simulation::script::condition::Condition;
 use crate::simulation::script::messages::MessageFilter;
-use crate::simulation::session::Session;
 use raft_kv_core::id::NodeId;
 
 /// A sequence of steps on one topic.
@@ -31,9 +31,9 @@ impl Lesson {
         texts.any(|text| text.contains("nextIndex") || text.contains("matchIndex"))
     }
 
-    /// Whether this build can run all of its sessions. The page's build always can.
+    /// Whether this build can run all of its recipes. The page's build always can.
     pub fn is_supported(&self) -> bool {
-        self.steps.iter().filter_map(|step| step.session.as_ref()).all(Session::is_supported)
+        self.steps.iter().filter_map(|step| step.recipe.as_ref()).all(Recipe::is_supported)
     }
 }
 
@@ -44,9 +44,9 @@ pub struct Step {
     pub text: &'static str,
     /// A tag before the text, such as "(a)".
     pub label: Option<&'static str>,
-    /// The new session that the step starts. The first step always has one.
-    pub session: Option<Session>,
-    /// The index of the earlier step that this one continues, unless it starts a session.
+    /// The new recipe that the step starts. The first step always has one.
+    pub recipe: Option<Recipe>,
+    /// The index of the earlier step that this one continues, unless it starts a recipe.
     pub parent: usize,
     /// The panels beside the stage.
     pub panels: Vec<Panel>,

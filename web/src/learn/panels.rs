@@ -27,7 +27,7 @@ pub fn render(panel: Panel, run: &Run) -> Option<VNode> {
 
 /// Labels a run that has an injected bug or a failed check, to set it apart from correct Raft.
 pub fn notices(run: &Run) -> Vec<VNode> {
-    let bug = run.session().bug.map(|bug| ("bug", format!("Injected bug: {}", bug.title)));
+    let bug = run.recipe().bug.map(|bug| ("bug", format!("Injected bug: {}", bug.title)));
     let violation = checks::finding(run.sim());
     let violation = violation.map(|it| ("violation", it.title.trim_end_matches('.').to_owned()));
     bug.into_iter()

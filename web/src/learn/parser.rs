@@ -3,7 +3,7 @@
 use super::lesson::{Choice, Lesson, Panel, Step, Task};
 use crate::simulation::script::condition::{Condition, parse_nodes};
 use crate::simulation::script::messages::MessageFilter;
-use crate::simulation::script::{self, parse_session};
+use crate::simulation::script::{self, parse_recipe};
 use raft_kv_core::id::NodeId;
 
 /// Parses the file of the lesson `name`.
@@ -13,8 +13,8 @@ use raft_kv_core::id::NodeId;
 pub fn parse(name: &'static str, source: &'static str) -> Result<Lesson, String> {
     let mut lesson = Lesson { name, ..Lesson::default() };
     script::parse_lines(source, &mut |key, value| parse_line(&mut lesson, key, value))?;
-    if lesson.steps.first().is_none_or(|step| step.session.is_none()) {
-        return Err("the first step needs a `session` line".to_owned());
+    if lesson.steps.first().is_none_or(|step| step.recipe.is_none()) {
+        return Err("the first step needs a `recipe` line".to_owned());
     }
     Ok(lesson)
 }
@@ -42,7 +42,7 @@ fn parse_line(lesson: &mut Lesson, key: &str, value: &'static str) -> Option<()>
 
 fn parse_step_line(step: &mut Step, key: &str, value: &'static str) -> Option<()> {
     match key {
-        "session" => step.session = Some(parse_session(value)?),
+        "recipe" => step.recipe = Some(parse_recipe(value)?),
         "label" => step.label = Some(value),
         "panels" if value == "none" => step.panels.clear(),
         "panels" => step.panels = value.split(' ').map(Panel::parse).collect::<Option<_>>()?,
@@ -76,7 +76,7 @@ mod tests {
     fn errors_name_the_malformed_line() {
         for line in [
             "hello",
-            "session: seed=x",
+            "recipe: seed=x",
             "panels: moon",
             "do: wait 1, jump",
             "do: drop ack from me",
@@ -87,12 +87,12 @@ mod tests {
             let error = parse("test", format!("step: A\n\n{line}").leak()).unwrap_err();
             assert_eq!(error, format!("cannot parse line 3: {line}"));
         }
-        assert!(parse("test", "step: A").unwrap_err().contains("session"));
+        assert!(parse("test", "step: A").unwrap_err().contains("recipe"));
     }
 
     #[test]
     fn steps_inherit_panels_and_can_continue_a_labelled_step() {
-        let source = "step: A\nsession: seed=1\nlabel: (a)\npanels: logs\n\
+        let source = "step: A\nrecipe: seed=1\nlabel: (a)\npanels: logs\n\
                       step: B\nstep: C\nfrom: (a)\npanels: none\nstep: D";
         let steps = parse("test", source).unwrap().steps;
         let shape: Vec<_> = steps.iter().map(|step| (step.parent, step.panels.len())).collect();

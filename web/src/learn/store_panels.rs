@@ -4,7 +4,7 @@ use crate::render::vnode::VNode;
 use raft_kv_core::request::Reply;
 use raft_kv_core::store::command::Read;
 use raft_kv_core::store::range::Item;
-use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_sim::display::Abbreviated;
 use raft_kv_sim::lock_client::{LOCK_NAME, LockClient, LockClientId, LockOperation, PROTECTED_KEY};
 use raft_kv_sim::{Node, Sim};
@@ -152,7 +152,7 @@ fn get(sim: &Sim, key: &str) -> Option<Item> {
 }
 
 fn read(sim: &Sim, read: &Read) -> Option<Reply> {
-    newest_store(sim)?.read(read, &sim.options().limits, &mut Budget::new(usize::MAX)).ok()
+    newest_store(sim)?.read(read, &sim.options().limits, &mut WorkBudget::new(usize::MAX)).ok()
 }
 
 #[cfg(test)]

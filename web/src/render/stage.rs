@@ -69,9 +69,9 @@ pub fn svg_string(scene: &Scene) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::simulation::recipe::Recipe;
     use crate::simulation::run::Run;
     use crate::simulation::selection::Selection;
-    use crate::simulation::session::Session;
     use crate::view::builder;
     use crate::view::options::ViewOptions;
     use raft_kv_core::id::NodeId;
@@ -113,8 +113,8 @@ mod tests {
     #[test]
     fn incremental_drawing_equals_drawing_from_scratch() {
         for seed in 0..12 {
-            let session = Session::from_link(&format!("v1.seed={seed}.run=swarm")).unwrap();
-            let (mut run, mut unchanged) = (Run::new(session), 0);
+            let recipe = Recipe::from_link(&format!("v1.seed={seed}.run=swarm")).unwrap();
+            let (mut run, mut unchanged) = (Run::new(recipe), 0);
             let mut previous = frame(&run, 0);
             for number in 1..200 {
                 run.seek(run.steps() + [1, 37][number as usize % 2]);

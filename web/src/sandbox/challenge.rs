@@ -7,10 +7,10 @@ pub(super) mod panel;
 
 pub use attempt::{Attempt, Verdict};
 
+use crate::simulation::recipe::Recipe;
 use crate::simulation::run::Run;
 use crate::simulation::script::condition::Condition;
 use crate::simulation::script::{self, Instruction};
-use crate::simulation::session::Session;
 use raft_kv_sim::Command;
 use std::sync::LazyLock;
 
@@ -50,8 +50,8 @@ pub struct Challenge {
     pub summary: &'static str,
     /// Describes the situation at the start. `**` encloses bold text.
     pub text: &'static str,
-    session: Session,
-    /// Whether each reader gets a seed of their own, instead of the session's.
+    recipe: Recipe,
+    /// Whether each reader gets a seed of their own, instead of the recipe's.
     pub takes_any_seed: bool,
     setup: Vec<Instruction>,
     /// The kinds of commands that the reader may issue.
@@ -110,11 +110,11 @@ impl Challenge {
 
     /// The run after the setup.
     pub fn start(&self) -> Run {
-        self.start_with(self.session.seed).expect("a test or `file::open` has played the setup")
+        self.start_with(self.recipe.seed).expect("a test or `file::open` has played the setup")
     }
 
     fn start_with(&self, seed: u64) -> Result<Run, String> {
-        let mut run = Run::new(Session { seed, ..self.session.clone() });
+        let mut run = Run::new(Recipe { seed, ..self.recipe.clone() });
         play(&self.setup, &mut run)?;
         run.finish_instant();
         run.mark_setup();
@@ -127,7 +127,7 @@ impl Challenge {
         let control = match command {
             Command::Crash(_) | Command::RestartAll => Control::Crashes,
             // Any other node would be a new one.
-            Command::Restart(node) if self.session.is_initial_member(*node) => Control::Crashes,
+            Command::Restart(node) if self.recipe.is_initial_member(*node) => Control::Crashes,
             Command::FireTimer(_) => Control::Timeouts,
             Cut { .. } | Heal { .. } | HealAll | Split(_) | Rejoin(_) => Control::Links,
             Command::Message { .. } => Control::Messages,
@@ -162,7 +162,7 @@ fn parse_line(challenge: &mut Challenge, key: &str, value: &'static str) -> Opti
         "title" => challenge.title = value,
         "summary" => challenge.summary = value,
         "text" => challenge.text = value,
-        "session" => challenge.session = script::parse_session(value)?,
+        "recipe" => challenge.recipe = script::parse_recipe(value)?,
         "seed" if value == "any" => challenge.takes_any_seed = true,
         "setup" => challenge.setup.extend(script::parse(value)?),
         "allow" => {

@@ -6,9 +6,9 @@ use crate::browser::patch::Region;
 use crate::render::checks;
 use crate::render::vnode::VNode;
 use crate::simulation::event::PauseWhen;
+use crate::simulation::recipe::{Cluster, Recipe, Timing};
 use crate::simulation::run::Run;
 use crate::simulation::search::{self, Task};
-use crate::simulation::session::{Cluster, Session, Timing};
 use crate::view::builder;
 use crate::view::scene::Scene;
 use raft_kv_core::config::Extensions;
@@ -53,7 +53,7 @@ impl Lab {
         let fingerprint = format!("{:016x}", run.sim().trace_hash());
         dom::set_text(&dom::find(&self.root, "#fingerprint")?, &fingerprint);
         self.faults.show(menu::buttons(&scene.cluster_menu))?;
-        self.bugs.show(checks::what_ifs(run.session().bug))?;
+        self.bugs.show(checks::what_ifs(run.recipe().bug))?;
         self.checks.show(checks::list(&builder::checks::checks(run)))
     }
 
@@ -61,7 +61,7 @@ impl Lab {
     pub(super) fn show_setup(&self, run: &Run) -> Result {
         let options = run.sim().options();
         dom::set_value(&dom::find(&self.root, "#nodes")?, &options.nodes.to_string())?;
-        let Timing { timeout_min, timeout_max, heartbeat, latency } = run.session().timing;
+        let Timing { timeout_min, timeout_max, heartbeat, latency } = run.recipe().timing;
         for (field, ms) in TIMING_FIELDS.iter().zip([timeout_min, timeout_max, heartbeat, latency])
         {
             dom::set_value(&dom::find(&self.root, field)?, &ms.to_string())?;
@@ -85,19 +85,19 @@ impl Lab {
         Timing::parse(&TIMING_FIELDS.map(|field| self.field(field)).join("-"))
     }
 
-    /// A new session of the size in the form, with the `current` run's protocol, timing and bug.
-    pub(super) fn session(&self, seed: u64, current: &Run) -> Session {
+    /// A new recipe of the size in the form, with the `current` run's protocol, timing and bug.
+    pub(super) fn recipe(&self, seed: u64, current: &Run) -> Recipe {
         let nodes = self.nodes();
         let is_swarm =
-            current.session().cluster == Cluster::Swarm && current.sim().options().nodes == nodes;
+            current.recipe().cluster == Cluster::Swarm && current.sim().options().nodes == nodes;
         let cluster = if is_swarm { Cluster::Swarm } else { Cluster::Playground(nodes) };
-        let &Session { extensions, timing, bug, .. } = current.session();
-        Session { extensions, timing, bug, ..Session::new(seed, cluster) }
+        let &Recipe { extensions, timing, bug, .. } = current.recipe();
+        Recipe { extensions, timing, bug, ..Recipe::new(seed, cluster) }
     }
 
     pub(super) fn search_task(&self, current: &Run) -> Option<Task> {
         let target = search::target(&self.field("#search-target"))?;
-        Some(Task { target, nodes: self.nodes(), seed: random_seed(), bug: current.session().bug })
+        Some(Task { target, nodes: self.nodes(), seed: random_seed(), bug: current.recipe().bug })
     }
 
     pub(super) fn show_search_status(&self, status: &str, is_searching: bool) -> Result {

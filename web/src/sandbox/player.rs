@@ -1,4 +1,4 @@
-//! The Sandbox's model: the branches of one session, their playback, the selection, and any
+//! The Sandbox's model: the branches of one recipe, their playback, the selection, and any
 //! challenge.
 
 use super::challenge::{Attempt, Challenge, Control, Verdict};
@@ -6,9 +6,9 @@ use crate::simulation::branches::{BRANCHES_MAX, Branches};
 use crate::simulation::event::{EventKind, PauseWhen};
 use crate::simulation::link::{Link, STEPS_MAX};
 use crate::simulation::playback::{Playback, Speed};
+use crate::simulation::recipe::Recipe;
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
-use crate::simulation::session::Session;
 use raft_kv_core::id::NodeId;
 use raft_kv_sim::Command;
 use std::time::Duration;
@@ -37,9 +37,9 @@ pub(super) struct Player {
 }
 
 impl Player {
-    /// The default session, paused at its start.
+    /// The default recipe, paused at its start.
     pub(super) fn new() -> Self {
-        let branches = Branches::new(Session::default());
+        let branches = Branches::new(Recipe::default());
         let playback = Playback::new(Speed::for_run(branches.run()));
         Self { branches, playback, selection: None, pause_when: None, attempt: None }
     }
@@ -55,7 +55,7 @@ impl Player {
         self.branches = branches;
         self.selection = link.selection;
         self.attempt = link.extra(CHALLENGE).and_then(Challenge::named).map(|challenge| {
-            let mut attempt = Attempt::with_seed(challenge, link.session.seed);
+            let mut attempt = Attempt::with_seed(challenge, link.recipe.seed);
             attempt.show_hints(link.extra(HINTS).and_then(|it| it.parse().ok()).unwrap_or(0));
             attempt
         });
@@ -76,7 +76,7 @@ impl Player {
         self.with_challenge(link)
     }
 
-    /// A link to the start of the session.
+    /// A link to the start of the recipe.
     pub(super) fn link_to_start(&self) -> Link {
         self.with_challenge(Link::to_start(&self.branches))
     }
@@ -227,12 +227,12 @@ pub(super) fn with_attempt(link: Link, attempt: &Attempt) -> Link {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simulation::session::parse_command;
+    use crate::simulation::recipe::parse_command;
 
     fn figure_8() -> Player {
         let attempt = Attempt::new(Challenge::named("figure-8").unwrap());
         let mut player = Player::new();
-        player.open(&with_attempt(Link::new(attempt.start().session().clone()), &attempt));
+        player.open(&with_attempt(Link::new(attempt.start().recipe().clone()), &attempt));
         player
     }
 

@@ -17,9 +17,9 @@ use crate::simulation::branches::Branch;
 use crate::simulation::demos::Demo;
 use crate::simulation::link::Link;
 use crate::simulation::playback::Speed;
+use crate::simulation::recipe::{Cluster, Recipe, Timing};
 use crate::simulation::search::Progress;
 use crate::simulation::selection::Selection;
-use crate::simulation::session::{Cluster, Session, Timing};
 use crate::simulation::{bugs, trace};
 use crate::view::builder::message::tooltip;
 use crate::view::input::{self, Input};
@@ -145,7 +145,7 @@ impl Tab for SandboxTab {
             "new-seed" => self.start_seed(lab::random_seed())?,
             "protocol" => self.set_protocol(argument)?,
             "challenge" => self.start_challenge(argument)?,
-            "leave-challenge" => self.navigate(&Link::new(Session::default()))?,
+            "leave-challenge" => self.navigate(&Link::new(Recipe::default()))?,
             "hint" => {
                 player.attempt.iter_mut().for_each(|attempt| attempt.show_hints(1));
                 self.update_address();
@@ -203,8 +203,7 @@ impl Tab for SandboxTab {
         self.player.pause();
         self.draw(Cause::Input)?;
         let link = self.link_to_moment();
-        let problem = if link.moment.is_none()
-            || Session::from_link(&link.session.to_link()).is_err()
+        let problem = if link.moment.is_none() || Recipe::from_link(&link.recipe.to_link()).is_err()
         {
             "This run is too long for a link. The Lab can save it as a picture or a trace."
         } else if !self.set_address(&link) {
@@ -320,7 +319,7 @@ impl SandboxTab {
         self.player.link_to_moment().with_extra("panel", &self.screen.panel())
     }
 
-    /// Keeps the session and its branches in the address, so that a reload loses no command.
+    /// Keeps the recipe and its branches in the address, so that a reload loses no command.
     fn update_address(&mut self) {
         let is_solved = matches!(self.player.verdict(), Some(Verdict::Solved(_)));
         let link = if is_solved { self.link_to_moment() } else { self.player.link_to_start() };
@@ -507,7 +506,7 @@ impl SandboxTab {
 }
 
 fn link_to_setup(attempt: &Attempt) -> Link {
-    with_attempt(Link::new(attempt.start().session().clone()), attempt)
+    with_attempt(Link::new(attempt.start().recipe().clone()), attempt)
 }
 
 /// The challenge with this name, which may be a file that was opened before the page was loaded.
@@ -534,41 +533,41 @@ impl SandboxTab {
     }
 
     fn start_seed(&mut self, seed: u64) -> Result {
-        self.navigate(&Link::new(self.screen.lab.session(seed, self.player.run())))
+        self.navigate(&Link::new(self.screen.lab.recipe(seed, self.player.run())))
     }
 
     /// Starts a playground of the current seed and size, with the named protocol.
     fn set_protocol(&mut self, name: &str) -> Result {
         let Some(extensions) = lab::protocol(name) else { return Ok(()) };
-        self.navigate(&Link::new(Session { extensions, ..self.playground() }))
+        self.navigate(&Link::new(Recipe { extensions, ..self.playground() }))
     }
 
     /// Starts a playground of the current seed and size, with the timing in the form.
     fn set_timing(&mut self) -> Result {
         let Some(timing) = self.screen.lab.timing() else { return notice::show(Timing::LIMITS) };
         notice::clear()?;
-        self.navigate(&Link::new(Session { timing, ..self.playground() }))?;
+        self.navigate(&Link::new(Recipe { timing, ..self.playground() }))?;
         self.draw(Cause::Input)
     }
 
-    fn playground(&self) -> Session {
+    fn playground(&self) -> Recipe {
         let run = self.player.run();
-        let session = self.screen.lab.session(run.sim().options().seed, run);
+        let recipe = self.screen.lab.recipe(run.sim().options().seed, run);
         let nodes = run.sim().options().nodes.min(PLAYGROUND_NODES_MAX);
-        Session { cluster: Cluster::Playground(nodes), ..session }
+        Recipe { cluster: Cluster::Playground(nodes), ..recipe }
     }
 
-    /// Replays the session with the named bug, or without any.
+    /// Replays the recipe with the named bug, or without any.
     fn set_bug(&mut self, name: &str) -> Result {
         dom::close_popovers()?;
-        let session = Session { bug: bugs::named(name), ..self.player.run().session().clone() };
-        self.navigate(&Link::new(session))
+        let recipe = Recipe { bug: bugs::named(name), ..self.player.run().recipe().clone() };
+        self.navigate(&Link::new(recipe))
     }
 
     fn start_demo(&mut self, name: &str) -> Result {
         let Some(demo) = bugs::named(name).map(Demo::of) else { return Ok(()) };
         dom::close_popovers()?;
-        self.navigate(&Link::new(demo.session))?;
+        self.navigate(&Link::new(demo.recipe))?;
         self.player.pause().seek_time(demo.start);
         self.player.playback.speed = Speed::nearest(demo.speed);
         self.player.playback.set_playing(true);
@@ -618,7 +617,7 @@ impl SandboxTab {
             "timeline" => files::save_svg("raft-timeline.svg", self.screen.timeline.svg()),
             "trace" => {
                 let run = self.player.run();
-                let (text, is_complete) = trace::write(run.session(), run.record().steps());
+                let (text, is_complete) = trace::write(run.recipe(), run.record().steps());
                 if !is_complete {
                     let limit = trace::BYTES_MAX >> 20;
                     notice::show(&format!("The trace was truncated at {limit} MiB."))?;

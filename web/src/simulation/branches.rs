@@ -4,8 +4,8 @@ mod codec;
 
 pub use codec::Fork;
 
+use crate::simulation::recipe::{Recipe, STEPS_MAX};
 use crate::simulation::run::Run;
-use crate::simulation::session::{STEPS_MAX, Session};
 use codec::{SavedBranch, SavedBranches};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::time::Instant;
@@ -68,9 +68,9 @@ impl From<Run> for Branches {
 }
 
 impl Branches {
-    /// Starts a session, with one branch.
-    pub fn new(session: Session) -> Self {
-        Run::new(session).into()
+    /// Starts a recipe, with one branch.
+    pub fn new(recipe: Recipe) -> Self {
+        Run::new(recipe).into()
     }
 
     /// The branches, oldest first.
@@ -191,33 +191,33 @@ impl Branches {
         let (steps, end, fingerprint) = branch.run.furthest_within(STEPS_MAX);
         let has_parent = self.parent(branch).is_some_and(Branch::fits_in_link);
         let omitted = if has_parent { branch.inherited } else { 0 };
-        let session = branch.run.session();
+        let recipe = branch.run.recipe();
         SavedBranch {
             number: branch.number,
             steps,
             end,
             fingerprint: fingerprint as u32,
             fork: branch.fork,
-            setup: session.setup,
-            commands: session.commands[omitted..].to_vec(),
+            setup: recipe.setup,
+            commands: recipe.commands[omitted..].to_vec(),
         }
     }
 
-    /// Replays the output of [`Branches::to_link`], and rewinds the current branch, whose session
-    /// must be `session`. Returns `None` if the text is invalid or a branch plays differently.
-    pub fn from_link(session: &Session, text: &str) -> Option<Self> {
+    /// Replays the output of [`Branches::to_link`], and rewinds the current branch, whose recipe
+    /// must be `recipe`. Returns `None` if the text is invalid or a branch plays differently.
+    pub fn from_link(recipe: &Recipe, text: &str) -> Option<Self> {
         let SavedBranches { current, previous, branches } =
             SavedBranches::parse(text, BRANCHES_MAX)?;
         let mut restored = Self { branches: Vec::new(), current, previous };
         for saved in &branches {
-            let branch = restored.replay(session, saved)?;
+            let branch = restored.replay(recipe, saved)?;
             restored.branches.push(branch);
         }
         restored.run_mut().seek(0);
-        (restored.run().session() == session).then_some(restored)
+        (restored.run().recipe() == recipe).then_some(restored)
     }
 
-    fn replay(&mut self, session: &Session, saved: &SavedBranch) -> Option<Branch> {
+    fn replay(&mut self, recipe: &Recipe, saved: &SavedBranch) -> Option<Branch> {
         let mut run = if let Some(fork) = saved.fork
             && let Some(index) = self.index_of(fork.from)
         {
@@ -229,7 +229,7 @@ impl Branches {
             parent.seek(fork.step);
             parent.fork()
         } else {
-            Run::new(Session { commands: Vec::new(), ..session.clone() })
+            Run::new(Recipe { commands: Vec::new(), ..recipe.clone() })
         };
         let inherited = run.issued().len();
         run.set_setup(saved.setup);

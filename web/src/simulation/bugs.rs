@@ -21,7 +21,7 @@ pub struct InjectedBug {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Scenario {
     pub(super) summary: &'static str,
-    /// The session's fields, as in a link.
+    /// The recipe's fields, as in a link.
     pub(super) cluster: &'static str,
     /// The time at which playback starts.
     pub(super) start_ms: u64,

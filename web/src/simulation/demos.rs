@@ -1,14 +1,14 @@
 //! The demonstration of each what-if bug.
 
 use crate::simulation::bugs::{InjectedBug, Scenario};
-use crate::simulation::session::Session;
+use crate::simulation::recipe::Recipe;
 use raft_kv_core::time::Instant;
 
 /// A short run that ends when the client observes the harm that a bug does.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Demo {
     /// The run, with the bug on. All of its commands are setup.
-    pub session: Session,
+    pub recipe: Recipe,
     /// The time at which playback starts, shortly before the first fault.
     pub start: Instant,
     /// The playback speed, in simulated seconds per second.
@@ -22,9 +22,9 @@ impl Demo {
     pub fn of(bug: &'static InjectedBug) -> Self {
         let Scenario { summary, cluster, start_ms, speed_percent, commands } = bug.scenario;
         let link = format!("v1.{cluster}.bug={}.do={}", bug.name, commands.replace(' ', "~"));
-        let mut session = Session::from_link(&link).expect("the tests play every scenario");
-        session.setup = session.commands.len();
+        let mut recipe = Recipe::from_link(&link).expect("the tests play every scenario");
+        recipe.setup = recipe.commands.len();
         let start = Instant(start_ms * 1_000);
-        Self { session, start, speed: f64::from(speed_percent) / 100.0, summary }
+        Self { recipe, start, speed: f64::from(speed_percent) / 100.0, summary }
     }
 }

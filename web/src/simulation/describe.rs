@@ -17,7 +17,7 @@ pub const VOTER_IS_LEADER: &str = "the voter is the active leader (thesis §4.2.
 /// The actor of commands that the user issued.
 pub(super) const USER: &str = "you";
 
-/// The actor of commands that prepared the session.
+/// The actor of commands that prepared the recipe.
 pub(super) const SETUP: &str = "setup";
 
 /// The actor of commands from the fault plan of a test run.

@@ -5,7 +5,7 @@ use raft_kv_core::injected::Bug;
 /// Whether this build can inject bugs. The page is always built with `--cfg injected_bugs`.
 pub const AVAILABLE: bool = cfg!(injected_bugs);
 
-/// Calls `action` with `bug` active. The lock lets tests play different sessions in parallel.
+/// Calls `action` with `bug` active. The lock lets tests play different recipes in parallel.
 #[cfg(injected_bugs)]
 pub(super) fn with<T>(bug: Option<Bug>, action: impl FnOnce() -> T) -> T {
     use std::sync::{Mutex, PoisonError};

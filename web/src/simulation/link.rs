@@ -1,4 +1,4 @@
-//! Links that restore a session, its branches and a moment in it:
+//! Links that restore a recipe, its branches and a moment in it:
 //!
 //! ```text
 //! v1.seed=42.nodes=5.do=1500000-crash-3.at=258-8873b385063cfc48.select=node-4
@@ -6,13 +6,13 @@
 //!
 //! A link carries a fingerprint, so that a page whose simulator plays it differently can warn.
 
-pub use crate::simulation::session::STEPS_MAX;
+pub use crate::simulation::recipe::STEPS_MAX;
 
 use crate::simulation::branches::Branches;
 use crate::simulation::play::Play;
+use crate::simulation::recipe::{self, Recipe};
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
-use crate::simulation::session::{self, Session};
 use raft_kv_core::time::Instant;
 use std::fmt;
 use std::sync::LazyLock;
@@ -32,8 +32,8 @@ const BRANCHES_DIFFER: &str = "This link is corrupt or from another version of t
 /// The contents of a link. `Display` gives its text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// The session of the current branch.
-    pub session: Session,
+    /// The recipe of the current branch.
+    pub recipe: Recipe,
     /// The position to open, or `None` for the start.
     pub moment: Option<Moment>,
     /// The [`build`] that made the link. A link with a moment needs none.
@@ -86,10 +86,10 @@ impl Moment {
 }
 
 impl Link {
-    /// A link to the start of a session, without a fingerprint.
-    pub fn new(session: Session) -> Self {
+    /// A link to the start of a recipe, without a fingerprint.
+    pub fn new(recipe: Recipe) -> Self {
         Self {
-            session,
+            recipe,
             moment: None,
             build: None,
             branches: None,
@@ -100,7 +100,7 @@ impl Link {
 
     /// A link to the current position of a run, or to its start if that is beyond [`STEPS_MAX`].
     pub fn to_run(run: &Run) -> Self {
-        let link = Self::new(run.session().clone());
+        let link = Self::new(run.recipe().clone());
         if run.steps() > STEPS_MAX {
             return Self { build: Some(build()), ..link };
         }
@@ -143,9 +143,9 @@ impl Link {
     /// the result may differ from what was shared.
     pub fn restore(&self) -> (Branches, Option<&'static str>) {
         let is_same_build = self.build.is_none_or(|theirs| theirs == build());
-        let all = self.branches.as_ref().and_then(|text| Branches::from_link(&self.session, text));
+        let all = self.branches.as_ref().and_then(|text| Branches::from_link(&self.recipe, text));
         let lost_branches = self.branches.is_some() && all.is_none();
-        let mut branches = all.unwrap_or_else(|| Branches::new(self.session.clone()));
+        let mut branches = all.unwrap_or_else(|| Branches::new(self.recipe.clone()));
         let is_identical =
             self.moment.map_or(is_same_build, |moment| moment.restore(branches.run_mut()));
         let warning =
@@ -153,7 +153,7 @@ impl Link {
         (branches, warning)
     }
 
-    /// Parses a link, with or without a leading `#`. The empty string is the default session.
+    /// Parses a link, with or without a leading `#`. The empty string is the default recipe.
     ///
     /// # Errors
     /// Returns a message for the user if the link is too long or has an invalid or unknown field.
@@ -172,8 +172,8 @@ impl Link {
             Some((fields, branches)) => (fields, Some(branches.to_owned())),
             None => (text.as_str(), None),
         };
-        let mut link = Self { branches, ..Self::new(Session::default()) };
-        session::parse_fields(fields, &mut |name, value| link.set_field(name, value, extras))?;
+        let mut link = Self { branches, ..Self::new(Recipe::default()) };
+        recipe::parse_fields(fields, &mut |name, value| link.set_field(name, value, extras))?;
         Ok(link)
     }
 
@@ -186,7 +186,7 @@ impl Link {
             "select" => self.selection = Some(Selection::parse(value)?),
             _ => match extras.iter().chain(&[SPAN]).find(|extra| **extra == name) {
                 Some(extra) => self.set_extra(extra, value.to_owned()),
-                None => self.session.set_field(name, value)?,
+                None => self.recipe.set_field(name, value)?,
             },
         }
         Some(())
@@ -195,7 +195,7 @@ impl Link {
 
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.session.to_link())?;
+        f.write_str(&self.recipe.to_link())?;
         if let Some(build) = self.build {
             write!(f, ".build={build:08x}")?;
         }
@@ -229,8 +229,8 @@ pub fn build() -> u32 {
     const SAMPLE_STEPS: u64 = 1_000;
     static BUILD: LazyLock<u32> = LazyLock::new(|| {
         SAMPLES.iter().fold(0, |build, link| {
-            let session = Session::from_link(link).expect("the samples are valid");
-            build ^ Play::after(&session, SAMPLE_STEPS).sim.trace_hash() as u32
+            let recipe = Recipe::from_link(link).expect("the samples are valid");
+            build ^ Play::after(&recipe, SAMPLE_STEPS).sim.trace_hash() as u32
         })
     });
     *BUILD

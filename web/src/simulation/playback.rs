@@ -186,7 +186,7 @@ impl Playback {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simulation::session::Session;
+    use crate::simulation::recipe::Recipe;
     use std::cell::Cell;
 
     /// A playback whose first frame was at time 0.
@@ -234,7 +234,7 @@ mod tests {
         let due_ms = |run: &Run, factor| {
             (playing(Speed::nearest(factor)).due(run, 100.0) - run.sim().now()).as_millis()
         };
-        let mut run = Run::new(Session::default());
+        let mut run = Run::new(Recipe::default());
         assert_eq!([0.1, 0.5, 2.0].map(|factor| due_ms(&run, factor)), [40, 100, 200]);
         run.seek_time(Instant(10_000_000));
         assert_eq!(due_ms(&run, 0.1), 10);
@@ -242,14 +242,14 @@ mod tests {
 
     #[test]
     fn frame_pauses_when_the_condition_is_met() {
-        let (mut run, mut playback) = (Run::new(Session::default()), playing(Speed::MAX));
+        let (mut run, mut playback) = (Run::new(Recipe::default()), playing(Speed::MAX));
         assert!(playback.frame(&mut run, 1.0, Some(PauseWhen::Elected), &|| 0.0));
         assert!(!playback.is_playing() && run.sim().nodes().any(Node::is_leader));
     }
 
     #[test]
     fn frame_stops_when_its_budget_is_spent() {
-        let (mut run, mut playback) = (Run::new(Session::default()), playing(Speed::MAX));
+        let (mut run, mut playback) = (Run::new(Recipe::default()), playing(Speed::MAX));
         let clock = Cell::new(0.0);
         assert!(!playback.frame(&mut run, 16.0, None, &|| clock.replace(clock.get() + 3.0)));
         assert_eq!((run.steps(), playback.is_playing()), (2 * BATCH_STEPS, true));

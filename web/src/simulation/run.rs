@@ -1,4 +1,4 @@
-//! A session that can be played, rewound and extended.
+//! A recipe that can be played, rewound and extended.
 //!
 //! A seek restores the nearest earlier checkpoint and replays from there. Each step is recorded
 //! only the first time it is played.
@@ -8,8 +8,8 @@ mod checkpoints;
 use crate::simulation::describe::{self, SETUP, SIMULATOR, USER};
 use crate::simulation::event::PauseWhen;
 use crate::simulation::play::{Next, Play};
+use crate::simulation::recipe::Recipe;
 use crate::simulation::record::{Arrow, Record};
-use crate::simulation::session::Session;
 use checkpoints::{Checkpoints, State};
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::Durable;
@@ -19,33 +19,33 @@ use raft_kv_sim::{Command, Sim};
 /// How many steps to look ahead for a key event. An idle cluster never has another.
 const LOOKAHEAD_STEPS: u64 = 2_000;
 
-/// A session, a current position in it, and the record of everything played so far.
+/// A recipe, a current position in it, and the record of everything played so far.
 #[derive(Clone, Debug)]
 pub struct Run {
-    session: Session,
+    recipe: Recipe,
     current: State,
     checkpoints: Checkpoints,
     record: Record,
 }
 
 impl Run {
-    /// Starts a session.
-    pub fn new(session: Session) -> Self {
-        let mut play = Play::new(&session);
+    /// Starts a recipe.
+    pub fn new(recipe: Recipe) -> Self {
+        let mut play = Play::new(&recipe);
         play.sim.keep_trace(true);
         let record = Record::new(&play.sim);
         let current = State::new(play);
-        Self { session, checkpoints: Checkpoints::new(current.clone()), current, record }
+        Self { recipe, checkpoints: Checkpoints::new(current.clone()), current, record }
     }
 
-    /// The session, including commands after the current position.
-    pub fn session(&self) -> &Session {
-        &self.session
+    /// The recipe, including commands after the current position.
+    pub fn recipe(&self) -> &Recipe {
+        &self.recipe
     }
 
     /// The commands issued up to the current position.
     pub fn issued(&self) -> &[(Instant, Command)] {
-        &self.session.commands[..self.current.play.issued]
+        &self.recipe.commands[..self.current.play.issued]
     }
 
     /// The cluster at the current position.
@@ -70,12 +70,12 @@ impl Run {
 
     /// Whether there are recorded steps or scheduled commands after the current position.
     pub fn has_future(&self) -> bool {
-        self.steps() < self.record.steps() || self.issued().len() < self.session.commands.len()
+        self.steps() < self.record.steps() || self.issued().len() < self.recipe.commands.len()
     }
 
     /// The time of the next step, or `None` if the run is over.
     pub fn next_at(&self) -> Option<Instant> {
-        self.current.play.next_at(&self.session)
+        self.current.play.next_at(&self.recipe)
     }
 
     /// Plays until the time `until`, taking at most `steps_max` steps. Returns true if playback
@@ -112,7 +112,7 @@ impl Run {
     /// Takes one step. Returns false if the run is over.
     pub fn step(&mut self) -> bool {
         let play = &mut self.current.play;
-        let Some(next) = play.next(&self.session) else { return false };
+        let Some(next) = play.next(&self.recipe) else { return false };
         let is_new = play.steps == self.record.steps();
         play.sim.keep_trace(is_new);
         if is_new {
@@ -121,13 +121,13 @@ impl Run {
                     SIMULATOR,
                     play.sim.next_flight().and_then(|flight| Arrow::of(&play.sim, flight)),
                 ),
-                Next::Command(_) if play.issued < self.session.setup => (SETUP, None),
+                Next::Command(_) if play.issued < self.recipe.setup => (SETUP, None),
                 Next::Command(_) => (USER, None),
             };
-            play.step(&self.session);
+            play.step(&self.recipe);
             self.record.push_step(&mut play.sim, issuer, arrow);
         } else {
-            play.step(&self.session);
+            play.step(&self.recipe);
         }
         self.current.refresh_disks();
         self.checkpoints.save_if_due(&self.current);
@@ -150,7 +150,7 @@ impl Run {
 
     /// Whether one direction of a link has just been cut or healed, and the other is next.
     fn is_between_directions(&self) -> bool {
-        match self.session.commands.split_at(self.current.play.issued) {
+        match self.recipe.commands.split_at(self.current.play.issued) {
             ([.., (last_at, last)], [(next_at, next), ..]) => {
                 last_at == next_at && describe::both_directions(last, next).is_some()
             }
@@ -207,8 +207,8 @@ impl Run {
         self.finish_instant();
         debug_assert!(!self.has_future(), "a run with a future must be forked first");
         // A fork may have cut the setup short.
-        self.session.setup = self.session.setup.min(self.session.commands.len());
-        self.session.commands.push((self.sim().now(), command));
+        self.recipe.setup = self.recipe.setup.min(self.recipe.commands.len());
+        self.recipe.commands.push((self.sim().now(), command));
         self.step();
         // Show immediate effects, such as a fired timer, even while playback is paused.
         self.finish_instant();
@@ -218,18 +218,18 @@ impl Run {
     /// and does nothing if the first one is in the past.
     pub fn schedule(&mut self, commands: &[(Instant, Command)]) -> Option<()> {
         let is_in_time = commands.first().is_none_or(|(at, _)| *at >= self.sim().now());
-        is_in_time.then(|| self.session.commands.extend_from_slice(commands))
+        is_in_time.then(|| self.recipe.commands.extend_from_slice(commands))
     }
 
-    /// Marks all commands that the session has so far as [setup](Session::setup).
+    /// Marks all commands that the recipe has so far as [setup](Recipe::setup).
     pub fn mark_setup(&mut self) {
-        self.set_setup(self.session.commands.len());
+        self.set_setup(self.recipe.commands.len());
         self.record.mark_setup();
     }
 
-    /// Sets [`Session::setup`] without changing the events that are already recorded.
+    /// Sets [`Recipe::setup`] without changing the events that are already recorded.
     pub(super) fn set_setup(&mut self, count: usize) {
-        self.session.setup = count;
+        self.recipe.setup = count;
     }
 
     /// Plays the events that remain at the current time. A replay puts them before any command
@@ -242,7 +242,7 @@ impl Run {
     /// Returns a copy of the run without anything after the current position.
     pub fn fork(&self) -> Self {
         let mut fork = self.clone();
-        fork.session.commands.truncate(self.issued().len());
+        fork.recipe.commands.truncate(self.issued().len());
         fork.checkpoints.truncate(self.steps());
         fork.record.truncate(self.steps(), self.sim());
         fork

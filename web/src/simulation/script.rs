@@ -6,8 +6,8 @@ pub mod messages;
 
 use crate::simulation::bugs;
 use crate::simulation::demos::Demo;
+use crate::simulation::recipe::{self, Recipe};
 use crate::simulation::run::Run;
-use crate::simulation::session::{self, Session};
 use condition::{Baseline, Condition, split_keyword};
 use messages::MessageFilter;
 use raft_kv_sim::{Command, MessageAction};
@@ -54,10 +54,10 @@ pub(crate) fn parse_lines(
 }
 
 /// Parses the fields of a link, or `bug NAME` for the demonstration of that bug.
-pub(crate) fn parse_session(text: &str) -> Option<Session> {
+pub(crate) fn parse_recipe(text: &str) -> Option<Recipe> {
     match text.strip_prefix("bug ") {
-        Some(name) => Some(Demo::of(bugs::named(name)?).session),
-        None => Session::from_link(&format!("v1.{text}")).ok(),
+        Some(name) => Some(Demo::of(bugs::named(name)?).recipe),
+        None => Recipe::from_link(&format!("v1.{text}")).ok(),
     }
 }
 
@@ -83,7 +83,7 @@ impl Operation {
             "release" => messages(MessageAction::Release),
             "deliver" => messages(MessageAction::Deliver),
             "duplicate" => messages(MessageAction::Duplicate),
-            _ => session::parse_command(text).map(Self::Command),
+            _ => recipe::parse_command(text).map(Self::Command),
         }
     }
 
@@ -110,7 +110,7 @@ impl Operation {
 
 fn apply(run: &mut Run, command: Command) -> Result<(), &'static str> {
     if run.has_future() {
-        return Err("the session's own commands have not all run yet");
+        return Err("the recipe's own commands have not all run yet");
     }
     if run.sim().has_failed() {
         return Err("a failed check has ended the run");

@@ -1,5 +1,5 @@
-//! Seed search: plays sessions with random faults until one reaches a target situation, and then
-//! shrinks that session. The page runs it in a web worker.
+//! Seed search: plays recipes with random faults until one reaches a target situation, and then
+//! shrinks that recipe. The page runs it in a web worker.
 
 mod generate;
 mod progress;
@@ -7,15 +7,15 @@ mod shrink;
 mod target;
 mod trial;
 
-pub use generate::random_session;
+pub use generate::random_recipe;
 pub use progress::{Effort, Progress};
 pub use shrink::shrink;
 pub use target::{TARGETS, Target, target};
 pub use trial::Found;
 
 use crate::simulation::bugs::InjectedBug;
-use crate::simulation::session::{Cluster, Session};
-use generate::SESSION_END;
+use crate::simulation::recipe::{Cluster, Recipe};
+use generate::RUN_END;
 use std::fmt;
 
 /// The number of seeds after which a search gives up. A browser plays them in a few minutes.
@@ -42,7 +42,7 @@ impl Task {
     /// Parses the output of `Display`.
     pub fn parse(text: &str) -> Option<Self> {
         let (name, link) = text.split_once(' ')?;
-        let Session { seed, cluster, bug, .. } = Session::from_link(link).ok()?;
+        let Recipe { seed, cluster, bug, .. } = Recipe::from_link(link).ok()?;
         let Cluster::Playground(nodes) = cluster else { return None };
         Some(Self { target: target(name)?, nodes, seed, bug })
     }
@@ -50,8 +50,8 @@ impl Task {
 
 impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let session = Session::new(self.seed, Cluster::Playground(self.nodes));
-        write!(f, "{} {}", self.target.name, Session { bug: self.bug, ..session }.to_link())
+        let recipe = Recipe::new(self.seed, Cluster::Playground(self.nodes));
+        write!(f, "{} {}", self.target.name, Recipe { bug: self.bug, ..recipe }.to_link())
     }
 }
 
@@ -78,8 +78,8 @@ impl Search {
     pub fn try_next_seed(&mut self) -> Option<Found> {
         let Task { target, nodes, seed, bug } = self.task;
         let seed = seed.wrapping_add(self.effort.runs);
-        let session = random_session(seed, nodes, target);
-        trial::first_match(Session { bug, ..session }, target, SESSION_END, &mut self.effort)
+        let recipe = random_recipe(seed, nodes, target);
+        trial::first_match(Recipe { bug, ..recipe }, target, RUN_END, &mut self.effort)
     }
 }
 

@@ -3,25 +3,25 @@
 
 use crate::simulation::link::{Link, Moment};
 use crate::simulation::play::Play;
-use crate::simulation::session::Session;
+use crate::simulation::recipe::Recipe;
 use raft_kv_sim::trace::{print_report, print_run, read_run};
 
 /// The size limit of a trace: about 20,000 reports, which a browser parses in 1 to 2 seconds.
 pub const BYTES_MAX: usize = 16 << 20;
 
-/// Returns the trace of the first `steps` steps of a session, and whether it is complete. A trace
+/// Returns the trace of the first `steps` steps of a recipe, and whether it is complete. A trace
 /// that would exceed [`BYTES_MAX`] ends early, without a link.
-pub fn write(session: &Session, steps: u64) -> (String, bool) {
-    let (mut play, mut text) = (Play::new(session), String::new());
+pub fn write(recipe: &Recipe, steps: u64) -> (String, bool) {
+    let (mut play, mut text) = (Play::new(recipe), String::new());
     play.sim.record_reports();
-    while play.steps < steps && play.step(session) {
+    while play.steps < steps && play.step(recipe) {
         for report in play.sim.take_reports() {
             if !push_line(&mut text, &print_report(&report)) {
                 return (text, false);
             }
         }
     }
-    let link = Link { moment: Some(Moment::of(&play)), ..Link::new(session.clone()) };
+    let link = Link { moment: Some(Moment::of(&play)), ..Link::new(recipe.clone()) };
     let is_complete = push_line(&mut text, &print_run(&link.to_string()));
     (text, is_complete)
 }
@@ -41,6 +41,6 @@ pub fn link(trace: &str) -> Option<Link> {
     let last_line = trace.trim_end().lines().next_back()?.trim();
     let link = Link::parse(read_run(last_line)?).ok()?;
     let Moment { steps, fingerprint, .. } = link.moment?;
-    let play = Play::after(&link.session, steps);
+    let play = Play::after(&link.recipe, steps);
     ((play.steps, play.sim.trace_hash()) == (steps, fingerprint)).then_some(link)
 }

@@ -79,7 +79,7 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
 /// The headline of a run that a failed check has ended. If a bug is on, its banner has the details.
 fn failure_headline(run: &Run) -> Option<String> {
     let finding = checks::finding(run.sim()).filter(|finding| finding.is_final)?;
-    Some(if run.session().bug.is_some() {
+    Some(if run.recipe().bug.is_some() {
         "The run has stopped. Rewind to see what led to this.".to_owned()
     } else {
         format!("{} {}", finding.title, finding.detail)

@@ -1,7 +1,7 @@
 //! Translates clicks and key presses on a scene into selections and simulator commands.
 
+use crate::simulation::recipe::parse_commands;
 use crate::simulation::selection::{Group, Selection};
-use crate::simulation::session::parse_commands;
 use crate::view::scene::Scene;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_sim::Command;

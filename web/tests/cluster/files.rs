@@ -8,7 +8,7 @@ use raft_kv_core::id::NodeId;
 use raft_kv_core::telemetry::bundle::{
     BUNDLE_FORMAT, Bundle, ClockOffset, Diagnostics, NodeReport, NodeSettings,
 };
-use raft_kv_core::telemetry::history::NodeHistory;
+use raft_kv_core::telemetry::node_history::NodeHistory;
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_web::cluster::fork::Fork;
 use raft_web::cluster::model::format::Clock;

@@ -3,12 +3,12 @@
 use crate::support::{NOW, failover_events, follows, node_history, past_of, record, run, sample};
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
 use raft_kv_core::raft::{Configuration, Event, Member, StepDownReason};
-use raft_kv_core::telemetry::history::{HistoryEvent, NodeHistory, Sample};
 use raft_kv_core::telemetry::mass_delete::MassDelete;
+use raft_kv_core::telemetry::node_history::{NodeEvent, NodeHistory, Sample};
 use raft_kv_core::time::{Instant, UnixTime};
-use raft_web::cluster::model::history::History;
 use raft_web::cluster::model::incidents::Kind;
 use raft_web::cluster::model::load;
+use raft_web::cluster::model::node_history::NodeHistories;
 use raft_web::cluster::model::replay::{Past, Replay};
 use raft_web::cluster::model::window::Window;
 use raft_web::simulation::role::Role;
@@ -16,8 +16,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The survivors' histories. The round trip hides up to 50 ms of each clock's offset.
-fn failover(ahead_ms: [u64; 2]) -> History {
-    let (mut history, error) = (History::default(), Duration::from_millis(50));
+fn failover(ahead_ms: [u64; 2]) -> NodeHistories {
+    let (mut history, error) = (NodeHistories::default(), Duration::from_millis(50));
     for ((node, events), ahead_ms) in (2..).zip(failover_events()).zip(ahead_ms) {
         history.add(NodeId(node), node_history(ahead_ms, &events), NOW - error..=NOW + error);
     }
@@ -69,9 +69,9 @@ fn survivors_explain_a_failover() {
 
 #[test]
 fn old_leader_tells_a_stall_from_a_restart() {
-    let started = HistoryEvent::Started { version: "1".into(), term: Term(1) };
+    let started = NodeEvent::Started { version: "1".into(), term: Term(1) };
     for (event, reason) in [
-        (HistoryEvent::Stalled { duration_ms: 5_200 }, "short of CPU for 5.2 s."),
+        (NodeEvent::Stalled { duration_ms: 5_200 }, "short of CPU for 5.2 s."),
         (started, "restarted 5 s later."),
     ] {
         let mut history = failover([0, 0]);
@@ -84,8 +84,8 @@ fn old_leader_tells_a_stall_from_a_restart() {
 #[test]
 fn step_down_right_after_a_stall_is_explained_by_the_stall() {
     let reason = StepDownReason::NoQuorum;
-    let step_down = HistoryEvent::Raft(Event::BecameFollower { term: Term(1), reason });
-    let events = [(9_000, HistoryEvent::Stalled { duration_ms: 5_200 }), (9_001, step_down)];
+    let step_down = NodeEvent::Raft(Event::BecameFollower { term: Term(1), reason });
+    let events = [(9_000, NodeEvent::Stalled { duration_ms: 5_200 }), (9_001, step_down)];
     let mut history = failover([0, 0]);
     history.add(NodeId(1), node_history(0, &events), NOW..=NOW);
     assert!(past_of(&history).incidents[0].reason.contains("suspended"));
@@ -96,10 +96,10 @@ fn last_contact_with_a_suspended_leader_is_its_last_heartbeat() {
     let (node, leader) = (NodeId(2), NodeId(1));
     for (disconnect_ms, contact_ms) in [(8_000, 1_000), (18_000, 18_000)] {
         let events = [
-            (1_200, HistoryEvent::LeaderLost { leader, term: Term(1), silent_ms: 200 }),
-            (disconnect_ms, HistoryEvent::PeerLost { node: leader }),
+            (1_200, NodeEvent::LeaderLost { leader, term: Term(1), silent_ms: 200 }),
+            (disconnect_ms, NodeEvent::PeerLost { node: leader }),
         ];
-        let mut history = History::default();
+        let mut history = NodeHistories::default();
         history.add(node, node_history(0, &events), NOW..=NOW);
         assert_eq!(history.lost_contact_at(node, leader), Some(Instant(contact_ms * 1_000)));
     }
@@ -108,7 +108,7 @@ fn last_contact_with_a_suspended_leader_is_its_last_heartbeat() {
 #[test]
 fn isolated_node_does_not_make_the_others_unreachable() {
     let mut history = failover([0, 0]);
-    let lost = [2, 3].map(|node| (20_000, HistoryEvent::PeerLost { node: NodeId(node) }));
+    let lost = [2, 3].map(|node| (20_000, NodeEvent::PeerLost { node: NodeId(node) }));
     history.add(NodeId(1), node_history(0, &lost), NOW..=NOW);
     let replay = Replay::at_end(Rc::new(past_of(&history)), Window::default());
     assert_eq!(roles(&replay)[1..], [Role::Leader, Role::Follower]);
@@ -136,7 +136,8 @@ fn repeated_pre_votes_share_one_event() {
 
 #[test]
 fn updates_replace_repeats_survive_restarts_and_are_bounded() {
-    let (mut history, mut update) = (History::default(), node_history(0, &[(1, follows(1, 1))]));
+    let (mut history, mut update) =
+        (NodeHistories::default(), node_history(0, &[(1, follows(1, 1))]));
     for (started_at, count) in [(0, 1), (0, 7), (500, 9)] {
         (update.cursor.started_at, update.events[0].count) = (UnixTime(started_at), count);
         history.add(NodeId(2), update.clone(), NOW..=NOW);
@@ -157,7 +158,7 @@ fn updates_replace_repeats_survive_restarts_and_are_bounded() {
 }
 
 fn series(nodes: Vec<(u64, Vec<Sample>)>) -> Vec<load::Load> {
-    let mut history = History::default();
+    let mut history = NodeHistories::default();
     for (node, (ahead_ms, seconds)) in (1..).zip(nodes) {
         let update = NodeHistory { seconds, ..node_history(ahead_ms, &[(1_000, follows(1, 1))]) };
         history.add(NodeId(node), update, NOW..=NOW);
@@ -189,7 +190,7 @@ fn ticks_of_a_lease_are_no_writes_while_a_node_is_missing() {
 
 #[test]
 fn reads_of_a_dead_leader_are_missing_until_it_is_known_to_be_down() {
-    let mut history = History::default();
+    let mut history = NodeHistories::default();
     for (node, events) in (2..).zip(failover_events()) {
         let seconds = (9..=13).map(|second| sample(second, 0, 0)).collect();
         history.add(NodeId(node), NodeHistory { seconds, ..node_history(0, &events) }, NOW..=NOW);
@@ -202,17 +203,17 @@ fn reads_of_a_dead_leader_are_missing_until_it_is_known_to_be_down() {
 }
 
 /// Three nodes that stop and start at the given seconds. Node 2 is elected at 50 s.
-fn restarts(times: [(u64, u64); 3], is_clean: bool) -> History {
-    let mut history = History::default();
+fn restarts(times: [(u64, u64); 3], is_clean: bool) -> NodeHistories {
+    let mut history = NodeHistories::default();
     let elected = |node, term| match node {
-        2 => HistoryEvent::Raft(Event::BecameLeader { term: Term(term) }),
+        2 => NodeEvent::Raft(Event::BecameLeader { term: Term(term) }),
         _ => follows(2, term),
     };
     for (node, (stop, start)) in (1..).zip(times) {
         let events = [
             (1_000, elected(node, 1)),
-            (stop * 1_000, HistoryEvent::Stopped { is_clean }),
-            (start * 1_000, HistoryEvent::Started { version: "1".into(), term: Term(1) }),
+            (stop * 1_000, NodeEvent::Stopped { is_clean }),
+            (start * 1_000, NodeEvent::Started { version: "1".into(), term: Term(1) }),
             (50_000, elected(node, 2)),
         ];
         let seconds = (1..=stop).map(|second| sample(second, 5, 0)).collect();
@@ -248,8 +249,7 @@ fn outage_is_judged_by_the_voters_of_its_time() {
     let member =
         |id| Member { id: NodeId(id), address: String::new(), incarnation: Incarnation(id) };
     let configuration = Box::new(Configuration::initial(&[member(1), member(2)]));
-    let removal =
-        HistoryEvent::Raft(Event::ConfigurationAdopted { index: Index(9), configuration });
+    let removal = NodeEvent::Raft(Event::ConfigurationAdopted { index: Index(9), configuration });
     let mut update = node_history(0, &[(55_000, removal)]);
     update.events[0].id = 9;
     history.add(NodeId(2), update, NOW..=NOW);
@@ -259,10 +259,10 @@ fn outage_is_judged_by_the_voters_of_its_time() {
 
 #[test]
 fn node_that_is_still_down_counts_towards_an_outage() {
-    let mut history = History::default();
-    let started = HistoryEvent::Started { version: "1".into(), term: Term(1) };
-    let lost = HistoryEvent::PeerLost { node: NodeId(3) };
-    let stopped = HistoryEvent::Stopped { is_clean: false };
+    let mut history = NodeHistories::default();
+    let started = NodeEvent::Started { version: "1".into(), term: Term(1) };
+    let lost = NodeEvent::PeerLost { node: NodeId(3) };
+    let stopped = NodeEvent::Stopped { is_clean: false };
     history.add(NodeId(1), node_history(0, &[(10_000, stopped), (20_000, started)]), NOW..=NOW);
     history.add(NodeId(2), node_history(0, &[(1_000, follows(1, 1)), (5_000, lost)]), NOW..=NOW);
     assert_eq!(past_of(&history).incidents[0].title, "Nodes 1 and 3 were out of reach for 10 s");
@@ -270,17 +270,17 @@ fn node_that_is_still_down_counts_towards_an_outage() {
 
 #[test]
 fn a_restore_a_crash_loop_and_a_mass_delete_are_incidents_and_init_is_none() {
-    let started = |term| HistoryEvent::Started { version: "1".into(), term: Term(term) };
-    let stopped = |is_clean| HistoryEvent::Stopped { is_clean };
+    let started = |term| NodeEvent::Started { version: "1".into(), term: Term(term) };
+    let stopped = |is_clean| NodeEvent::Stopped { is_clean };
     let delete = MassDelete { since: Default::default(), before: 301, lost: 300 };
     for first in [Kind::Election, Kind::Restore] {
-        let mut history = History::default();
+        let mut history = NodeHistories::default();
         for node in 1..=3 {
             let mut events = vec![started(0), stopped(true), started(0)];
-            events.extend((first == Kind::Restore).then_some(HistoryEvent::Restored));
+            events.extend((first == Kind::Restore).then_some(NodeEvent::Restored));
             if node == 1 {
-                let elected = HistoryEvent::Raft(Event::BecameLeader { term: Term(1) });
-                events.extend([elected, HistoryEvent::MassDelete(delete)]);
+                let elected = NodeEvent::Raft(Event::BecameLeader { term: Term(1) });
+                events.extend([elected, NodeEvent::MassDelete(delete)]);
             } else {
                 events.push(follows(1, 1));
             }

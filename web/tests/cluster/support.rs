@@ -4,25 +4,25 @@ use raft_kv_core::health::Health;
 use raft_kv_core::id::{Index, NodeId, Term};
 use raft_kv_core::raft::Event;
 use raft_kv_core::request::Status;
-use raft_kv_core::telemetry::history::{HistoryEvent, Latency, NodeHistory, Record, Sample};
+use raft_kv_core::telemetry::node_history::{Latency, NodeEvent, NodeHistory, Record, Sample};
 use raft_kv_core::time::{Instant, UnixTime};
-use raft_web::cluster::model::history::History;
+use raft_web::cluster::model::node_history::NodeHistories;
 use raft_web::cluster::model::replay::Past;
 use raft_web::cluster::recording::Recording;
+use raft_web::simulation::recipe::Recipe;
 use raft_web::simulation::run::Run;
-use raft_web::simulation::session::Session;
 use raft_web::simulation::trace;
 
 /// Runs three nodes for `seconds`. Node 1 leads term 1, and `commands` follow in link syntax.
 pub(crate) fn run(commands: &str, seconds: u64) -> Run {
     let link = format!("v1.seed=2.nodes=3.do=0-fire-1~{commands}");
-    let mut run = Run::new(Session::from_link(link.trim_end_matches('~')).unwrap());
+    let mut run = Run::new(Recipe::from_link(link.trim_end_matches('~')).unwrap());
     run.seek_time(Instant(seconds * 1_000_000));
     run
 }
 
 pub(crate) fn trace_of(run: &Run) -> String {
-    trace::write(run.session(), run.steps()).0
+    trace::write(run.recipe(), run.steps()).0
 }
 
 pub(crate) fn record(run: &Run) -> Recording {
@@ -34,7 +34,7 @@ pub(crate) fn health_of(recording: &Recording) -> Health {
 }
 
 /// The past of a cluster of three voters.
-pub(crate) fn past_of(history: &History) -> Past {
+pub(crate) fn past_of(history: &NodeHistories) -> Past {
     Past::new(history, &[1, 2, 3].map(NodeId))
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn statuses(run: &Run) -> Vec<Status> {
 pub(crate) const NOW: Instant = Instant(60_000_000);
 
 /// A history with events at the given milliseconds, on a clock that is `ahead_ms` ahead.
-pub(crate) fn node_history(ahead_ms: u64, events: &[(u64, HistoryEvent)]) -> NodeHistory {
+pub(crate) fn node_history(ahead_ms: u64, events: &[(u64, NodeEvent)]) -> NodeHistory {
     let records = (1..).zip(events).map(|(id, (at_ms, event))| {
         let at = UnixTime((at_ms + ahead_ms) * 1_000);
         Record { id, at, last_at: at, count: 1, event: event.clone() }
@@ -56,13 +56,13 @@ pub(crate) fn node_history(ahead_ms: u64, events: &[(u64, HistoryEvent)]) -> Nod
     NodeHistory { now, events: records.collect(), ..NodeHistory::default() }
 }
 
-pub(crate) fn follows(leader: u64, term: u64) -> HistoryEvent {
-    HistoryEvent::Raft(Event::LeaderKnown { leader: NodeId(leader), term: Term(term), behind: 0 })
+pub(crate) fn follows(leader: u64, term: u64) -> NodeEvent {
+    NodeEvent::Raft(Event::LeaderKnown { leader: NodeId(leader), term: Term(term), behind: 0 })
 }
 
 /// The events of nodes 2 and 3 when leader 1 is killed at 10 s, and node 2 succeeds it.
-pub(crate) fn failover_events() -> [Vec<(u64, HistoryEvent)>; 2] {
-    use HistoryEvent::{CommitsResumed, LeaderLost, PeerLost, Raft};
+pub(crate) fn failover_events() -> [Vec<(u64, NodeEvent)>; 2] {
+    use NodeEvent::{CommitsResumed, LeaderLost, PeerLost, Raft};
     let (old, term) = (NodeId(1), Term(2));
     let grant =
         |pre_vote| Raft(Event::VoteGranted { candidate: NodeId(2), election_term: term, pre_vote });

@@ -7,11 +7,11 @@ use raft_kv_sim::Command;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::branches::{BRANCHES_MAX, Branch, Branches};
 use raft_web::simulation::link::Link;
+use raft_web::simulation::recipe::{Cluster, Recipe};
 use raft_web::simulation::run::Run;
-use raft_web::simulation::session::{Cluster, Session};
 
 fn playground(seed: u64, nodes: u64) -> Branches {
-    Branches::new(Session::new(seed, Cluster::Playground(nodes)))
+    Branches::new(Recipe::new(seed, Cluster::Playground(nodes)))
 }
 
 #[test]
@@ -40,9 +40,9 @@ fn command_in_the_past_keeps_both_branches() {
     assert_eq!(position(branches.run()), first);
     branches.switch(1);
     assert_eq!(position(branches.run()), second);
-    let mut restored = Run::new(branches.run().session().clone());
+    let mut restored = Run::new(branches.run().recipe().clone());
     restored.advance(Instant(20_000_000), u64::MAX, None);
-    assert_eq!(position(&restored), second, "a branch's session must reproduce it");
+    assert_eq!(position(&restored), second, "a branch's recipe must reproduce it");
 }
 
 #[test]
@@ -52,9 +52,9 @@ fn eviction_bounds_the_branches_and_keeps_the_current_one() {
     for n in 0..3 * BRANCHES_MAX as u64 {
         branches.run_mut().seek_time(Instant(1_000_000 + n * 10_000));
         branches.issue(Command::Write { key: "k".into(), value: n.to_string().into() });
-        let before = branches.run().session().clone();
+        let before = branches.run().recipe().clone();
         branches.run_mut().advance(Instant(21_000_000), u64::MAX, None);
-        assert_eq!(*branches.run().session(), before);
+        assert_eq!(*branches.run().recipe(), before);
         assert!(branches.all().len() <= BRANCHES_MAX);
         assert!(before.commands.len() as u64 <= n + 1);
     }
@@ -71,7 +71,7 @@ fn both_directions_of_a_cut_are_one_branch() {
     let (a, b) = (NodeId(1), NodeId(2));
     branches.issue(Command::Cut { from: a, to: b });
     branches.issue(Command::Cut { from: b, to: a });
-    assert_eq!((branches.all().len(), branches.run().session().commands.len()), (2, 2));
+    assert_eq!((branches.all().len(), branches.run().recipe().commands.len()), (2, 2));
 }
 
 /// Simulates a user who plays, switches branches, rewinds and issues commands at random.
@@ -91,13 +91,13 @@ fn random_branches(seed: u64, commands: u64) -> Branches {
     branches
 }
 
-/// The number, fork, end and session of each branch.
+/// The number, fork, end and recipe of each branch.
 fn summaries(branches: &Branches) -> Vec<String> {
     let describe = |branch: &Branch| {
-        let (session, record) = (branch.run().session().to_link(), branch.run().record());
+        let (recipe, record) = (branch.run().recipe().to_link(), branch.run().record());
         let fork = branch.fork.map(|fork| (fork.from, fork.step, fork.at));
         let end = (record.steps(), record.end(), record.fingerprint());
-        format!("{} {fork:?} {end:?} {session}", branch.number)
+        format!("{} {fork:?} {end:?} {recipe}", branch.number)
     };
     branches.all().iter().map(describe).collect()
 }
@@ -121,28 +121,28 @@ fn link_restores_all_branches() {
 #[test]
 fn truncated_branches_are_rejected() {
     let branches = random_branches(1, 8);
-    let (session, text) = (branches.run().session(), branches.to_link().unwrap());
-    assert!(Branches::from_link(session, &text).is_some());
+    let (recipe, text) = (branches.run().recipe(), branches.to_link().unwrap());
+    assert!(Branches::from_link(recipe, &text).is_some());
     for length in 0..text.len() {
-        assert!(Branches::from_link(session, &text[..length]).is_none(), "{}", &text[..length]);
+        assert!(Branches::from_link(recipe, &text[..length]).is_none(), "{}", &text[..length]);
     }
 }
 
 #[test]
 fn branches_with_a_changed_digit_are_rejected_or_consistent() {
     let branches = random_branches(1, 8);
-    let (session, text) = (branches.run().session(), branches.to_link().unwrap());
+    let (recipe, text) = (branches.run().recipe(), branches.to_link().unwrap());
     let mut accepted = 0;
     for (index, _) in text.match_indices(|c: char| c.is_ascii_digit()).step_by(sweep::size(7, 1)) {
         for digits in ["0", "7", "9999999999"] {
             let changed = format!("{}{digits}{}", &text[..index], &text[index + 1..]);
-            let Some(mut restored) = Branches::from_link(session, &changed) else { continue };
+            let Some(mut restored) = Branches::from_link(recipe, &changed) else { continue };
             for index in 0..restored.all().len() {
                 restored.switch(index);
                 restored.difference(0, index);
-                // The branch's session alone must reproduce the past that it shares with its
+                // The branch's recipe alone must reproduce the past that it shares with its
                 // parent.
-                let mut alone = Run::new(restored.run().session().clone());
+                let mut alone = Run::new(restored.run().recipe().clone());
                 alone.seek(restored.run().record().steps());
                 assert_eq!(
                     alone.record().fingerprint(),
@@ -163,7 +163,7 @@ fn link_includes_branches_only_up_to_its_step_limit() {
     branches.run_mut().seek(100);
     branches.issue(Command::CrashLeader);
     let text = branches.to_link().unwrap();
-    let restored = Branches::from_link(branches.run().session(), &text).expect(&text);
+    let restored = Branches::from_link(branches.run().recipe(), &text).expect(&text);
     assert!((190_000..=200_000).contains(&restored.all()[0].run().record().steps()), "{text}");
     branches.switch(0);
     branches.run_mut().seek(205_000);
@@ -173,7 +173,7 @@ fn link_includes_branches_only_up_to_its_step_limit() {
     branches.run_mut().seek(50);
     branches.issue(Command::CrashAll);
     let text = branches.to_link().unwrap();
-    let restored = Branches::from_link(branches.run().session(), &text).expect(&text);
+    let restored = Branches::from_link(branches.run().recipe(), &text).expect(&text);
     let numbers: Vec<usize> = restored.all().iter().map(|branch| branch.number).collect();
     assert_eq!((numbers, restored.current()), (vec![0, 1, 3], 2));
 }

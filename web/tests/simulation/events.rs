@@ -1,12 +1,12 @@
-//! The events list, and the session options that affect it.
+//! The events list, and the recipe options that affect it.
 
 use crate::support::played;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::Command;
 use raft_web::simulation::branches::Branches;
 use raft_web::simulation::link::Link;
+use raft_web::simulation::recipe::Recipe;
 use raft_web::simulation::run::Run;
-use raft_web::simulation::session::Session;
 
 /// The recorded commands, each with its actor.
 fn commands(run: &Run) -> Vec<String> {
@@ -31,8 +31,8 @@ fn marked_setup_applies_to_the_record_and_to_links() {
 
 #[test]
 fn branch_that_starts_during_the_setup_belongs_to_the_user() {
-    let session = Session::from_link("v1.setup=2.do=10-crash-1~30-crash-2").unwrap();
-    let mut original = Branches::new(session);
+    let recipe = Recipe::from_link("v1.setup=2.do=10-crash-1~30-crash-2").unwrap();
+    let mut original = Branches::new(recipe);
     original.run_mut().seek_time(Instant(40));
     original.run_mut().seek_time(Instant(20));
     original.issue(Command::HealAll);
@@ -60,6 +60,6 @@ fn election_without_pre_vote_starts_with_a_candidate() {
         let mentions = |text| run.record().events().iter().any(|event| event.text.contains(text));
         assert_eq!(mentions("pre-vote"), has_pre_votes, "{link}");
         assert!(mentions("becomes leader"), "{link}");
-        assert_eq!((run.session().bug, run.sim().violation()), (None, None));
+        assert_eq!((run.recipe().bug, run.sim().violation()), (None, None));
     }
 }

@@ -8,9 +8,9 @@ use raft_kv_sim::{Command, Options, Property};
 use raft_kv_testbed::sweep;
 use raft_web::simulation::branches::Branches;
 use raft_web::simulation::link::{self, Link, STEPS_MAX};
+use raft_web::simulation::recipe::Recipe;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::{Group, Selection};
-use raft_web::simulation::session::Session;
 use raft_web::simulation::trace;
 use std::time::Duration;
 
@@ -59,14 +59,14 @@ fn selections_round_trip() {
         Selection::Group(Group::of([a, b])),
         Selection::Group(Group::default()),
     ] {
-        let link = Link { selection: Some(selection), ..Link::new(Session::default()) };
+        let link = Link { selection: Some(selection), ..Link::new(Recipe::default()) };
         assert_eq!(Link::parse(&link.to_string()), Ok(link));
     }
 }
 
 #[test]
 fn extra_fields_must_be_declared() {
-    let text = Link::new(Session::default()).with_extra("panel", "logs").to_string();
+    let text = Link::new(Recipe::default()).with_extra("panel", "logs").to_string();
     assert_eq!(Link::parse_with_extras(&text, &["panel"]).unwrap().extra("panel"), Some("logs"));
     assert!(Link::parse(&text).unwrap_err().contains("panel=logs"));
 }
@@ -83,7 +83,7 @@ fn link_restores_a_rewound_position_and_its_future() {
 #[test]
 fn link_from_another_simulator_opens_with_a_warning() {
     let warning = |text: &str| Link::parse(text).unwrap().restore().1;
-    let start = Link::to_start(&Branches::new(Session::default()));
+    let start = Link::to_start(&Branches::new(Recipe::default()));
     assert_eq!((start.build, warning(&start.to_string())), (Some(link::build()), None));
     assert!(warning(&format!("v1.build={:x}", !link::build())).unwrap().contains("may differ"));
     assert!(warning("v1.at=5-0").unwrap().contains("may differ"));
@@ -106,7 +106,7 @@ fn invalid_fields_are_named_in_the_error() {
 #[test]
 fn trace_links_to_its_run_only_if_that_is_reproducible() {
     let run = played("v1.seed=7.nodes=3.do=5000000-crashleader", 10);
-    let (text, is_complete) = trace::write(run.session(), run.steps());
+    let (text, is_complete) = trace::write(run.recipe(), run.steps());
     assert!(is_complete);
     let (branches, _) = trace::link(&text).unwrap().restore();
     assert_eq!(branches.run().sim().trace_hash(), run.sim().trace_hash());
@@ -146,7 +146,7 @@ fn mutated_links_are_rejected_or_playable() {
         match Link::parse(&mutated_link(&mut rng)) {
             Ok(link) => {
                 assert_eq!(Link::parse(&link.to_string()).as_ref(), Ok(&link), "{link}");
-                let mut run = Run::new(link.session.clone());
+                let mut run = Run::new(link.recipe.clone());
                 run.seek(STEPS);
                 assert_eq!(run.sim().violation(), None, "{link}");
                 accepted += 1;

@@ -8,10 +8,10 @@ use raft_kv_sim::{Node, Sim};
 use raft_kv_testbed::sweep;
 use raft_web::simulation::link::Link;
 use raft_web::simulation::play::Play;
+use raft_web::simulation::recipe::{Cluster, Recipe};
 use raft_web::simulation::search::{
     self, Effort, Found, Progress, SEEDS_MAX, Search, Target, Task, shrink,
 };
-use raft_web::simulation::session::{Cluster, Session};
 use std::collections::BTreeSet;
 
 /// Every target must be found within this many seeds, with 5 nodes.
@@ -41,13 +41,13 @@ struct Observation {
 
 impl Observation {
     fn of(found: &Found) -> Self {
-        let (mut play, mut lines) = (Play::new(&found.session), Vec::new());
+        let (mut play, mut lines) = (Play::new(&found.recipe), Vec::new());
         play.sim.keep_trace(true);
         let mut before = play.sim.clone();
         // A run with a command removed may end early, for example if all nodes stay down.
-        while play.steps < found.moment.steps && play.next(&found.session).is_some() {
+        while play.steps < found.moment.steps && play.next(&found.recipe).is_some() {
             before = play.sim.clone();
-            play.step(&found.session);
+            play.step(&found.recipe);
             lines.extend(play.sim.trace_mut().take());
         }
         Self { lines, before, after: play.sim }
@@ -201,8 +201,8 @@ fn every_target_is_found_and_survives_shrinking() {
             target.name,
             shrunk.link()
         );
-        assert!(shrunk.session.commands.len() <= found.session.commands.len());
-        assert_eq!(shrunk.session.cluster, Cluster::Playground(3), "{}", target.name);
+        assert!(shrunk.recipe.commands.len() <= found.recipe.commands.len());
+        assert_eq!(shrunk.recipe.cluster, Cluster::Playground(3), "{}", target.name);
     }
 }
 
@@ -232,12 +232,12 @@ fn link_reproduces_the_found_run() {
 fn shrunk_run_has_no_unnecessary_command() {
     let target = search::target("overwritten").unwrap();
     let shrunk = shrink(find(target), target, |_| {});
-    let mut commands = shrunk.session.commands.clone();
+    let mut commands = shrunk.recipe.commands.clone();
     assert!(!commands.is_empty());
     for index in 0..commands.len() {
         let removed = commands.remove(index);
-        let session = Session { commands: commands.clone(), ..shrunk.session.clone() };
-        let found = Found { session, ..shrunk.clone() };
+        let recipe = Recipe { commands: commands.clone(), ..shrunk.recipe.clone() };
+        let found = Found { recipe, ..shrunk.clone() };
         assert!(!is_reached("overwritten", &Observation::of(&found)), "{removed:?} is unnecessary");
         commands.insert(index, removed);
     }

@@ -6,12 +6,12 @@ use raft_kv_core::time::Instant;
 use raft_kv_sim::Command;
 use raft_kv_testbed::sweep;
 use raft_web::simulation::event::{EventKind, PauseWhen};
+use raft_web::simulation::recipe::{Cluster, Recipe};
 use raft_web::simulation::run::Run;
-use raft_web::simulation::session::{Cluster, Session};
 
 #[test]
 fn seek_to_the_start_resets_the_clock_even_without_steps() {
-    let mut run = Run::new(Session::new(2, Cluster::Playground(5)));
+    let mut run = Run::new(Recipe::new(2, Cluster::Playground(5)));
     run.advance(Instant(1_000), 100, None);
     assert_eq!((run.steps(), run.sim().now()), (0, Instant(1_000)));
     run.seek(0);
@@ -22,16 +22,16 @@ fn seek_to_the_start_resets_the_clock_even_without_steps() {
 fn rewind_equals_replay() {
     for seed in 0..sweep::size(8, 40) {
         let mut rng = Rng(seed);
-        let session = match seed % 4 {
-            0 => Session::new(seed, Cluster::Swarm),
-            _ => rng.session(),
+        let recipe = match seed % 4 {
+            0 => Recipe::new(seed, Cluster::Swarm),
+            _ => rng.recipe(),
         };
-        let mut reference = Run::new(session.clone());
+        let mut reference = Run::new(recipe.clone());
         let mut fingerprints = vec![reference.sim().trace_hash()];
         while fingerprints.len() < 3_000 && reference.step() {
             fingerprints.push(reference.sim().trace_hash());
         }
-        let mut run = Run::new(session.clone());
+        let mut run = Run::new(recipe.clone());
         for _ in 0..30 {
             let steps = rng.below(fingerprints.len() as u64);
             run.seek(steps);
@@ -55,7 +55,7 @@ fn rewind_equals_replay() {
 fn seek_to_a_time_is_repeatable() {
     for seed in 0..20 {
         let mut rng = Rng(seed);
-        let mut run = Run::new(rng.session());
+        let mut run = Run::new(rng.recipe());
         run.advance(Instant(60_000_000), 20_000, None);
         let end = run.sim().now().0;
         let at = Instant(rng.below(end));
@@ -71,7 +71,7 @@ fn seek_to_a_time_is_repeatable() {
 
 #[test]
 fn both_directions_of_a_cut_are_one_step() {
-    let mut run = Run::new(Session::new(3, Cluster::Playground(3)));
+    let mut run = Run::new(Recipe::new(3, Cluster::Playground(3)));
     run.seek(100);
     let (a, b, c) = (NodeId(1), NodeId(2), NodeId(3));
     for (from, to) in [(c, a), (a, b), (b, a)] {
@@ -89,7 +89,7 @@ fn both_directions_of_a_cut_are_one_step() {
 
 #[test]
 fn seeks_are_exact_after_checkpoints_were_thinned_out() {
-    let mut run = Run::new(Session::new(1, Cluster::Playground(5)));
+    let mut run = Run::new(Recipe::new(1, Cluster::Playground(5)));
     let positions = [10_000, 50_000, 100_000].map(|steps| {
         run.seek(steps);
         position(&run)
@@ -102,7 +102,7 @@ fn seeks_are_exact_after_checkpoints_were_thinned_out() {
 
 #[test]
 fn next_key_event_changes_nothing_in_an_idle_cluster() {
-    let mut run = Run::new(Session::from_link("v1.seed=42.nodes=5").unwrap());
+    let mut run = Run::new(Recipe::from_link("v1.seed=42.nodes=5").unwrap());
     run.advance(Instant(10_000_000), u64::MAX, None);
     let (before, end) = (position(&run), run.record().end());
     run.seek_next_key_event();
@@ -117,7 +117,7 @@ fn next_key_event_changes_nothing_in_an_idle_cluster() {
 fn next_and_previous_key_event_visit_the_same_steps() {
     let link =
         "v1.seed=42.nodes=5.do=6000000-crash-2~6000000-set-x-1~9000000-crash-5~15000000-restartall";
-    let mut run = Run::new(Session::from_link(link).unwrap());
+    let mut run = Run::new(Recipe::from_link(link).unwrap());
     let mut forward = Vec::new();
     for _ in 0..10 {
         run.seek_next_key_event();
@@ -138,7 +138,7 @@ fn next_and_previous_key_event_visit_the_same_steps() {
 #[test]
 fn run_pauses_at_each_condition_also_when_replayed() {
     for (pause, _, label) in PauseWhen::ALL {
-        let mut run = Run::new(Session::new(3, Cluster::Playground(5)));
+        let mut run = Run::new(Recipe::new(3, Cluster::Playground(5)));
         run.issue(Command::Crash(NodeId(5)));
         run.seek(0);
         // Partition the leader repeatedly. Sooner or later, this meets every condition.
@@ -178,7 +178,7 @@ fn run_pauses_once_per_split_vote() {
     let mut splits = 0;
     for seed in 1..=40 {
         let link = format!("v1.seed={seed}.nodes=4.do=1000000-fire-1~1000000-fire-3");
-        let mut run = Run::new(Session::from_link(&link).unwrap());
+        let mut run = Run::new(Recipe::from_link(&link).unwrap());
         let mut stops = 0;
         while run.advance(Instant(20_000_000), u64::MAX, Some(PauseWhen::NoWinner)) {
             stops += 1;

@@ -3,8 +3,8 @@
 use raft_kv_core::id::NodeId;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::Command;
+use raft_web::simulation::recipe::{Cluster, Recipe};
 use raft_web::simulation::run::Run;
-use raft_web::simulation::session::{Cluster, Session};
 
 /// A linear congruential generator with Knuth's constants.
 pub(crate) struct Rng(pub(crate) u64);
@@ -38,17 +38,17 @@ impl Rng {
         }
     }
 
-    /// A session with up to 30 random commands.
-    pub(crate) fn session(&mut self) -> Session {
+    /// A recipe with up to 30 random commands.
+    pub(crate) fn recipe(&mut self) -> Recipe {
         let nodes = 1 + self.below(7);
         let seed = self.below(1_000);
-        let mut run = Run::new(Session::new(seed, Cluster::Playground(nodes)));
+        let mut run = Run::new(Recipe::new(seed, Cluster::Playground(nodes)));
         for _ in 0..self.below(30) {
             let pause_us = self.below(3_000_000);
             run.advance(Instant(run.sim().now().0 + pause_us), u64::MAX, None);
             run.issue(self.command(nodes));
         }
-        run.session().clone()
+        run.recipe().clone()
     }
 }
 
@@ -57,9 +57,9 @@ pub(crate) fn position(run: &Run) -> (u64, Instant, u64) {
     (run.steps(), run.sim().now(), run.sim().trace_hash())
 }
 
-/// The run of a link's session, played for some seconds.
+/// The run of a link's recipe, played for some seconds.
 pub(crate) fn played(link: &str, seconds: u64) -> Run {
-    let mut run = Run::new(Session::from_link(link).unwrap());
+    let mut run = Run::new(Recipe::from_link(link).unwrap());
     run.seek_time(Instant(seconds * 1_000_000));
     run
 }

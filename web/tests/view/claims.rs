@@ -426,7 +426,7 @@ fn every_derived_sentence_agrees_with_the_run() {
                 seen.insert(pattern);
             });
         }
-        let mut replay = Run::new(run.session().clone());
+        let mut replay = Run::new(run.recipe().clone());
         while replay.steps() < run.steps() && replay.step() {
             let at = Moment { run: &replay, future: OnceCell::new() };
             for event in replay.record().events_at(replay.steps()) {

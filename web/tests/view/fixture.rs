@@ -3,9 +3,9 @@
 use raft_kv_core::config::Extensions;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::time::Instant;
+use raft_web::simulation::recipe::{Cluster, Recipe, parse_commands};
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::{Group, Selection};
-use raft_web::simulation::session::{Cluster, Session, parse_commands};
 use raft_web::view::builder::{self, ViewOptions};
 use raft_web::view::input::{self, Input};
 use raft_web::view::narration;
@@ -19,19 +19,19 @@ pub(crate) fn options(selection: Option<Selection>) -> ViewOptions {
 }
 
 pub(crate) fn playground(seed: u64, nodes: u64) -> Run {
-    Run::new(Session::new(seed, Cluster::Playground(nodes)))
+    Run::new(Recipe::new(seed, Cluster::Playground(nodes)))
 }
 
 /// A playground whose extensions depend on the seed. Most have both, or neither.
 pub(crate) fn varied_playground(seed: u64, nodes: u64) -> Run {
     let choice = seed % 7;
     let extensions = Extensions::new(choice < 4, choice < 3 || choice == 4);
-    Run::new(Session { extensions, ..Session::new(seed, Cluster::Playground(nodes)) })
+    Run::new(Recipe { extensions, ..Recipe::new(seed, Cluster::Playground(nodes)) })
 }
 
 /// The run of a link (without its version), at a time in microseconds.
 pub(crate) fn open(link: &str, time_us: u64) -> Run {
-    let mut run = Run::new(Session::from_link(&format!("v1.{link}")).expect(link));
+    let mut run = Run::new(Recipe::from_link(&format!("v1.{link}")).expect(link));
     run.seek_time(Instant(time_us));
     run
 }
@@ -65,7 +65,7 @@ pub(crate) fn apply(run: &mut Run, input: Input) {
     let Input::Run(commands) = input else { panic!("expected commands, got {input:?}") };
     for command in commands {
         run.finish_instant();
-        assert_eq!(run.sim().violation(), None, "{} before {command:?}", run.session().to_link());
+        assert_eq!(run.sim().violation(), None, "{} before {command:?}", run.recipe().to_link());
         run.issue(command);
     }
 }

@@ -1,9 +1,9 @@
 //! Clicks and keys.
 
 use crate::fixture::*;
+use raft_web::simulation::recipe::parse_commands;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
-use raft_web::simulation::session::parse_commands;
 use raft_web::view::input::{Input, from_key};
 
 /// Presses keys, starting with no selection, and returns the effect of the last one.

@@ -72,7 +72,7 @@ fn dated_facts_already_held_at_their_date_under_random_faults() {
     let target = search::target("check-fails").expect("a target with every kind of fault");
     let mut compared = 0;
     for seed in 0..sweep::size(2, 8) {
-        let mut run = Run::new(search::random_session(seed, 5, target));
+        let mut run = Run::new(search::random_recipe(seed, 5, target));
         for (seconds, id) in (5..60).step_by(4).zip((1..=5).cycle()) {
             run.seek_time(Instant(seconds * 1_000_000));
             for current in inspect(&run, node(id)).facts {

@@ -2,10 +2,10 @@
 
 use crate::fixture::*;
 use raft_kv_core::id::NodeId;
+use raft_web::simulation::recipe::format_commands;
 use raft_web::simulation::role::Role;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
-use raft_web::simulation::session::format_commands;
 use raft_web::view::scene::menu::Section;
 use raft_web::view::scene::{Degradation, Machine, Membership};
 

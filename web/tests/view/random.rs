@@ -4,9 +4,9 @@
 use crate::fixture::*;
 use raft_kv_core::time::Instant;
 use raft_kv_testbed::sweep;
+use raft_web::simulation::recipe::{Cluster, Recipe};
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
-use raft_web::simulation::session::{Cluster, Session};
 use raft_web::view::input::Input;
 use raft_web::view::scene::Request;
 use std::collections::BTreeSet;
@@ -59,7 +59,7 @@ impl RandomUser {
 }
 
 pub(crate) fn location(run: &Run) -> String {
-    format!("{} at {}", run.session().to_link(), run.sim().now())
+    format!("{} at {}", run.recipe().to_link(), run.sim().now())
 }
 
 #[test]
@@ -75,8 +75,8 @@ fn checks_pass_headlines_are_short_and_the_link_replays_the_run() {
             assert_eq!(run.sim().violation(), None, "{}", location(&run));
         }
         play(&mut run, "1");
-        let link = run.session().to_link();
-        let mut replay = Run::new(Session::from_link(&link).unwrap());
+        let link = run.recipe().to_link();
+        let mut replay = Run::new(Recipe::from_link(&link).unwrap());
         replay.seek_time(run.sim().now());
         assert_eq!(replay.sim().trace_hash(), run.sim().trace_hash(), "{link}");
         assert!(scene(&replay) == scene(&run), "{link}");
@@ -167,7 +167,7 @@ fn needs_retry(run: &Run) -> bool {
 #[test]
 fn swarm_runs_can_be_described() {
     for seed in 0..sweep::size(2, 20) {
-        let mut run = Run::new(Session::new(seed, Cluster::Swarm));
+        let mut run = Run::new(Recipe::new(seed, Cluster::Swarm));
         for _ in 0..300 {
             run.seek(run.steps() + 10);
             assert!(headline(&run).ends_with('.'), "{}", location(&run));

@@ -116,7 +116,7 @@ fn every_rule_occurs_only_where_it_is_listed_and_a_fork_records_the_same() {
             assert!(listed.iter().any(|listed| listed.rule == it.rule), "seed {seed}: {it:?}");
             seen.insert(it.rule);
         }
-        let mut replay = Run::new(run.session().clone());
+        let mut replay = Run::new(run.recipe().clone());
         replay.seek(run.steps());
         assert!(replay.record().rules_until(run.steps()) == applied, "seed {seed}");
     }

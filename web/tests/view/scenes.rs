@@ -2,10 +2,10 @@
 
 use crate::fixture::*;
 use raft_kv_core::id::{Index, NodeId, Term};
+use raft_web::simulation::recipe::Recipe;
 use raft_web::simulation::role::Role;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
-use raft_web::simulation::session::Session;
 use raft_web::view::scene::logs::Cell;
 use raft_web::view::scene::{BallotState, Node, Scene};
 use std::collections::BTreeSet;
@@ -50,7 +50,7 @@ fn non_members_have_no_timer() {
 
 #[test]
 fn default_seed_gives_two_uncontested_elections() {
-    let mut run = Run::new(Session::default());
+    let mut run = Run::new(Recipe::default());
     for term in 1..=2 {
         let mut candidates = BTreeSet::new();
         let scene = until(&mut run, |scene| {

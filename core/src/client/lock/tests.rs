@@ -2,7 +2,7 @@ use super::*;
 use crate::id::Index;
 use crate::store::command::{Command, Outcome};
 use crate::store::txn::Receipt;
-use crate::store::{Budget, Store};
+use crate::store::{Store, WorkBudget};
 use crate::time::ClusterTime;
 
 /// A store and the index of its last entry.
@@ -31,7 +31,7 @@ fn execute(store: &mut Log, request: Request) -> Reply {
     };
     txn.validate().unwrap();
     let Outcome::Txn(outcome) = apply(store, Write::Txn(txn.clone())) else { unreachable!() };
-    let result = Budget::unlimited(|budget| store.0.txn_result(&txn, outcome, budget));
+    let result = WorkBudget::unlimited(|budget| store.0.txn_result(&txn, outcome, budget));
     let receipt =
         Receipt { index: store.1, replicas: None, replaced: outcome.replaced, conflict: None };
     Reply::Txn(TxnResult { receipt: Some(receipt), ..result.unwrap() })

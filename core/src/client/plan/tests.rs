@@ -7,7 +7,7 @@ use crate::store::auth::Caller;
 use crate::store::command::{Command, Condition, Outcome, Read, Write};
 use crate::store::range::KeyRange;
 use crate::store::txn::{Delete, Op, Put};
-use crate::store::{Budget, Store};
+use crate::store::{Store, WorkBudget};
 use crate::time::ClusterTime;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -56,7 +56,7 @@ fn serve(store: &mut Store, request: Request) -> Response {
             if let Read::Range(range) = &mut read {
                 range.limit = Some(3);
             }
-            Budget::unlimited(|budget| store.read(&read, &limits, budget))
+            WorkBudget::unlimited(|budget| store.read(&read, &limits, budget))
         }
         Request::Write { write, .. } => match apply(store, "root", write)? {
             Outcome::Txn(outcome) => Err(outcome.omitted()),

@@ -12,10 +12,10 @@ use crate::store::range::{KeyRange, Range, SortBy};
 use crate::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use crate::store::value::Value;
 use crate::store::values::{
-    DamagedValue, MemoryValues, SMALL_BYTES_MAX, SharedFile, ValueDirectory, ValueLimits,
+    CorruptFile, MemoryValues, SMALL_BYTES_MAX, SharedFile, ValueDirectory, ValueLimits,
     ValueReader, Wanted, memory_of,
 };
-use crate::store::{Budget, ReadError, Store};
+use crate::store::{ReadError, Store, WorkBudget};
 use crate::time::ClusterTime;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{self, Decoder, Encoder};
@@ -23,7 +23,7 @@ use crate::wal::snapshot::{self, Decoder, Encoder};
 const LIMITS: ValueLimits = ValueLimits {
     inline_bytes_max: SMALL_BYTES_MAX,
     cache_bytes: 0,
-    unsaved_bytes_max: 1 << 20,
+    dirty_bytes_max: 1 << 20,
     block_bytes: 500,
     file_bytes: 2_000,
 };
@@ -77,12 +77,12 @@ impl Fixture {
     }
 
     fn save(&mut self) {
-        self.store.save_values(&mut self.files, u64::MAX).unwrap();
+        self.store.flush_values(&mut self.files, u64::MAX).unwrap();
         self.store.shrink_cache(0, usize::MAX);
     }
 
     fn numbers(&self) -> Vec<u64> {
-        self.store.saved_values().files().map(|(number, _)| number).collect()
+        self.store.value_files().files().map(|(number, _)| number).collect()
     }
 
     fn meta(&self) -> SnapshotMeta {
@@ -110,7 +110,7 @@ impl Fixture {
 
 fn get(store: &Store, number: usize) -> Result<Option<Bytes>, Error> {
     let range = Range::new(KeyRange::Key(key(number)));
-    let mut result = Budget::unlimited(|budget| store.read_range(&range, budget))?;
+    let mut result = WorkBudget::unlimited(|budget| store.read_range(&range, budget))?;
     Ok(result.items.pop().and_then(|item| item.value))
 }
 
@@ -124,7 +124,7 @@ fn saved_values_leave_the_memory_and_change_neither_hash_nor_snapshot() {
     let (cold, mut warm) = (Fixture::cold(25), Fixture::cold(0));
     (0..25).for_each(|number| warm.set(number, number));
     assert_eq!((cold.store.cached_bytes(), cold.numbers()), (0, vec![1, 2, 3]));
-    assert!(warm.store.unsaved_bytes() > 25 * 200);
+    assert!(warm.store.dirty_bytes() > 25 * 200);
     assert_eq!(cold.store.state_hash(0), warm.store.state_hash(0));
     let whole = |it: &Fixture| snapshot::encode(&it.meta(), &it.store);
     assert_eq!(whole(&cold), whole(&warm));
@@ -164,7 +164,7 @@ fn save_writes_only_what_is_new_and_still_in_use() {
     (100..105).for_each(|of| it.set(0, of));
     it.compact();
     it.save();
-    assert_eq!((it.numbers(), it.store.saved_values().value_bytes()), (vec![1, 2, 3], 21 * 200));
+    assert_eq!((it.numbers(), it.store.value_files().value_bytes()), (vec![1, 2, 3], 21 * 200));
 }
 
 /// Badger #767: the space of deleted values did not return.
@@ -176,7 +176,7 @@ fn mostly_dead_files_are_rewritten_and_dead_ones_dropped() {
     assert_eq!(it.numbers(), [1, 2, 3], "the history still has the values");
     it.compact();
     it.save();
-    assert_eq!((it.numbers(), it.store.saved_values().value_bytes()), (vec![4, 3], 12 * 200));
+    assert_eq!((it.numbers(), it.store.value_files().value_bytes()), (vec![4, 3], 12 * 200));
     it.restart();
     assert_eq!(
         [10, 12, 29].map(|at| get(&it.store, at).unwrap()),
@@ -190,13 +190,13 @@ fn rewrite_is_bounded_and_gives_way_on_a_short_disk() {
     (0..200).filter(|number| number % 10 > 1).for_each(|number| it.delete(number));
     it.compact();
     let mut short = it.store.clone();
-    short.save_values(&mut it.files, short.save_bytes()).unwrap();
-    assert_eq!(short.saved_values().files().count(), 20);
-    assert!(!short.saved_values().needs_save(), "another save would have no more room");
+    short.flush_values(&mut it.files, short.checkpoint_bytes()).unwrap();
+    assert_eq!(short.value_files().files().count(), 20);
+    assert!(!short.value_files().needs_flush(), "another save would have no more room");
     it.save();
-    assert!(it.store.saved_values().needs_save());
+    assert!(it.store.value_files().needs_flush());
     it.save();
-    assert_eq!((it.numbers().len(), it.store.saved_values().needs_save()), (4, false));
+    assert_eq!((it.numbers().len(), it.store.value_files().needs_flush()), (4, false));
 }
 
 #[test]
@@ -229,13 +229,13 @@ fn late_save_and_late_read_revive_no_deleted_key() {
     let mut it = Fixture::cold(10);
     (1..10).for_each(|number| it.delete(number));
     it.compact();
-    let (mut clone, mut budget) = (it.store.clone(), Budget::new(usize::MAX));
+    let (mut clone, mut budget) = (it.store.clone(), WorkBudget::new(usize::MAX));
     clone.read_range(&Range::new(KeyRange::Key(key(0))), &mut budget).unwrap();
     it.delete(0);
     it.compact();
-    clone.save_values(&mut it.files, u64::MAX).unwrap();
-    it.store.adopt_saved(clone.saved_values().clone());
-    it.store.recall(Index(0), budget.take_loaded());
+    clone.flush_values(&mut it.files, u64::MAX).unwrap();
+    it.store.adopt_files(clone.value_files().clone());
+    it.store.insert_cached(Index(0), budget.take_loaded());
     assert_eq!((it.numbers(), get(&it.store, 0)), (vec![2], Ok(None)));
 }
 
@@ -244,10 +244,10 @@ fn files_and_values_from_before_a_load_are_ignored() {
     let (old, mut it) = (Fixture::cold(5), Fixture::cold(0));
     (0..5).for_each(|number| it.set(number, 100 + number));
     it.store = snapshot::decode(&snapshot::encode(&it.meta(), &it.store)).unwrap().store;
-    it.store.adopt_saved(old.store.saved_values().clone());
+    it.store.adopt_files(old.store.value_files().clone());
     assert_eq!(it.numbers(), [0; 0]);
     it.save();
-    it.store.recall(Index(0), vec![(0, value(0))]);
+    it.store.insert_cached(Index(0), vec![(0, value(0))]);
     assert_eq!(get(&it.store, 0), Ok(Some(value(100))));
 }
 
@@ -259,7 +259,7 @@ fn value_that_a_put_has_kept_outlives_its_first_version() {
     it.write(Write::Txn(Op::Put(keep).into()));
     it.set(1, 1);
     it.compact();
-    assert_eq!(it.store.unsaved_bytes(), 2 * memory_of(200));
+    assert_eq!(it.store.dirty_bytes(), 2 * memory_of(200));
     it.save();
     assert_eq!(get(&it.store, 0), Ok(Some(value(7))));
 }
@@ -280,13 +280,13 @@ fn failed_save_leaves_the_values_in_memory() {
     }
     let mut it = Fixture::cold(2);
     it.set(2, 2);
-    assert_eq!(it.store.save_values(&mut Full, 0), Err(NoSpace));
+    assert_eq!(it.store.flush_values(&mut Full, 0), Err(NoSpace));
     it.store.shrink_cache(0, usize::MAX);
     assert_eq!(it.store.cached_bytes(), memory_of(200));
     assert!((0..3).all(|number| get(&it.store, number) == Ok(Some(value(number)))));
 }
 
-/// redb #1334: damage led to a panic instead of an error.
+/// redb #1334: corruption led to a panic instead of an error.
 #[test]
 fn any_flipped_bit_gives_the_right_value_or_an_error_and_a_scrub_finds_it() {
     for offset in 0..Fixture::cold(6).files[&1].len() {
@@ -295,29 +295,29 @@ fn any_flipped_bit_gives_the_right_value_or_an_error_and_a_scrub_finds_it() {
         it.restart();
         let results = Vec::from_iter((0..6).map(|number| (number, get(&it.store, number))));
         let is_right = |(number, result): &(usize, _)| *result == Ok(Some(value(*number)));
-        assert!(results.iter().all(|it| is_right(it) || it.1 == Err(Error::Damaged)));
+        assert!(results.iter().all(|it| is_right(it) || it.1 == Err(Error::CorruptValue)));
         let lost = results.iter().filter(|it| !is_right(it)).count();
         assert_eq!(it.store.lost_values(1).len(), lost);
-        assert!(lost == 2 || it.store.saved_values().unreadable().count() == 1, "byte {offset}");
+        assert!(lost == 2 || it.store.value_files().unreadable().count() == 1, "byte {offset}");
         assert_eq!(
             it.store.scrub_from((0, 0), 1 << 20).unwrap().run(),
-            Err(DamagedValue { file: 1 })
+            Err(CorruptFile { file: 1 })
         );
     }
 }
 
 #[test]
-fn file_of_another_node_is_damage() {
+fn file_of_another_node_is_corruption() {
     let (mut it, mut other) = (Fixture::cold(4), Fixture::cold(0));
     (0..4).for_each(|number| other.set(number, 4 + number));
     other.save();
     it.files = other.files;
     it.restart();
-    assert!((0..4).all(|number| get(&it.store, number) == Err(Error::Damaged)));
+    assert!((0..4).all(|number| get(&it.store, number) == Err(Error::CorruptValue)));
 }
 
 #[test]
-fn save_keeps_a_damaged_file_until_it_has_copies_of_the_lost_values() {
+fn save_keeps_a_corrupt_file_until_it_has_copies_of_the_lost_values() {
     let (mut it, intact) = (Fixture::cold(10), Fixture::cold(10));
     (2..10).for_each(|number| it.delete(number));
     it.compact();
@@ -325,11 +325,11 @@ fn save_keeps_a_damaged_file_until_it_has_copies_of_the_lost_values() {
     it.restart();
     it.save();
     assert_eq!(
-        (it.numbers(), it.store.saved_values().damage()),
-        (vec![1], Some(DamagedValue { file: 1 }))
+        (it.numbers(), it.store.value_files().corruption()),
+        (vec![1], Some(CorruptFile { file: 1 }))
     );
 
-    assert!(it.store.mark_damaged(1));
+    assert!(it.store.mark_corrupt(1));
     for Wanted { name, handle } in it.store.lost_values(1) {
         assert!(!it.store.add_copy(1, handle, Some(value(9))));
         let copy = intact.store.named_value(&name, &mut ValueReader::default()).unwrap();
@@ -337,7 +337,7 @@ fn save_keeps_a_damaged_file_until_it_has_copies_of_the_lost_values() {
     }
     it.store.complete_repair(1);
     it.save();
-    assert_eq!((it.numbers().contains(&1), it.store.damaged_files().count()), (false, 0));
+    assert_eq!((it.numbers().contains(&1), it.store.corrupt_files().count()), (false, 0));
     it.restart();
     assert_eq!(get(&it.store, 1), Ok(Some(value(1))));
 }
@@ -345,10 +345,10 @@ fn save_keeps_a_damaged_file_until_it_has_copies_of_the_lost_values() {
 #[test]
 fn rescue_drops_only_the_keys_whose_value_is_lost() {
     let mut it = Fixture::cold(6);
-    assert_eq!(it.store.drop_damaged(), None);
+    assert_eq!(it.store.drop_corrupt(), None);
     it.flip(1, 0);
     it.restart();
-    assert_eq!(it.store.drop_damaged(), Some(vec![key(0), key(1)]));
+    assert_eq!(it.store.drop_corrupt(), Some(vec![key(0), key(1)]));
     let rescued = snapshot::decode(&snapshot::encode(&it.meta(), &it.store)).unwrap().store;
     assert!(rescued.items().map(|item| item.value).eq((2..6).map(|it| Some(value(it)))));
 }
@@ -359,10 +359,10 @@ fn purge_rewrites_every_file_with_a_dead_value_once_the_history_is_collected() {
     it.delete(15);
     it.write(Write::Purge);
     it.save();
-    assert_eq!((it.numbers(), it.store.saved_values().purged()), (vec![1, 2, 3], Index(0)));
+    assert_eq!((it.numbers(), it.store.value_files().purged()), (vec![1, 2, 3], Index(0)));
     it.collect();
     it.save();
-    assert_eq!((it.numbers(), it.store.saved_values().purged()), (vec![1, 4, 3], it.index));
+    assert_eq!((it.numbers(), it.store.value_files().purged()), (vec![1, 4, 3], it.index));
     let holds = |number: &u64| it.files[number].windows(5).any(|bytes| bytes == b"<015>");
     assert!(holds(&2) && !it.numbers().iter().any(holds));
 }
@@ -370,7 +370,8 @@ fn purge_rewrites_every_file_with_a_dead_value_once_the_history_is_collected() {
 #[test]
 fn main_loop_reads_no_file_and_needs_none_for_keys_or_a_comparison_of_another_length() {
     let store = Fixture::cold(3).store;
-    let read = |read| store.read(&read, &Limits::default(), &mut Budget::in_memory(100)).map(drop);
+    let read =
+        |read| store.read(&read, &Limits::default(), &mut WorkBudget::in_memory(100)).map(drop);
     let all = Range::new(KeyRange::Prefix(Bytes::new()));
     assert_eq!(read(Read::Range(all.clone())), Err(ReadError::Cold));
     assert_eq!(read(Read::Range(Range { keys_only: true, ..all })), Ok(()));
@@ -378,14 +379,14 @@ fn main_loop_reads_no_file_and_needs_none_for_keys_or_a_comparison_of_another_le
         let (keys, relation) = (KeyRange::Key(key(1)), Relation::Equal);
         let compare = vec![Compare { keys, relation, target: Target::Value(operand) }];
         let write = Write::Txn(Txn { compare, ..Txn::default() });
-        store.charge(&write, ClusterTime(0), &mut Budget::in_memory(100))
+        store.charge(&write, ClusterTime(0), &mut WorkBudget::in_memory(100))
     };
     assert_eq!([charge(value(2)), charge("short".into())], [Err(ReadError::Cold), Ok(())]);
 }
 
 #[test]
 fn result_is_only_measured_once_its_cold_values_exceed_the_allowance() {
-    let (store, mut budget) = (Fixture::cold(20).store, Budget::new(usize::MAX));
+    let (store, mut budget) = (Fixture::cold(20).store, WorkBudget::new(usize::MAX));
     budget.limit_result(usize::MAX, 1_000);
     store.read_range(&Range::new(KeyRange::Prefix(Bytes::new())), &mut budget).unwrap();
     assert_eq!((budget.cold_reads().0, budget.items()), (5, 20));
@@ -403,7 +404,7 @@ fn sort_by_cold_values_keeps_only_the_result_in_memory() {
         limit: Some(4),
         ..Range::new(KeyRange::Prefix(Bytes::new()))
     };
-    let mut budget = Budget::new(usize::MAX);
+    let mut budget = WorkBudget::new(usize::MAX);
     let Ok(Reply::Range(result)) =
         it.store.read(&Read::Range(range), &Limits::default(), &mut budget)
     else {
@@ -424,7 +425,7 @@ fn load_spills_its_values_and_asks_for_a_save() {
         assert!(store.cached_bytes() <= 2 * LIMITS.file_bytes);
     }
     let loaded = decoder.finish().unwrap().store;
-    assert!(loaded.items().eq(source.store.items()) && loaded.saved_values().needs_save());
+    assert!(loaded.items().eq(source.store.items()) && loaded.value_files().needs_flush());
 }
 
 #[test]
@@ -445,6 +446,6 @@ fn comparisons_and_sorts_read_a_bounded_amount_of_large_values() {
 
     let all = Range::new(KeyRange::Prefix(Bytes::new()));
     let range = Range { sort_by: SortBy::Value, limit: Some(1), ..all };
-    let sorted = Budget::unlimited(|budget| it.store.read_range(&range, budget));
+    let sorted = WorkBudget::unlimited(|budget| it.store.read_range(&range, budget));
     assert_eq!(sorted.err(), Some(Error::TooLarge { limit: 1 << 30, actual: 65 << 24 }));
 }

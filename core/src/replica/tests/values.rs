@@ -1,9 +1,9 @@
 //! Saves, the cache and repairs, on nodes whose jobs and saves a test can hold up.
 
-#![allow(clippy::disallowed_types, reason = "a test damages the files that a store shares")]
+#![allow(clippy::disallowed_types, reason = "a test corrupts the files that a store shares")]
 
 use super::*;
-use crate::blocks::{Damaged, NoSpace, Sealed, Sink};
+use crate::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use crate::bytes::Bytes;
 use crate::request::{Consistency, Wait};
 use crate::store::range::KeyRange;
@@ -17,23 +17,23 @@ use std::sync::{Arc, Mutex};
 const STEP: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Value files, of which those in `rotten` are unreadable.
+/// Value files, of which those in `corrupted` are unreadable.
 #[derive(Default)]
 struct Disk {
     files: MemoryValues,
-    rotten: Arc<Mutex<BTreeSet<u64>>>,
+    corrupted: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 struct File(u64, SharedFile, Arc<Mutex<BTreeSet<u64>>>);
 
-impl Sealed for File {
+impl ReadAt for File {
     fn length(&self) -> u64 {
         self.1.length()
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
         if self.2.lock().unwrap().contains(&self.0) {
-            Err(Damaged)
+            Err(Corrupt)
         } else {
             self.1.read(offset, bytes)
         }
@@ -42,7 +42,7 @@ impl Sealed for File {
 
 impl ValueDirectory for Disk {
     fn open(&self, number: u64) -> SharedFile {
-        Arc::new(File(number, self.files.open(number), self.rotten.clone()))
+        Arc::new(File(number, self.files.open(number), self.corrupted.clone()))
     }
 
     fn create(
@@ -99,7 +99,7 @@ impl Cluster {
                 Config::new(NodeId(id), Incarnation(id), (1..=size).map(member).collect(), id);
             config.limits.values = ValueLimits {
                 cache_bytes: 0,
-                unsaved_bytes_max: 2_000,
+                dirty_bytes_max: 2_000,
                 file_bytes: 1,
                 ..ValueLimits::default()
             };
@@ -139,9 +139,9 @@ impl Cluster {
                 self.inputs.push((node, Input::JobDone(job.run(&MemoryDirectory::new()))));
             }
             for (node, mut snapshot) in self.held_saves.extract_if(.., |_| !self.holds_saves) {
-                snapshot.store.save_values(&mut self.nodes[node].1, u64::MAX).unwrap();
+                snapshot.store.flush_values(&mut self.nodes[node].1, u64::MAX).unwrap();
                 let (last, files) =
-                    (snapshot.meta.last.index, snapshot.store.saved_values().clone());
+                    (snapshot.meta.last.index, snapshot.store.value_files().clone());
                 self.inputs.push((node, Input::Values(ValueInput::Saved { last, files })));
             }
         }
@@ -199,12 +199,12 @@ impl Cluster {
         assert_eq!(std::mem::take(&mut self.events), [WatchEvent::Created { id: 1 }]);
     }
 
-    fn rot(&mut self, node: usize, file: u64) {
-        self.nodes[node].1.rotten.lock().unwrap().insert(file);
+    fn corrupt(&mut self, node: usize, file: u64) {
+        self.nodes[node].1.corrupted.lock().unwrap().insert(file);
     }
 
-    fn damaged_files(&self, node: usize) -> u64 {
-        self.nodes[node].0.store_status().values.damaged_files
+    fn corrupt_files(&self, node: usize) -> u64 {
+        self.nodes[node].0.store_status().values.corrupt_files
     }
 }
 
@@ -237,7 +237,7 @@ fn small_cold_read_does_not_wait_for_a_large_one() {
 
 #[test]
 fn responses_of_a_stream_wait_in_order_behind_a_cold_value_and_delay_no_write() {
-    let mut it = Cluster { held_kind: "fill", ..Cluster::new(1) };
+    let mut it = Cluster { held_kind: "watch load", ..Cluster::new(1) };
     it.watch_all();
     it.call(0, put("a", "x")).unwrap();
     it.call(0, set("small")).unwrap();
@@ -257,16 +257,16 @@ fn responses_of_a_stream_wait_in_order_behind_a_cold_value_and_delay_no_write() 
 }
 
 #[test]
-fn damaged_value_ends_a_watch_before_any_later_change_or_progress() {
-    let mut it = Cluster { held_kind: "fill", ..Cluster::new(1) };
+fn corrupt_value_ends_a_watch_before_any_later_change_or_progress() {
+    let mut it = Cluster { held_kind: "watch load", ..Cluster::new(1) };
     it.watch_all();
-    it.rot(0, 1);
+    it.corrupt(0, 1);
     it.call(0, put("a", "x")).unwrap();
     it.call(0, set("small")).unwrap();
     it.watch(WatchRequest::Progress { id: None });
     it.held_kind = "";
     it.run(SECOND);
-    assert_eq!(it.events, [WatchEvent::Ended { id: 1, error: Error::Damaged }]);
+    assert_eq!(it.events, [WatchEvent::Ended { id: 1, error: Error::CorruptValue }]);
 }
 
 #[test]
@@ -293,10 +293,10 @@ fn slow_save_holds_back_only_puts_and_a_failed_one_holds_back_nothing() {
     let waiting = it.submit(0, put("late", "x"));
     it.call(0, Write::delete("a".into(), Condition::Any)).unwrap();
     assert_eq!((it.reply(waiting), it.get(0, "b")), (None, Ok(Some(large("b")))));
-    it.inputs.push((0, Input::Values(ValueInput::SaveFailed)));
+    it.inputs.push((0, Input::Values(ValueInput::CheckpointFailed)));
     it.run(STEP * 8);
     assert!(it.reply(waiting).unwrap().is_ok());
-    assert!(it.nodes[0].0.waits().waited_us[Wait::Save as usize] > 0);
+    assert!(it.nodes[0].0.waits().waited_us[Wait::Checkpoint as usize] > 0);
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn long_save_only_slows_puts_while_there_is_memory_for_them() {
 #[test]
 fn follower_stops_applying_at_the_limit_of_unsaved_values() {
     let mut it = Cluster { holds_saves: true, ..Cluster::new(3) };
-    it.nodes[0].0.state.config.limits.values.unsaved_bytes_max = u64::MAX;
+    it.nodes[0].0.state.config.limits.values.dirty_bytes_max = u64::MAX;
     (0..10).for_each(|number| _ = it.call(0, put(&format!("key {number}"), "x")).unwrap());
     assert_eq!(it.nodes[1].0.store().len(), 2 + 7);
     it.holds_saves = false;
@@ -322,25 +322,25 @@ fn follower_stops_applying_at_the_limit_of_unsaved_values() {
 }
 
 #[test]
-fn nodes_repair_each_other_although_all_are_damaged() {
+fn nodes_repair_each_other_although_all_are_corrupt() {
     let mut it = Cluster::new(3);
-    [(0, 1), (1, 1), (1, 2), (2, 2)].into_iter().for_each(|(node, file)| it.rot(node, file));
-    assert_eq!((it.get(0, "a"), it.get(0, "b")), (Err(Error::Damaged), Ok(Some(large("b")))));
-    // No client reads at the other nodes, so only the scrubber finds their damage.
+    [(0, 1), (1, 1), (1, 2), (2, 2)].into_iter().for_each(|(node, file)| it.corrupt(node, file));
+    assert_eq!((it.get(0, "a"), it.get(0, "b")), (Err(Error::CorruptValue), Ok(Some(large("b")))));
+    // No client reads at the other nodes, so only the scrubber finds their corruption.
     it.run(SECOND * 90);
     for node in 0..3 {
         assert_eq!(
             [it.get(node, "a"), it.get(node, "b")],
             ["a", "b"].map(|it| Ok(Some(large(it))))
         );
-        assert_eq!(it.damaged_files(node), 0);
+        assert_eq!(it.corrupt_files(node), 0);
     }
 }
 
 #[test]
 fn comparison_of_a_lost_value_waits_for_its_copy() {
     let mut it = Cluster::new(3);
-    it.rot(0, 1);
+    it.corrupt(0, 1);
     let ticket = it.submit(0, compare("a", "a"));
     it.run(SECOND);
     assert!(it.reply(ticket).unwrap().is_ok());
@@ -348,9 +348,9 @@ fn comparison_of_a_lost_value_waits_for_its_copy() {
 }
 
 #[test]
-fn node_that_no_copy_can_help_refills_only_once_a_quorum_does_not_need_it() {
-    let mut it = Cluster { held_kind: "survey", ..Cluster::new(3) };
-    it.rot(1, 1);
+fn node_that_no_copy_can_help_resyncs_only_once_a_quorum_does_not_need_it() {
+    let mut it = Cluster { held_kind: "scan", ..Cluster::new(3) };
+    it.corrupt(1, 1);
     it.call(0, compare("a", "a")).unwrap();
     it.call(0, put("a", "new")).unwrap();
     it.call(0, Write::Compact { revision: it.nodes[0].0.store().revision() }).unwrap();
@@ -359,9 +359,9 @@ fn node_that_no_copy_can_help_refills_only_once_a_quorum_does_not_need_it() {
     it.run(SECOND);
     it.held_kind = "";
     it.run(SECOND * 30);
-    assert_eq!((it.nodes[1].0.needs_refill(), it.damaged_files(1)), (None, 1));
-    it.call(0, set("small")).expect("the damaged node still stores the log");
+    assert_eq!((it.nodes[1].0.needs_resync(), it.corrupt_files(1)), (None, 1));
+    it.call(0, set("small")).expect("the corrupt node still stores the log");
     it.down = None;
     it.run(SECOND * 30);
-    assert!(it.nodes[1].0.needs_refill().is_some());
+    assert!(it.nodes[1].0.needs_resync().is_some());
 }

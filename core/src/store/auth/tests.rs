@@ -6,7 +6,7 @@ use crate::store::restore::Import;
 use crate::store::state::{Builder, Cursor, Stored};
 use crate::store::txn::{Op, OpResult, Put};
 use crate::store::watch::{Watch, WatchEvent, WatchRequest, Watchers};
-use crate::store::{Budget, Store};
+use crate::store::{Store, WorkBudget};
 use crate::time::ClusterTime;
 
 const DENIED: Error = Error::Auth { reason: AuthError::PermissionDenied };
@@ -142,7 +142,7 @@ fn cached_response_reveals_nothing_to_a_forged_retry() {
     let (Ok(Outcome::Txn(outcome)), Write::Txn(forged)) = (executed, put("a", true, None)) else {
         panic!("the put has failed");
     };
-    let result = store.txn_result(&forged, outcome, &mut Budget::new(9)).unwrap();
+    let result = store.txn_result(&forged, outcome, &mut WorkBudget::new(9)).unwrap();
     assert!(matches!(result.results[..], [OpResult::Put { previous: None, .. }]));
 }
 

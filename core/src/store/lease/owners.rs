@@ -10,7 +10,7 @@ use crate::store::auth::Name;
 use crate::store::capacity::{LEASE_BYTES, owner_bytes};
 use crate::store::lease::{Lease, Leases};
 use crate::store::quota::ITEM_BYTES;
-use crate::store::{Budget, ReadError, Store};
+use crate::store::{ReadError, Store, WorkBudget};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
@@ -104,7 +104,7 @@ impl Store {
         filter: &OwnerFilter,
         after: Option<LeaseId>,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<LeasePage, ReadError> {
         let count = match filter {
             OwnerFilter::Any => self.lease_count() as u64,
@@ -132,7 +132,7 @@ impl Store {
     pub(crate) fn lease_usage(
         &self,
         limits: &Limits,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<LeaseUsage, ReadError> {
         budget.spend(self.leases.owners.len())?;
         let mut all: Vec<_> = self.leases.owners.iter().collect();
@@ -152,7 +152,7 @@ impl Store {
     pub(in crate::store) fn charge_owned(
         &self,
         selection: &OwnedLeases,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<(), ReadError> {
         self.leases.scan(selection).try_for_each(|(id, is_selected)| {
             budget.spend(1)?;

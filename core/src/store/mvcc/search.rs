@@ -9,7 +9,7 @@
 use super::{Change, Mvcc, Position, Version};
 use crate::collections::cow_map::Summary;
 use crate::error::Error;
-use crate::store::budget::{BYTES_PER_UNIT, Budget, ReadError};
+use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
 use crate::store::key::Key;
 use crate::store::range::{KeyRange, Page, Range, RangeResult, SortBy};
 use std::cmp::Ordering;
@@ -70,7 +70,7 @@ impl Mvcc {
         &self,
         newest: &Version,
         from: Position,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<(Position, Option<&Arc<Version>>), ReadError> {
         let mut position = newest.position;
         loop {
@@ -97,7 +97,7 @@ impl Mvcc {
         &'a self,
         newest: &'a Arc<Version>,
         at: Position,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Option<&'a Arc<Version>>, ReadError> {
         budget.spend(newest.work())?;
         Ok(if newest.position < at {
@@ -135,7 +135,7 @@ impl Mvcc {
         &'a self,
         keys: &KeyRange,
         at: Position,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
         mut visit: impl FnMut(&'a Arc<Version>),
     ) -> Result<(), ReadError> {
         self.scan_while(keys, at, false, budget, |version, _| {
@@ -150,8 +150,8 @@ impl Mvcc {
         keys: &KeyRange,
         at: Position,
         descending: bool,
-        budget: &mut Budget,
-        mut visit: impl FnMut(&'a Arc<Version>, &mut Budget) -> Result<bool, ReadError>,
+        budget: &mut WorkBudget,
+        mut visit: impl FnMut(&'a Arc<Version>, &mut WorkBudget) -> Result<bool, ReadError>,
     ) -> Result<(), ReadError> {
         budget.spend_bytes(keys.size())?;
         let may_have_keys = |subtree: &Subtree| subtree.live > 0 || subtree.newest >= at;
@@ -162,7 +162,12 @@ impl Mvcc {
     }
 
     /// The number of keys in `keys` that exist at `at`.
-    fn count(&self, keys: &KeyRange, at: Position, budget: &mut Budget) -> Result<u64, ReadError> {
+    fn count(
+        &self,
+        keys: &KeyRange,
+        at: Position,
+        budget: &mut WorkBudget,
+    ) -> Result<u64, ReadError> {
         budget.spend(1 + keys.size() / BYTES_PER_UNIT)?;
         if keys.is_empty() {
             return Ok(0);
@@ -191,7 +196,7 @@ impl Mvcc {
         &self,
         range: &Range,
         now: Position,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<RangeResult, ReadError> {
         let at = range.revision.map_or(now, Position::after);
         let revision = now.last_revision();
@@ -261,7 +266,7 @@ impl Mvcc {
         &self,
         versions: &mut [&Arc<Version>],
         descending: bool,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<(), ReadError> {
         if versions.len() < 2 {
             return Ok(());
@@ -294,7 +299,7 @@ impl Mvcc {
         &self,
         keys: &KeyRange,
         from: Position,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Changes<'_>, ReadError> {
         budget.spend_bytes(keys.size())?;
         let mut changes = Changes { mvcc: self, next: BTreeMap::new() };
@@ -318,7 +323,7 @@ impl<'a> Changes<'a> {
         &mut self,
         newest: &'a Version,
         from: Position,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<(), ReadError> {
         budget.spend(newest.work())?;
         if newest.position >= from {
@@ -334,7 +339,7 @@ impl Iterator for Changes<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let (position, newest) = self.next.pop_first()?;
-        let budget = &mut Budget::new(usize::MAX);
+        let budget = &mut WorkBudget::new(usize::MAX);
         self.add(newest, position.next(), budget).expect("the budget is unlimited");
         Some((position, budget.spent()))
     }

@@ -40,7 +40,7 @@ impl Fixture {
 
     #[track_caller]
     fn read_within(&self, work_max: usize, range: &Range) -> RangeResult {
-        self.store.read_range(range, &mut Budget::new(work_max)).unwrap()
+        self.store.read_range(range, &mut WorkBudget::new(work_max)).unwrap()
     }
 
     /// Catches up a watch, checks its changes against the history, and returns the work.
@@ -170,15 +170,15 @@ fn shortcuts_agree_with_the_history_across_compactions_and_restarts() {
 #[test]
 fn a_state_check_reads_a_value_in_one_of_its_rounds() {
     let mut it = Fixture::default();
-    let (mut damaged, value) = (it.store.clone(), Value::from(Bytes::from("right")));
+    let (mut corrupt, value) = (it.store.clone(), Value::from(Bytes::from("right")));
     let checksum = value.checksum();
-    damaged.write_key(
+    corrupt.write_key(
         Key::new(b"a"),
         Some(Value::Inline { bytes: "wrong".into(), checksum }),
         LeaseId::NONE,
     );
     it.store.write_key(Key::new(b"a"), Some(value), LeaseId::NONE);
-    let differs = |round: &u64| damaged.state_hash(*round) != it.store.state_hash(0);
+    let differs = |round: &u64| corrupt.state_hash(*round) != it.store.state_hash(0);
     assert_eq!((0..SCRUB_ROUNDS).filter(differs).count(), 1);
 }
 
@@ -221,7 +221,7 @@ fn long_key_is_moved_together_with_its_entry_in_a_lease() {
 fn long_keys_and_bounds_cost_in_proportion_to_their_length() {
     let long = "k".repeat(10 * BYTES_PER_UNIT);
     let spent = |key_in_store: &str, keys: KeyRange, count_only| {
-        let (mut it, mut budget) = (Fixture::default(), Budget::new(usize::MAX));
+        let (mut it, mut budget) = (Fixture::default(), WorkBudget::new(usize::MAX));
         it.txn(put(key_in_store, "1")).unwrap();
         it.store.read_range(&Range { count_only, ..Range::new(keys) }, &mut budget).unwrap();
         budget.spent()
@@ -285,14 +285,14 @@ fn long_name(number: u32) -> String {
 fn a_long_bound_costs_work_although_nothing_is_found() {
     let (store, long) = (Store::default(), Bytes::from(long_name(0)));
     let keys = KeyRange::Between { start: "a".into(), end: long.clone() };
-    assert!(store.mvcc.changes_to(&keys, store.mvcc.head(), &mut Budget::new(99)).is_err());
+    assert!(store.mvcc.changes_to(&keys, store.mvcc.head(), &mut WorkBudget::new(99)).is_err());
     for read in [
         command::Read::get(long.clone()),
         command::Read::Range(Range::new(keys)),
         command::Read::History { key: long.clone(), before: None },
         command::Read::Usage { prefix: long, since: UnixTime(0) },
     ] {
-        let result = store.read(&read, &Limits::default(), &mut Budget::new(99));
+        let result = store.read(&read, &Limits::default(), &mut WorkBudget::new(99));
         assert!(matches!(result, Err(ReadError::OverBudget)));
     }
 }
@@ -301,7 +301,7 @@ fn a_long_bound_costs_work_although_nothing_is_found() {
 fn long_keys_cost_work_from_their_put_to_their_collection() {
     let (mut it, id) = (Fixture::default(), LeaseId(1));
     let exceeds = |it: &Fixture, write: &Write, work_max| {
-        it.store.charge(write, it.time, &mut Budget::new(work_max)).is_err()
+        it.store.charge(write, it.time, &mut WorkBudget::new(work_max)).is_err()
     };
     it.write(Write::Grant { id: Some(id), ttl: 60 }).unwrap();
     for number in 0..5 {
@@ -313,7 +313,7 @@ fn long_keys_cost_work_from_their_put_to_their_collection() {
     assert!(exceeds(&it, &Write::Revoke { id }, 500));
     let txn = Txn::from(delete(all()));
     let Ok(Outcome::Txn(outcome)) = it.write(Write::Txn(txn.clone())) else { panic!() };
-    assert!(it.store.txn_result(&txn, outcome, &mut Budget::new(500)).is_err());
+    assert!(it.store.txn_result(&txn, outcome, &mut WorkBudget::new(500)).is_err());
     it.write(Write::Compact { revision: outcome.revision }).unwrap();
     it.store.collect_garbage(Revision(u64::MAX), 200);
     assert_eq!(it.store.mvcc.history().len(), 8);

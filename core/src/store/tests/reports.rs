@@ -20,7 +20,7 @@ fn with_puts(keys: &[&str]) -> Fixture {
 fn history_has_every_version_and_a_delete_has_no_number() {
     let mut it = with_puts(&["a", "a"]);
     it.txn(delete(key("a"))).unwrap();
-    let history = Budget::unlimited(|budget| {
+    let history = WorkBudget::unlimited(|budget| {
         it.store.history(UndoSource::default(), b"a", None, &Limits::default(), budget)
     });
     let items = history.unwrap().items.into_iter();
@@ -37,7 +37,7 @@ fn pages_of_changes_are_bounded_never_empty_and_end_where_the_first_did() {
         let limits = Limits { list_keys_max, list_bytes_max, ..Limits::default() };
         let (mut next, mut lengths) = (Some(ChangeQuery::new(all(), None)), Vec::new());
         while let Some(query) = next.filter(|_| lengths.len() < 9) {
-            let page = Budget::unlimited(|budget| {
+            let page = WorkBudget::unlimited(|budget| {
                 it.store.changes(UndoSource::default(), &query, &limits, budget)
             })
             .unwrap();
@@ -53,7 +53,7 @@ fn pages_of_changes_are_bounded_never_empty_and_end_where_the_first_did() {
 fn usage_adds_up_the_keys_and_writes_of_each_folder() {
     let store = with_puts(&["p/a/1", "p/a/2", "p/a/2", "p/b", "q"]).store;
     let read = |budget: &mut _| store.usage(&"p/".into(), UnixTime(0), &Limits::default(), budget);
-    let usage = Budget::unlimited(read).unwrap();
+    let usage = WorkBudget::unlimited(read).unwrap();
     let rows = [&usage.total].into_iter().chain(&usage.parts);
     let rows: Vec<_> = rows.map(|it| (it.prefix.clone(), it.keys, it.writes)).collect();
     assert_eq!(rows, [("p/".into(), 3, 4), ("p/a/".into(), 2, 3), ("p/b".into(), 1, 1)]);

@@ -8,12 +8,12 @@
 //! between them, which is a small part of a Kubernetes object.
 
 use crate::binary;
-use crate::blocks::{Block, Damaged, Sealed, read_summary};
+use crate::blocks::{Block, Corrupt, ReadAt, read_summary};
 use crate::id::Revision;
 use crate::store::key::Key;
 use crate::store::mvcc::{Change, Position, Version};
 use crate::store::stamp::Stamp;
-use crate::store::values::{DamagedValue, ValueReader, Values};
+use crate::store::values::{CorruptFile, ValueReader, Values};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
@@ -87,7 +87,7 @@ impl Record {
         values: &Values,
         reader: &mut ValueReader,
         block: &mut Vec<u8>,
-    ) -> Result<(), DamagedValue> {
+    ) -> Result<(), CorruptFile> {
         let (mut new, mut previous) =
             (change.new.clone(), change.previous.clone().filter(|old| old.is_live()));
         previous.iter_mut().chain([&mut new]).try_for_each(|it| values.inline(it, reader))?;
@@ -97,15 +97,15 @@ impl Record {
     }
 
     /// Decodes the record at the start of `bytes`.
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Damaged> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Corrupt> {
         let stamped = |(version, stamp): (Version, Stamp)| Version { stamp, ..version };
-        let (previous, new): (Option<_>, _) = postcard::from_bytes(bytes).map_err(|_| Damaged)?;
+        let (previous, new): (Option<_>, _) = postcard::from_bytes(bytes).map_err(|_| Corrupt)?;
         Ok(Self { previous: previous.map(stamped), new: stamped(new) })
     }
 }
 
 impl UndoFile {
-    pub(super) fn read(file: &dyn Sealed, salt: u32) -> Result<Self, Damaged> {
+    pub(super) fn read(file: &dyn ReadAt, salt: u32) -> Result<Self, Corrupt> {
         Ok(Self { summary: read_summary(file, MAGIC, salt)?, bytes: file.length() })
     }
 

@@ -5,13 +5,16 @@
 
 use super::format::{Group, Keys, Mark, Record};
 use super::{UndoDirectory, UndoFile, UndoHistory};
-use crate::blocks::{Block, Sealed};
+use crate::blocks::{Block, ReadAt};
 use crate::id::Revision;
 use crate::store::mvcc::{Position, Version};
 use crate::store::range::KeyRange;
-use crate::store::{BYTES_PER_UNIT, Budget, ReadError, Store};
+use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 use crate::time::UnixTime;
 use std::fmt;
+
+/// A visitor's answer: whether the read goes on.
+type Continues = Result<bool, ReadError>;
 
 /// What a read may use of a node's undo history. By default that is nothing.
 #[derive(Clone, Copy, Default)]
@@ -72,7 +75,7 @@ pub(in crate::store) struct Reader<'a> {
 
 struct OpenFile {
     last: Revision,
-    content: Box<dyn Sealed>,
+    content: Box<dyn ReadAt>,
     table: Vec<Group>,
 }
 
@@ -81,7 +84,7 @@ impl Reader<'_> {
     pub(in crate::store) fn first_where(
         &mut self,
         is_reached: impl Fn(Revision, UnixTime) -> bool,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Option<(Revision, UnixTime)>, ReadError> {
         let row = self.seek(|mark| is_reached(mark.position.revision, mark.time), budget)?;
         let mark = row.map(|row| self.keys().rows[row].mark);
@@ -95,8 +98,8 @@ impl Reader<'_> {
         &mut self,
         keys: &KeyRange,
         (mut from, until): (Position, Revision),
-        budget: &mut Budget,
-        mut visit: impl FnMut(&Version, Option<&Version>, &mut Budget) -> Result<bool, ReadError>,
+        budget: &mut WorkBudget,
+        mut visit: impl FnMut(&Version, Option<&Version>, &mut WorkBudget) -> Continues,
     ) -> Result<Option<Position>, ReadError> {
         let until = until.min(self.boundary);
         if from.revision > until || keys.is_empty() {
@@ -133,8 +136,8 @@ impl Reader<'_> {
         &mut self,
         key: &[u8],
         mut end: Revision,
-        budget: &mut Budget,
-        mut visit: impl FnMut(&Version, &mut Budget) -> Result<bool, ReadError>,
+        budget: &mut WorkBudget,
+        mut visit: impl FnMut(&Version, &mut WorkBudget) -> Continues,
     ) -> Result<Option<Revision>, ReadError> {
         let start = Position::after(self.oldest.0);
         let mut before = Position::after(end.min(self.boundary));
@@ -167,71 +170,75 @@ impl Reader<'_> {
     fn seek(
         &mut self,
         is_reached: impl Fn(Mark) -> bool,
-        budget: &mut Budget,
+        budget: &mut WorkBudget,
     ) -> Result<Option<usize>, ReadError> {
         let index = self.files.partition_point(|file| !is_reached(file.summary.last));
         let Some(file) = self.files.get(index) else { return Ok(None) };
         let group = self.open(file, budget)?.partition_point(|group| !is_reached(group.last));
         self.load_group(group, budget)?;
         let row = self.keys().rows.iter().position(|row| is_reached(row.mark));
-        row.map(Some).ok_or(ReadError::Damaged(file.last()))
+        row.map(Some).ok_or(ReadError::CorruptUndo(file.last()))
     }
 
     /// Loads the group with the last change before `position`. Returns whether there is one.
-    fn seek_before(&mut self, position: Position, budget: &mut Budget) -> Result<bool, ReadError> {
+    fn seek_before(
+        &mut self,
+        position: Position,
+        budget: &mut WorkBudget,
+    ) -> Result<bool, ReadError> {
         let count = self.files.partition_point(|file| Position::after(file.after()) < position);
         let Some(file) = self.files[..count].last() else { return Ok(false) };
         let count = self.open(file, budget)?.partition_point(|group| group.first < position);
-        self.load_group(count.checked_sub(1).ok_or(ReadError::Damaged(file.last()))?, budget)?;
+        self.load_group(count.checked_sub(1).ok_or(ReadError::CorruptUndo(file.last()))?, budget)?;
         Ok(true)
     }
 
     /// Makes `file` the open one, and returns its table.
-    fn open(&mut self, file: &UndoFile, budget: &mut Budget) -> Result<&[Group], ReadError> {
+    fn open(&mut self, file: &UndoFile, budget: &mut WorkBudget) -> Result<&[Group], ReadError> {
         let last = file.last();
         if self.file.as_ref().is_none_or(|open| open.last != last) {
             let directory = self.directory.ok_or(ReadError::OverBudget)?;
-            let content = directory.open(last).ok_or(ReadError::Damaged(last))?;
+            let content = directory.open(last).ok_or(ReadError::CorruptUndo(last))?;
             (self.file, self.group) = (Some(OpenFile { last, content, table: Vec::new() }), None);
             let table = self.read(file.summary.table, budget)?;
-            let table = postcard::from_bytes(&table).map_err(|_| ReadError::Damaged(last))?;
+            let table = postcard::from_bytes(&table).map_err(|_| ReadError::CorruptUndo(last))?;
             self.file.as_mut().expect("a file is open").table = table;
         }
         Ok(&self.file().table)
     }
 
-    fn load_group(&mut self, index: usize, budget: &mut Budget) -> Result<(), ReadError> {
+    fn load_group(&mut self, index: usize, budget: &mut WorkBudget) -> Result<(), ReadError> {
         if self.group.as_ref().is_some_and(|(loaded, _)| *loaded == index) {
             return Ok(());
         }
-        let damaged = ReadError::Damaged(self.file().last);
-        let Some(&group) = self.file().table.get(index) else { return Err(damaged) };
+        let corrupt = ReadError::CorruptUndo(self.file().last);
+        let Some(&group) = self.file().table.get(index) else { return Err(corrupt) };
         let keys = self.read(group.keys.shifted(group.shift), budget)?;
         let starts_right =
             |keys: &Keys| keys.rows.first().is_some_and(|it| it.mark.position == group.first);
-        let keys = postcard::from_bytes(&keys).ok().filter(starts_right).ok_or(damaged)?;
+        let keys = postcard::from_bytes(&keys).ok().filter(starts_right).ok_or(corrupt)?;
         (self.group, self.records) = (Some((index, keys)), None);
         Ok(())
     }
 
     /// Reads the record of a row of the loaded group.
-    fn record(&mut self, row: usize, budget: &mut Budget) -> Result<Record, ReadError> {
-        let damaged = ReadError::Damaged(self.file().last);
+    fn record(&mut self, row: usize, budget: &mut WorkBudget) -> Result<Record, ReadError> {
+        let corrupt = ReadError::CorruptUndo(self.file().last);
         let (group, Keys { blocks, rows }) = self.group.as_ref().expect("a group is loaded");
         let (index, offset) = (rows[row].block, rows[row].offset);
         if self.records.as_ref().is_none_or(|(loaded, _)| *loaded != index) {
-            let Some(block) = blocks.get(index) else { return Err(damaged) };
+            let Some(block) = blocks.get(index) else { return Err(corrupt) };
             let block = block.shifted(self.file().table[*group].shift);
             self.records = Some((index, self.read(block, budget)?));
         }
         let bytes = self.records.as_ref().and_then(|(_, records)| records.get(offset..));
-        bytes.and_then(|bytes| Record::decode(bytes).ok()).ok_or(damaged)
+        bytes.and_then(|bytes| Record::decode(bytes).ok()).ok_or(corrupt)
     }
 
-    fn read(&mut self, block: Block, budget: &mut Budget) -> Result<Vec<u8>, ReadError> {
+    fn read(&mut self, block: Block, budget: &mut WorkBudget) -> Result<Vec<u8>, ReadError> {
         self.blocks_left = self.blocks_left.saturating_sub(1);
         let file = self.file();
-        let bytes = block.read(&*file.content).map_err(|_| ReadError::Damaged(file.last))?;
+        let bytes = block.read(&*file.content).map_err(|_| ReadError::CorruptUndo(file.last))?;
         budget.spend(1 + bytes.len() / BYTES_PER_UNIT)?;
         Ok(bytes)
     }

@@ -2,9 +2,9 @@ use super::*;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::store::changes::{ChangePage, ChangeQuery, Moment};
-use crate::store::command::{Command, Condition, History, Write};
+use crate::store::command::{Command, Condition, KeyHistory, Write};
 use crate::store::range::KeyRange;
-use crate::store::{Budget, ReadError};
+use crate::store::{ReadError, WorkBudget};
 use crate::time::ClusterTime;
 
 const HOUR_US: u64 = 3_600_000_000;
@@ -77,7 +77,7 @@ impl Fixture {
     fn changes(&self, since: Option<Moment>) -> Result<ChangePage, ReadError> {
         let query = ChangeQuery::new(KeyRange::Prefix(Bytes::new()), since);
         let (query, budget) =
-            (ChangeQuery { previous: true, ..query }, &mut Budget::new(usize::MAX));
+            (ChangeQuery { previous: true, ..query }, &mut WorkBudget::new(usize::MAX));
         self.store.changes(self.source(), &query, &Limits::default(), budget)
     }
 
@@ -85,8 +85,14 @@ impl Fixture {
         &self,
         undo: UndoSource<'_>,
         before: Option<Revision>,
-    ) -> Result<History, ReadError> {
-        self.store.history(undo, b"key", before, &Limits::default(), &mut Budget::new(usize::MAX))
+    ) -> Result<KeyHistory, ReadError> {
+        self.store.history(
+            undo,
+            b"key",
+            before,
+            &Limits::default(),
+            &mut WorkBudget::new(usize::MAX),
+        )
     }
 
     fn oldest(&self) -> u64 {
@@ -133,7 +139,10 @@ fn any_flipped_bit_fails_the_read_or_ends_the_run_at_startup() {
         it.files.insert(Revision(3), bytes.into());
         it.reopen();
         let found = it.changes(None).map(|page| (page.oldest.0, page.changes.len()));
-        assert!([Ok((3, 1)), Err(ReadError::Damaged(Revision(3)))].contains(&found), "bit {bit}");
+        assert!(
+            [Ok((3, 1)), Err(ReadError::CorruptUndo(Revision(3)))].contains(&found),
+            "bit {bit}"
+        );
     }
 }
 

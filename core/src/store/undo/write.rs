@@ -13,7 +13,7 @@ use crate::config::Limits;
 use crate::id::Revision;
 use crate::store::Store;
 use crate::store::mvcc::{Change, Position};
-use crate::store::values::{DamagedValue, ValueReader, Values};
+use crate::store::values::{CorruptFile, ValueReader, Values};
 use crate::time::UnixTime;
 use std::fmt;
 
@@ -46,7 +46,7 @@ pub enum UndoFailure {
     /// The disk is full, or the file is larger than all undo files may be together.
     NoSpace,
     /// A value of a change cannot be read.
-    Damaged(DamagedValue),
+    CorruptValue(CorruptFile),
 }
 
 impl From<NoSpace> for UndoFailure {
@@ -109,7 +109,7 @@ impl UndoWrite {
     ///
     /// # Errors
     ///
-    /// `sink` has failed, the file is too large, or a value is damaged.
+    /// `sink` has failed, the file is too large, or a value is corrupt.
     pub fn run(
         self,
         directory: &dyn UndoDirectory,
@@ -122,7 +122,7 @@ impl UndoWrite {
                 table.extend(groups);
                 after.get_or_insert(file.summary.after);
             } else {
-                // The damaged file stays in the run, until a read finds that out.
+                // The corrupt file stays in the run, until a read finds that out.
                 (table, after) = (Vec::new(), None);
             }
         }
@@ -150,7 +150,7 @@ impl UndoWrite {
             keys.rows.push(Row { key: key.clone(), mark, block, offset });
             key_bytes += ROW_BYTES + key.as_bytes().len();
             Record::append(change, &self.values, reader, &mut records)
-                .map_err(UndoFailure::Damaged)?;
+                .map_err(UndoFailure::CorruptValue)?;
             let ends_group = key_bytes >= self.settings.block_bytes / 2 || changes.peek().is_none();
             if ends_group || records.len() >= self.settings.block_bytes {
                 keys.blocks.push(writer.write(&records)?);

@@ -2,11 +2,11 @@
 //!
 //! A file has the values of a range of numbers, in [blocks](crate::blocks). The last block is the
 //! table of the others. The snapshot has that block's checksum, and the table has the others, so a
-//! file of another node or of another time is damage too.
+//! file of another node or of another time is corruption too.
 
-use super::DamagedValue;
+use super::CorruptFile;
 use crate::binary;
-use crate::blocks::{Block, BlockWriter, Damaged, NoSpace, Sealed, Sink};
+use crate::blocks::{Block, BlockWriter, Corrupt, NoSpace, ReadAt, Sink};
 use crate::bytes::Bytes;
 use crate::id::Index;
 use crate::store::value::{Handle, ValueId};
@@ -22,7 +22,7 @@ const BLOCK_VALUES_MAX: usize = 32;
 const KEPT_BLOCKS: usize = 2;
 
 /// The content of a value file. Reading it must keep working for as long as this exists.
-pub type SharedFile = Arc<dyn Sealed + Send + Sync>;
+pub type SharedFile = Arc<dyn ReadAt + Send + Sync>;
 
 /// Where a node keeps its value files. The methods block.
 pub trait ValueDirectory {
@@ -103,16 +103,16 @@ impl ValueFile {
         handles: &[Handle],
         block_bytes: usize,
         directory: &mut dyn ValueDirectory,
-        mut read: impl FnMut(Handle) -> Result<Bytes, DamagedValue>,
-    ) -> Result<Result<Self, DamagedValue>, NoSpace> {
-        let (mut blocks, mut end, mut damage) = (Vec::new(), None, None);
+        mut read: impl FnMut(Handle) -> Result<Bytes, CorruptFile>,
+    ) -> Result<Result<Self, CorruptFile>, NoSpace> {
+        let (mut blocks, mut end, mut corruption) = (Vec::new(), None, None);
         let mut compressed_bytes = 0;
         let created = directory.create(&mut |sink| {
             let (mut writer, mut raw) = (BlockWriter::new(sink, u64::MAX), Vec::new());
             for group in split(handles, block_bytes as u64, BLOCK_VALUES_MAX) {
                 raw.clear();
                 for handle in group {
-                    let Ok(bytes) = read(*handle).inspect_err(|it| damage = Some(*it)) else {
+                    let Ok(bytes) = read(*handle).inspect_err(|it| corruption = Some(*it)) else {
                         return Err(NoSpace);
                     };
                     binary::append(&(handle.id - group[0].id, bytes), &mut raw);
@@ -124,8 +124,8 @@ impl ValueFile {
             Ok(())
         });
         directory.on_compressed(compressed_bytes);
-        if let Some(damage) = damage {
-            return Ok(Err(damage));
+        if let Some(corruption) = corruption {
+            return Ok(Err(corruption));
         }
         let ((number, content), (table, length)) = (created?, end.ok_or(NoSpace)?);
         let (first, value_bytes) = (handles[0].id, total_bytes(handles));
@@ -137,8 +137,8 @@ impl ValueFile {
         !self.blocks.is_empty()
     }
 
-    pub(super) fn damage(&self) -> DamagedValue {
-        DamagedValue { file: self.entry.number }
+    pub(super) fn corruption(&self) -> CorruptFile {
+        CorruptFile { file: self.entry.number }
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
@@ -199,16 +199,16 @@ pub(crate) struct ValueReader {
 }
 
 impl ValueReader {
-    pub(super) fn read(&mut self, file: &ValueFile, handle: Handle) -> Result<Bytes, Damaged> {
+    pub(super) fn read(&mut self, file: &ValueFile, handle: Handle) -> Result<Bytes, Corrupt> {
         let count = file.blocks.partition_point(|(first, _)| *first <= handle.id);
-        let index = count.checked_sub(1).ok_or(Damaged)?;
+        let index = count.checked_sub(1).ok_or(Corrupt)?;
         let (name, (first, block)) = ((file.entry.number, index), file.blocks[index]);
         let raw = match self.blocks.iter().position(|(it, _)| *it == name) {
             Some(position) => self.blocks.remove(position).1,
             None => block.read(&*file.content).inspect(|raw| self.block_bytes += raw.len())?,
         };
         let bytes = find(&raw, handle.id - first).filter(|bytes| handle.matches(bytes));
-        let bytes = bytes.map(Bytes::copy_from_slice).ok_or(Damaged)?;
+        let bytes = bytes.map(Bytes::copy_from_slice).ok_or(Corrupt)?;
         // A block that has little else is not worth its memory.
         if bytes.len() < raw.len() - raw.len() / 8 {
             self.blocks.drain(..self.blocks.len().saturating_sub(KEPT_BLOCKS - 1));

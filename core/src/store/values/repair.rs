@@ -1,21 +1,21 @@
-//! Finds the values that a damaged file has lost, and takes copies of them from other nodes.
+//! Finds the values that a corrupt file has lost, and takes copies of them from other nodes.
 //!
 //! A copy stays in memory until a save has rewritten the file. The node gives up nothing for this,
-//! so a cluster survives damage on all its nodes, as long as each value is intact on one of them
-//! ("Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
+//! so a cluster survives corruption on all its nodes, as long as each value is intact on one of
+//! them ("Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
 
 use super::file::{ValueFile, ValueReader};
-use super::{DamagedValue, Values, memory_of};
+use super::{CorruptFile, Values, memory_of};
 use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
 use crate::id::LeaseId;
 use crate::store::key::Key;
 use crate::store::mvcc::{Position, Version};
 use crate::store::value::{Handle, Value, ValueId};
-use crate::store::{Budget, Store};
+use crate::store::{Store, WorkBudget};
 use serde::{Deserialize, Serialize};
 
-/// What is known about a damaged file.
+/// What is known about a corrupt file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Repair {
     copies: CowMap<ValueId, Bytes>,
@@ -54,11 +54,11 @@ impl Scrub {
     }
 
     /// Reads the blocks from the disk, and verifies their checksums.
-    pub(crate) fn run(&self) -> Result<(), DamagedValue> {
+    pub(crate) fn run(&self) -> Result<(), CorruptFile> {
         let Self { file, start, end } = self;
         file.content.uncache(*start..*end);
         let mut blocks = file.all_blocks().filter(|block| (*start..*end).contains(&block.offset));
-        blocks.try_for_each(|it| it.verify(&*file.content).map(drop)).map_err(|_| file.damage())
+        blocks.try_for_each(|it| it.verify(&*file.content).map(drop)).map_err(|_| file.corruption())
     }
 }
 
@@ -83,8 +83,8 @@ impl Store {
         Some(Scrub { file, start, end: start + bytes })
     }
 
-    /// Records that a file is damaged. Returns `false` if the store does not use it any more.
-    pub(crate) fn mark_damaged(&mut self, file: u64) -> bool {
+    /// Records that a file is corrupt. Returns `false` if the store does not use it any more.
+    pub(crate) fn mark_corrupt(&mut self, file: u64) -> bool {
         let values = &mut self.mvcc.values;
         let is_used = values.saved.files().any(|(number, _)| number == file);
         if is_used {
@@ -93,8 +93,8 @@ impl Store {
         is_used
     }
 
-    /// The damaged files that have not been rewritten, each with whether a save can do that now.
-    pub fn damaged_files(&self) -> impl Iterator<Item = (u64, bool)> {
+    /// The corrupt files that have not been rewritten, each with whether a save can do that now.
+    pub fn corrupt_files(&self) -> impl Iterator<Item = (u64, bool)> {
         self.mvcc.values.repairs.iter().map(|(file, repair)| (*file, repair.is_complete))
     }
 
@@ -136,8 +136,8 @@ impl Store {
         &self,
         ValueName { key, position }: &ValueName,
         reader: &mut ValueReader,
-    ) -> Result<Option<Bytes>, DamagedValue> {
-        let (mvcc, budget) = (&self.mvcc, &mut Budget::new(usize::MAX));
+    ) -> Result<Option<Bytes>, CorruptFile> {
+        let (mvcc, budget) = (&self.mvcc, &mut WorkBudget::new(usize::MAX));
         let recorded = mvcc.history().get(position).map(|change| &change.new);
         let version = recorded.or_else(|| {
             mvcc.version_at(mvcc.index().get(key)?, position.next(), budget).ok().flatten()
@@ -165,17 +165,17 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// One is in a damaged file.
-    pub fn verify_values(&self) -> Result<(), DamagedValue> {
+    /// One is in a corrupt file.
+    pub fn verify_values(&self) -> Result<(), CorruptFile> {
         let (values, reader) = (&self.mvcc.values, &mut ValueReader::default());
         let read = |handle| values.read(&Value::Stored(handle), reader).map(drop);
         self.live_values().into_iter().try_for_each(read)
     }
 
-    /// Gives up what cannot be read, for the rescue of a damaged directory. Blocks. If any value is
+    /// Gives up what cannot be read, for the rescue of a corrupt directory. Blocks. If any value is
     /// lost, this deletes the keys whose current value is, and compacts the whole history. Returns
     /// those keys, or `None` if nothing is lost.
-    pub fn drop_damaged(&mut self) -> Option<Vec<Bytes>> {
+    pub fn drop_corrupt(&mut self) -> Option<Vec<Bytes>> {
         self.verify_values().err()?;
         let reader = &mut ValueReader::default();
         let mut is_lost = |version: &Version| {

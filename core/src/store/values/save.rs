@@ -9,7 +9,7 @@
 //! can race with a delete and revive the key (Badger #2143).
 
 use super::file::{ValueDirectory, ValueFile, ValueReader, split, total_bytes};
-use super::{DamagedValue, SavedValues, Values};
+use super::{CorruptFile, FileSet, Values};
 use crate::blocks::NoSpace;
 use crate::id::Index;
 use crate::store::value::{Handle, Value};
@@ -17,7 +17,7 @@ use crate::store::{Purge, Store};
 use std::ops::Range;
 
 /// Adjacent files that would fit into one are joined once there are this many.
-const JOINED_FILES_MIN: usize = 8;
+const MERGED_FILES_MIN: usize = 8;
 
 /// Adjacent files whose live values fit into one file.
 struct Group<'a> {
@@ -37,18 +37,18 @@ impl Store {
     /// # Errors
     ///
     /// A file cannot be written. The store is unchanged, and does not use the files so far.
-    pub fn save_values(
+    pub fn flush_values(
         &mut self,
         directory: &mut dyn ValueDirectory,
         free_bytes: u64,
     ) -> Result<(), NoSpace> {
-        let spare_bytes = free_bytes.saturating_sub(self.save_bytes()) / 2;
+        let spare_bytes = free_bytes.saturating_sub(self.checkpoint_bytes()) / 2;
         // Until the purged history is collected, its values count as live.
         let Purge { index, revision } = self.last_purge;
         let purge = if self.has_garbage(revision) { Index(0) } else { index };
         let (live, urgent_bytes) = (self.live_values(), 2 * self.index_bytes());
         let saved = self.mvcc.values.save(&live, purge, directory, spare_bytes, urgent_bytes)?;
-        self.adopt_saved(saved);
+        self.adopt_files(saved);
         Ok(())
     }
 
@@ -67,8 +67,8 @@ impl Store {
     }
 
     /// An upper bound on what a save has to write, in bytes.
-    pub fn save_bytes(&self) -> u64 {
-        self.index_bytes() + self.unsaved_bytes()
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.index_bytes() + self.dirty_bytes()
     }
 
     /// Moves the large values to files, if they take much memory. Blocks. Whoever builds a store
@@ -79,16 +79,16 @@ impl Store {
     /// A file cannot be written. The values then stay in memory.
     pub fn spill_values(&mut self, directory: &mut dyn ValueDirectory) -> Result<(), NoSpace> {
         let values = &mut self.mvcc.values;
-        let bytes_max = (values.limits.unsaved_bytes_max / 2).min(2 * values.limits.file_bytes);
-        if values.unsaved_bytes > bytes_max {
+        let bytes_max = (values.limits.dirty_bytes_max / 2).min(2 * values.limits.file_bytes);
+        if values.dirty_bytes > bytes_max {
             let unsaved = values.resident.iter_from(&values.saved.until);
             // Only reading a file needs the checksum.
             let handle = |id, length: usize| Handle { id, length: length as u32, checksum: 0 };
             let handles = Vec::from_iter(unsaved.map(|(id, bytes)| handle(*id, bytes.len())));
-            let new = values.write_unsaved(&handles, directory)?;
+            let new = values.write_dirty(&handles, directory)?;
             let files = values.saved.files.iter().cloned().chain(new).collect();
             let (until, saved) = (values.next, values.saved.clone());
-            values.adopt(SavedValues { until, files, needs_save: true, ..saved });
+            values.adopt(FileSet { until, files, needs_flush: true, ..saved });
             values.evict(0, usize::MAX);
         }
         Ok(())
@@ -105,9 +105,9 @@ impl Values {
         directory: &mut dyn ValueDirectory,
         spare_bytes: u64,
         urgent_bytes: u64,
-    ) -> Result<SavedValues, NoSpace> {
+    ) -> Result<FileSet, NoSpace> {
         let (old, new) = live.split_at(live.partition_point(|it| it.id < self.saved.until));
-        let new_files = self.write_unsaved(new, directory)?;
+        let new_files = self.write_dirty(new, directory)?;
 
         // The files that stay, or what replaces each of them.
         let kept = |(index, file): (usize, &ValueFile)| {
@@ -117,12 +117,12 @@ impl Values {
             self.saved.files.iter().enumerate().map(kept).collect();
         // Each rewritten byte frees at least one, so this keeps up with any rate of writes.
         let usual_bytes = 2 * total_bytes(new).max(self.limits.file_bytes);
-        let (mut bytes, mut needs_save, mut damage) = (0, false, None);
+        let (mut bytes, mut needs_flush, mut corruption) = (0, false, None);
         for group in self.groups_to_rewrite(old, purge) {
             let group_bytes = total_bytes(group.live);
             let bytes_max = usual_bytes.max(if group.is_urgent { urgent_bytes } else { 0 });
             if bytes + group_bytes > bytes_max.max(group_bytes).min(spare_bytes) {
-                needs_save = bytes > 0;
+                needs_flush = bytes > 0;
                 break;
             }
             match self.write(group.live, directory)? {
@@ -131,7 +131,7 @@ impl Values {
                     files[group.files.clone()].fill(Vec::new());
                     files[group.files.start] = written;
                 }
-                Err(found) => damage = Some(found),
+                Err(found) => corruption = Some(found),
             }
         }
         let mut files = Vec::from_iter(files.into_iter().flatten().chain(new_files));
@@ -147,7 +147,7 @@ impl Values {
         }
         let purged = if files.iter().all(|it| it.entry.purged >= purge) { purge } else { Index(0) };
         let (origin, until, files) = (self.saved.origin, self.next, files.into());
-        Ok(SavedValues { origin, until, files, needs_save, damage, purged })
+        Ok(FileSet { origin, until, files, needs_flush, corruption, purged })
     }
 
     /// The part of `live` that is in the files at these positions.
@@ -182,7 +182,7 @@ impl Values {
             }
             let files = start..end.max(start + 1);
             start = files.end;
-            if is_urgent || dead_bytes > live_bytes || count >= JOINED_FILES_MIN {
+            if is_urgent || dead_bytes > live_bytes || count >= MERGED_FILES_MIN {
                 groups.push(Group { live: self.live_in(live, files.clone()), files, is_urgent });
             }
         }
@@ -190,7 +190,7 @@ impl Values {
         groups
     }
 
-    fn write_unsaved(
+    fn write_dirty(
         &self,
         handles: &[Handle],
         directory: &mut dyn ValueDirectory,
@@ -203,13 +203,13 @@ impl Values {
         &self,
         handles: &[Handle],
         directory: &mut dyn ValueDirectory,
-    ) -> Result<Result<Vec<ValueFile>, DamagedValue>, NoSpace> {
+    ) -> Result<Result<Vec<ValueFile>, CorruptFile>, NoSpace> {
         let (mut files, reader) = (Vec::new(), &mut ValueReader::default());
         for run in split(handles, self.limits.file_bytes, usize::MAX) {
             let read = |handle| self.read(&Value::Stored(handle), reader);
             match ValueFile::write(run, self.limits.block_bytes, directory, read)? {
                 Ok(file) => files.push(file),
-                Err(damage) => return Ok(Err(damage)),
+                Err(corruption) => return Ok(Err(corruption)),
             }
         }
         Ok(Ok(files))

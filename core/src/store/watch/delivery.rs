@@ -170,7 +170,7 @@ impl Watchers {
         }
         for id in std::mem::take(&mut self.dirty) {
             self.flush(id, store, limits, accounts, out);
-            self.await_fill(id.0);
+            self.await_load(id.0);
         }
         self.catch_up(store, limits, accounts, out);
         // Reports follow the flush, so they never overtake the changes they cover (etcd #15220).
@@ -282,7 +282,7 @@ impl Watchers {
         {
             work += self.serve_stream(ticket, store, limits, accounts, out).unwrap_or(1);
             accounts.release(ticket);
-            self.await_fill(ticket);
+            self.await_load(ticket);
         }
     }
 

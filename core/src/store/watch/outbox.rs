@@ -11,13 +11,13 @@ use crate::error::Error;
 use crate::id::{Revision, Ticket};
 use crate::store::mvcc::{Change, Version};
 use crate::store::value::Handle;
-use crate::store::values::{DamagedValue, SavedValues, ValueReader, Values};
+use crate::store::values::{CorruptFile, FileSet, ValueReader, Values};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 /// A job takes no further stream once it has this many bytes to read.
-const FILL_BYTES: usize = 1 << 20;
+const LOAD_BYTES: usize = 1 << 20;
 
 /// A change whose cold values are empty so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub(super) struct Held {
     response: WatchResponse,
     /// The changes, if any has a cold value. The response then has none yet. The files keep the
     /// values readable, whatever is compacted meanwhile.
-    drafts: Option<(Vec<Draft>, SavedValues)>,
+    drafts: Option<(Vec<Draft>, FileSet)>,
 }
 
 impl Held {
@@ -76,11 +76,11 @@ impl Held {
     }
 
     /// Reads the cold values, except those that are `known`.
-    fn fill(
+    fn load(
         &mut self,
         known: &mut BTreeMap<Handle, Bytes>,
         reader: &mut ValueReader,
-    ) -> Result<(), DamagedValue> {
+    ) -> Result<(), CorruptFile> {
         let Some((drafts, files)) = &self.drafts else { return Ok(()) };
         let mut filled = Vec::with_capacity(drafts.len());
         for Draft { change, cold } in drafts {
@@ -107,11 +107,11 @@ impl Held {
 
 /// The waiting responses of some streams, on their way to a job or back from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Fill(Vec<(Ticket, Vec<Held>)>);
+pub(crate) struct WatchLoad(Vec<(Ticket, Vec<Held>)>);
 
-impl Fill {
+impl WatchLoad {
     /// Reads the cold values. Blocks. Streams share a value that they all need.
-    pub(crate) fn run(&mut self, reader: &mut ValueReader) -> Result<(), DamagedValue> {
+    pub(crate) fn run(&mut self, reader: &mut ValueReader) -> Result<(), CorruptFile> {
         let (mut known, mut result, mut origin) = (BTreeMap::new(), Ok(()), None);
         for (_, responses) in &mut self.0 {
             let filled = responses.iter_mut().try_for_each(|held| {
@@ -120,7 +120,7 @@ impl Fill {
                 if std::mem::replace(&mut origin, next) != next {
                     known.clear();
                 }
-                held.fill(&mut known, reader)
+                held.load(&mut known, reader)
             });
             result = result.and(filled);
         }
@@ -139,7 +139,7 @@ impl Stream {
         // Changes are charged as they are batched.
         self.unacknowledged_bytes += RESPONSE_OVERHEAD_BYTES;
         let response = WatchResponse { revision, event };
-        if self.is_filling || !self.held.is_empty() {
+        if self.is_loading || !self.held.is_empty() {
             self.held.push(Held { response, drafts: None });
         } else {
             out.push((stream, response));
@@ -163,7 +163,7 @@ impl Stream {
         }
         self.unacknowledged_bytes += RESPONSE_OVERHEAD_BYTES;
         let response = WatchResponse { revision, event: event(Vec::new()) };
-        self.held.push(Held { response, drafts: Some((drafts, store.saved_values().clone())) });
+        self.held.push(Held { response, drafts: Some((drafts, store.value_files().clone())) });
     }
 
     fn cold_bytes(&self) -> usize {
@@ -173,56 +173,61 @@ impl Stream {
 
 impl Watchers {
     /// Whether any response waits for a job, or is with one.
-    pub(crate) fn is_filling(&self) -> bool {
-        self.fills > 0 || !self.awaiting_fill.is_empty()
+    pub(crate) fn is_loading(&self) -> bool {
+        self.loads > 0 || !self.awaiting_load.is_empty()
     }
 
     /// Queues a stream for a job, if it has responses that wait for one.
-    pub(super) fn await_fill(&mut self, ticket: Ticket) {
+    pub(super) fn await_load(&mut self, ticket: Ticket) {
         if let Some(stream) = self.streams.get(&ticket)
             && !stream.held.is_empty()
-            && !stream.is_filling
-            && !self.awaiting_fill.contains(ticket)
+            && !stream.is_loading
+            && !self.awaiting_load.contains(ticket)
         {
-            self.awaiting_fill.push(ticket, stream.flow, stream.cold_bytes(), ());
+            self.awaiting_load.push(ticket, stream.flow, stream.cold_bytes(), ());
         }
     }
 
     /// The responses for another job, if there are any and fewer than `jobs_max` are running.
-    pub(crate) fn start_fill(&mut self, jobs_max: usize) -> Option<Fill> {
+    pub(crate) fn start_load(&mut self, jobs_max: usize) -> Option<WatchLoad> {
         let (mut streams, mut bytes) = (Vec::new(), 0);
-        while self.fills < jobs_max
-            && bytes < FILL_BYTES
-            && let Some((ticket, ())) = self.awaiting_fill.pop()
+        while self.loads < jobs_max
+            && bytes < LOAD_BYTES
+            && let Some((ticket, ())) = self.awaiting_load.pop()
         {
             let stream = self.streams.get_mut(&ticket).expect("a queued stream exists");
-            (bytes, stream.is_filling) = (bytes + stream.cold_bytes(), true);
+            (bytes, stream.is_loading) = (bytes + stream.cold_bytes(), true);
             streams.push((ticket, std::mem::take(&mut stream.held)));
         }
-        self.fills += usize::from(!streams.is_empty());
-        (!streams.is_empty()).then_some(Fill(streams))
+        self.loads += usize::from(!streams.is_empty());
+        (!streams.is_empty()).then_some(WatchLoad(streams))
     }
 
     /// Sends what a job has filled in, and what has waited only for that.
-    pub(crate) fn on_filled(&mut self, Fill(streams): Fill, store: &Store, out: &mut Responses) {
-        self.fills -= 1;
+    pub(crate) fn on_loaded(
+        &mut self,
+        WatchLoad(streams): WatchLoad,
+        store: &Store,
+        out: &mut Responses,
+    ) {
+        self.loads -= 1;
         for (ticket, mut responses) in streams {
             let Some(stream) = self.streams.get_mut(&ticket) else { continue };
             let has_failed = responses.iter().any(|held| held.drafts.is_some());
             responses.append(&mut stream.held);
             let ready = responses.iter().take_while(|held| held.drafts.is_none()).count();
             out.extend(responses.drain(..ready).map(|held| (ticket, held.response)));
-            (stream.held, stream.is_filling) = (responses, false);
+            (stream.held, stream.is_loading) = (responses, false);
             if has_failed {
-                self.end_damaged(ticket, store, out);
+                self.end_corrupt(ticket, store, out);
             }
-            self.await_fill(ticket);
+            self.await_load(ticket);
         }
     }
 
-    /// Ends all watches of a stream whose next response has a damaged value. They send no further
+    /// Ends all watches of a stream whose next response has a corrupt value. They send no further
     /// change and report no progress, so each can resume at another node without a gap.
-    fn end_damaged(&mut self, ticket: Ticket, store: &Store, out: &mut Responses) {
+    fn end_corrupt(&mut self, ticket: Ticket, store: &Store, out: &mut Responses) {
         let stream = self.streams.get_mut(&ticket).expect("the stream exists");
         for held in std::mem::take(&mut stream.held) {
             match held.response.event {
@@ -237,7 +242,7 @@ impl Watchers {
         }
         let ids = Vec::from_iter(stream.watchers.keys().copied());
         for &id in &ids {
-            let event = WatchEvent::Ended { id, error: Error::Damaged };
+            let event = WatchEvent::Ended { id, error: Error::CorruptValue };
             stream.send(ticket, store.revision(), event, out);
         }
         ids.into_iter().for_each(|id| self.remove((ticket, id)));

@@ -8,7 +8,7 @@ use super::{Draft, Watcher};
 use crate::config::Limits;
 use crate::store::mvcc::{Change, Position};
 use crate::store::values::Values;
-use crate::store::{Budget, Store};
+use crate::store::{Store, WorkBudget};
 use std::ops::Range;
 
 /// The most work for one lagging watch before it is the next one's turn, apart from a lookup.
@@ -38,7 +38,7 @@ impl Watcher {
     ) -> (Position, usize) {
         let (history, turn_work) = (store.mvcc.history(), TURN_WORK_MAX.min(limits.watch_work_max));
         let allowed = (4 * self.search.exceeded).max(turn_work / 8).min(limits.watch_work_max);
-        let mut budget = Budget::new(allowed);
+        let mut budget = WorkBudget::new(allowed);
         // The index may have lost the keys that were deleted at the floor.
         if self.search.wasted > allowed * LOOKUP_STEP_COST
             && positions.start.revision > store.mvcc.floor()

@@ -32,7 +32,7 @@ impl Written {
             let entry = Entry { term: Term(term), time: ClusterTime(time), payload: Payload::Noop };
             let entries = vec![entry; 1 + rng.next_u32() as usize % 4];
             let first = Index(log.entries.len() as u64 + 1);
-            let write = Write { first, entries, ..Write::default() };
+            let write = DiskWrite { first, entries, ..DiskWrite::default() };
             let ops = wal.append(&write);
             log.index.add_write(&write, &ops);
             log.entries.extend(write.entries);
@@ -107,7 +107,7 @@ fn reads_skip_replaced_entries_before_and_after_a_restart() {
 }
 
 #[test]
-fn damage_to_a_retired_segment_never_yields_a_wrong_entry() {
+fn corruption_to_a_retired_segment_never_yields_a_wrong_entry() {
     let mut shortened = 0;
     for seed in 0..500 {
         let rng = &mut Pcg32::seed_from_u64(seed);
@@ -120,9 +120,9 @@ fn damage_to_a_retired_segment_never_yields_a_wrong_entry() {
             _ => drop(log.segments.remove(&number)),
         }
         let mut running = log.index.clone();
-        while let (entries, Some(damaged)) = log.read(&running, running.start()) {
+        while let (entries, Some(corrupt)) = log.read(&running, running.start()) {
             assert!(log.entries[running.start().0 as usize..].starts_with(&entries));
-            running.discard(&damaged);
+            running.discard(&corrupt);
         }
         for index in [running, log.restart().0] {
             let rest = log.entries[index.start().0 as usize..].to_vec();

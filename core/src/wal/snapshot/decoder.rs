@@ -131,8 +131,8 @@ impl Decoder {
     }
 
     /// Like [`Decoder::finish`], and opens the files of a local snapshot in `directory`. Reads no
-    /// value. The result [names](crate::store::values::SavedValues::unreadable) the files that are
-    /// missing or whose end is damaged.
+    /// value. The result [names](crate::store::values::FileSet::unreadable) the files that are
+    /// missing or whose end is corrupt.
     ///
     /// # Errors
     ///

@@ -3,7 +3,7 @@
 use crate::binary;
 use crate::checksum::crc32;
 use crate::store::state::{Cursor, Stored};
-use crate::store::values::{DamagedValue, ValueReader};
+use crate::store::values::{CorruptFile, ValueReader};
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, LOCAL_VERSION, MAGIC, NO_MORE_PARTS, VERSION};
 use postcard::ser_flavors::Flavor;
@@ -48,7 +48,7 @@ impl Encoder {
     }
 
     /// Like [`Encoder::new`], for a local snapshot. It reads no value file. The store must have
-    /// [saved its values](crate::store::Store::save_values), or encoding panics.
+    /// [saved its values](crate::store::Store::flush_values), or encoding panics.
     pub fn local(snapshot: Snapshot, limit: usize) -> Self {
         Self { is_local: true, ..Self::new(snapshot, limit) }
     }
@@ -63,7 +63,7 @@ impl Encoder {
     /// # Errors
     ///
     /// A cold value cannot be read. Reading them blocks.
-    pub fn chunk(&mut self, offset: u64) -> Result<Option<(Vec<u8>, bool)>, DamagedValue> {
+    pub fn chunk(&mut self, offset: u64) -> Result<Option<(Vec<u8>, bool)>, CorruptFile> {
         let mut block =
             self.checkpoints.partition_point(|checkpoint| checkpoint.offset <= offset) - 1;
         // A snapshot that has filled one chunk will probably fill the next, so preallocate.
@@ -106,7 +106,7 @@ impl Encoder {
         buffer: &mut Vec<u8>,
         reader: &mut ValueReader,
         window: &mut Window,
-    ) -> Result<Option<Cursor>, DamagedValue> {
+    ) -> Result<Option<Cursor>, CorruptFile> {
         let Snapshot { meta, store } = &self.snapshot;
         buffer.clear();
         if checkpoint.offset == 0 {

@@ -16,7 +16,7 @@ pub struct Changes {
     timeline: Timeline,
     /// The replay, and the last revision that it can reach.
     cursor: Option<(Cursor, Revision)>,
-    /// The timelines that were passed over, and the damaged objects that were found.
+    /// The timelines that were passed over, and the corrupt objects that were found.
     pub warnings: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ impl Changes {
     /// Reads the page of `query` that starts after revision `since`.
     ///
     /// # Errors
-    /// The archive or the temporary file cannot be read. A damaged object only leaves a gap.
+    /// The archive or the temporary file cannot be read. A corrupt object only leaves a gap.
     pub async fn page(
         &mut self,
         since: Revision,

@@ -2,7 +2,7 @@
 //!
 //! An object is one Zstandard frame, inside an age file if there are recipients, so the standard
 //! tools can open it. Its name ends with a checksum of the rest of the name and of the stored
-//! bytes. Damage and mix-ups can therefore be found without the key.
+//! bytes. Corruption and mix-ups can therefore be found without the key.
 
 use crate::error::{BackupError, ErrorKind};
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
@@ -69,7 +69,7 @@ impl fmt::Debug for Keys {
 /// Why an object cannot be opened.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Unreadable {
-    Damaged,
+    Corrupt,
     /// It is intact, but none of the identities decrypts it.
     NoKey,
 }
@@ -140,7 +140,7 @@ impl Keys {
     /// Returns the content of the object with this `name` and these `bytes`.
     pub(crate) fn open(&self, name: &str, bytes: &[u8]) -> Result<Vec<u8>, Unreadable> {
         if !is_intact(name, bytes) {
-            return Err(Unreadable::Damaged);
+            return Err(Unreadable::Corrupt);
         }
         if !is_encrypted(name) {
             return decompress(bytes);
@@ -149,7 +149,7 @@ impl Keys {
         match Decryptor::new_buffered(bytes).and_then(|it| it.decrypt(identities)) {
             Ok(reader) => decompress(reader),
             Err(DecryptError::NoMatchingKeys) => Err(Unreadable::NoKey),
-            Err(_) => Err(Unreadable::Damaged),
+            Err(_) => Err(Unreadable::Corrupt),
         }
     }
 }
@@ -178,6 +178,6 @@ fn decompress(compressed: impl Read) -> Result<Vec<u8>, Unreadable> {
     let limit = OBJECT_BYTES_MAX as u64;
     match zstd::Decoder::new(compressed).and_then(|it| it.take(limit).read_to_end(&mut content)) {
         Ok(length) if length < OBJECT_BYTES_MAX => Ok(content),
-        _ => Err(Unreadable::Damaged),
+        _ => Err(Unreadable::Corrupt),
     }
 }

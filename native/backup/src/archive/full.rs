@@ -126,7 +126,7 @@ impl Archive {
         progress: &Progress,
     ) -> Result<Spool, BackupError> {
         let unusable = |reason: &str| {
-            ErrorKind::Damaged.because(format!("the node's backup {reason}; try again"))
+            ErrorKind::Corrupt.because(format!("the node's backup {reason}; try again"))
         };
         let (mut file, created_at) = (new_spool_file()?, wall_time());
         let mut download = client.backup().await?;
@@ -140,7 +140,7 @@ impl Archive {
         let mut loader = Loader::new(Decoder::verifying());
         let (mut parts, mut content, mut bytes) = (Vec::new(), Vec::new(), 0);
         loop {
-            loader.push(&chunk.data).map_err(|_| unusable("is damaged"))?;
+            loader.push(&chunk.data).map_err(|_| unusable("is corrupt"))?;
             content.extend_from_slice(&chunk.data);
             let is_last = chunk.remaining_bytes == 0;
             while content.len() >= CONTENT_BYTES || (is_last && !content.is_empty()) {
@@ -159,7 +159,7 @@ impl Archive {
             chunk = download.next().await?;
         }
         if loader.finish().is_err() || parts.len() != count as usize {
-            return Err(unusable("is damaged"));
+            return Err(unusable("is corrupt"));
         }
         Ok(Spool { saved: Saved { point, bytes }, file, parts })
     }
@@ -181,7 +181,7 @@ impl Archive {
         let mut contents = pin!(self.read_all(full.parts.values()));
         let unsupported = || BackupError::unsupported(&self.bucket.url);
         while let Some((part, content)) = contents.next().await {
-            // The checksum has matched, so this is not damage.
+            // The checksum has matched, so this is not corruption.
             loader.push(&content?).map_err(|_| unsupported())?;
             if let Some(store) = loader.decoder.store_mut() {
                 scratch.spill(store).map_err(spill_error)?;

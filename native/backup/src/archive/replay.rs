@@ -41,7 +41,7 @@ pub struct Restored {
     pub stop: Option<Stop>,
     /// The highest revision in the whole archive.
     pub highest_revision: Revision,
-    /// The timelines that were passed over, and the damaged objects that were not needed.
+    /// The timelines that were passed over, and the corrupt objects that were not needed.
     pub warnings: Vec<String>,
 }
 
@@ -115,7 +115,7 @@ fn not_restorable(timeline: &Timeline, until: Option<Moment>) -> BackupError {
     };
     let fault = timeline.faults.last().cloned().or_else(|| timeline.missing().pop());
     let (kind, reason) = match fault.filter(|_| !until.is_some_and(is_outside)) {
-        Some(fault) => (ErrorKind::Damaged, fault),
+        Some(fault) => (ErrorKind::Corrupt, fault),
         None if until.is_none() => (
             ErrorKind::NotRestorable,
             "the archiver has not completed a full backup of it".to_owned(),
@@ -236,7 +236,7 @@ impl Archive {
             let unread = Failure::of(&object, "was not read");
             let open = move || match keys.open(&object.name, &bytes) {
                 Ok(content) => Ok(content),
-                Err(Unreadable::Damaged) => Err(Failure::of(&object, "is damaged")),
+                Err(Unreadable::Corrupt) => Err(Failure::of(&object, "is corrupt")),
                 Err(Unreadable::NoKey) => Err(Failure::NoKey { name: object.name }),
             };
             spawn_blocking(open).await.unwrap_or(Err(unread))
@@ -311,7 +311,7 @@ impl Cursor {
         }
         if let Some(entry) = entries.pop_front() {
             replay.apply(&entry).map_err(|error| match error {
-                ReplayError::Value(damage) => damage.into(),
+                ReplayError::Value(corruption) => corruption.into(),
                 _ => unsupported(),
             })?;
         }

@@ -56,7 +56,7 @@ fn last_stored<'a>(objects: impl Iterator<Item = &'a Listed>) -> UnixTime {
 }
 
 /// The objects that only the moments before `kept` need, in two rounds. The first has the last part
-/// of each full backup, so that an interrupted deletion does not look like damage.
+/// of each full backup, so that an interrupted deletion does not look like corruption.
 fn superseded<'a>(timeline: &'a Timeline, kept: &Full) -> [Vec<&'a Listed>; 2] {
     let (index, mut last_parts, mut rest) = (kept.point.index, Vec::new(), Vec::new());
     for full in timeline.fulls.values().filter(|full| full.point.index < index) {

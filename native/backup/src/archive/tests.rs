@@ -177,7 +177,7 @@ async fn every_revision_and_time_is_restored_from_the_segments_of_two_archivers(
 }
 
 #[tokio::test]
-async fn no_lost_or_damaged_object_yields_another_state() {
+async fn no_lost_or_corrupt_object_yields_another_state() {
     let fixture = Fixture::standard().await;
     let files = fixture.files().await;
     for (number, (kind, path)) in files.iter().enumerate() {
@@ -185,12 +185,12 @@ async fn no_lost_or_damaged_object_yields_another_state() {
         let mut flipped = bytes.clone();
         flipped[bytes.len() / 2] ^= 1;
         let swapped = fs::read(&files[(number + 1) % files.len()].1).unwrap();
-        for damage in [None, Some(flipped), Some(swapped), Some(bytes[1..].to_vec())] {
+        for corruption in [None, Some(flipped), Some(swapped), Some(bytes[1..].to_vec())] {
             // Nothing is left to show that the newest object has existed.
-            if damage.is_none() && matches!(kind, Kind::Segment { after: Index(20), .. }) {
+            if corruption.is_none() && matches!(kind, Kind::Segment { after: Index(20), .. }) {
                 continue;
             }
-            damage
+            corruption
                 .as_ref()
                 .map_or_else(|| fs::remove_file(path), |it| fs::write(path, it))
                 .unwrap();
@@ -213,7 +213,7 @@ async fn no_lost_or_damaged_object_yields_another_state() {
                 matches!(kind, Kind::Part { point, .. } if point.index.0 == 13)
             );
             // Without its last part, a full backup looks like an interrupted upload.
-            let is_hidden = damage.is_none() && matches!(kind, Kind::Part { number: 2, .. });
+            let is_hidden = corruption.is_none() && matches!(kind, Kind::Part { number: 2, .. });
             assert_eq!(fixture.faults().await.is_empty(), is_hidden, "{kind:?}");
             fs::write(path, &bytes).unwrap();
         }
@@ -221,7 +221,7 @@ async fn no_lost_or_damaged_object_yields_another_state() {
 }
 
 #[tokio::test]
-async fn a_recorded_gap_is_no_damage_but_needs_a_new_full_backup() {
+async fn a_recorded_gap_is_no_corruption_but_needs_a_new_full_backup() {
     let fixture = Fixture::new(Keys::default());
     fixture.add_full(1, 1).await;
     fixture.add_segments(&[0, 8]).await;
@@ -255,7 +255,7 @@ async fn verification_compares_recorded_hashes_and_later_full_backups() {
 
 #[tokio::test]
 async fn retention_keeps_an_intact_full_backup_from_before_its_start() {
-    for (is_damaged, hours, start) in [(false, 20, 1), (false, 9, 13), (false, 0, 22), (true, 9, 1)]
+    for (is_corrupt, hours, start) in [(false, 20, 1), (false, 9, 13), (false, 0, 22), (true, 9, 1)]
     {
         let mut fixture = Fixture::standard().await;
         fixture.add_full(22, 22).await;
@@ -266,8 +266,8 @@ async fn retention_keeps_an_intact_full_backup_from_before_its_start() {
             let (Kind::Part { point, .. } | Kind::Segment { end: point, .. }) = kind else {
                 panic!()
             };
-            if is_damaged && matches!(kind, Kind::Part { number: 1, .. }) && point.index.0 == 13 {
-                fs::write(&path, "damaged").unwrap();
+            if is_corrupt && matches!(kind, Kind::Part { number: 1, .. }) && point.index.0 == 13 {
+                fs::write(&path, "corrupt_value").unwrap();
             }
             let stored_at = UNIX_EPOCH + HOUR * (100 + point.index.0 as u32);
             File::open(path).unwrap().set_modified(stored_at).unwrap();

@@ -21,7 +21,7 @@ const KEYS_FREE: u64 = 10_000;
 /// The result of verifying one timeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Verified {
-    /// The timeline without its damaged objects. Its faults include those and all differences.
+    /// The timeline without its corrupt objects. Its faults include those and all differences.
     #[serde(flatten)]
     pub summary: TimelineSummary,
     /// How many states of the replay were compared with a hash of the cluster's state.
@@ -49,7 +49,7 @@ impl Archive {
     /// backup. It needs as much memory and space as a [restore](Archive::restore).
     ///
     /// # Errors
-    /// The archive cannot be read. Damage is a part of the result instead.
+    /// The archive cannot be read. Corruption is a part of the result instead.
     pub async fn verify(
         &self,
         timeline: Option<&str>,

@@ -21,7 +21,7 @@ const CONF_CHANGE: i32 = 1;
 const ADD_NODE: i32 = 0;
 const REMOVE_NODE: i32 = 1;
 
-/// A longer record is taken for damage. etcd's requests are far smaller.
+/// A longer record is taken for corruption. etcd's requests are far smaller.
 const RECORD_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Message)]
@@ -135,7 +135,7 @@ impl Log {
     /// Reads the next file.
     ///
     /// # Errors
-    /// It is unreadable, or has a damaged or incomplete record.
+    /// It is unreadable, or has a corrupt or incomplete record.
     pub(super) fn read(&mut self, mut file: impl BufRead) -> io::Result<()> {
         while !file.fill_buf()?.is_empty() {
             let mut word = [0; 8];
@@ -146,17 +146,17 @@ impl Log {
             }
             let (length, padding) = (word & (u64::MAX >> 8), (word >> 56) & 7);
             if length > RECORD_BYTES_MAX {
-                return Err(damaged());
+                return Err(corrupt());
             }
             let mut bytes = vec![0; (length + padding) as usize];
             file.read_exact(&mut bytes)?;
             self.add(parse(&bytes[..length as usize])?)?;
         }
-        // Damage that zeroes a length must not pass for the end.
+        // Corruption that zeroes a length must not pass for the end.
         loop {
             match file.fill_buf()? {
                 [] => return Ok(()),
-                rest if rest.iter().any(|byte| *byte != 0) => return Err(damaged()),
+                rest if rest.iter().any(|byte| *byte != 0) => return Err(corrupt()),
                 rest => {
                     let length = rest.len();
                     file.consume(length);
@@ -172,7 +172,7 @@ impl Log {
             _ => crc32c(self.crc, &record.data),
         };
         if self.crc != record.crc {
-            return Err(damaged());
+            return Err(corrupt());
         } else if record.kind == METADATA {
             Metadata { node: self.node, cluster: self.cluster } = parse(&record.data)?;
         } else if record.kind == ENTRY {
@@ -210,12 +210,12 @@ impl Log {
     /// included.
     ///
     /// # Errors
-    /// The file is damaged, or the log does not continue it.
+    /// The file is corrupt, or the log does not continue it.
     pub(super) fn members(&self, snap: Option<&[u8]>) -> io::Result<BTreeSet<u64>> {
         let SnapFile { crc, data } = parse(snap.unwrap_or_default())?;
         let SnapMetadata { members, index } = parse::<Snap>(&data)?.metadata.unwrap_or_default();
         if crc != crc32c(0, &data) || self.first > index.saturating_add(1) {
-            return Err(damaged());
+            return Err(corrupt());
         }
         let ConfState { voters, learners } = members.unwrap_or_default();
         let mut members: BTreeSet<u64> = voters.into_iter().chain(learners).collect();
@@ -246,9 +246,9 @@ fn crc32c(previous: u32, data: &[u8]) -> u32 {
 }
 
 fn parse<M: Message + Default>(bytes: &[u8]) -> io::Result<M> {
-    M::decode(bytes).map_err(|_| damaged())
+    M::decode(bytes).map_err(|_| corrupt())
 }
 
-fn damaged() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a record is damaged or missing")
+fn corrupt() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "a record is corrupt or missing")
 }

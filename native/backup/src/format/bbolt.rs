@@ -95,6 +95,6 @@ mod tests {
     fn cycle_is_refused() {
         let mut bytes = file(2);
         branches(&mut bytes).for_each(|page| page.copy_within(..8, HEADER_BYTES + 8));
-        assert!(matches!(read(&bytes), Err(FormatError::Damaged(_))));
+        assert!(matches!(read(&bytes), Err(FormatError::Corrupt(_))));
     }
 }

@@ -179,18 +179,18 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_detected_and_not_taken_for_another_version() {
+    fn corruption_is_detected_and_not_taken_for_another_version() {
         let bytes = encode(backup(1));
-        let is_damaged = |bytes: &[u8]| {
+        let is_corrupt = |bytes: &[u8]| {
             read(bytes).is_err_and(|error| {
                 !matches!(error, FormatError::Older | FormatError::Unsupported | FormatError::Io(_))
             })
         };
-        assert!(is_damaged(&[&bytes[..], &[0]].concat()));
+        assert!(is_corrupt(&[&bytes[..], &[0]].concat()));
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 1 << (at % 8);
-            assert!(is_damaged(&flipped) && is_damaged(&bytes[..at]), "byte {at}");
+            assert!(is_corrupt(&flipped) && is_corrupt(&bytes[..at]), "byte {at}");
         }
     }
 

@@ -208,7 +208,7 @@ fn write_line(file: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
 fn read_line<T: DeserializeOwned>(file: &mut impl BufRead) -> io::Result<T> {
     let mut line = Vec::new();
     file.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
-    serde_json::from_slice(&line).map_err(|_| io::Error::other("it is damaged or incomplete"))
+    serde_json::from_slice(&line).map_err(|_| io::Error::other("it is corrupt or incomplete"))
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> CliError {

@@ -95,7 +95,7 @@ impl Pem {
 
     fn not_certificates(&self) -> TlsError {
         TlsError(format!(
-            "{} has no certificate or a damaged one; give X.509 certificates in PEM format",
+            "{} has no certificate or a corrupt one; give X.509 certificates in PEM format",
             self.source
         ))
     }

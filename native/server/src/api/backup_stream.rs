@@ -6,7 +6,7 @@
 use crate::api::Api;
 use crate::background;
 use crate::inbox::{Inbound, Responder};
-use crate::storage::values::damage_in;
+use crate::storage::values::corruption_in;
 use axum::body::Bytes;
 use futures_util::SinkExt;
 use raft_kv_backup::{Chunk, Format};
@@ -97,7 +97,7 @@ impl BackupStream {
         let snapshot = &clone.snapshot;
         snapshot.store.auth().require_root(caller)?;
         let store = &snapshot.store;
-        let is_large = store.capacity().is_some_and(|it| store.unused_bytes() < it / 2)
+        let is_large = store.memory_limit().is_some_and(|it| store.unused_bytes() < it / 2)
             || store.disk_limit().is_some_and(|it| store.total_bytes() > it / 2);
         let permits = if is_large { BACKUPS_MAX as u32 } else { 1 };
         let permit = api.backups.0.clone().try_acquire_many_owned(permits).map_err(|_| BUSY)?;
@@ -126,7 +126,7 @@ impl BackupStream {
             };
             if let Err(error) = clone.stream(cluster, format, send) {
                 info!(%revision, "backup abandoned: {error}");
-                let error = damage_in(&error).map_or(Error::DiskFull, |_| Error::Damaged);
+                let error = corruption_in(&error).map_or(Error::DiskFull, |_| Error::CorruptValue);
                 let _ = sender.blocking_send(Err(error));
             }
             drop(permit);

@@ -29,7 +29,7 @@ use raft_kv_core::request::{Reply, Request, Status};
 use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::backups::Backups;
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics};
-use raft_kv_core::telemetry::history::{Alarm, Cursor};
+use raft_kv_core::telemetry::node_history::{Alarm, Cursor};
 use raft_kv_core::time::UnixTime;
 use raft_kv_core::wire::Frame;
 use raft_kv_net::clock::{cpu_time, wall_time};
@@ -254,9 +254,9 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
         ),
         ("raft_kv_cache_bytes", "The memory of large values.", values.cache_bytes),
         ("raft_kv_cache_limit_bytes", "The size of the cache.", values.cache_bytes_max),
-        ("raft_kv_unsaved_bytes", "The memory of values not yet in files.", values.unsaved_bytes),
+        ("raft_kv_dirty_bytes", "The memory of values not yet in files.", values.dirty_bytes),
         ("raft_kv_value_file_bytes", "The size of the value files.", values.file_bytes),
-        ("raft_kv_damaged_value_files", "Value files that await a repair.", values.damaged_files),
+        ("raft_kv_corrupt_value_files", "Value files that await a repair.", values.corrupt_files),
         ("raft_kv_leases", "The number of leases.", store.leases),
         ("raft_kv_watches", "The number of watches at this node.", store.watches),
     ] {
@@ -266,8 +266,8 @@ fn store(out: &mut Output<'_>, status: &Status, has_archive: bool) -> fmt::Resul
     out.counters("raft_kv_history_evictions_total", help, [(Vec::new(), store.history_evictions)])?;
     let help = "Values that were read from a file for clients.";
     out.counters("raft_kv_cache_misses_total", help, [(Vec::new(), values.misses)])?;
-    let help = "Reads that have found a value file damaged.";
-    out.counters("raft_kv_damaged_reads_total", help, [(Vec::new(), values.failed_reads)])?;
+    let help = "Reads that have found a value file corrupt.";
+    out.counters("raft_kv_corrupt_reads_total", help, [(Vec::new(), values.failed_reads)])?;
     let memory = store.memory_limit_bytes.map(|bytes| (Vec::new(), bytes as f64));
     out.gauges("raft_kv_store_memory_limit_bytes", "What the nodes' memory can hold.", memory)?;
     let Backups { single, continuous } = status.backups;
@@ -372,9 +372,9 @@ fn memory(out: &mut Output<'_>, memory: &Memory) -> fmt::Result {
     }
     let label = |step: Step| vec![("step", step.label().to_owned())];
     let active = Step::ALL.map(|step| (label(step), u64::from(memory.is_active(step))));
-    out.gauges("raft_kv_memory_backstop_active", "Whether a step is in effect.", active)?;
+    out.gauges("raft_kv_load_shedding_active", "Whether a step is in effect.", active)?;
     let counts = Step::ALL.map(|step| (label(step), memory.count(step)));
-    out.counters("raft_kv_memory_backstop_steps_total", "How often a step has begun.", counts)
+    out.counters("raft_kv_load_shedding_steps_total", "How often a step has begun.", counts)
 }
 
 type Labels = Vec<(&'static str, String)>;

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 const SLICE: Duration = Duration::from_millis(4);
 
 /// While the memory is exhausted, no client's task runs, and each checks again at this interval.
-/// Whatever they allocate, charged or not, the backstop then has the time to close connections.
+/// Whatever they allocate, charged or not, load shedding then has the time to close connections.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
 
 thread_local! {

@@ -9,8 +9,8 @@ use raft_kv_core::id::{Incarnation, Index, NodeId, Term};
 use raft_kv_core::raft::{Event, Raft, RoleName};
 use raft_kv_core::request::{Request, Response, Status};
 use raft_kv_core::store::command::Read;
-use raft_kv_core::telemetry::history::{Alarm, HistoryEvent, Sample};
 use raft_kv_core::telemetry::mass_delete::{MassDelete, MassDeletes};
+use raft_kv_core::telemetry::node_history::{Alarm, NodeEvent, Sample};
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_net::clock::wall_time;
 use std::collections::VecDeque;
@@ -97,11 +97,11 @@ impl Instruments {
         now: Instant,
     ) -> Self {
         let (wall, version) = (wall_time(), metrics.settings.version.clone());
-        metrics.history.add_event(wall, HistoryEvent::Started { version, term: raft.term() });
+        metrics.history.add_event(wall, NodeEvent::Started { version, term: raft.term() });
         // Only a restore makes a snapshot before the cluster's first leader has named it.
         let is_new = raft.configuration().cluster_incarnation == Incarnation::UNKNOWN;
         if is_new && raft.snapshot_last().index > Index(0) {
-            metrics.history.add_event(wall, HistoryEvent::Restored);
+            metrics.history.add_event(wall, NodeEvent::Restored);
         }
         Self {
             election_timeout,
@@ -180,7 +180,7 @@ impl Instruments {
                     && term < to.term
                 {
                     let paused_ms = (now - at).as_millis() as u64;
-                    self.record(HistoryEvent::CommitsResumed { term: to.term, paused_ms });
+                    self.record(NodeEvent::CommitsResumed { term: to.term, paused_ms });
                 }
                 return;
             }
@@ -192,7 +192,7 @@ impl Instruments {
                     && self.lost_since.replace(heard_at) != Some(heard_at)
                 {
                     let silent_ms = (now - heard_at).as_millis() as u64;
-                    self.record(HistoryEvent::LeaderLost { leader, term, silent_ms });
+                    self.record(NodeEvent::LeaderLost { leader, term, silent_ms });
                 }
             }
             Event::ElectionStarted { .. } => {
@@ -208,7 +208,7 @@ impl Instruments {
             Event::SnapshotInstalled { .. } => _ = count(&self.metrics.snapshots_installed),
             _ => {}
         }
-        self.record(HistoryEvent::Raft(event.clone()));
+        self.record(NodeEvent::Raft(event.clone()));
     }
 
     fn on_leader_known(&mut self, term: Term) {
@@ -244,7 +244,7 @@ impl Instruments {
     pub(super) fn poll(&mut self, now: Instant, status: &Status) {
         let late = now - self.next_poll;
         if late >= self.election_timeout {
-            self.record(HistoryEvent::Stalled { duration_ms: late.as_millis() as u64 });
+            self.record(NodeEvent::Stalled { duration_ms: late.as_millis() as u64 });
             if self.stall_warnings.allows() {
                 let ms = late.as_millis();
                 warn!("this node has not run for {ms} ms; check its CPU limit, load and swapping");
@@ -254,7 +254,7 @@ impl Instruments {
             self.mass_deletes = MassDeletes::default();
         } else if let Some(it) = self.mass_deletes.sample(now, status.store.revision, status.keys) {
             info!("{it}; if that was a mistake, find it with {}", MassDelete::COMMAND);
-            self.record(HistoryEvent::MassDelete(it));
+            self.record(NodeEvent::MassDelete(it));
         }
         let wall = wall_time();
         self.next_poll = now + Duration::from_micros(POLL_INTERVAL_US - wall.0 % POLL_INTERVAL_US);
@@ -266,7 +266,7 @@ impl Instruments {
         for (alarm, was_raised) in Alarm::ALL.into_iter().zip(&mut self.alarms) {
             let is_raised = alarm.is_raised(status);
             if std::mem::replace(was_raised, is_raised) != is_raised {
-                history.add_event(wall, HistoryEvent::Alarm { alarm, is_raised });
+                history.add_event(wall, NodeEvent::Alarm { alarm, is_raised });
                 match (alarm, is_raised) {
                     (Alarm::DiskHung, true) => {
                         warn!("the disk completes no write; check the device");
@@ -289,7 +289,7 @@ impl Instruments {
         }
     }
 
-    fn record(&self, event: HistoryEvent) {
+    fn record(&self, event: NodeEvent) {
         self.metrics.history.add_event(wall_time(), event);
     }
 }

@@ -1,9 +1,9 @@
-//! Shrinks the cache while memory is short, and logs damaged value files.
+//! Shrinks the cache while memory is short, and logs corrupt value files.
 
 use crate::throttle::Throttle;
 use raft_kv_core::replica::ValueInput;
 use raft_kv_core::request::ValueStatus;
-use raft_kv_core::store::values::DamagedValue;
+use raft_kv_core::store::values::CorruptFile;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 use tracing::{info, warn};
@@ -16,7 +16,7 @@ const SHORTAGE_PAUSE: Duration = Duration::from_secs(10);
 pub(super) struct ValueWatch {
     is_empty_until: Option<Instant>,
     failed_reads: u64,
-    has_damaged_files: bool,
+    has_corrupt_files: bool,
     throttle: Throttle,
 }
 
@@ -30,23 +30,23 @@ impl ValueWatch {
         self.is_empty_until.take_if(|until| now >= *until).map(|_| ValueInput::CacheRoom(u64::MAX))
     }
 
-    /// Logs new damage, and the end of its repair.
-    pub(super) fn log(&mut self, status: ValueStatus, last: Option<DamagedValue>) {
-        if let Some(damage) = last
+    /// Logs new corruption, and the end of its repair.
+    pub(super) fn log(&mut self, status: ValueStatus, last: Option<CorruptFile>) {
+        if let Some(corruption) = last
             && status.failed_reads > self.failed_reads
             && self.throttle.allows()
         {
             self.failed_reads = status.failed_reads;
             warn!(
                 failed_reads = status.failed_reads,
-                "{damage}; reads of its lost values fail on this node until another member has \
+                "{corruption}; reads of its lost values fail on this node until another member has \
                  sent copies; check the disk"
             );
         }
-        let had_damaged_files =
-            std::mem::replace(&mut self.has_damaged_files, status.damaged_files > 0);
-        if had_damaged_files && !self.has_damaged_files {
-            info!("no value file is damaged any more");
+        let had_corrupt_files =
+            std::mem::replace(&mut self.has_corrupt_files, status.corrupt_files > 0);
+        if had_corrupt_files && !self.has_corrupt_files {
+            info!("no value file is corrupt any more");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The steps in which the backstop sheds load, like the actions of Envoy's overload manager.
+//! The steps in which a node sheds load, like the actions of Envoy's overload manager.
 
 use super::MemoryReading;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ const CALM_TIME: Duration = Duration::from_millis(200);
 /// merely keeps what it has could have all others refused indefinitely.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the backstop does about a shortage. Each step includes those before it.
+/// What load shedding does about a shortage. Each step includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     Release,

@@ -3,7 +3,7 @@
 //! prometheus-client's own histogram takes a lock per observation, has no weights, and cannot be
 //! read back, which the percentiles of the history need.
 
-use raft_kv_core::telemetry::history::Latency;
+use raft_kv_core::telemetry::node_history::Latency;
 use raft_kv_core::time::micros;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -6,7 +6,7 @@ use raft_kv_core::id::NodeId;
 use raft_kv_core::link::Failure;
 use raft_kv_core::request::Status;
 use raft_kv_core::telemetry::bundle::PeerStatus;
-use raft_kv_core::telemetry::history::HistoryEvent;
+use raft_kv_core::telemetry::node_history::NodeEvent;
 use raft_kv_core::time::micros;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -104,7 +104,7 @@ impl Peers {
 
     /// Decides which members are up, and returns the changes. A leader also counts a follower as
     /// lost after `silence` without a response, which is sooner than its connection times out.
-    pub fn poll(&self, status: &Status, silence: Duration, now: Instant) -> Vec<HistoryEvent> {
+    pub fn poll(&self, status: &Status, silence: Duration, now: Instant) -> Vec<NodeEvent> {
         let Table { connections, members, traffic, outages } = &mut *self.lock();
         outages.retain(|node, _| status.configuration.members.contains_key(node));
         members.retain(|node, _| status.configuration.members.contains_key(node));
@@ -123,10 +123,10 @@ impl Peers {
                 (Some(_), None, _) => true,
             };
             match (*contact, is_up) {
-                (Contact::Lost(_), true) => changes.push(HistoryEvent::PeerBack { node }),
+                (Contact::Lost(_), true) => changes.push(NodeEvent::PeerBack { node }),
                 (Contact::New(at), false) if now < at + FIRST_CONTACT_TIMEOUT => continue,
                 (Contact::New(_) | Contact::Up, false) => {
-                    changes.push(HistoryEvent::PeerLost { node });
+                    changes.push(NodeEvent::PeerLost { node });
                 }
                 _ => {}
             }

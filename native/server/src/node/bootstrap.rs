@@ -138,7 +138,7 @@ pub(crate) async fn bootstrap(
         Content::Intact(_) => data_loss.map(|loss| loss.reason.clone()),
         Content::Empty => None,
     };
-    // No other member could refill a node that has no address to join at.
+    // No other member could resync a node that has no address to join at.
     if let (Some(reason), BootstrapMode::Join(addresses)) = (&data_loss, &options.mode)
         && addresses.is_empty()
         && peers.is_empty()
@@ -220,7 +220,7 @@ pub(crate) async fn bootstrap(
         Some(reason) => {
             let warning = format!(
                 "data directory {path} is unusable: {reason}; its files are quarantined as \
-                 damaged-*, and the node will catch up from the leader"
+                 corrupt-*, and the node will catch up from the leader"
             );
             (inspected.quarantine_and_open(identity)?, Some(warning))
         }

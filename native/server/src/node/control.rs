@@ -21,7 +21,7 @@ pub struct Hooks {
     pub notifies_systemd: bool,
     /// The web page that the node serves at `/`.
     pub page: Page,
-    /// Measures the memory that the process holds. Without it, the node has no backstop, and relies
+    /// Measures the memory that the process holds. Without it, the node sheds no load, and relies
     /// on its estimates alone.
     pub memory: Option<Arc<dyn MemoryGauge>>,
 }

@@ -9,7 +9,7 @@ use raft_kv_core::fair::share_max;
 use raft_kv_core::store::values::ValueLimits;
 
 /// This fraction of the memory is given to nobody. It absorbs wrong estimates, and leaves the
-/// [backstop](super::backstop) time to act.
+/// [load shedding](super::load_shedding) time to act.
 const MARGIN_DIVISOR: u64 = 8;
 
 /// The memory of an empty node in bytes: threads, the allocator's caches, buffers for peers and the
@@ -110,7 +110,7 @@ impl MemoryPlan {
             // The unsaved values share their memory with the log, as long as that has them.
             values: ValueLimits {
                 cache_bytes: default.values.cache_bytes.min(self.capacity_bytes as u64 / 4),
-                unsaved_bytes_max: log_bytes_max as u64,
+                dirty_bytes_max: log_bytes_max as u64,
                 ..default.values
             },
             write_window_bytes: default.write_window_bytes.min(window_bytes),

@@ -10,8 +10,8 @@
 //! | `snapshot-<term>-<index>.snap` | a snapshot |
 //! | `values-<number>.val` | large values, see [`values`](super::values) |
 //! | `spare-<number>.wal` | a preallocated segment |
-//! | `damaged-<name>` | a file of an earlier incarnation, kept until this one is a voter |
-//! | `raft-kv.history` | events and samples, see [`history_file`](super::history_file) |
+//! | `corrupt-<name>` | a file of an earlier incarnation, kept until this one is a voter |
+//! | `raft-kv.history` | events and samples, see [`node_history`](super::node_history) |
 //! | `wal-dir` | a link to the segments on another disk, see [`wal_dir`](super::wal_dir) |
 //! | `purged` | which purge is complete |
 //! | `undo/` | compacted changes, see [`undo`](super::undo) |

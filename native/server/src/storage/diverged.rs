@@ -37,7 +37,7 @@ pub(crate) fn check(dir: &Path) -> Result<(), NodeError> {
 
 fn remedy(dir: &Path) -> String {
     format!(
-        "move {} away, keep it for a bug report, and start the node with --no-bootstrap to refill \
+        "move {} away, keep it for a bug report, and start the node with --no-bootstrap to resync \
          it from the leader",
         dir.display()
     )

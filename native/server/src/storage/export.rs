@@ -26,7 +26,7 @@ const NAMED_KEYS_MAX: usize = 100;
 /// The end of the log is included although it is not known to be committed: a node records the
 /// commit index late, so clients may have been told that those writes succeeded.
 ///
-/// With `salvages`, a corrupt directory gives the state before the damage, with a
+/// With `salvages`, a corrupt directory gives the state before the corruption, with a
 /// [warning](Backup::warnings) that says what is lost.
 ///
 /// # Errors
@@ -59,7 +59,7 @@ pub fn read(
         Content::Empty => return Err(no_state()),
         Content::Corrupt { reason, .. } => Err(RecoveryError::Corrupt(reason)),
     };
-    let (Salvaged { identity, mut state, entries, commit }, mut damage) = match whole {
+    let (Salvaged { identity, mut state, entries, commit }, mut corruption) = match whole {
         Ok(whole) => (whole, None),
         Err(RecoveryError::Corrupt(reason)) if salvages => {
             let has_state =
@@ -69,7 +69,9 @@ pub fn read(
             (salvaged.ok_or_else(nothing)?, Some(reason))
         }
         Err(RecoveryError::Corrupt(reason)) => return Err(rescuable(path, &reason)),
-        Err(RecoveryError::Value(damage)) => return Err(rescuable(path, &damage.to_string())),
+        Err(RecoveryError::Value(corruption)) => {
+            return Err(rescuable(path, &corruption.to_string()));
+        }
         Err(RecoveryError::Unsupported(file, format)) => {
             return Err(unsupported_error(&file, format));
         }
@@ -87,7 +89,7 @@ pub fn read(
             }
             (Err(error), None) => return Err(rescuable(path, &error.to_string())),
             (Err(error), Some(before)) => {
-                (state, damage) = (before, Some(error.to_string()));
+                (state, corruption) = (before, Some(error.to_string()));
                 break;
             }
         }
@@ -100,11 +102,11 @@ pub fn read(
     if state.meta.last == EntryId::default() {
         return Err(no_state());
     }
-    let mut warnings = Vec::from_iter(damage.map(|reason| loss(&reason, &state)));
+    let mut warnings = Vec::from_iter(corruption.map(|reason| loss(&reason, &state)));
     if salvages {
-        warnings.extend(state.store.drop_damaged().map(|keys| lost_keys(&keys)));
-    } else if let Err(damage) = state.store.verify_values() {
-        return Err(rescuable(path, &damage.to_string()));
+        warnings.extend(state.store.drop_corrupt().map(|keys| lost_keys(&keys)));
+    } else if let Err(corruption) = state.store.verify_values() {
+        return Err(rescuable(path, &corruption.to_string()));
     }
     let backup = Backup::new(Source::DataDirectory, identity.cluster, state);
     Ok((identity.node, Backup { committed_index, committed_revision, warnings, ..backup }))
@@ -121,12 +123,12 @@ fn loss(reason: &str, state: &Snapshot) -> String {
     )
 }
 
-/// Says what is gone after [`Store::drop_damaged`](raft_kv_core::store::Store::drop_damaged).
+/// Says what is gone after [`Store::drop_corrupt`](raft_kv_core::store::Store::drop_corrupt).
 fn lost_keys(keys: &[Bytes]) -> String {
     let named = keys.iter().take(NAMED_KEYS_MAX).map(|key| format!("\"{}\"", key.escape_ascii()));
     let more = if keys.len() > NAMED_KEYS_MAX { ", ..." } else { "" };
     format!(
-        "a value file is damaged, so the whole history and {} keys are lost: [{}{more}]",
+        "a value file is corrupt, so the whole history and {} keys are lost: [{}{more}]",
         keys.len(),
         named.collect::<Vec<_>>().join(", ")
     )
@@ -143,7 +145,7 @@ fn load(snapshot: StoredSnapshot, progress: &Progress) -> Result<Snapshot, Recov
 
 fn rescuable(path: &Path, reason: &str) -> NodeError {
     let mut error = corrupt(path, reason);
-    error.message += ", or rescue the writes before the damage with export --salvage";
+    error.message += ", or rescue the writes before the corruption with export --salvage";
     error
 }
 
@@ -175,7 +177,8 @@ mod tests {
         let entry = |payload| Entry { term: Term(1), time: ClusterTime(0), payload };
         let entries =
             [Payload::Noop, set("a"), set("b"), Payload::Noop, set("c")].map(entry).into();
-        let write = wal::Write { first: Index(1), entries, commit: Index(2), ..Default::default() };
+        let write =
+            wal::DiskWrite { first: Index(1), entries, commit: Index(2), ..Default::default() };
         let identity = Identity {
             cluster: ClusterId(1),
             node: NodeId(2),

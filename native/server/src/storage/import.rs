@@ -14,7 +14,7 @@ use raft_kv_backup::Progress;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_core::raft::HardState;
 use raft_kv_core::wal::snapshot::Encoder;
-use raft_kv_core::wal::{Op, Replayed, SEGMENT_BYTES, Snapshot, Wal, Write};
+use raft_kv_core::wal::{DiskWrite, Op, Replayed, SEGMENT_BYTES, Snapshot, Wal};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -143,11 +143,11 @@ pub(super) fn write_files(
     };
     // This is what a node logs when it installs a leader's snapshot.
     let last = snapshot.meta.last;
-    let install = Write {
+    let install = DiskWrite {
         hard_state: Some(HardState { term: last.term, vote: None }),
         installed: Some(Box::new(snapshot.meta.clone())),
         commit: last.index,
-        ..Write::default()
+        ..DiskWrite::default()
     };
     create_marker(dir.path(), RESTORED)?;
     own_files(dir.path())?.try_for_each(|(_, file)| fs::remove_file(file))?;
@@ -157,7 +157,7 @@ pub(super) fn write_files(
 }
 
 /// Creates a log that holds only `write`. Its snapshot, if any, must be in place.
-pub(super) fn write_log(dir: &DataDir, identity: &Identity, write: &Write) -> io::Result<()> {
+pub(super) fn write_log(dir: &DataDir, identity: &Identity, write: &DiskWrite) -> io::Result<()> {
     let mut wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &Replayed::default());
     let mut ops = wal.append(write);
     // Without a sync marker, corruption of the only record would look like an empty log.

@@ -13,7 +13,7 @@ pub(super) const IDENTITY: &str = "identity";
 pub(super) const WAL_LINK: &str = "wal-dir";
 
 /// The name prefix of quarantined files.
-pub(super) const QUARANTINE_PREFIX: &str = "damaged-";
+pub(super) const QUARANTINE_PREFIX: &str = "corrupt-";
 
 /// The meaning of a file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,14 +1,14 @@
 //! Keeps retired segments for followers and archivers that lag behind, and reads entries for them.
 //!
 //! A retired segment that somebody needs is renamed instead of recycled. Recovery does not depend
-//! on it, so it gives way as soon as the disk is short, and damage to it only costs a snapshot.
+//! on it, so it gives way as soon as the disk is short, and corruption to it only costs a snapshot.
 
 use crate::descriptors;
 use crate::storage::capacity::free_and_total_bytes;
 use crate::storage::datadir::DataDir;
 use raft_kv_core::id::Index;
 use raft_kv_core::raft::Entry;
-use raft_kv_core::wal::{LogIndex, LogRange, LogRetention, Op, Run, SEGMENT_BYTES, Write};
+use raft_kv_core::wal::{DiskWrite, LogIndex, LogRange, LogRetention, Op, Run, SEGMENT_BYTES};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -74,7 +74,7 @@ impl OldEntries {
         result
     }
 
-    pub(super) fn add_write(&self, write: &Write, ops: &[Op]) {
+    pub(super) fn add_write(&self, write: &DiskWrite, ops: &[Op]) {
         self.update(|index| index.add_write(write, ops));
     }
 
@@ -89,7 +89,7 @@ impl OldEntries {
         self.update(|index| index.retain(retired.end, retention, SEGMENT_BYTES)).max(retired.start)
     }
 
-    /// Reads entries, up to the first that is gone or damaged. Blocks for as long as the disk does.
+    /// Reads entries, up to the first that is gone or corrupt. Blocks for as long as the disk does.
     pub(crate) fn read(&self, range: LogRange) -> Vec<Entry> {
         let locate = |index| lock(&self.index).locate(index);
         let (entries, failed) = range.read(self.salt, locate, |run| self.read_run(run).ok());
@@ -98,7 +98,7 @@ impl OldEntries {
             let next = Index(range.first.0 + entries.len() as u64);
             if locate(next).is_some() && self.dir.strong_count() > 0 {
                 warn!(
-                    "log segment {} is damaged or unreadable near byte {}, so a node that needs \
+                    "log segment {} is corrupt or unreadable near byte {}, so a node that needs \
                      its entries gets a snapshot; check the disk",
                     run.segment, run.offset
                 );

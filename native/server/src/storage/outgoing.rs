@@ -9,7 +9,7 @@ use crate::storage::datadir::create_private;
 use crate::storage::pacing::Allowance;
 use crate::storage::preallocate::delete_chunk;
 use crate::storage::spool::check_room;
-use crate::storage::values::damage_in;
+use crate::storage::values::corruption_in;
 use crate::storage::writer::WriterHandle;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::ChunkRequest;
@@ -60,7 +60,7 @@ impl Outgoing {
             let ended = transfer.run(snapshot, chunk_bytes, allowance);
             if let Err(Stop::Failed(error)) = ended {
                 warn!("a snapshot transfer starts again ({error}); check the disk and its space");
-                values.report_if_damaged(&error);
+                values.report_if_corrupt(&error);
                 (transfer.report)(Fetched::SpoolLost(last));
             }
             remove(&transfer.path);
@@ -96,7 +96,7 @@ struct Transfer<F> {
     shortages: (Arc<AtomicU64>, u64),
 }
 
-/// The file, with the end and the checksum of each chunk. A follower would reject a damaged file
+/// The file, with the end and the checksum of each chunk. A follower would reject a corrupt file
 /// only after its last chunk, and would then be sent the same file again.
 struct Spooled {
     file: File,
@@ -115,7 +115,7 @@ impl<F: Fn(Fetched)> Transfer<F> {
         let spooled = match self.write(&mut encoder, bytes, &allowance) {
             Ok(spooled) => spooled,
             Err(Stop::Discarded) => return Ok(()),
-            Err(Stop::Failed(error)) if damage_in(&error).is_some() => return Err(error.into()),
+            Err(Stop::Failed(error)) if corruption_in(&error).is_some() => return Err(error.into()),
             Err(Stop::Failed(error)) => {
                 let _ = fs::remove_file(&self.path);
                 while !allowance.is_costly() {
@@ -207,7 +207,7 @@ impl Spooled {
         let mut bytes = vec![0; (end - start) as usize];
         self.file.read_exact_at(&mut bytes, start)?;
         if crc32fast::hash(&bytes) != crc {
-            return Err(io::Error::other("its temporary file is damaged"));
+            return Err(io::Error::other("its temporary file is corrupt"));
         }
         bytes.drain(..(offset - start) as usize);
         Ok((bytes, number + 1 == self.chunks.len()))
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunk_is_read_from_any_offset_unless_it_is_damaged() {
+    fn chunk_is_read_from_any_offset_unless_it_is_corrupt() {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"abcde").unwrap();
         let chunks = vec![(3, crc32fast::hash(b"abc")), (5, crc32fast::hash(b"de"))];

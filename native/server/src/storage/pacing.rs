@@ -51,7 +51,7 @@ impl Pacer {
     /// disk once the clone [is costly](Allowance::is_costly).
     pub(crate) fn register(self: &Arc<Self>, clone: &Store) -> Allowance {
         let room = clone
-            .capacity()
+            .memory_limit()
             .map(|capacity| clone.unused_bytes().saturating_add(capacity / ALLOWANCE_DIVISOR));
         self.allow(room.unwrap_or(u64::MAX).max(ALLOWANCE_BYTES_MIN))
     }

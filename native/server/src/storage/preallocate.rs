@@ -176,7 +176,7 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Whether the reserve is incomplete and there is no space to refill it.
+    /// Whether the reserve is incomplete and there is no space to complete it.
     pub(super) fn is_full(&self) -> bool {
         self.retry_at.is_some() && self.ready.len() < SPARES_MIN
     }
@@ -287,11 +287,11 @@ impl Preallocator {
             }
             Err(error) => return Err(error),
         }
-        self.clear_full_if_refilled();
+        self.clear_full_if_complete();
         Ok(())
     }
 
-    fn clear_full_if_refilled(&mut self) {
+    fn clear_full_if_complete(&mut self) {
         if self.ready.len() >= SPARES_TARGET {
             self.retry_at = None;
         }
@@ -398,7 +398,7 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
             continue;
         }
         // Recycling a file with a hard link would overwrite someone's backup. One that a large
-        // entry has extended would waste space, and a short one is damaged.
+        // entry has extended would waste space, and a short one is corrupt.
         let is_reusable = |it: fs::Metadata| it.nlink() == 1 && it.len() == SEGMENT_BYTES;
         let is_kept = done.spares.len() < retirement.keep && is_reusable(spare.metadata()?);
         if is_kept { &mut done.spares } else { &mut done.obsolete }.push(spare);

@@ -38,7 +38,7 @@ use std::path::{Path, PathBuf};
 
 /// The advice for a corrupt directory that the node cannot safely replace.
 const KEEP_FOR_REPAIR: &str =
-    "keep it for repair, and start the node with an empty directory to refill it from the others";
+    "keep it for repair, and start the node with an empty directory to resync it from the others";
 
 /// A data directory that has been read but not modified.
 #[derive(Debug)]
@@ -344,7 +344,7 @@ impl Inspected {
             reason,
             "if other nodes have joined, start it with --join and the address of one, or list them \
              in --initial-cluster; otherwise restore a backup, or rescue the writes before the \
-             damage with raft-kv export --salvage",
+             corruption with raft-kv export --salvage",
         )
     }
 }

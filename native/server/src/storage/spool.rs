@@ -61,7 +61,7 @@ impl StateClone {
     /// directory, so that the client holds neither memory nor the log.
     ///
     /// # Errors
-    /// That of `send` or of the file, or a value is [damaged](super::values::damage_in).
+    /// That of `send` or of the file, or a value is [corrupt](super::values::corruption_in).
     pub(crate) fn stream(
         self,
         cluster: ClusterId,
@@ -69,7 +69,7 @@ impl StateClone {
         send: impl Fn(Chunk) -> io::Result<Option<Chunk>>,
     ) -> io::Result<()> {
         let values = self.values.clone();
-        self.encode(cluster, format, send).inspect_err(|error| values.report_if_damaged(error))
+        self.encode(cluster, format, send).inspect_err(|error| values.report_if_corrupt(error))
     }
 
     fn encode(

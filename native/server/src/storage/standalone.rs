@@ -9,8 +9,8 @@ use crate::storage::writer::{self, DiskState, WriterHandle};
 use raft_kv_core::id::WriteSeq;
 use raft_kv_core::raft::SnapshotMeta;
 use raft_kv_core::replica::ValueInput;
-use raft_kv_core::store::values::{SavedValues, ValueLimits};
-use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot, Wal, Write};
+use raft_kv_core::store::values::{FileSet, ValueLimits};
+use raft_kv_core::wal::{DiskWrite, SEGMENT_BYTES, Snapshot, Wal};
 use std::path::Path;
 use std::thread::JoinHandle;
 use tokio::runtime::{self, Runtime};
@@ -66,9 +66,9 @@ impl StandaloneStorage {
     ///
     /// # Errors
     /// The writer has stopped after a failure.
-    pub fn write(&mut self, write: Write) -> Result<(), NodeError> {
+    pub fn write(&mut self, write: DiskWrite) -> Result<(), NodeError> {
         self.last_write.0 += 1;
-        self.writer.write(Write { seq: self.last_write, ..write });
+        self.writer.write(DiskWrite { seq: self.last_write, ..write });
         while self.progress.borrow_and_update().durable < self.last_write {
             self.wait_for_progress()?;
         }
@@ -79,9 +79,9 @@ impl StandaloneStorage {
     ///
     /// # Errors
     /// The writer has stopped after a failure.
-    pub fn checkpoint(&mut self, snapshot: Snapshot) -> Result<SavedValues, NodeError> {
+    pub fn checkpoint(&mut self, snapshot: Snapshot) -> Result<FileSet, NodeError> {
         let index = snapshot.meta.last.index;
-        self.write(Write { snapshot: Some(Box::new(snapshot)), ..Write::default() })?;
+        self.write(DiskWrite { snapshot: Some(Box::new(snapshot)), ..DiskWrite::default() })?;
         loop {
             for report in self.writer.values.take_reports() {
                 if let ValueInput::Saved { last, files } = report

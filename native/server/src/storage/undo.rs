@@ -13,11 +13,11 @@ use crate::fatal::Fatal;
 use crate::identity::Identity;
 use crate::storage::datadir::{DIRECTORY_MODE, DataDir, create_private, is_full};
 use crate::storage::name::hex;
-use crate::storage::values::damage_in;
+use crate::storage::values::corruption_in;
 use crate::storage::writer::disk_error;
 use crate::throttle::Throttle;
 use crate::{background, descriptors};
-use raft_kv_core::blocks::{Damaged, NoSpace, Sealed};
+use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt};
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::replica::UndoInput;
 use raft_kv_core::store::undo::{
@@ -130,7 +130,7 @@ fn revision_in(name: &str) -> Option<Revision> {
 }
 
 impl UndoDirectory for UndoFiles {
-    fn open(&self, last: Revision) -> Option<Box<dyn Sealed>> {
+    fn open(&self, last: Revision) -> Option<Box<dyn ReadAt>> {
         let file = descriptors::retry(|| File::open(self.file(last))).ok()?;
         Some(Box::new(OpenFile { length: file.metadata().ok()?.len(), file }))
     }
@@ -141,14 +141,14 @@ struct OpenFile {
     length: u64,
 }
 
-impl Sealed for OpenFile {
+impl ReadAt for OpenFile {
     fn length(&self) -> u64 {
         self.length
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
         let mut buffer = vec![0; bytes];
-        self.file.read_exact_at(&mut buffer, offset).map(|()| buffer).map_err(|_| Damaged)
+        self.file.read_exact_at(&mut buffer, offset).map(|()| buffer).map_err(|_| Corrupt)
     }
 }
 
@@ -258,9 +258,9 @@ impl UndoWriter {
                         self.warn(last, Removal::Space);
                         Ok(UndoInput::Failed(last, UndoFailure::NoSpace))
                     }
-                    Err(error) => damage_in(&error).ok_or(error).map(|damage| {
-                        self.warn(last, Removal::Damage);
-                        UndoInput::Failed(last, UndoFailure::Damaged(damage))
+                    Err(error) => corruption_in(&error).ok_or(error).map(|corruption| {
+                        self.warn(last, Removal::Corruption);
+                        UndoInput::Failed(last, UndoFailure::CorruptValue(corruption))
                     }),
                 };
                 (last, input.map(Some))
@@ -298,7 +298,7 @@ impl UndoWriter {
             };
             let result = write.run(&*self.files, &mut sink);
             written = Some(result.map_err(|cause| match cause {
-                UndoFailure::Damaged(damage) => io::Error::other(damage),
+                UndoFailure::CorruptValue(corruption) => io::Error::other(corruption),
                 UndoFailure::NoSpace => failure.unwrap_or(ErrorKind::StorageFull.into()),
             })?);
             Ok(())
@@ -332,7 +332,9 @@ impl UndoWriter {
         let cause = match reason {
             Removal::Merged | Removal::Expired | Removal::Purged => return,
             Removal::Space => "it may take only a tenth of the disk, and less if that is short",
-            Removal::Damage => "an undo file or a value file is damaged or missing; check the disk",
+            Removal::Corruption => {
+                "an undo file or a value file is corrupt or missing; check the disk"
+            }
             Removal::Gap => "a leader's snapshot or a missing file has left a gap after it",
         };
         if self.warnings.allows() {

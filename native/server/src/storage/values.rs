@@ -10,9 +10,9 @@
 use crate::descriptors;
 use crate::storage::datadir::{DataDir, create_private, is_full, sync_directory, value_file};
 use crate::storage::name::{Name, own_files};
-use raft_kv_core::blocks::{Damaged, NoSpace, Sealed, Sink};
+use raft_kv_core::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use raft_kv_core::replica::ValueInput;
-use raft_kv_core::store::values::{DamagedValue, SavedValues, SharedFile, ValueDirectory};
+use raft_kv_core::store::values::{CorruptFile, FileSet, SharedFile, ValueDirectory};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -40,7 +40,7 @@ struct State {
     /// The files that were there at the start, until it is known which of them are needed.
     found: BTreeMap<u64, Arc<ValueFile>>,
     /// The files of the latest checkpoint that this process has committed.
-    committed: SavedValues,
+    committed: FileSet,
     /// What the driver has yet to pass to the replica.
     reports: Vec<ValueInput>,
 }
@@ -58,14 +58,14 @@ impl ValueFile {
     }
 }
 
-impl Sealed for ValueFile {
+impl ReadAt for ValueFile {
     fn length(&self) -> u64 {
         self.length
     }
 
-    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Damaged> {
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, Corrupt> {
         let (file, mut buffer) = (descriptors::retry(|| File::open(&self.path)), vec![0; bytes]);
-        file.and_then(|file| file.read_exact_at(&mut buffer, offset)).map_err(|_| Damaged)?;
+        file.and_then(|file| file.read_exact_at(&mut buffer, offset)).map_err(|_| Corrupt)?;
         Ok(buffer)
     }
 
@@ -98,13 +98,13 @@ impl ValueFiles {
     }
 
     /// Lets the files from before the start go, except those that the intact snapshot lists.
-    pub(crate) fn on_loaded(&self, listed: &SavedValues) {
+    pub(crate) fn on_loaded(&self, listed: &FileSet) {
         let found = &mut self.state().found;
         *found = listed.files().filter_map(|(number, _)| found.remove_entry(&number)).collect();
     }
 
     /// Holds the files of a snapshot that has been committed, and releases those of the one before.
-    pub(super) fn on_committed(&self, listed: SavedValues) {
+    pub(super) fn on_committed(&self, listed: FileSet) {
         let mut state = self.state();
         state.found.clear();
         state.committed = listed;
@@ -122,9 +122,9 @@ impl ValueFiles {
         self.state().reports.push(input);
     }
 
-    /// Has the replica repair a file, if `error` says that one is damaged.
-    pub(super) fn report_if_damaged(&self, error: &io::Error) {
-        self.state().reports.extend(damage_in(error).map(ValueInput::Damaged));
+    /// Has the replica repair a file, if `error` says that one is corrupt.
+    pub(super) fn report_if_corrupt(&self, error: &io::Error) {
+        self.state().reports.extend(corruption_in(error).map(ValueInput::Corrupt));
     }
 
     pub(crate) fn take_reports(&self) -> Vec<ValueInput> {
@@ -151,8 +151,8 @@ impl ValueFiles {
     }
 }
 
-/// The damage that has caused `error`, if that is its cause.
-pub(crate) fn damage_in(error: &io::Error) -> Option<DamagedValue> {
+/// The corruption that has caused `error`, if that is its cause.
+pub(crate) fn corruption_in(error: &io::Error) -> Option<CorruptFile> {
     error.get_ref()?.downcast_ref().copied()
 }
 

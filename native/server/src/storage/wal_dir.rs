@@ -70,7 +70,7 @@ fn check_present(member: &Path, link: &str) -> Result<(), String> {
     Err(format!(
         "the log of {name} is in {}, which is missing; mount its disk, or start the node with the \
          --wal-dir that has this folder now; if the log is lost, move {name} away to have it \
-         refilled, or, without other members, delete {} and run raft-kv export --salvage",
+         resynced, or, without other members, delete {} and run raft-kv export --salvage",
         folder.display(),
         link.display()
     ))

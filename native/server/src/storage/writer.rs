@@ -23,8 +23,8 @@ use crate::storage::values::ValueFiles;
 use purge::Purges;
 use raft_kv_core::id::{EntryId, Index, WriteSeq};
 use raft_kv_core::raft::LogSize;
-use raft_kv_core::store::values::SavedValues;
-use raft_kv_core::wal::{Op, Wal, Write};
+use raft_kv_core::store::values::FileSet;
+use raft_kv_core::wal::{DiskWrite, Op, Wal};
 use saves::Saves;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -85,7 +85,7 @@ pub(crate) struct WriterHandle {
 #[derive(Debug)]
 enum Job {
     /// A write, and the registration of its snapshot.
-    Write(Box<Write>, Option<Allowance>),
+    Write(Box<DiskWrite>, Option<Allowance>),
     RemoveQuarantined,
 }
 
@@ -98,7 +98,7 @@ impl WriterHandle {
     ///
     /// # Panics
     /// If the core exceeds its limit on writes in flight.
-    pub(crate) fn write(&self, write: Write) {
+    pub(crate) fn write(&self, write: DiskWrite) {
         let registration = write.snapshot.is_some().then(|| self.pacer.register_waiting());
         self.enqueue(Job::Write(Box::new(write), registration));
     }
@@ -379,7 +379,7 @@ impl Writer {
         }
     }
 
-    fn append(&mut self, mut write: Write) -> Result<(), Failure> {
+    fn append(&mut self, mut write: DiskWrite) -> Result<(), Failure> {
         if write.installed.is_some() {
             // A local snapshot in progress is older than the leader's, so it is never logged.
             let abandoned = self.saves.abandon()?;
@@ -504,7 +504,7 @@ impl Writer {
         }
         self.wal.on_synced();
         if std::mem::take(&mut self.has_installed) {
-            self.values.on_committed(SavedValues::default());
+            self.values.on_committed(FileSet::default());
         }
         while self.segments.len() > 1 {
             self.segments.pop_first();

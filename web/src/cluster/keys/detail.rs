@@ -8,7 +8,7 @@ use super::query::Query;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::command::{History, Read};
+use raft_kv_core::store::command::{KeyHistory, Read};
 use raft_kv_core::store::range::{Item, KeyRange};
 use raft_kv_core::store::stamp::Stamp;
 use raft_kv_display::history;
@@ -134,11 +134,11 @@ impl Detail {
 }
 
 async fn load(client: Client, key: Bytes, selection: Selection) -> Result<Versions, Error> {
-    let read = async |before| -> Result<History, Error> {
+    let read = async |before| -> Result<KeyHistory, Error> {
         client.read(Read::History { key: key.clone(), before }).await?.try_into()
     };
     // A search in the undo history pauses now and then.
-    let search = async |before, pages_max| -> Result<History, Error> {
+    let search = async |before, pages_max| -> Result<KeyHistory, Error> {
         let mut history = read(before).await?;
         for _ in 1..pages_max {
             if !history.items.is_empty() || history.next.is_none() {
@@ -192,7 +192,7 @@ async fn load(client: Client, key: Bytes, selection: Selection) -> Result<Versio
     Ok(Versions { current, shown, base, page, next, oldest })
 }
 
-fn versions_of(History { items, stamps, .. }: History) -> Vec<Version> {
+fn versions_of(KeyHistory { items, stamps, .. }: KeyHistory) -> Vec<Version> {
     items.into_iter().zip(stamps).map(|(item, stamp)| Version { item, stamp }).collect()
 }
 

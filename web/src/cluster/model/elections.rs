@@ -2,10 +2,10 @@
 
 use super::events::ClusterEvent;
 use super::format;
-use super::history::History;
+use super::node_history::NodeHistories;
 use raft_kv_core::id::{NodeId, Term};
 use raft_kv_core::raft::{Event, StepDownReason};
-use raft_kv_core::telemetry::history::HistoryEvent;
+use raft_kv_core::telemetry::node_history::NodeEvent;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ impl Election {
 }
 
 /// The elections in `events`, oldest first.
-pub fn find(events: &[ClusterEvent], history: &History) -> Vec<Election> {
+pub fn find(events: &[ClusterEvent], history: &NodeHistories) -> Vec<Election> {
     let terms = term_starts(events);
     let mut elections = Vec::new();
     for (position, &(index, leader, term)) in terms.iter().enumerate() {
@@ -104,13 +104,13 @@ fn cause(
     new: NodeId,
     before: &[ClusterEvent],
     after: &[ClusterEvent],
-    history: &History,
+    history: &NodeHistories,
 ) -> Option<(Instant, String)> {
     let suspended = |stall| {
         format!("Node {old} was suspended or short of CPU for {}.", format::duration(stall))
     };
     let stepped_down = before.iter().filter(|it| it.node == old).find_map(|it| match it.event {
-        HistoryEvent::Raft(Event::BecameFollower { reason, .. })
+        NodeEvent::Raft(Event::BecameFollower { reason, .. })
             if !matches!(reason, StepDownReason::LaterTerm { .. }) =>
         {
             Some(match history.stall_at(old, it.at - STEP_DOWN_DELAY) {
@@ -135,14 +135,12 @@ fn cause(
     let transfer = |at| Some((at, format!("Node {old} transferred the leadership.")));
     stepped_down.or_else(|| {
         before.iter().rev().find_map(|it| match it.event {
-            HistoryEvent::Raft(Event::TimeoutNowReceived { .. }) if it.node == new => {
-                transfer(it.at)
-            }
-            HistoryEvent::Raft(Event::TransferStarted { to }) if to == new => transfer(it.at),
-            HistoryEvent::LeaderLost { leader, silent_ms, .. } if leader == old => {
+            NodeEvent::Raft(Event::TimeoutNowReceived { .. }) if it.node == new => transfer(it.at),
+            NodeEvent::Raft(Event::TransferStarted { to }) if to == new => transfer(it.at),
+            NodeEvent::LeaderLost { leader, silent_ms, .. } if leader == old => {
                 Some((it.at - Duration::from_millis(silent_ms), silence(it.at)))
             }
-            HistoryEvent::PeerLost { node } if node == old && it.node == old => {
+            NodeEvent::PeerLost { node } if node == old && it.node == old => {
                 Some((it.at, format!("Node {old} stopped responding.")))
             }
             _ => None,
@@ -154,7 +152,7 @@ fn cause(
 /// it was cut off, so the leader's is preferred, and then the shortest.
 fn resumption(leader: NodeId, term: Term, after: &[ClusterEvent]) -> Option<(Instant, Duration)> {
     let measurements = after.iter().filter_map(|it| match it.event {
-        HistoryEvent::CommitsResumed { term: resumed, paused_ms } if resumed == term => {
+        NodeEvent::CommitsResumed { term: resumed, paused_ms } if resumed == term => {
             Some((it.node != leader, paused_ms, it.at))
         }
         _ => None,
@@ -163,9 +161,9 @@ fn resumption(leader: NodeId, term: Term, after: &[ClusterEvent]) -> Option<(Ins
 }
 
 fn is_victory(event: &ClusterEvent) -> bool {
-    matches!(event.event, HistoryEvent::Raft(Event::BecameLeader { .. }))
+    matches!(event.event, NodeEvent::Raft(Event::BecameLeader { .. }))
 }
 
 fn is_start(event: &ClusterEvent) -> bool {
-    matches!(event.event, HistoryEvent::Started { .. })
+    matches!(event.event, NodeEvent::Started { .. })
 }

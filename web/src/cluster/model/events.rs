@@ -5,10 +5,10 @@
 //! node, and only otherwise goes by time.
 
 use super::format;
-use super::history::{History, ProcessHistory};
+use super::node_history::{NodeHistories, ProcessHistory};
 use raft_kv_core::id::{NodeId, Term};
 use raft_kv_core::raft::{Event, StepDownReason};
-use raft_kv_core::telemetry::history::{HistoryEvent, Record};
+use raft_kv_core::telemetry::node_history::{NodeEvent, Record};
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 
@@ -31,16 +31,16 @@ pub struct ClusterEvent {
     pub count: u64,
     /// What happened. In a trace, a `PeerLost` or `PeerBack` that names the node itself refers to
     /// the recorder's contact with it.
-    pub event: HistoryEvent,
+    pub event: NodeEvent,
 }
 
 impl ClusterEvent {
     /// The leader and term that this event proves.
     pub fn leadership(&self) -> Option<(NodeId, Term)> {
         match self.event {
-            HistoryEvent::Raft(Event::BecameLeader { term }) => Some((self.node, term)),
-            HistoryEvent::Raft(Event::LeaderKnown { leader, term, .. })
-            | HistoryEvent::LeaderLost { leader, term, .. } => Some((leader, term)),
+            NodeEvent::Raft(Event::BecameLeader { term }) => Some((self.node, term)),
+            NodeEvent::Raft(Event::LeaderKnown { leader, term, .. })
+            | NodeEvent::LeaderLost { leader, term, .. } => Some((leader, term)),
             _ => None,
         }
     }
@@ -48,12 +48,12 @@ impl ClusterEvent {
     /// The event as a sentence without a final period.
     pub fn text(&self) -> String {
         let phrase = match self.event {
-            HistoryEvent::PeerLost { node } if node == self.node => "stops reporting".to_owned(),
-            HistoryEvent::PeerBack { node } if node == self.node => "reports again".to_owned(),
-            HistoryEvent::Raft(Event::BecameLeader { term }) => {
+            NodeEvent::PeerLost { node } if node == self.node => "stops reporting".to_owned(),
+            NodeEvent::PeerBack { node } if node == self.node => "reports again".to_owned(),
+            NodeEvent::Raft(Event::BecameLeader { term }) => {
                 format!("is elected leader of term {term} (§5.2)")
             }
-            HistoryEvent::Raft(Event::LeaderKnown { leader, term, .. }) if leader == self.node => {
+            NodeEvent::Raft(Event::LeaderKnown { leader, term, .. }) if leader == self.node => {
                 format!("is the leader of term {term}")
             }
             _ => format::truncate(&self.event.to_string()),
@@ -85,7 +85,7 @@ impl Queue<'_> {
 }
 
 /// All events in causal order.
-pub fn merge(history: &History) -> Vec<ClusterEvent> {
+pub fn merge(history: &NodeHistories) -> Vec<ClusterEvent> {
     let processes = history.processes().iter();
     let mut queues: Vec<Queue> =
         processes.map(|process| Queue { process, records: &process.records }).collect();
@@ -117,8 +117,8 @@ fn next_queue(queues: &[Queue]) -> Option<usize> {
 }
 
 /// Whether a message leads from `cause` on `sender` to `effect` on `receiver`.
-fn causes(sender: NodeId, cause: &HistoryEvent, receiver: NodeId, effect: &HistoryEvent) -> bool {
-    let (HistoryEvent::Raft(cause), HistoryEvent::Raft(effect)) = (cause, effect) else {
+fn causes(sender: NodeId, cause: &NodeEvent, receiver: NodeId, effect: &NodeEvent) -> bool {
+    let (NodeEvent::Raft(cause), NodeEvent::Raft(effect)) = (cause, effect) else {
         return false;
     };
     let grant = |election_term, pre_vote| Event::VoteGranted {

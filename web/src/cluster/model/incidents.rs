@@ -2,14 +2,14 @@
 
 use super::elections::Election;
 use super::events::ClusterEvent;
-use super::history::History;
+use super::node_history::NodeHistories;
 use super::window::Window;
 use super::{format, load};
 use raft_kv_core::health::{capitalize, list_nodes};
 use raft_kv_core::id::{NodeId, Term};
 use raft_kv_core::raft::Event;
-use raft_kv_core::telemetry::history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, HistoryEvent};
 use raft_kv_core::telemetry::mass_delete::MassDelete;
+use raft_kv_core::telemetry::node_history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, NodeEvent};
 use raft_kv_core::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -86,7 +86,7 @@ struct Outage<'a> {
 pub fn find(
     events: &[ClusterEvent],
     mut elections: Vec<Election>,
-    history: &History,
+    history: &NodeHistories,
     voters: &[NodeId],
 ) -> Vec<Incident> {
     let (outages, mut incidents) = (outages(events, history, voters), Vec::new());
@@ -124,7 +124,7 @@ impl Incident {
 }
 
 fn mass_delete(event: &ClusterEvent) -> Option<Incident> {
-    let HistoryEvent::MassDelete(delete) = event.event else { return None };
+    let NodeEvent::MassDelete(delete) = event.event else { return None };
     let reason = format!(
         "To see who did it, or to undo it, open Keys and choose Deletes, or run {}.",
         MassDelete::COMMAND
@@ -134,7 +134,7 @@ fn mass_delete(event: &ClusterEvent) -> Option<Incident> {
 
 /// A loop lasts until its node has run for [`FAILOVER_WINDOW`].
 fn crash_loops(events: &[ClusterEvent]) -> Vec<Incident> {
-    let crashes = events.iter().filter(|it| it.event == HistoryEvent::Stopped { is_clean: false });
+    let crashes = events.iter().filter(|it| it.event == NodeEvent::Stopped { is_clean: false });
     let mut crashes = Vec::from_iter(crashes.map(|event| (event.node, event.at)));
     crashes.sort_unstable();
     let runs = crashes.chunk_by(|one, next| one.0 == next.0 && next.1 - one.1 < FAILOVER_WINDOW);
@@ -152,7 +152,7 @@ fn crash_loops(events: &[ClusterEvent]) -> Vec<Incident> {
 fn restores(events: &[ClusterEvent], elections: &mut Vec<Election>) -> Vec<Incident> {
     let (mut restores, mut restored) = (Vec::new(), BTreeMap::new());
     for event in events {
-        if event.event == HistoryEvent::Restored {
+        if event.event == NodeEvent::Restored {
             restored.insert(event.node, event.at);
         } else if event.leadership().is_some()
             && let Some(from) = restored.remove(&event.node)
@@ -169,7 +169,7 @@ fn restores(events: &[ClusterEvent], elections: &mut Vec<Election>) -> Vec<Incid
 
 fn outages<'a>(
     events: &'a [ClusterEvent],
-    history: &History,
+    history: &NodeHistories,
     voters: &[NodeId],
 ) -> Vec<Outage<'a>> {
     let (mut outages, mut down, mut current) = (Vec::new(), BTreeMap::new(), None::<Outage>);
@@ -183,19 +183,19 @@ fn outages<'a>(
         down.remove(&event.node);
         match &event.event {
             // `init` and a restore restart nodes that have never been in a cluster.
-            HistoryEvent::Started { term: Term(0), .. } => _ = waiting.insert(event.node),
+            NodeEvent::Started { term: Term(0), .. } => _ = waiting.insert(event.node),
             _ if event.leadership().is_some() => _ = waiting.remove(&event.node),
-            HistoryEvent::Stopped { .. } if waiting.contains(&event.node) => {}
-            HistoryEvent::Stopped { .. } => _ = down.insert(event.node, (index, event)),
+            NodeEvent::Stopped { .. } if waiting.contains(&event.node) => {}
+            NodeEvent::Stopped { .. } => _ = down.insert(event.node, (index, event)),
             // Without a node's own history, the others' view of it stands in.
-            HistoryEvent::PeerLost { node }
+            NodeEvent::PeerLost { node }
                 if first_leader.is_some_and(|first| first < index)
                     && !history.covers(*node, event.at) =>
             {
                 down.entry(*node).or_insert((index, event));
             }
-            HistoryEvent::PeerBack { node } => _ = down.remove(node),
-            HistoryEvent::Raft(Event::ConfigurationAdopted { configuration, .. }) => {
+            NodeEvent::PeerBack { node } => _ = down.remove(node),
+            NodeEvent::Raft(Event::ConfigurationAdopted { configuration, .. }) => {
                 voters.clone_from(&configuration.voters);
             }
             _ => {}
@@ -230,8 +230,7 @@ fn outages<'a>(
 fn first_voters(events: &[ClusterEvent], present: &[NodeId]) -> BTreeSet<NodeId> {
     let mut earlier = BTreeSet::new();
     for event in events {
-        if let HistoryEvent::Raft(Event::ConfigurationAdopted { configuration, .. }) = &event.event
-        {
+        if let NodeEvent::Raft(Event::ConfigurationAdopted { configuration, .. }) = &event.event {
             earlier.retain(|node| !configuration.learners.contains_key(node));
             return &earlier | &configuration.voters;
         }
@@ -245,15 +244,15 @@ impl Outage<'_> {
         &self,
         election: Option<Election>,
         events: &[ClusterEvent],
-        history: &History,
+        history: &NodeHistories,
     ) -> Incident {
         let Window { from, until } = self.window;
-        let stopped = |event: &dyn Fn(NodeId) -> HistoryEvent| {
+        let stopped = |event: &dyn Fn(NodeId) -> NodeEvent| {
             let matching = self.stops.iter().filter(|(node, (_, it))| it.event == event(**node));
             list_nodes(matching.map(|(node, _)| *node)).map(|nodes| capitalize(&nodes))
         };
-        let unrecorded = stopped(&|node| HistoryEvent::PeerLost { node });
-        let stopped = |is_clean| stopped(&|_| HistoryEvent::Stopped { is_clean });
+        let unrecorded = stopped(&|node| NodeEvent::PeerLost { node });
+        let stopped = |is_clean| stopped(&|_| NodeEvent::Stopped { is_clean });
         let title = match self.all_down.filter(|_| self.stops.len() > 1 && unrecorded.is_none()) {
             Some(length) => format!("All nodes were down for {}", format::duration(length)),
             None => format!(
@@ -286,9 +285,8 @@ impl Outage<'_> {
     fn event_before(&self, events: &[ClusterEvent]) -> String {
         let first_stop = self.stops.values().min_by_key(|(index, _)| *index);
         let (end, at) = first_stop.map_or((0, Instant(0)), |(index, stop)| (*index, stop.at));
-        let is_routine = |it: &&ClusterEvent| {
-            matches!(it.event, HistoryEvent::Raft(Event::SnapshotTaken { .. }))
-        };
+        let is_routine =
+            |it: &&ClusterEvent| matches!(it.event, NodeEvent::Raft(Event::SnapshotTaken { .. }));
         match events[..end].iter().rfind(|it| !is_routine(it)) {
             Some(last) if at - last.at <= EVENT_BEFORE => {
                 format!(
@@ -302,7 +300,7 @@ impl Outage<'_> {
     }
 }
 
-fn load_before(history: &History, at: Instant) -> Option<String> {
+fn load_before(history: &NodeHistories, at: Instant) -> Option<String> {
     let scope = load::Scope { nodes: &[], lanes: &[], only: None };
     let mut series = load::series(history, Window::ending_at(at, LOAD_BEFORE), &scope);
     series.retain(|load| load.samples > 0);

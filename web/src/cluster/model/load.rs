@@ -1,11 +1,11 @@
 //! Combines the nodes' samples into one series for the cluster.
 
-use super::history::{History, ProcessHistory};
+use super::node_history::{NodeHistories, ProcessHistory};
 use super::roles::Lane;
 use super::window::Window;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::Event;
-use raft_kv_core::telemetry::history::{HistoryEvent, Latency, Sample};
+use raft_kv_core::telemetry::node_history::{Latency, NodeEvent, Sample};
 use raft_kv_core::time::Instant;
 use std::ops::Range;
 use std::time::Duration;
@@ -61,7 +61,7 @@ pub struct Load {
 }
 
 /// One [`Load`] per second or minute of `window`.
-pub fn series(history: &History, window: Window, scope: &Scope) -> Vec<Load> {
+pub fn series(history: &NodeHistories, window: Window, scope: &Scope) -> Vec<Load> {
     let processes = history.processes().iter();
     let processes = processes.filter(|process| scope.only.is_none_or(|node| node == process.node));
     let has_seconds = |process: &ProcessHistory| {
@@ -115,8 +115,8 @@ fn restarts(process: &ProcessHistory) -> Vec<Range<Instant>> {
     for record in &process.records {
         let at = process.time(record.at);
         match record.event {
-            HistoryEvent::Started { .. } => started_at = started_at.or(Some(at)),
-            HistoryEvent::Raft(Event::BecameLeader { .. } | Event::LeaderKnown { .. }) => {
+            NodeEvent::Started { .. } => started_at = started_at.or(Some(at)),
+            NodeEvent::Raft(Event::BecameLeader { .. } | Event::LeaderKnown { .. }) => {
                 restarts.extend(started_at.take().map(|start| start..at + Duration::from_secs(1)));
             }
             _ => {}

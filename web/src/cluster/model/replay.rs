@@ -2,8 +2,8 @@
 
 use super::elections;
 use super::events::{self, ClusterEvent};
-use super::history::History;
 use super::incidents::{self, Incident};
+use super::node_history::NodeHistories;
 use super::roles::{self, Lane};
 use super::window::Window;
 use raft_kv_core::id::NodeId;
@@ -34,7 +34,7 @@ pub struct Past {
 
 impl Past {
     /// Merges and analyzes the histories of a cluster with these `voters`.
-    pub fn new(history: &History, voters: &[NodeId]) -> Self {
+    pub fn new(history: &NodeHistories, voters: &[NodeId]) -> Self {
         let events = events::merge(history);
         let elections = elections::find(&events, history);
         let incidents = incidents::find(&events, elections, history, voters);

@@ -4,12 +4,12 @@
 //! down, the other nodes' events fill in.
 
 use super::events::ClusterEvent;
-use super::history::History;
+use super::node_history::NodeHistories;
 use crate::simulation::role::Role;
 use raft_kv_core::health::{ClusterState, Fault, Member};
 use raft_kv_core::id::{NodeId, Term};
 use raft_kv_core::raft::{Event, RoleName};
-use raft_kv_core::telemetry::history::HistoryEvent;
+use raft_kv_core::telemetry::node_history::NodeEvent;
 use raft_kv_core::time::Instant;
 
 /// The maximum number of lanes. It leaves room for members that have been replaced.
@@ -69,7 +69,7 @@ pub fn present(state: &ClusterState, member: &Member) -> (Role, Option<Term>) {
 }
 
 /// The lanes of all nodes that `events` mention, sorted by ID.
-pub fn lanes(events: &[ClusterEvent], history: &History) -> Vec<Lane> {
+pub fn lanes(events: &[ClusterEvent], history: &NodeHistories) -> Vec<Lane> {
     let mut builder = Builder::default();
     for (index, event) in events.iter().enumerate() {
         (builder.event, builder.at) = (index, event.at);
@@ -93,11 +93,11 @@ impl Builder {
     fn update_recorder(&mut self, event: &ClusterEvent) {
         let (role, term) = self.last_reachable(event.node);
         let state = match &event.event {
-            HistoryEvent::Started { term, .. } => (Role::Follower, *term),
-            HistoryEvent::Stopped { .. } => (Role::Unreachable, term),
-            HistoryEvent::PeerLost { node } if *node == event.node => (Role::Unreachable, term),
-            HistoryEvent::PeerBack { node } if *node == event.node => (Role::Follower, term),
-            HistoryEvent::Raft(raft) => match *raft {
+            NodeEvent::Started { term, .. } => (Role::Follower, *term),
+            NodeEvent::Stopped { .. } => (Role::Unreachable, term),
+            NodeEvent::PeerLost { node } if *node == event.node => (Role::Unreachable, term),
+            NodeEvent::PeerBack { node } if *node == event.node => (Role::Follower, term),
+            NodeEvent::Raft(raft) => match *raft {
                 Event::PreVoteStarted { .. } => (Role::PreCandidate, term),
                 Event::ElectionStarted { term } => (Role::Candidate, term),
                 Event::BecameLeader { term } => (Role::Leader, term),
@@ -117,28 +117,26 @@ impl Builder {
     }
 
     /// Applies what an event reveals about another node.
-    fn update_peer(&mut self, event: &ClusterEvent, history: &History) {
+    fn update_peer(&mut self, event: &ClusterEvent, history: &NodeHistories) {
         if let Some((leader, term)) = event.leadership().filter(|it| it.1 > self.leader_term) {
             self.leader_term = term;
             self.depose_unrecorded_leaders(history);
             self.set(leader, (Role::Leader, term));
         }
         let (peer, state) = match event.event {
-            HistoryEvent::PeerLost { node } | HistoryEvent::LeaderLost { leader: node, .. } => {
+            NodeEvent::PeerLost { node } | NodeEvent::LeaderLost { leader: node, .. } => {
                 (node, (Role::Unreachable, self.last_reachable(node).1))
             }
-            HistoryEvent::PeerBack { node } => match self.last_reachable(node) {
+            NodeEvent::PeerBack { node } => match self.last_reachable(node) {
                 (Role::Leader, term) if term == self.leader_term => (node, (Role::Leader, term)),
                 _ => (node, (Role::Follower, self.leader_term)),
             },
-            HistoryEvent::Raft(Event::LeaderKnown { leader, term, .. }) => {
+            NodeEvent::Raft(Event::LeaderKnown { leader, term, .. }) => {
                 (leader, (Role::Leader, term))
             }
-            HistoryEvent::Raft(Event::VoteGranted {
-                candidate,
-                election_term,
-                pre_vote: false,
-            }) => (candidate, (Role::Candidate, election_term)),
+            NodeEvent::Raft(Event::VoteGranted { candidate, election_term, pre_vote: false }) => {
+                (candidate, (Role::Candidate, election_term))
+            }
             _ => return,
         };
         let is_stalled = state.0 == Role::Unreachable && history.stall_at(peer, self.at).is_some();
@@ -148,7 +146,7 @@ impl Builder {
     }
 
     /// Only a leader records that it steps down. Without its history, assume that it does.
-    fn depose_unrecorded_leaders(&mut self, history: &History) {
+    fn depose_unrecorded_leaders(&mut self, history: &NodeHistories) {
         for index in 0..self.lanes.len() {
             let Lane { node, ref changes } = self.lanes[index];
             let is_leader = changes.last().is_some_and(|change| change.role == Role::Leader);

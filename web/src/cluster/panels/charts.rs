@@ -7,7 +7,7 @@ use crate::cluster::model::load::Load;
 use crate::cluster::model::window::Window;
 use crate::render::vnode::{VNode, decimal, length};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::telemetry::history::Latency;
+use raft_kv_core::telemetry::node_history::Latency;
 use raft_kv_core::time::Instant;
 
 /// The maximum number of incidents marked. More would merge into a block.

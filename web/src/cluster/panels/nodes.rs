@@ -1,6 +1,6 @@
 //! The table of nodes.
 
-use crate::cluster::model::history::History;
+use crate::cluster::model::node_history::NodeHistories;
 use crate::cluster::model::{format, roles};
 use crate::render::format::term_class;
 use crate::render::vnode::VNode;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// One table row per member. A row opens its node's details, and the `selected` one closes them.
 pub fn rows(
     state: &ClusterState,
-    history: &History,
+    history: &NodeHistories,
     now: Instant,
     selected: Option<NodeId>,
 ) -> Vec<VNode> {

@@ -5,9 +5,9 @@
 //! goal may hold only briefly.
 
 use super::Challenge;
+use crate::simulation::recipe::Recipe;
 use crate::simulation::run::Run;
 use crate::simulation::script::condition::Baseline;
-use crate::simulation::session::Session;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::Command;
 
@@ -44,7 +44,7 @@ pub struct Attempt {
 impl Attempt {
     /// Starts an attempt.
     pub fn new(challenge: &'static Challenge) -> Self {
-        Self::with_seed(challenge, challenge.session.seed)
+        Self::with_seed(challenge, challenge.recipe.seed)
     }
 
     /// Starts an attempt with this seed, if the challenge takes any and its setup works with it.
@@ -71,15 +71,15 @@ impl Attempt {
 
     /// Moves `run` from its beginning to its last command, or else to the end of the setup.
     pub fn resume(&self, run: &mut Run) {
-        let has_commands_left = |run: &Run| run.issued().len() < run.session().commands.len();
+        let has_commands_left = |run: &Run| run.issued().len() < run.recipe().commands.len();
         while has_commands_left(run) && run.steps() < STEPS_MAX && run.step() {}
         run.advance(self.start.sim().now().max(run.sim().now()), STEPS_MAX, None);
     }
 
     /// Judges `run` at its current step. Only steps that were not judged before are replayed.
     pub fn judge(&mut self, run: &Run) -> Verdict {
-        let Some(commands) = self.own_commands(run.session()) else { return Verdict::Invalid };
-        if self.replay.session().commands != run.session().commands {
+        let Some(commands) = self.own_commands(run.recipe()) else { return Verdict::Invalid };
+        if self.replay.recipe().commands != run.recipe().commands {
             (self.replay, self.reached) = (self.start.clone(), Vec::new());
             self.replay.schedule(commands);
         }
@@ -99,15 +99,15 @@ impl Attempt {
         }
     }
 
-    /// The commands after the setup, if `session` follows the challenge's rules.
-    fn own_commands<'a>(&self, session: &'a Session) -> Option<&'a [(Instant, Command)]> {
-        let settings = |it: &Session| Session { commands: Vec::new(), setup: 0, ..it.clone() };
-        let commands = session.commands.strip_prefix(&*self.start.session().commands)?;
+    /// The commands after the setup, if `recipe` follows the challenge's rules.
+    fn own_commands<'a>(&self, recipe: &'a Recipe) -> Option<&'a [(Instant, Command)]> {
+        let settings = |it: &Recipe| Recipe { commands: Vec::new(), setup: 0, ..it.clone() };
+        let commands = recipe.commands.strip_prefix(&*self.start.recipe().commands)?;
         let is_allowed = |(at, command): &(Instant, Command)| {
             *at >= self.start.sim().now() && self.challenge.allows(command)
         };
         let is_valid =
-            settings(session) == settings(self.start.session()) && commands.iter().all(is_allowed);
+            settings(recipe) == settings(self.start.recipe()) && commands.iter().all(is_allowed);
         is_valid.then_some(commands)
     }
 }

@@ -4,7 +4,7 @@
 //! one file, and a student who edits the goals gets links that the original does not judge.
 
 use super::{Attempt, Challenge, Verdict, parse, play};
-use crate::simulation::session::Cluster;
+use crate::simulation::recipe::Cluster;
 use std::cell::RefCell;
 
 /// The largest file, in bytes: ten times the largest of the built-in challenges.
@@ -60,14 +60,14 @@ fn name_of(text: &str) -> String {
 }
 
 fn check(challenge: &'static Challenge) -> Result<(), String> {
-    let session = &challenge.session;
+    let recipe = &challenge.recipe;
     if challenge.title.is_empty() || challenge.goals.is_empty() {
         return Err("it needs a `title` line and a `goal` line".to_owned());
     }
-    if session.cluster == Cluster::Swarm || session.replay.is_some() {
-        return Err("its `session` must have `nodes`, and neither `run` nor `replay`".to_owned());
+    if recipe.cluster == Cluster::Swarm || recipe.replay.is_some() {
+        return Err("its `recipe` must have `nodes`, and neither `run` nor `replay`".to_owned());
     }
-    let mut run = challenge.start_with(session.seed).map_err(|it| format!("in its setup, {it}"))?;
+    let mut run = challenge.start_with(recipe.seed).map_err(|it| format!("in its setup, {it}"))?;
     if challenge.solution.is_empty() {
         return Ok(());
     }

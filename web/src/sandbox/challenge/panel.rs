@@ -10,7 +10,7 @@ pub(crate) fn card(attempt: &Attempt, verdict: Verdict, is_playing: bool) -> Vec
     let index = ALL.iter().position(|other| other.name == challenge.name);
     let origin = match index {
         Some(index) => format!("Challenge {} of {}", index + 1, ALL.len()),
-        None if challenge.takes_any_seed => format!("Seed {}", attempt.start().session().seed),
+        None if challenge.takes_any_seed => format!("Seed {}", attempt.start().recipe().seed),
         None => "From a file".to_owned(),
     };
     let leave = VNode::button("leave-challenge").class("icon");

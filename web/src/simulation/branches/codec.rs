@@ -7,7 +7,7 @@
 //!
 //! Times are in microseconds. `COUNT` detects a link that was cut off between two branches.
 
-use crate::simulation::session::{STEPS_MAX, format_timed, parse_timed};
+use crate::simulation::recipe::{STEPS_MAX, format_timed, parse_timed};
 use raft_kv_core::time::Instant;
 use raft_kv_sim::Command;
 use std::fmt;
@@ -48,7 +48,7 @@ pub(super) struct SavedBranch {
     /// The lower half of the fingerprint after `steps`.
     pub(super) fingerprint: u32,
     pub(super) fork: Option<Fork>,
-    /// The number of setup commands in the branch's session.
+    /// The number of setup commands in the branch's recipe.
     pub(super) setup: usize,
     /// The commands since the fork, or all commands if the link does not contain the parent.
     pub(super) commands: Vec<(Instant, Command)>,

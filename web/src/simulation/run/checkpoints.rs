@@ -115,11 +115,11 @@ impl Checkpoints {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::simulation::session::Session;
+    use crate::simulation::recipe::Recipe;
 
     /// The gaps between the checkpoints of a run of `steps` steps.
     fn gaps(steps: u64) -> Vec<u64> {
-        let mut state = State::new(Play::new(&Session::default()));
+        let mut state = State::new(Play::new(&Recipe::default()));
         let mut checkpoints = Checkpoints::new(state.clone());
         for step in 1..=steps {
             state.play.steps = step;

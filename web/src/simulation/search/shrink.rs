@@ -1,10 +1,10 @@
 //! Shrinks a run that reaches a target to fewer nodes, fewer commands and less time.
 
-use crate::simulation::search::generate::{SESSION_END, random_session};
+use crate::simulation::recipe::{Cluster, Recipe};
+use crate::simulation::search::generate::{RUN_END, random_recipe};
 use crate::simulation::search::progress::Effort;
 use crate::simulation::search::target::Target;
 use crate::simulation::search::trial::{Found, first_match};
-use crate::simulation::session::{Cluster, Session};
 use raft_kv_core::time::Instant;
 use raft_kv_sim::shrink::minimize;
 
@@ -28,7 +28,7 @@ pub fn shrink(found: Found, target: &Target, mut on_progress: impl FnMut(&Effort
     let mut shrinker =
         Shrinker { target, effort: Effort::default(), on_progress: &mut on_progress };
     let trimmed = shrinker.trim(found.clone());
-    let Cluster::Playground(nodes) = found.session.cluster else { return trimmed };
+    let Cluster::Playground(nodes) = found.recipe.cluster else { return trimmed };
     (NODES_MIN..nodes).find_map(|nodes| shrinker.smallest_with(nodes, &found)).unwrap_or(trimmed)
 }
 
@@ -41,21 +41,21 @@ struct Shrinker<'a> {
 impl Shrinker<'_> {
     /// Searches for a run with `nodes` nodes that takes no longer than `original`.
     fn smallest_with(&mut self, nodes: u64, original: &Found) -> Option<Found> {
-        let Session { seed, bug, .. } = original.session;
+        let Recipe { seed, bug, .. } = original.recipe;
         let candidates = (0..SEEDS_PER_SIZE).filter_map(|offset| {
-            let session = random_session(seed.wrapping_add(offset), nodes, self.target);
-            let found = self.attempt(Session { bug, ..session }, SESSION_END)?;
+            let recipe = random_recipe(seed.wrapping_add(offset), nodes, self.target);
+            let found = self.attempt(Recipe { bug, ..recipe }, RUN_END)?;
             Some(self.trim(found)).filter(|found| found.at <= original.at)
         });
-        candidates.take(CANDIDATES_MAX).min_by_key(|found| (found.session.commands.len(), found.at))
+        candidates.take(CANDIDATES_MAX).min_by_key(|found| (found.recipe.commands.len(), found.at))
     }
 
-    /// Plays a session, unless the budget is spent.
-    fn attempt(&mut self, session: Session, deadline: Instant) -> Option<Found> {
+    /// Plays a recipe, unless the budget is spent.
+    fn attempt(&mut self, recipe: Recipe, deadline: Instant) -> Option<Found> {
         if self.effort.events >= EVENTS_MAX {
             return None;
         }
-        let found = first_match(session, self.target, deadline, &mut self.effort);
+        let found = first_match(recipe, self.target, deadline, &mut self.effort);
         (self.on_progress)(&self.effort);
         found
     }
@@ -64,29 +64,29 @@ impl Shrinker<'_> {
     fn trim(&mut self, mut run: Found) -> Found {
         let deadline = run.at;
         loop {
-            let before = run.session.clone();
+            let before = run.recipe.clone();
             self.drop_commands(&mut run, deadline);
             self.compress_time(&mut run);
-            if run.session == before {
+            if run.recipe == before {
                 return run;
             }
         }
     }
 
     fn drop_commands(&mut self, run: &mut Found, deadline: Instant) {
-        minimize(run.session.commands.clone(), |commands| {
-            *run = self.attempt(Session { commands, ..run.session.clone() }, deadline)?;
-            Some(run.session.commands.clone())
+        minimize(run.recipe.commands.clone(), |commands| {
+            *run = self.attempt(Recipe { commands, ..run.recipe.clone() }, deadline)?;
+            Some(run.recipe.commands.clone())
         });
     }
 
     /// Scales all command times to 50 %, and then to 80 %, as long as the target is still reached.
     fn compress_time(&mut self, run: &mut Found) {
         for percent in [50, 80] {
-            while run.session.commands.iter().any(|(at, _)| at.0 > 0) {
-                let mut session = run.session.clone();
-                session.commands.iter_mut().for_each(|(at, _)| at.0 = at.0 * percent / 100);
-                let Some(shorter) = self.attempt(session, run.at) else { break };
+            while run.recipe.commands.iter().any(|(at, _)| at.0 > 0) {
+                let mut recipe = run.recipe.clone();
+                recipe.commands.iter_mut().for_each(|(at, _)| at.0 = at.0 * percent / 100);
+                let Some(shorter) = self.attempt(recipe, run.at) else { break };
                 *run = shorter;
             }
         }

@@ -1,17 +1,17 @@
-//! Plays one session to see whether it reaches a target.
+//! Plays one recipe to see whether it reaches a target.
 
 use crate::simulation::link::{Link, Moment};
 use crate::simulation::play::Play;
+use crate::simulation::recipe::{Recipe, STEPS_MAX};
 use crate::simulation::search::progress::Effort;
 use crate::simulation::search::target::{Detector, Target};
-use crate::simulation::session::{STEPS_MAX, Session};
 use raft_kv_core::time::Instant;
 
 /// A run that reaches a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The session, without any commands after `moment`.
-    pub session: Session,
+    /// The recipe, without any commands after `moment`.
+    pub recipe: Recipe,
     /// The first position at which the target is reached.
     pub moment: Moment,
     /// The time of that position.
@@ -21,14 +21,14 @@ pub struct Found {
 impl Found {
     /// A link to the moment.
     pub fn link(&self) -> Link {
-        Link { moment: Some(self.moment), ..Link::new(self.session.clone()) }
+        Link { moment: Some(self.moment), ..Link::new(self.recipe.clone()) }
     }
 
     /// The size of the run as text: `5 nodes, 12 commands, 23.4 s`.
     pub fn size(&self) -> String {
         let seconds = self.at.0 as f64 / 1e6;
-        let nodes = self.session.start().options().nodes;
-        let commands = self.session.commands.len() as u64;
+        let nodes = self.recipe.start().options().nodes;
+        let commands = self.recipe.commands.len() as u64;
         format!("{}, {}, {seconds:.1} s", count(nodes, "node"), count(commands, "command"))
     }
 }
@@ -37,24 +37,24 @@ fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Plays `session` until it reaches `target`. Gives up after `deadline` or [`STEPS_MAX`] steps.
+/// Plays `recipe` until it reaches `target`. Gives up after `deadline` or [`STEPS_MAX`] steps.
 pub(super) fn first_match(
-    mut session: Session,
+    mut recipe: Recipe,
     target: &Target,
     deadline: Instant,
     effort: &mut Effort,
 ) -> Option<Found> {
-    let (mut play, mut detector) = (Play::new(&session), Detector::new(target));
+    let (mut play, mut detector) = (Play::new(&recipe), Detector::new(target));
     // Hashing the trace is slow, so only a matching run is replayed for its fingerprint.
     play.sim.trace_mut().turn_off();
     effort.runs += 1;
-    while play.step(&session) && play.sim.now() <= deadline && play.steps <= STEPS_MAX {
+    while play.step(&recipe) && play.sim.now() <= deadline && play.steps <= STEPS_MAX {
         effort.events += 1;
         if detector.is_reached(&play.sim) {
-            session.commands.truncate(play.issued);
-            session.setup = play.issued;
-            let moment = Moment::of(&Play::after(&session, play.steps));
-            return Some(Found { session, moment, at: play.sim.now() });
+            recipe.commands.truncate(play.issued);
+            recipe.setup = play.issued;
+            let moment = Moment::of(&Play::after(&recipe, play.steps));
+            return Some(Found { recipe, moment, at: play.sim.now() });
         }
     }
     None

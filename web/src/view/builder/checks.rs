@@ -171,9 +171,9 @@ pub fn checks(run: &Run) -> Checks {
 
 /// Returns the banner at the run's current step, or `None` if no bug is on.
 pub fn banner(run: &Run) -> Option<Banner> {
-    let bug = run.session().bug?;
+    let bug = run.recipe().bug?;
     let demo = Demo::of(bug);
-    let scenario = (demo.session == *run.session()).then_some(demo.summary);
+    let scenario = (demo.recipe == *run.recipe()).then_some(demo.summary);
     Some(Banner { bug, scenario, finding: finding(run.sim()) })
 }
 

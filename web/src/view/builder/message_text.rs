@@ -70,7 +70,7 @@ pub(super) fn content(packet: &Packet) -> String {
             PeerBody::Withdraw { .. } => "Drop the write that I forwarded.".to_owned(),
             PeerBody::Subscribe => "Notify me of each commit immediately.".to_owned(),
             PeerBody::Profile(_) => "This is my name.".to_owned(),
-            PeerBody::Repair(_) => "A value is damaged.".to_owned(),
+            PeerBody::Repair(_) => "A value is corrupt.".to_owned(),
             PeerBody::Quota(_) => "Space is short.".to_owned(),
             PeerBody::StateCheck(_) => "Let us compare our state machines.".to_owned(),
         },

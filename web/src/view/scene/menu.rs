@@ -1,6 +1,6 @@
 //! Menus as plain data, shared by buttons and keyboard shortcuts.
 
-use crate::simulation::session::format_commands;
+use crate::simulation::recipe::format_commands;
 use raft_kv_sim::Command;
 
 /// The actions available on the cluster, or on a part of it.

@@ -77,13 +77,13 @@ impl<'a, F: Read + Seek> Reader<'a, F> {
     }
 
     /// Passes each key and value of a bucket to `visit`, in key order. Fails if the bucket is
-    /// damaged, is missing or has been scanned before.
+    /// corrupt, is missing or has been scanned before.
     pub(crate) fn scan(
         &mut self,
         name: &str,
         visit: impl FnMut(Bytes, Bytes) -> Result<(), FormatError>,
     ) -> Result<(), FormatError> {
-        let missing = || FormatError::Damaged(format!("it has no bucket {name:?}"));
+        let missing = || FormatError::Corrupt(format!("it has no bucket {name:?}"));
         let bucket = self.buckets.remove(name.as_bytes()).ok_or_else(missing)?;
         self.walk(&bucket, 0, visit)
     }
@@ -140,7 +140,7 @@ impl<'a, F: Read + Seek> Reader<'a, F> {
 }
 
 fn invalid(page: u64) -> FormatError {
-    FormatError::Damaged(match page {
+    FormatError::Corrupt(match page {
         0 => "its list of buckets is invalid".to_owned(),
         _ => format!("page {page} is invalid"),
     })
@@ -160,7 +160,7 @@ fn read_meta(file: &mut (impl Read + Seek), offset: u64, length: u64) -> Result<
     let (page_bytes, root) = (u64::from(page_bytes), fields.copy_to_bytes(BUCKET_BYTES));
     let [_free_list, pages, transaction] = [(); 3].map(|()| fields.get_u64_le());
     if !is_intact || magic != MAGIC || !PAGE_SIZES.contains(&page_bytes) {
-        return Err(FormatError::Damaged("a meta page is invalid".to_owned()));
+        return Err(FormatError::Corrupt("a meta page is invalid".to_owned()));
     }
     if version != VERSION {
         return Err(FormatError::Unsupported);

@@ -131,7 +131,7 @@ impl<F: Read + Seek> Decoder<'_, F> {
             }
             scratch.spill(import.store_mut())?;
             import.add_version(item).then_some(()).ok_or_else(|| {
-                FormatError::Damaged(format!("its history is broken at revision {revision}"))
+                FormatError::Corrupt(format!("its history is broken at revision {revision}"))
             })
         })?;
         if let Some(key) = largest_key {
@@ -161,7 +161,7 @@ impl<F: Read + Seek> Decoder<'_, F> {
                 (AUTH_ENABLED, [0], _) => {}
                 (AUTH_ENABLED, [1], _) => tables.token_key = Some(Secret::default()),
                 (AUTH_REVISION, _, Ok(revision)) => tables.revision = u64::from_be_bytes(revision),
-                // To ignore a damaged record could turn authentication off.
+                // To ignore a corrupt record could turn authentication off.
                 _ => return Err(invalid(bucket::AUTH)),
             }
             Ok(())
@@ -271,7 +271,7 @@ fn parse<M: Message + Default>(bucket: &str, bytes: &[u8]) -> Result<M, FormatEr
 }
 
 fn invalid(bucket: &str) -> FormatError {
-    FormatError::Damaged(format!("a record in the bucket {bucket:?} is invalid"))
+    FormatError::Corrupt(format!("a record in the bucket {bucket:?} is invalid"))
 }
 
 fn quote(bytes: &[u8]) -> String {

@@ -51,7 +51,7 @@ impl watch_server::Watch for Backend {
             let store = backend.api.watch(&backend.context).await;
             let (watches, compacted) = (BTreeMap::new(), BTreeSet::new());
             let (pending, postponed) = (None, VecDeque::new());
-            let session = Session {
+            let call = WatchCall {
                 backend,
                 store,
                 outbox,
@@ -61,13 +61,13 @@ impl watch_server::Watch for Backend {
                 pending,
                 postponed,
             };
-            session.run(requests).await
+            call.run(requests).await
         })
     }
 }
 
 /// The state of one stream.
-struct Session {
+struct WatchCall {
     backend: Backend,
     store: WatchStream,
     outbox: Outbox,
@@ -97,7 +97,7 @@ struct WatchState {
     awaits_progress: bool,
 }
 
-impl Session {
+impl WatchCall {
     async fn run(mut self, mut requests: Streaming<pb::WatchRequest>) -> Result<(), Status> {
         let interval = self.backend.api.settings.options.watch_progress_interval;
         let mut ticks = interval_at(Instant::now() + interval, interval);

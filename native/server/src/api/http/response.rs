@@ -58,7 +58,7 @@ pub(crate) fn rejection(error: &Error) -> HttpResponse {
         Error::NoQuorum
         | Error::Incomplete
         | Error::Diverged
-        | Error::Damaged
+        | Error::CorruptValue
         | Error::Unavailable
         | Error::NotLeader { .. }
         | Error::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,

@@ -57,7 +57,7 @@ impl Listing {
     /// Returns the name prefix under which to quarantine the current files, and the quarantined
     /// files to delete first.
     ///
-    /// Two generations are kept: the oldest (`damaged-*`) and the newest (`damaged-damaged-*`). If
+    /// Two generations are kept: the oldest (`corrupt-*`) and the newest (`corrupt-corrupt-*`). If
     /// the node has not caught up since the first quarantine, the oldest may be the only data left.
     pub(super) fn quarantine_plan(&self) -> (String, Vec<PathBuf>) {
         let double_prefix = QUARANTINE_PREFIX.repeat(2);

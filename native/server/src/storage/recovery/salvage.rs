@@ -1,6 +1,6 @@
-//! Reads what precedes the damage in a corrupt data directory, for an export.
+//! Reads what precedes the corruption in a corrupt data directory, for an export.
 //!
-//! Nothing after a damaged record is used, even if it is readable: a state that lacks a write in
+//! Nothing after a corrupt record is used, even if it is readable: a state that lacks a write in
 //! the middle is one that the cluster never had.
 
 use super::{Inspected, read_identity};
@@ -52,7 +52,7 @@ impl Inspected {
     fn replay_prefix(&self, salt: u32) -> Replayed {
         let mut end = (u64::MAX, 0);
         loop {
-            let damage = match self.replay_until(salt, end) {
+            let corruption = match self.replay_until(salt, end) {
                 Ok(replayed) => return replayed,
                 Err(ReplayError::Record { segment, offset }) => (segment, offset),
                 Err(ReplayError::Header { segment } | ReplayError::Missing { segment }) => {
@@ -60,10 +60,10 @@ impl Inspected {
                 }
                 Err(_) => end,
             };
-            if damage >= end {
+            if corruption >= end {
                 return Replayed::default();
             }
-            end = damage;
+            end = corruption;
         }
     }
 

@@ -10,7 +10,7 @@ use crate::storage::values::Stopped;
 use raft_kv_backup::Scratch;
 use raft_kv_core::raft::{Configuration, Durable, Payload, SnapshotMeta};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::values::{DamagedValue, ValueDirectory, ValueLimits};
+use raft_kv_core::store::values::{CorruptFile, ValueDirectory, ValueLimits};
 use raft_kv_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_kv_core::wal::{
     Replay, ReplayError, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot,
@@ -61,7 +61,7 @@ pub enum RecoveryError {
     /// Another version of raft-kv wrote this file.
     Unsupported(PathBuf, Unsupported),
     /// The log is intact, but one of its entries compares a value that cannot be read.
-    Value(DamagedValue),
+    Value(CorruptFile),
 }
 
 impl RecoveredState {
@@ -268,7 +268,7 @@ fn rewrite_unconfirmed_tail(file: &File, tail: &Tail) -> io::Result<()> {
 pub(super) fn replay_error(file: &Path, error: ReplayError) -> RecoveryError {
     match error {
         ReplayError::Unsupported(format) => RecoveryError::Unsupported(file.to_owned(), format),
-        ReplayError::Value(damage) => RecoveryError::Value(damage),
+        ReplayError::Value(corruption) => RecoveryError::Value(corruption),
         corruption => RecoveryError::Corrupt(corruption.to_string()),
     }
 }

@@ -11,7 +11,7 @@ use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::{LogSize, SnapshotMeta};
 use raft_kv_core::store::Store;
 use raft_kv_core::store::undo::{UndoHistory, UndoTask};
-use raft_kv_core::store::values::{SavedValues, ValueLimits};
+use raft_kv_core::store::values::{FileSet, ValueLimits};
 use raft_kv_core::wal::{Rebuild, Snapshot};
 use std::cell::Cell;
 use std::fs::{self, File};
@@ -103,8 +103,8 @@ impl StoredState {
         let spill_whole = |store: &mut Store, files: &mut _| {
             // A whole snapshot lists no file, so any there are from an interrupted load of it, and
             // this one may need their space.
-            if store.unsaved_bytes() > 0 {
-                values.on_loaded(&SavedValues::default());
+            if store.dirty_bytes() > 0 {
+                values.on_loaded(&FileSet::default());
             }
             spill(store, files)
         };
@@ -115,12 +115,12 @@ impl StoredState {
             (saved.transpose()?.unwrap_or_default(), self.undo.unzip());
         saved.store.set_value_limits(limits);
         // Other members can send the values of a lost file. A sole one must not seem to be intact.
-        if let Some(damage) = saved.store.saved_values().unreadable().next()
+        if let Some(corruption) = saved.store.value_files().unreadable().next()
             && self.is_sole_member
         {
-            return Err(RecoveryError::Corrupt(damage.to_string()));
+            return Err(RecoveryError::Corrupt(corruption.to_string()));
         }
-        values.on_loaded(saved.store.saved_values());
+        values.on_loaded(saved.store.value_files());
         let mut rebuild = Rebuild::new(self.salt, saved, self.last.index, history);
         let mut save = |write| {
             if let Some(queue) = &queue {
@@ -152,7 +152,7 @@ fn spill(
     proceed: impl Fn() -> bool,
 ) -> io::Result<()> {
     static THROTTLE: Throttle = Throttle::new();
-    let fits = |store: &Store| store.save_bytes() < store.capacity().unwrap_or(u64::MAX);
+    let fits = |store: &Store| store.checkpoint_bytes() < store.memory_limit().unwrap_or(u64::MAX);
     while !(is_disk_full.get() && fits(store)) && proceed() {
         is_disk_full.set(store.spill_values(files).is_err());
         if !is_disk_full.get() {

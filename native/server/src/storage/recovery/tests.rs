@@ -7,7 +7,7 @@ use crate::storage::writer;
 use raft_kv_core::id::{EntryId, Incarnation, Index, Term, WriteSeq};
 use raft_kv_core::raft::{Entry, HardState, Payload, SnapshotMeta};
 use raft_kv_core::time::ClusterTime;
-use raft_kv_core::wal::{SEGMENT_BYTES, Snapshot, Wal, Write as WalWrite};
+use raft_kv_core::wal::{DiskWrite, SEGMENT_BYTES, Snapshot, Wal};
 use rustix::fs::{Timespec, Timestamps, futimens};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -117,7 +117,7 @@ fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
     let hard_state = Some(HardState { term: Term(3), vote: None });
     let entries = vec![noop(3), noop(3)];
     let (seq, first) = (WriteSeq(1), Index(1));
-    disk.write(WalWrite { seq, hard_state, first, entries, ..Default::default() });
+    disk.write(DiskWrite { seq, hard_state, first, entries, ..Default::default() });
     if with_snapshot {
         // Wait, so that the next record confirms this one as durable.
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -125,7 +125,7 @@ fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
         let (last, time) = (EntryId::new(3, 1), ClusterTime(0));
         let meta = SnapshotMeta { last, time, configuration: Default::default() };
         let snapshot = Some(Box::new(Snapshot { meta, store: Default::default() }));
-        disk.write(WalWrite { seq: WriteSeq(2), snapshot, ..Default::default() });
+        disk.write(DiskWrite { seq: WriteSeq(2), snapshot, ..Default::default() });
     }
     drop(disk);
     thread.join().unwrap();
@@ -523,14 +523,14 @@ fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
         b"segment-0000000000000001.wal.tmp",
         b"spare-parts.txt",
         b"identity-old.tmp",
-        b"damaged-report.txt",
-        b"damaged-identity.txt",
-        b"damaged-\xff",
+        b"corrupt-report.txt",
+        b"corrupt-identity.txt",
+        b"corrupt-\xff",
         b".keep",
     ];
     let files = names.map(|name| path.join(OsStr::from_bytes(name)));
     files.iter().for_each(|file| fs::write(file, "mine").unwrap());
-    let others = ["lost+found", "snapshot-archive", "spare-link", "damaged-fifo"];
+    let others = ["lost+found", "snapshot-archive", "spare-link", "corrupt-fifo"];
     others[..2].iter().for_each(|name| fs::create_dir(path.join(name)).unwrap());
     symlink("nowhere", path.join(others[2])).unwrap();
     assert!(Command::new("mkfifo").arg(path.join(others[3])).status().unwrap().success());
@@ -549,7 +549,7 @@ fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
 
 #[test]
 fn directory_or_link_with_one_of_the_nodes_names_is_rejected() {
-    for name in [IDENTITY, "identity.tmp", "segment-0000000000000001.wal", "damaged-identity"] {
+    for name in [IDENTITY, "identity.tmp", "segment-0000000000000001.wal", "corrupt-identity"] {
         for create in [|path| fs::create_dir::<PathBuf>(path), |path| symlink("nowhere", path)] {
             let directory = tempfile::tempdir().unwrap();
             fs::create_dir(member(&directory)).unwrap();

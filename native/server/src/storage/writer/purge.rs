@@ -15,7 +15,7 @@ use crate::storage::datadir::DataDir;
 use crate::storage::name::{Name, hex, own_files};
 use raft_kv_core::id::{EntryId, Index};
 use raft_kv_core::replica::ValueInput;
-use raft_kv_core::store::values::SavedValues;
+use raft_kv_core::store::values::FileSet;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write as _};
@@ -90,7 +90,7 @@ impl Writer {
             let (at, pause) = purge.next_save;
             if self.saves.is_idle() && Instant::now() >= at {
                 purge.next_save = (Instant::now() + pause, SAVE_PAUSE_MAX.min(2 * pause));
-                self.report_values(ValueInput::SaveNeeded);
+                self.report_values(ValueInput::CheckpointNeeded);
             }
             return Ok(());
         };
@@ -126,7 +126,7 @@ impl Writer {
     }
 
     /// Begins the last step, if the snapshot that has just been logged allows that.
-    pub(super) fn on_save_logged(&mut self, last: EntryId, files: &SavedValues) -> io::Result<()> {
+    pub(super) fn on_save_logged(&mut self, last: EntryId, files: &FileSet) -> io::Result<()> {
         let is_ready = |it: &&mut Purge| {
             it.remaining.is_none()
                 && files.purged() == it.index
@@ -144,7 +144,7 @@ fn old_files(
     dir: &DataDir,
     first_clean: u64,
     last: EntryId,
-    listed: &SavedValues,
+    listed: &FileSet,
 ) -> io::Result<BTreeSet<String>> {
     let is_old = |(name, stem): &(Name, String)| match *name {
         Name::Snapshot(id) => id != last,

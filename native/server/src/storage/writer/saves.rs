@@ -22,7 +22,7 @@ use crate::storage::values::ValueFiles;
 use raft_kv_core::id::EntryId;
 use raft_kv_core::raft::SnapshotMeta;
 use raft_kv_core::replica::ValueInput;
-use raft_kv_core::store::values::SavedValues;
+use raft_kv_core::store::values::FileSet;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::Encoder;
 use std::fs;
@@ -48,7 +48,7 @@ pub(super) struct Saves {
     /// Held while there is either.
     registration: Option<Allowance>,
     /// The files of the latest save. The waiting snapshot may have been taken before it ended.
-    files: Option<SavedValues>,
+    files: Option<FileSet>,
 }
 
 /// A failure returns the snapshot for a retry.
@@ -60,7 +60,7 @@ struct Prepared {
     /// The snapshot file.
     temporary: PathBuf,
     /// The value files that it lists.
-    files: SavedValues,
+    files: FileSet,
 }
 
 impl Saves {
@@ -132,7 +132,7 @@ impl Writer {
         let Saves { running, waiting, files, .. } = &mut self.saves;
         let is_due = |it: &mut (_, Instant)| running.is_none() && it.1 <= Instant::now();
         let Some((mut snapshot, _)) = waiting.take_if(is_due) else { return };
-        files.iter().for_each(|files| snapshot.store.adopt_saved(files.clone()));
+        files.iter().for_each(|files| snapshot.store.adopt_files(files.clone()));
         let (dir, allowance) = (self.dir.clone(), self.pacer.register(&snapshot.store));
         let (fsyncs, undo, values) = (self.fsyncs.clone(), self.undo.clone(), self.values.clone());
         let save = move || {
@@ -150,7 +150,7 @@ impl Writer {
         *running = background::spawn("snapshot", save).ok();
         // If no thread can be spawned, the snapshot is skipped, which postpones log compaction.
         if running.is_none() {
-            self.report_values(ValueInput::SaveFailed);
+            self.report_values(ValueInput::CheckpointFailed);
         }
     }
 
@@ -179,11 +179,11 @@ impl Writer {
             Some(Ok(prepared)) => self.commit_checkpoint(prepared)?,
             Some(Err((failed, failure))) => {
                 failure.ignore_if_full()?;
-                self.report_values(ValueInput::SaveFailed);
+                self.report_values(ValueInput::CheckpointFailed);
                 self.make_space();
                 let snapshot = self.saves.waiting.take().map_or(failed, |(newer, _)| newer);
                 let free = DiskSpace::measure(self.dir.path()).map_or(0, |disk| disk.free);
-                let missing = snapshot.store.save_bytes().saturating_sub(free);
+                let missing = snapshot.store.checkpoint_bytes().saturating_sub(free);
                 let mut retry_at = Instant::now();
                 if !self.preallocator.is_deleting() && !self.preallocator.lend(missing) {
                     self.preallocator.end_loan();
@@ -213,7 +213,7 @@ impl Writer {
             failure.ignore_if_full()?;
             self.preallocator.remove(vec![temporary]);
             self.preallocator.end_loan();
-            self.report_values(ValueInput::SaveFailed);
+            self.report_values(ValueInput::CheckpointFailed);
             return Ok(());
         }
         self.sync_snapshot_name(last)?;
@@ -242,9 +242,9 @@ fn prepare_checkpoint(
     let (path, mut snapshot) = (dir.snapshot(snapshot.meta.last), snapshot.clone());
     let free_bytes = free_and_total_bytes(dir.path()).map_or(u64::MAX, |(free, _)| free);
     let mut session = values.session(|bytes| allowance.advance(bytes));
-    let saved = snapshot.store.save_values(&mut session, free_bytes);
+    let saved = snapshot.store.flush_values(&mut session, free_bytes);
     saved.map_err(|_| Failure::new(dir.path(), session.take_failure()))?;
-    let files = snapshot.store.saved_values().clone();
+    let files = snapshot.store.value_files().clone();
     let meta = snapshot.meta.clone();
     let written = dir.write_temporary(&path, |file| {
         let (mut encoder, mut offset) = (Encoder::local(snapshot, CHUNK_BYTES), 0);

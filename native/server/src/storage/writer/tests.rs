@@ -65,10 +65,10 @@ impl Running {
 }
 
 /// A write that appends one large entry, with `index` as its sequence number and timestamp.
-fn append(index: u64) -> Write {
+fn append(index: u64) -> DiskWrite {
     let payload = Payload::Command(vec![index as u8; VALUE_BYTES].into());
     let entries = vec![Entry { term: Term(1), time: ClusterTime(index), payload }];
-    Write { seq: WriteSeq(index), first: Index(index), entries, ..Default::default() }
+    DiskWrite { seq: WriteSeq(index), first: Index(index), entries, ..Default::default() }
 }
 
 fn snapshot(index: u64) -> Option<Box<Snapshot>> {
@@ -115,7 +115,7 @@ fn compacted_segments_are_recycled_and_their_records_do_not_reappear() {
         let before = names(directory.path(), "segment-");
         let is_snapshot = index % 40 == 0;
         let taken = if is_snapshot { snapshot(index - 1) } else { None };
-        running.disk.write(Write { snapshot: taken, ..append(index) });
+        running.disk.write(DiskWrite { snapshot: taken, ..append(index) });
         running.wait_for(index);
         // The snapshot is saved in the background and logged, and then old segments are retired.
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -138,7 +138,7 @@ fn compacted_segments_are_recycled_and_their_records_do_not_reappear() {
 fn shutdown_finishes_and_logs_a_snapshot_in_progress() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
-    let write = Write { snapshot: snapshot(1), ..append(1) };
+    let write = DiskWrite { snapshot: snapshot(1), ..append(1) };
     running.disk.write(write);
     running.wait_for(1);
     running.stop();
@@ -152,7 +152,7 @@ fn snapshot_is_not_committed_after_another_thread_has_failed() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
     running.fatal.set(NodeError::other("cannot write an undo file".to_owned()));
-    running.disk.write(Write { snapshot: snapshot(1), ..append(1) });
+    running.disk.write(DiskWrite { snapshot: snapshot(1), ..append(1) });
     running.wait_for(1);
     drop(running.disk);
     running.thread.join().unwrap();
@@ -164,8 +164,8 @@ fn snapshot_is_not_committed_after_another_thread_has_failed() {
 fn older_local_snapshot_does_not_override_the_leaders() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
-    running.disk.write(Write { snapshot: snapshot(1), ..append(1) });
-    let write = Write { seq: WriteSeq(2), ..Write::installing(&snapshot(50).unwrap()) };
+    running.disk.write(DiskWrite { snapshot: snapshot(1), ..append(1) });
+    let write = DiskWrite { seq: WriteSeq(2), ..DiskWrite::installing(&snapshot(50).unwrap()) };
     running.disk.write(write);
     running.wait_for(2);
     let stored = names(directory.path(), "snapshot-").pop();

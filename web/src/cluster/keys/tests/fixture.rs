@@ -7,8 +7,8 @@ use crate::cluster::keys::query::TICKS_PER_SECOND;
 use crate::cluster::keys::view;
 use crate::cluster::model::format::Clock;
 use crate::render::vnode::VNode;
+use crate::simulation::recipe::Recipe;
 use crate::simulation::run::Run;
-use crate::simulation::session::Session;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
@@ -20,7 +20,7 @@ use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::txn::{Delete, Op, Put, TxnResult};
 use raft_kv_core::store::undo::{UndoHistory, UndoSource};
 use raft_kv_core::store::watch::{KeyChange, WatchEvent, WatchId, WatchRequest, WatchResponse};
-use raft_kv_core::store::{Budget, Store};
+use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wire::Frame;
 use std::sync::Arc;
@@ -130,7 +130,7 @@ impl Fixture {
                     _ => None,
                 };
                 keys.map_or(Ok(()), |keys| self.store.auth().require_read(&self.caller, &keys))?;
-                Budget::unlimited(|budget| {
+                WorkBudget::unlimited(|budget| {
                     let found =
                         self.store.read_with(self.undo(), &read, &Limits::default(), budget);
                     self.work += if matches!(read, Read::Range(_)) { budget.spent() } else { 0 };
@@ -156,7 +156,7 @@ impl Fixture {
 
     /// The status of a simulated node, with the fields that the key browser reads replaced.
     fn status(&self) -> Status {
-        let run = Run::new(Session::from_link("v1.seed=1.nodes=1").unwrap());
+        let run = Run::new(Recipe::from_link("v1.seed=1.nodes=1").unwrap());
         let mut status = run.sim().nodes().find_map(|node| node.replica()).unwrap().status();
         status.configuration.cluster_incarnation = self.cluster;
         status.store.revision = self.store.revision();

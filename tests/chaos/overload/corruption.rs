@@ -6,7 +6,7 @@ use crate::random::Random;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{Kind, MessageDescriptor};
 
-/// Damages a gRPC `message` of the type `descriptor`, and adds its prefix.
+/// Corrupts a gRPC `message` of the type `descriptor`, and adds its prefix.
 pub(super) fn grpc(
     descriptor: &MessageDescriptor,
     message: Vec<u8>,
@@ -68,7 +68,7 @@ pub(super) fn json(mut message: Vec<u8>, random: &mut Random) -> Vec<u8> {
     message
 }
 
-/// Damages a `message` without regard to its format.
+/// Corrupts a `message` without regard to its format.
 pub(super) fn bytes(mut message: Vec<u8>, random: &mut Random) -> Vec<u8> {
     // Types and lengths come first.
     let at = random.below(message.len().min(24) as u64) as usize;

@@ -1,9 +1,9 @@
-//! Keeps the node's [history](crate::metrics::history) in the data directory.
+//! Keeps the node's [history](crate::metrics::node_history) in the data directory.
 //!
 //! Each line of the file is a checksum and the JSON of what has changed in one second. When the
 //! file has grown too long, the whole history replaces it as one line.
 //!
-//! The store must not depend on this file. A damaged line is skipped, an error only costs history,
+//! The store must not depend on this file. A corrupt line is skipped, an error only costs history,
 //! and a thread of its own does the writing. Lines are not synced, because that would delay the
 //! log's fsyncs. They survive a crash of the process, but a power loss can take the last of them.
 
@@ -11,8 +11,8 @@ use super::datadir::{FILE_MODE, create_private};
 use super::name::IDENTITY;
 use crate::background;
 use crate::metrics::Metrics;
-use crate::metrics::history::SharedHistory;
-use raft_kv_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory};
+use crate::metrics::node_history::SharedNodeHistory;
+use raft_kv_core::telemetry::node_history::{Cursor, NodeEvent, NodeHistory};
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;
 use rustix::fs::{OFlags, Timespec, Timestamps, UTIME_NOW, futimens};
@@ -77,7 +77,7 @@ fn record(mut file: HistoryFile, metrics: &Metrics, stop: &Receiver<bool>) {
     loop {
         let stop = stop.recv_timeout(WRITE_INTERVAL);
         if stop == Ok(true) {
-            history.add_event(wall_time(), HistoryEvent::Stopped { is_clean: true });
+            history.add_event(wall_time(), NodeEvent::Stopped { is_clean: true });
         }
         let has_room = metrics.disk_free_bytes.borrow().is_none_or(|free| free >= FREE_BYTES_MIN);
         let written = if has_room || stop.is_ok() { file.write(history) } else { file.pause() };
@@ -113,7 +113,7 @@ struct HistoryFile {
 
 impl HistoryFile {
     /// Opens or creates the file, and restores `history` from its intact lines.
-    fn open(path: &Path, history: &SharedHistory) -> io::Result<Self> {
+    fn open(path: &Path, history: &SharedNodeHistory) -> io::Result<Self> {
         let file = open_for_appending(path)?;
         // The file can exceed its limit by one line.
         let lines = BufReader::new((&file).take(2 * BYTES_MAX)).split(b'\n');
@@ -127,7 +127,7 @@ impl HistoryFile {
     }
 
     /// Appends what has changed. A line is written even if nothing has, to show that the node runs.
-    fn write(&mut self, history: &SharedHistory) -> io::Result<()> {
+    fn write(&mut self, history: &SharedNodeHistory) -> io::Result<()> {
         self.is_paused = false;
         let metadata = self.file.metadata()?;
         if metadata.len() >= BYTES_MAX || metadata.nlink() == 0 {
@@ -148,7 +148,7 @@ impl HistoryFile {
         Ok(futimens(&self.file, &Timestamps { last_access: now, last_modification: now })?)
     }
 
-    fn rewrite(&mut self, history: &SharedHistory) -> io::Result<()> {
+    fn rewrite(&mut self, history: &SharedNodeHistory) -> io::Result<()> {
         // A directory that was replaced or emptied is no longer this node's.
         if directory_of(&self.path)? != self.directory
             || !self.path.with_file_name(IDENTITY).exists()
@@ -194,17 +194,17 @@ fn decode(line: &[u8]) -> Option<NodeHistory> {
 mod tests {
     use super::*;
     use raft_kv_core::id::NodeId;
-    use raft_kv_core::telemetry::history::Sample;
+    use raft_kv_core::telemetry::node_history::Sample;
 
-    const KILLED: HistoryEvent = HistoryEvent::Stopped { is_clean: false };
+    const KILLED: NodeEvent = NodeEvent::Stopped { is_clean: false };
 
-    fn lost(node: u64) -> HistoryEvent {
-        HistoryEvent::PeerLost { node: NodeId(node) }
+    fn lost(node: u64) -> NodeEvent {
+        NodeEvent::PeerLost { node: NodeId(node) }
     }
 
     /// Runs a process that records `events`, one line each. Returns the events that it restored.
-    fn run(path: &Path, events: &[HistoryEvent]) -> Vec<HistoryEvent> {
-        let history = SharedHistory::default();
+    fn run(path: &Path, events: &[NodeEvent]) -> Vec<NodeEvent> {
+        let history = SharedNodeHistory::default();
         let mut file = HistoryFile::open(path, &history).unwrap();
         let restored = history.since(None).events.into_iter().map(|it| it.event).collect();
         for event in events {
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn each_stop_is_recorded_once() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, clean) = (dir.path().join(NAME), HistoryEvent::Stopped { is_clean: true });
+        let (path, clean) = (dir.path().join(NAME), NodeEvent::Stopped { is_clean: true });
         assert_eq!(run(&path, &[lost(1)]), []);
         assert_eq!(run(&path, &[]), [lost(1), KILLED]);
         run(&path, &[lost(2), clean.clone()]);
@@ -225,15 +225,15 @@ mod tests {
     }
 
     #[test]
-    fn damage_to_any_byte_costs_at_most_two_lines() {
+    fn corruption_to_any_byte_costs_at_most_two_lines() {
         let dir = tempfile::tempdir().unwrap();
         let (path, events) = (dir.path().join(NAME), [1, 2, 3, 4].map(lost));
         run(&path, &events);
         let intact = fs::read(&path).unwrap();
         for position in 0..intact.len() {
-            let mut damaged = intact.clone();
-            damaged[position] ^= 1;
-            fs::write(&path, damaged).unwrap();
+            let mut corrupt = intact.clone();
+            corrupt[position] ^= 1;
+            fs::write(&path, corrupt).unwrap();
             let mut restored = run(&path, &[]);
             assert_eq!(restored.pop(), Some(KILLED));
             assert!(restored.len() >= 2 && restored.iter().all(|it| events.contains(it)));
@@ -246,10 +246,10 @@ mod tests {
     #[test]
     fn kill_during_a_pause_is_dated_by_the_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, history) = (dir.path().join(NAME), SharedHistory::default());
+        let (path, history) = (dir.path().join(NAME), SharedNodeHistory::default());
         fs::write(&path, encode(&NodeHistory::default())).unwrap();
         let start = wall_time() - Duration::from_secs(2);
-        HistoryFile::open(&path, &SharedHistory::default()).unwrap().pause().unwrap();
+        HistoryFile::open(&path, &SharedNodeHistory::default()).unwrap().pause().unwrap();
         HistoryFile::open(&path, &history).unwrap();
         let stop = history.since(None).events.remove(0);
         assert!(stop.event == KILLED && stop.at >= start, "{stop:?}");
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn file_is_bounded_and_keeps_the_whole_history_even_if_deleted() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, history) = (dir.path().join(NAME), SharedHistory::default());
+        let (path, history) = (dir.path().join(NAME), SharedNodeHistory::default());
         fs::write(dir.path().join(IDENTITY), "").unwrap();
         let mut file = HistoryFile::open(&path, &history).unwrap();
         history.add_event(wall_time(), lost(1));

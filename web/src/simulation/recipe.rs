@@ -35,7 +35,7 @@ const DEFAULT_SEED: u64 = 42;
 
 /// Everything that determines a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Session {
+pub struct Recipe {
     /// The seed of all random choices.
     pub seed: u64,
     /// The kind of cluster.
@@ -61,23 +61,23 @@ pub struct Session {
     pub bug: Option<&'static InjectedBug>,
 }
 
-/// The kind of cluster in a session.
+/// The kind of cluster in a recipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cluster {
-    /// This many nodes, with no faults or requests other than the session's commands.
+    /// This many nodes, with no faults or requests other than the recipe's commands.
     Playground(u64),
     /// A test run of the simulator, whose settings, workload and faults derive from the seed.
     Swarm,
 }
 
-impl Default for Session {
+impl Default for Recipe {
     fn default() -> Self {
         Self::new(DEFAULT_SEED, Cluster::Playground(5))
     }
 }
 
-impl Session {
-    /// Creates a session without commands.
+impl Recipe {
+    /// Creates a recipe without commands.
     pub fn new(seed: u64, cluster: Cluster) -> Self {
         Self {
             seed,
@@ -93,7 +93,7 @@ impl Session {
         }
     }
 
-    /// Whether this build plays the session as defined. Without [`injection::AVAILABLE`], it
+    /// Whether this build plays the recipe as defined. Without [`injection::AVAILABLE`], it
     /// ignores `bug`.
     pub fn is_supported(&self) -> bool {
         injection::AVAILABLE || self.bug.is_none()
@@ -104,7 +104,7 @@ impl Session {
         matches!(self.cluster, Cluster::Playground(nodes) if node.0 <= nodes)
     }
 
-    /// The bug to activate in the core while this session is played.
+    /// The bug to activate in the core while this recipe is played.
     pub(super) fn injected(&self) -> Option<Bug> {
         self.bug.map(|bug| bug.bug)
     }
@@ -132,7 +132,7 @@ impl Session {
         })
     }
 
-    /// Encodes the session for a link: `v1.seed=42.nodes=5.do=1500000-crash-3`.
+    /// Encodes the recipe for a link: `v1.seed=42.nodes=5.do=1500000-crash-3`.
     pub fn to_link(&self) -> String {
         let mut link = match (&self.replay, self.cluster) {
             (Some(replay), _) => format!("v1.replay={replay}"),
@@ -166,15 +166,15 @@ impl Session {
         link
     }
 
-    /// Parses the output of [`Session::to_link`], with or without a leading `#`. Missing fields
+    /// Parses the output of [`Recipe::to_link`], with or without a leading `#`. Missing fields
     /// keep their defaults.
     ///
     /// # Errors
     /// Returns a message for the user if the link is too long or has an invalid or unknown field.
     pub fn from_link(link: &str) -> Result<Self, String> {
-        let mut session = Self::default();
-        parse_fields(link, &mut |name, value| session.set_field(name, value))?;
-        Ok(session)
+        let mut recipe = Self::default();
+        parse_fields(link, &mut |name, value| recipe.set_field(name, value))?;
+        Ok(recipe)
     }
 
     /// Applies one field of a link. Returns `None` if it is invalid or unknown.
@@ -336,10 +336,10 @@ mod tests {
         ]
     }
 
-    fn full_session() -> Session {
+    fn full_recipe() -> Recipe {
         let at = |(n, command)| (Instant(1_000 * n as u64), command);
         let commands = commands().into_iter().enumerate().map(at).collect();
-        Session {
+        Recipe {
             seed: u64::MAX,
             cluster: Cluster::Playground(7),
             commands,
@@ -354,40 +354,40 @@ mod tests {
     }
 
     #[test]
-    fn session_round_trips_through_its_link() {
-        for session in [Session::default(), Session::new(7, Cluster::Swarm), full_session()] {
-            let link = session.to_link();
-            assert_eq!(Session::from_link(&link), Ok(session.clone()), "{link}");
-            assert_eq!(Session::from_link(&format!("#{link}")), Ok(session));
+    fn recipe_round_trips_through_its_link() {
+        for recipe in [Recipe::default(), Recipe::new(7, Cluster::Swarm), full_recipe()] {
+            let link = recipe.to_link();
+            assert_eq!(Recipe::from_link(&link), Ok(recipe.clone()), "{link}");
+            assert_eq!(Recipe::from_link(&format!("#{link}")), Ok(recipe));
         }
     }
 
     #[test]
     fn every_user_command_is_encoded() {
-        let link = full_session().to_link();
+        let link = full_recipe().to_link();
         assert_eq!(link.split('~').count(), commands().len(), "{link}");
     }
 
     #[test]
     fn links_need_no_escaping() {
         let safe = |c: char| c.is_ascii_alphanumeric() || "-._~!=".contains(c);
-        assert!(full_session().to_link().chars().all(safe), "{}", full_session().to_link());
+        assert!(full_recipe().to_link().chars().all(safe), "{}", full_recipe().to_link());
     }
 
     #[test]
     fn missing_fields_have_defaults() {
-        assert_eq!(Session::from_link(""), Ok(Session::default()));
-        assert_eq!(Session::from_link("#v1"), Ok(Session::default()));
-        let seven = Session::new(7, Cluster::Playground(5));
-        assert_eq!(Session::from_link("#v1.seed=7"), Ok(seven));
+        assert_eq!(Recipe::from_link(""), Ok(Recipe::default()));
+        assert_eq!(Recipe::from_link("#v1"), Ok(Recipe::default()));
+        let seven = Recipe::new(7, Cluster::Playground(5));
+        assert_eq!(Recipe::from_link("#v1.seed=7"), Ok(seven));
     }
 
     #[test]
     fn a_link_holds_an_hour_of_clicking() {
         let commands = commands().into_iter().cycle().take(10_000);
         let commands = (0..).map(|n| Instant(n * 360_000)).zip(commands).collect();
-        let session = Session { commands, ..Session::default() };
-        assert!(Session::from_link(&session.to_link()) == Ok(session));
+        let recipe = Recipe { commands, ..Recipe::default() };
+        assert!(Recipe::from_link(&recipe.to_link()) == Ok(recipe));
     }
 
     #[test]
@@ -429,7 +429,7 @@ mod tests {
             &many,
         ];
         for link in invalid {
-            let error = Session::from_link(link).expect_err(&link[..link.len().min(40)]);
+            let error = Recipe::from_link(link).expect_err(&link[..link.len().min(40)]);
             assert!(error.ends_with('.') && error.len() < 200, "{error}");
         }
     }
@@ -437,9 +437,9 @@ mod tests {
     #[test]
     fn simulator_replay_plays_identically_from_a_link() {
         let replay = Scenario::from_seed(7);
-        let session = Session::from_link(&format!("v1.replay={replay}")).unwrap();
-        assert_eq!(Session::from_link(&session.to_link()), Ok(session.clone()));
-        let (mut sim, mut same) = (session.start(), replay.start());
+        let recipe = Recipe::from_link(&format!("v1.replay={replay}")).unwrap();
+        assert_eq!(Recipe::from_link(&recipe.to_link()), Ok(recipe.clone()));
+        let (mut sim, mut same) = (recipe.start(), replay.start());
         for _ in 0..500 {
             assert_eq!((sim.step(), sim.trace_hash()), (same.step(), same.trace_hash()));
         }

@@ -1,4 +1,4 @@
-//! The bounded buffers behind a node's [history](raft_kv_core::telemetry::history).
+//! The bounded buffers behind a node's [history](raft_kv_core::telemetry::node_history).
 //!
 //! Two rules keep a long outage from pushing out its cause. Repeats of an event share one record.
 //! And when the buffer is full, the records that began an incident outlive those that followed.
@@ -6,9 +6,9 @@
 
 use raft_kv_core::id::Term;
 use raft_kv_core::raft::Event;
-use raft_kv_core::telemetry::history::{
-    Cursor, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, HistoryEvent, INCIDENT_WINDOW, Latency,
-    NodeHistory, Recent, Record, Sample,
+use raft_kv_core::telemetry::node_history::{
+    Cursor, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, INCIDENT_WINDOW, Latency, NodeEvent, NodeHistory,
+    Recent, Record, Sample,
 };
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::wall_time;
@@ -47,7 +47,7 @@ const REPEAT_WINDOW: usize = 64;
 
 /// A node's history. The driver appends to it, and connections read it.
 #[derive(Debug)]
-pub struct SharedHistory(Mutex<Buffers>);
+pub struct SharedNodeHistory(Mutex<Buffers>);
 
 #[derive(Debug, Default)]
 struct Buffers {
@@ -69,21 +69,21 @@ struct Stored {
     begins_incident: bool,
 }
 
-impl Default for SharedHistory {
+impl Default for SharedNodeHistory {
     fn default() -> Self {
         let cursor = Cursor { started_at: wall_time(), sequence: 0 };
         Self(Mutex::new(Buffers { cursor, ..Buffers::default() }))
     }
 }
 
-impl SharedHistory {
+impl SharedNodeHistory {
     /// When the node started.
     pub fn started_at(&self) -> UnixTime {
         self.lock().cursor.started_at
     }
 
     /// Records an event.
-    pub fn add_event(&self, at: UnixTime, event: HistoryEvent) {
+    pub fn add_event(&self, at: UnixTime, event: NodeEvent) {
         let mut buffers = self.lock();
         let record = match buffers.earlier_occurrence(at, &event) {
             Some(earlier) => {
@@ -126,11 +126,11 @@ impl SharedHistory {
             seconds.into_iter().for_each(|sample| self.add_second(sample));
             minutes.into_iter().for_each(|sample| self.add_minute(sample));
         }
-        let is_stop = |stored: &Stored| matches!(stored.record.event, HistoryEvent::Stopped { .. });
+        let is_stop = |stored: &Stored| matches!(stored.record.event, NodeEvent::Stopped { .. });
         let has_stop = self.lock().records.back().is_some_and(is_stop);
         let cursor = self.lock().cursor;
         if let Some(at) = ended_at.filter(|_| !has_stop) {
-            self.add_event(at, HistoryEvent::Stopped { is_clean: false });
+            self.add_event(at, NodeEvent::Stopped { is_clean: false });
         }
         cursor
     }
@@ -143,14 +143,14 @@ impl SharedHistory {
         for Stored { record: Record { at, event, .. }, .. } in &buffers.records {
             match *event {
                 _ if now - *at > INCIDENT_WINDOW => {}
-                HistoryEvent::Stopped { is_clean: false } => {
+                NodeEvent::Stopped { is_clean: false } => {
                     recent.crashes += u64::from(now - *at <= FAILOVER_WINDOW);
                 }
-                HistoryEvent::MassDelete(delete) => {
+                NodeEvent::MassDelete(delete) => {
                     let both = recent.mass_delete.into_iter().chain([(*at, delete)]);
                     recent.mass_delete = both.max_by_key(|(_, delete)| delete.lost);
                 }
-                HistoryEvent::Restored => recent.restored_at = Some(*at),
+                NodeEvent::Restored => recent.restored_at = Some(*at),
                 _ => {}
             }
         }
@@ -204,7 +204,7 @@ impl Buffers {
         self.incident_records = if is_same_incident { self.incident_records + 1 } else { 1 };
         // Without its stops and starts, a history would hide outages.
         let begins_incident = self.incident_records <= CAUSE_RECORDS
-            || matches!(record.event, HistoryEvent::Started { .. } | HistoryEvent::Stopped { .. });
+            || matches!(record.event, NodeEvent::Started { .. } | NodeEvent::Stopped { .. });
         if self.records.len() == RECORDS_MAX {
             // The newer half always stays, so that old incidents cannot crowd out a new one.
             let mut older = self.records.iter().take(RECORDS_MAX / 2);
@@ -218,7 +218,7 @@ impl Buffers {
         self.records.iter().any(|Stored { record, begins_incident, .. }| {
             *begins_incident
                 && record.at.0.abs_diff(at.0) <= INCIDENT_MARGIN_US
-                && !matches!(record.event, HistoryEvent::Raft(Event::SnapshotTaken { .. }))
+                && !matches!(record.event, NodeEvent::Raft(Event::SnapshotTaken { .. }))
         })
     }
 
@@ -243,10 +243,8 @@ impl Buffers {
         for Stored { record, .. } in &self.records {
             match record.event {
                 _ if record.at < now - FAILOVER_WINDOW => {}
-                HistoryEvent::LeaderLost { term, .. } => lost = Some(term),
-                HistoryEvent::Raft(
-                    Event::BecameLeader { term } | Event::LeaderKnown { term, .. },
-                ) => {
+                NodeEvent::LeaderLost { term, .. } => lost = Some(term),
+                NodeEvent::Raft(Event::BecameLeader { term } | Event::LeaderKnown { term, .. }) => {
                     terms.extend(lost.take().filter(|lost| *lost < term));
                 }
                 _ => {}
@@ -257,12 +255,12 @@ impl Buffers {
 
     /// The record of which `event` is a repeat. Changes of state are never repeats, and neither is
     /// an event that follows a new leader or a restart, because they would lose their order.
-    fn earlier_occurrence(&self, at: UnixTime, event: &HistoryEvent) -> Option<&Record> {
-        let HistoryEvent::Raft(event) = event else { return None };
+    fn earlier_occurrence(&self, at: UnixTime, event: &NodeEvent) -> Option<&Record> {
+        let NodeEvent::Raft(event) = event else { return None };
         for Stored { record, .. } in self.records.iter().rev().take(REPEAT_WINDOW) {
             let earlier = match &record.event {
-                HistoryEvent::Raft(earlier) => earlier,
-                HistoryEvent::Started { .. } => return None,
+                NodeEvent::Raft(earlier) => earlier,
+                NodeEvent::Started { .. } => return None,
                 _ => continue,
             };
             let is_repeat = match (earlier, event) {
@@ -294,12 +292,12 @@ mod tests {
         UnixTime(number * 1_000_000)
     }
 
-    fn pre_vote() -> HistoryEvent {
-        HistoryEvent::Raft(Event::PreVoteStarted { election_term: Term(2) })
+    fn pre_vote() -> NodeEvent {
+        NodeEvent::Raft(Event::PreVoteStarted { election_term: Term(2) })
     }
 
-    fn elected(term: u64) -> HistoryEvent {
-        HistoryEvent::Raft(Event::BecameLeader { term: Term(term) })
+    fn elected(term: u64) -> NodeEvent {
+        NodeEvent::Raft(Event::BecameLeader { term: Term(term) })
     }
 
     fn summary(history: &NodeHistory) -> Vec<(u64, u64)> {
@@ -308,8 +306,8 @@ mod tests {
 
     #[test]
     fn repeats_share_a_record_until_there_is_a_leader() {
-        let history = SharedHistory::default();
-        history.add_event(second(0), HistoryEvent::PeerLost { node: NodeId(2) });
+        let history = SharedNodeHistory::default();
+        history.add_event(second(0), NodeEvent::PeerLost { node: NodeId(2) });
         (1..=5_000).for_each(|at| history.add_event(second(at), pre_vote()));
         let first = history.since(None);
         assert_eq!(summary(&first), [(1, 1), (2, 5_000)]);
@@ -323,9 +321,9 @@ mod tests {
 
     #[test]
     fn endless_elections_keep_their_cause_and_the_latest_events() {
-        let history = SharedHistory::default();
+        let history = SharedNodeHistory::default();
         (0..2_000).for_each(|day| history.add_event(second(day * 86_400), elected(day)));
-        let (start, cause) = (2_000 * 86_400, HistoryEvent::PeerLost { node: NodeId(2) });
+        let (start, cause) = (2_000 * 86_400, NodeEvent::PeerLost { node: NodeId(2) });
         history.add_event(second(start), cause.clone());
         (1..=10_000).for_each(|term| history.add_event(second(start + term), elected(term)));
         let events = history.since(None).events;
@@ -336,7 +334,7 @@ mod tests {
 
     #[test]
     fn samples_are_bounded_and_a_cursor_of_another_process_selects_all() {
-        let history = SharedHistory::default();
+        let history = SharedNodeHistory::default();
         let sample = |at| Sample { at: second(at), ..Sample::default() };
         (0..2_000).for_each(|at| history.add_second(sample(at)));
         let cursor = history.since(None).cursor;
@@ -348,30 +346,30 @@ mod tests {
 
     #[test]
     fn seconds_around_an_incident_are_kept_and_restored() {
-        let history = SharedHistory::default();
+        let history = SharedNodeHistory::default();
         for at in 0..5_000 {
             if at == 1_000 {
-                history.add_event(second(at), HistoryEvent::PeerLost { node: NodeId(2) });
+                history.add_event(second(at), NodeEvent::PeerLost { node: NodeId(2) });
             }
             history.add_second(Sample { at: second(at), ..Sample::default() });
         }
         let all = history.since(None);
         let expected: Vec<UnixTime> = (940..=1_060).chain(4_400..5_000).map(second).collect();
         assert_eq!(all.seconds.iter().map(|it| it.at).collect::<Vec<_>>(), expected);
-        let restored = SharedHistory::default();
+        let restored = SharedNodeHistory::default();
         restored.restore([all.clone()]);
         let restored = restored.since(None);
         assert_eq!((restored.seconds, &restored.events[0]), (all.seconds, &all.events[0]));
         let Record { at, event, .. } = &restored.events[1];
-        assert_eq!((*at, event), (all.now, &HistoryEvent::Stopped { is_clean: false }));
+        assert_eq!((*at, event), (all.now, &NodeEvent::Stopped { is_clean: false }));
     }
 
     #[test]
     fn recent_summary_ignores_transfers_and_single_slow_fsyncs() {
-        let history = SharedHistory::default();
+        let history = SharedNodeHistory::default();
         let start = history.started_at().0 / 1_000_000 + 1;
         let lost =
-            |term| HistoryEvent::LeaderLost { leader: NodeId(2), term: Term(term), silent_ms: 1 };
+            |term| NodeEvent::LeaderLost { leader: NodeId(2), term: Term(term), silent_ms: 1 };
         for event in [elected(1), elected(2), lost(2), elected(3), lost(3)] {
             history.add_event(second(start), event);
         }
@@ -381,7 +379,7 @@ mod tests {
         }
         let fsync = Some(Latency { count: 5, p50_us: 3, p99_us: 3 });
         for is_clean in [false, true] {
-            history.add_event(second(start), HistoryEvent::Stopped { is_clean });
+            history.add_event(second(start), NodeEvent::Stopped { is_clean });
         }
         let expected = Recent { fsync, failovers: vec![Term(2)], crashes: 1, ..Recent::default() };
         assert_eq!(history.recent(second(start + 9)), expected);

@@ -5,7 +5,7 @@
 //! observer's clock.
 
 use raft_kv_core::id::NodeId;
-use raft_kv_core::telemetry::history::{Cursor, HistoryEvent, NodeHistory, Record, Sample};
+use raft_kv_core::telemetry::node_history::{Cursor, NodeEvent, NodeHistory, Record, Sample};
 use raft_kv_core::time::{Instant, UnixTime};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const SAMPLES_MAX: usize = 4_096;
 
 /// The histories of all nodes.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct NodeHistories {
     processes: Vec<ProcessHistory>,
     /// The time of the latest event.
     last_event_at: Instant,
@@ -52,7 +52,7 @@ pub struct ProcessHistory {
     alive_at: Instant,
 }
 
-impl History {
+impl NodeHistories {
     /// Adds a node's response. `round_trip` spans the request, by the observer's clock.
     pub fn add(&mut self, node: NodeId, update: NodeHistory, round_trip: RangeInclusive<Instant>) {
         let (last_event_at, first) = (self.last_event_at, update.events.first().map(|it| it.at));
@@ -136,13 +136,13 @@ impl History {
     pub fn lost_contact_at(&self, node: NodeId, peer: NodeId) -> Option<Instant> {
         let process = self.latest(node)?;
         let noticed_at = process.records.iter().rev().find_map(|record| match record.event {
-            HistoryEvent::PeerLost { node } if node == peer => Some(Some(process.time(record.at))),
-            HistoryEvent::PeerBack { node } if node == peer => Some(None),
+            NodeEvent::PeerLost { node } if node == peer => Some(Some(process.time(record.at))),
+            NodeEvent::PeerBack { node } if node == peer => Some(None),
             _ => None,
         })??;
         // A suspended leader's connection stays open for several seconds after its last heartbeat.
         let last_heartbeat = process.records.iter().rev().find_map(|record| match record.event {
-            HistoryEvent::LeaderLost { leader, silent_ms, .. } if leader == peer => {
+            NodeEvent::LeaderLost { leader, silent_ms, .. } if leader == peer => {
                 Some(process.time(record.last_at) - Duration::from_millis(silent_ms))
             }
             _ => None,
@@ -163,7 +163,7 @@ impl History {
             // A stall is among the first events that a process records when it resumes.
             let next = process.records.partition_point(|record| process.time(record.at) < at);
             process.records[next..].iter().take(16).find_map(|record| {
-                let HistoryEvent::Stalled { duration_ms } = record.event else { return None };
+                let NodeEvent::Stalled { duration_ms } = record.event else { return None };
                 let length = Duration::from_millis(duration_ms);
                 (process.time(record.at) - length <= at).then_some(length)
             })
@@ -182,8 +182,7 @@ impl ProcessHistory {
         }
         let earlier = self.records.partition_point(|record| self.time(record.at) <= at);
         let last = self.records[..earlier].last();
-        at <= self.alive_at
-            && last.is_some_and(|it| !matches!(it.event, HistoryEvent::Stopped { .. }))
+        at <= self.alive_at && last.is_some_and(|it| !matches!(it.event, NodeEvent::Stopped { .. }))
     }
 
     /// Converts a reading of the node's clock to the observer's clock.

@@ -60,14 +60,14 @@ pub struct Record {
     /// The number of occurrences.
     pub count: u64,
     /// The last occurrence.
-    pub event: HistoryEvent,
+    pub event: NodeEvent,
 }
 
 /// A notable event on one node. `Display` gives a phrase that follows the node's name. Variant
 /// order is part of the wire format: only append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum HistoryEvent {
+pub enum NodeEvent {
     /// The node started.
     Started {
         /// The version of raft-kv.
@@ -236,7 +236,7 @@ impl Alarm {
     }
 }
 
-impl fmt::Display for HistoryEvent {
+impl fmt::Display for NodeEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Started { version, term } => write!(f, "starts raft-kv {version} in term {term}"),

@@ -1,4 +1,4 @@
-//! The backstop: keeps the node alive when its estimates are wrong, by shedding load as the
+//! Load shedding: keeps the node alive when its estimates are wrong, by shedding load as the
 //! [memory](crate::memory) that it really holds nears the limit.
 
 use crate::api::Api;
@@ -49,8 +49,8 @@ impl Sampler {
         let (stop, stopped) = mpsc::channel();
         let sample = move || {
             let (steps, warnings) = Default::default();
-            let mut backstop = Backstop { api, gauge, steps, warnings, close_at: Instant::now() };
-            while stopped.recv_timeout(backstop.run_once()) == Err(RecvTimeoutError::Timeout) {}
+            let mut shedder = LoadShedder { api, gauge, steps, warnings, close_at: Instant::now() };
+            while stopped.recv_timeout(shedder.run_once()) == Err(RecvTimeoutError::Timeout) {}
         };
         Ok(Self { stop, thread: thread::Builder::new().name("memory".to_owned()).spawn(sample)? })
     }
@@ -61,7 +61,7 @@ impl Sampler {
     }
 }
 
-struct Backstop {
+struct LoadShedder {
     api: Arc<Api>,
     gauge: Arc<dyn MemoryGauge>,
     steps: Steps,
@@ -70,7 +70,7 @@ struct Backstop {
     close_at: Instant,
 }
 
-impl Backstop {
+impl LoadShedder {
     /// Takes a reading and acts on it. Returns the time until the next one.
     fn run_once(&mut self) -> Duration {
         let Api { memory, budget, limits, .. } = &*self.api.clone();
