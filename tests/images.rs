@@ -43,9 +43,9 @@ use corruption::Fault;
 use directory::{Directory, Name, Step};
 #[cfg(feature = "nodes")]
 use native::Outcome;
+use raft_kv_core::api::{self, Command, Condition};
 use raft_kv_core::id::{Index, NodeId, Term};
 use raft_kv_core::raft::{Entry, HardState, Payload};
-use raft_kv_core::store::command::{self, Command, Condition};
 use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{DiskWrite, Snapshot};
@@ -138,14 +138,14 @@ fn saves() -> Run {
     for keys in ["a b c", "a b", "d", "a b d", "c", "a"] {
         let first = state.meta.last.index.next();
         let set = |key: &'static str| {
-            command::Write::set(key.into(), format!("{key} at {first}").into(), Condition::Any)
+            api::Write::set(key.into(), format!("{key} at {first}").into(), Condition::Any)
         };
         let entry = |write| {
             let payload = Payload::Command(Command::new(None, write).encode());
             Entry { term: Term(1), time: ClusterTime(first.0), payload }
         };
         let entries =
-            Vec::from_iter(keys.split(' ').map(set).chain([command::Write::Purge]).map(entry));
+            Vec::from_iter(keys.split(' ').map(set).chain([api::Write::Purge]).map(entry));
         entries.iter().for_each(|entry| state.apply(entry).expect("the command is valid"));
         writes.push(DiskWrite { first, entries, ..DiskWrite::default() });
         writes.push(DiskWrite { snapshot: Some(Box::new(state.clone())), ..DiskWrite::default() });

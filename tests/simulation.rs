@@ -8,10 +8,10 @@ mod checker;
 #[path = "simulation/histories.rs"]
 mod histories;
 
+use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::id::{NodeId, Term};
 use raft_kv_core::raft::Goal;
 use raft_kv_core::replica::Replica;
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::time::Instant;
 use raft_kv_sim::checker::Property;
 use raft_kv_sim::options::{NetworkOptions, TargetedFaults};

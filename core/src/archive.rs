@@ -8,14 +8,13 @@ mod header;
 
 pub use header::BackupHeader;
 
+use crate::api::{ChangePage, ChangeQuery, Command, Moment, Write};
 use crate::binary;
 use crate::checksum::crc32;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{Incarnation, Index, Revision, Term};
 use crate::raft::{Configuration, Entry, Payload};
-use crate::store::changes::{ChangePage, ChangeQuery, Moment};
-use crate::store::command::{Command, Write};
 use crate::store::{Store, WorkBudget};
 use crate::time::{ClusterTime, UnixTime};
 use crate::wal::{ReplayError, Snapshot, command_of};
@@ -118,7 +117,7 @@ impl Segment {
     }
 }
 
-/// The result of [`Read::Log`](crate::store::command::Read::Log).
+/// The result of [`Read::Log`](crate::api::Read::Log).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPage {
     /// The node's cluster.

@@ -192,7 +192,7 @@ pub struct Limits {
     /// Maximum total length of the keys and values in one request of this node's own clients, in
     /// bytes. At most [`REQUEST_BYTES_CEILING`].
     pub request_bytes_max: usize,
-    /// Maximum [length](crate::store::txn::Txn::length) of a transaction of this node's own
+    /// Maximum [length](crate::api::Txn::length) of a transaction of this node's own
     /// clients. At most [`TXN_OPS_CEILING`].
     pub txn_ops_max: usize,
     /// Maximum number of keys in one page of a list.
@@ -200,7 +200,7 @@ pub struct Limits {
     /// Maximum bytes of keys and values in one page of a list. The first item is always included.
     pub list_bytes_max: usize,
     /// Maximum number of client sessions. A leader replicates its value as one of the store's
-    /// [`Settings`](crate::store::command::Settings), and all nodes apply that.
+    /// [`Settings`](crate::api::Settings), and all nodes apply that.
     pub sessions_max: usize,
     /// See [`raft::Limits::members_max`].
     pub members_max: usize,

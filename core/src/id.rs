@@ -27,7 +27,7 @@ hex_id! {
     ClusterId
 }
 hex_id! {
-    /// Identifies the call that has [claimed](crate::store::txn::Op::Claim) a key. 0 is no claim.
+    /// Identifies the call that has [claimed](crate::api::Op::Claim) a key. 0 is no claim.
     ClaimId
 }
 hex_id! {

@@ -18,8 +18,8 @@
 //! use raft_kv_core::raft::{Durable, Member};
 //! use raft_kv_core::replica::{Input, Replica};
 //! use raft_kv_core::request::Request;
-//! use raft_kv_core::store::auth::Caller;
-//! use raft_kv_core::store::command::{Condition, Write};
+//! use raft_kv_core::api::Caller;
+//! use raft_kv_core::api::{Condition, Write};
 //! use raft_kv_core::time::Instant;
 //!
 //! let members = vec![Member::new(NodeId(1), "localhost:8001")];
@@ -95,6 +95,7 @@
 
 #![warn(missing_docs)]
 
+pub mod api;
 pub mod archive;
 mod binary;
 pub mod blocks;

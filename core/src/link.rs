@@ -53,7 +53,7 @@ use crate::error::{ConfChangeError, Error};
 use crate::id::{ClusterId, NodeId, Term};
 use crate::raft::{Configuration, Raft};
 use crate::replica::{Envelope, Input, PeerBody};
-use crate::store::write_bytes_max;
+use crate::store::capacity::write_bytes_max;
 use crate::time::Instant;
 use crate::wire::{
     Frame, Hello, MESSAGE_BYTES_MAX, MESSAGE_OVERHEAD_BYTES, PeerId, VERSION, negotiate,

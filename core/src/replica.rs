@@ -59,6 +59,7 @@ pub use state_check::{StateCheckId, StateCheckMessage};
 pub use undo::UndoInput;
 pub use values::ValueInput;
 
+use crate::api::{Caller, WatchRequest, WatchResponse, Write};
 use crate::config::Config;
 use crate::error::Error;
 use crate::fair::{Flow, Holder};
@@ -90,10 +91,9 @@ use crate::replica::values::ValueMemory;
 use crate::replica::version::Versions;
 use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
-use crate::store::auth::Caller;
 use crate::store::undo::{UndoFailure, UndoTask};
-use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
-use crate::store::{Accounts, Store, Unlimited, command};
+use crate::store::watch::Watchers;
+use crate::store::{Accounts, Store, Unlimited};
 use crate::time::{Instant, UnixTime};
 use crate::wal::{DiskWrite, Snapshot};
 use rand_core::{Rng as _, SeedableRng as _};
@@ -494,7 +494,7 @@ impl Replica {
         //    because it would wait for the next call.
         self.serve_reads();
         for count in self.pending.finish_counts(&self.state) {
-            self.complete_write(count.origin, count.applied, command::Write::Txn(count.txn));
+            self.complete_write(count.origin, count.applied, Write::Txn(count.txn));
         }
         self.serve_queries(accounts);
         self.page_ends.release(|ticket| self.queries.contains(ticket));

@@ -9,22 +9,18 @@ pub use excerpt::{EntryContent, EntrySummary, FollowerProgress, LogExcerpt};
 pub use size::ReplySize;
 pub use waits::{Wait, Waits};
 
+use crate::api::{
+    Alarm, AuthInfo, Backups, ChangePage, KeyHistory, LeaseInfo, LeaseList, LeasePage, LeaseUsage,
+    Outcome, RangeResult, Read, Receipt, Renewed, ReplicaCount, Session, StoreHash, Txn, TxnResult,
+    Usage, Write,
+};
 use crate::archive::LogPage;
 use crate::config::Limits;
 use crate::error::{Error, Limit};
 use crate::fair::Purpose;
 use crate::id::{Incarnation, Index, NodeId, Revision, Term};
 use crate::raft::{Change, ChangePreview, Configuration, DiskHealth, Member, NotReady, RoleName};
-use crate::store::alarm::Alarm;
-use crate::store::auth::AuthInfo;
-use crate::store::backups::Backups;
-use crate::store::changes::ChangePage;
-use crate::store::command::{KeyHistory, LeaseList, Outcome, Read, Session, StoreHash, Write};
-use crate::store::lease::{LeaseInfo, LeasePage, LeaseUsage, Renewed};
-use crate::store::range::RangeResult;
-use crate::store::txn::{Receipt, ReplicaCount, Txn, TxnResult};
 use crate::store::undo::UndoSource;
-use crate::store::usage::Usage;
 use crate::store::{ReadError, Store, WorkBudget};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};

@@ -15,14 +15,13 @@ pub(crate) use packet::{
 };
 pub use packet::{Lane, PACKET_BYTES_MAX, Packet, Part, Prefix};
 
+use crate::api::{Name, Secret, WatchRequest, WatchResponse};
 use crate::archive::{Lineage, Point};
 use crate::bytes::Bytes;
 use crate::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Process, StartId, Term};
 use crate::request::{Request, Response};
-use crate::store::auth::{Name, Secret};
-use crate::store::watch::{WatchRequest, WatchResponse};
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::node_history::{Cursor, NodeHistory};
 use crate::telemetry::{ClientUsage, StatusReport};

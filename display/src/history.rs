@@ -6,12 +6,10 @@
 
 use crate::escape;
 use crate::value::{Value, diff};
+use raft_kv_core::api::{Item, KeyRange, Stamp, StampedChange};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::{Filter, Goal, NAMESPACES, Selection, Step, namespace_of};
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::changes::StampedChange;
-use raft_kv_core::store::range::{Item, KeyRange};
-use raft_kv_core::store::stamp::Stamp;
 use raft_kv_core::time::UnixTime;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -11,7 +11,7 @@ mod secret;
 
 use super::escape;
 use kubernetes::Object;
-use raft_kv_core::store::range::Item;
+use raft_kv_core::api::Item;
 use std::hash::{DefaultHasher, Hasher};
 use std::ops::Range;
 

@@ -71,6 +71,7 @@ use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
 use crate::sometimes::{Point, Sometimes};
 pub(crate) use plans::PlanReport;
+use raft_kv_core::api::{Caller, WatchEvent, WatchRequest, WatchResponse, Write};
 use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::{Limits, Timing};
 use raft_kv_core::error::Error;
@@ -82,9 +83,6 @@ use raft_kv_core::raft::{Body, Configuration, Durable, Event, Message};
 use raft_kv_core::replica::{Effects, Envelope, PeerBody};
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::Write;
-use raft_kv_core::store::watch::{WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_core::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,7 @@
 //! Short, human-readable formatting of keys, values, requests and responses.
 
+use raft_kv_core::api::{Condition, Item, KeyWrite, Read, Write};
 use raft_kv_core::request::{Reply, Request, Response};
-use raft_kv_core::store::command::{Condition, KeyWrite, Read, Write};
-use raft_kv_core::store::range::Item;
 use raft_kv_core::text;
 use std::fmt;
 

@@ -6,9 +6,9 @@
 use crate::checker::Property;
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::linearizability::{Call, Operation, Outcome};
+use raft_kv_core::api::Command;
 use raft_kv_core::id::Index;
 use raft_kv_core::raft::{Log, Payload};
-use raft_kv_core::store::command::Command;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

@@ -16,19 +16,16 @@ pub(crate) use keys::contains;
 use crate::model::access::Rules;
 use crate::model::keys::{Claims, Draft, Keys};
 use crate::model::sessions::Sessions;
+use raft_kv_core::api::{
+    Alarm, Author, Caller, Command, Item, KeyChange, KeyRange, LeaseBatch, LeaseInfo, LeaseList,
+    Name, Op, OpResult, OwnedLeases, Read, Receipt, Renewed, Stamp, StoreHash, Target, Txn,
+    TxnResult, Write,
+};
 use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::Limits;
-use raft_kv_core::error::{Error, Limit};
+use raft_kv_core::error::{AlarmKind, Error, Limit};
 use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
 use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::store::alarm::{Alarm, AlarmKind};
-use raft_kv_core::store::auth::{Caller, Name};
-use raft_kv_core::store::command::{Command, LeaseList, Read, StoreHash, Write};
-use raft_kv_core::store::lease::{LeaseBatch, LeaseInfo, OwnedLeases, Renewed};
-use raft_kv_core::store::range::{Item, KeyRange};
-use raft_kv_core::store::stamp::{Author, Stamp};
-use raft_kv_core::store::txn::{Op, OpResult, Receipt, Target, Txn, TxnResult};
-use raft_kv_core::store::watch::KeyChange;
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

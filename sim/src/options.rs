@@ -9,9 +9,9 @@ pub(crate) use storage::ROOMY_BYTES;
 pub use storage::{Resource, StorageEvent, StorageOptions};
 
 use crate::random::{Purpose, Random, mix};
+use raft_kv_core::api::Caller;
 use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::id::NodeId;
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::values::ValueLimits;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;

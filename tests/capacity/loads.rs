@@ -1,15 +1,13 @@
 //! Series of writes that take as much memory as they can for what they count.
 
 use crate::subject::{CAPACITY, SESSIONS_MAX, Subject};
+use raft_kv_core::api::{
+    Access, Alarm, AuthChange, BackupRecord, Condition, Delete, KeyRange, Name, Op, OwnedLeases,
+    Permission, Put, Session, TTL_MAX, Write,
+};
 use raft_kv_core::bytes::Bytes;
+use raft_kv_core::error::AlarmKind;
 use raft_kv_core::id::{ClaimId, ClientId, Index, LeaseId, NodeId, Sequence};
-use raft_kv_core::store::alarm::{Alarm, AlarmKind};
-use raft_kv_core::store::auth::{Access, AuthChange, Name, Permission};
-use raft_kv_core::store::backups::BackupRecord;
-use raft_kv_core::store::command::{Condition, Session, Write};
-use raft_kv_core::store::lease::{OwnedLeases, TTL_MAX};
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::txn::{Delete, Op, Put};
 use raft_kv_core::time::UnixTime;
 
 /// The lease of all leased keys. It ends with the next tick.

@@ -1,11 +1,12 @@
 //! A store that is driven as a node drives it, and the bounds on its measurements.
 
 use crate::heap::{in_use, peak_of};
+use raft_kv_core::api::{
+    CLUSTER_VERSION_MAX, Caller, Command, NAME_BYTES_MAX, Name, Session, Settings, Write,
+};
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::SnapshotMeta;
-use raft_kv_core::store::auth::{Caller, NAME_BYTES_MAX, Name};
-use raft_kv_core::store::command::{CLUSTER_VERSION_MAX, Command, Session, Settings, Write};
 use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wal::snapshot;

@@ -1,7 +1,7 @@
 //! The certificates of a cluster that uses TLS.
 
 use raft_kv_client::{CertificatePaths, ConnectOptions};
-use raft_kv_core::store::auth::ROOT;
+use raft_kv_core::api::ROOT;
 use raft_kv_net::address::host_and_port;
 use raft_kv_net::certificates::{self, CA, NODE, certificate_path, client_stem, key_path};
 use raft_kv_net::tls::issue::Authority;

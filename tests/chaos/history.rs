@@ -242,7 +242,7 @@ pub(crate) fn check_history(
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use raft_kv_core::store::command::Condition;
+    use raft_kv_core::api::Condition;
 
     fn operation(time: u64, call: Call, result: Option<Outcome>) -> Operation {
         let returned = result.is_some().then_some(time + 1);

@@ -3,12 +3,12 @@
 //! itself. Its purpose is to give other tests nodes in realistic, reachable states.
 
 use crate::tape::Tape;
+use raft_kv_core::api::{self, Condition, Read};
 use raft_kv_core::config::{Config, Limits};
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::raft::{Change, Durable, Entry, Goal, HardState, Member};
 use raft_kv_core::replica::{Effects, Envelope, Input, Replica};
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::command::{self, Condition, Read};
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{DiskWrite, Snapshot, snapshot};
 use raft_kv_testbed::{Storage, Testbed, config, member};
@@ -203,8 +203,8 @@ fn random_request(tape: &mut Tape) -> Request {
     let key = vec![b'a' + tape.below(4) as u8];
     let value = vec![b'v'; tape.below(32)];
     let condition = Condition::Any;
-    let set = command::Write::set(key.clone().into(), value.into(), condition.clone());
-    let delete = command::Write::delete(key.clone().into(), condition);
+    let set = api::Write::set(key.clone().into(), value.into(), condition.clone());
+    let delete = api::Write::delete(key.clone().into(), condition);
     let write = |write| Request::Write { session: None, write, count_replicas: false };
     let read = Read::get(key.into());
     match tape.below(8) {

@@ -1,8 +1,16 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
+use raft_kv_core::api::{
+    self, Access, AuthChange, AuthInfo, AuthQuery, Author, BackupRecord, Backups, Caller,
+    ChangePage, ChangeQuery, Command, Compare, Condition, Delete, Item, KeyChange, KeyHistory,
+    KeyRange, LeaseBatch, LeaseInfo, LeaseList, LeasePage, LeaseUsage, ListedLease, Moment, Op,
+    OpResult, Outcome, OwnedLeases, OwnerFilter, OwnerUsage, Permission, PrefixUsage, Put, Range,
+    RangeResult, Read, Receipt, Relation, Renewed, ReplicaCount, RevisionBounds, Secret, Session,
+    Settings, SortBy, Stamp, StampedChange, StoreHash, Target, Txn, TxnOutcome, TxnResult, Usage,
+    Watch, WatchEvent, WatchRequest, WatchResponse, Write,
+};
 use raft_kv_core::archive::{Lineage, LogPage, Point, Segment};
-use raft_kv_core::error::Limit;
-use raft_kv_core::error::{AuthError, ConfChangeError, Error};
+use raft_kv_core::error::{AlarmKind, AuthError, ConfChangeError, Error, Limit};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
@@ -21,27 +29,6 @@ use raft_kv_core::request::{
     StoreStatus, TxnLimits,
 };
 use raft_kv_core::request::{ValueStatus, Wait, Waits};
-use raft_kv_core::store::alarm::{self, AlarmKind};
-use raft_kv_core::store::auth::{
-    Access, AuthChange, AuthInfo, AuthQuery, Caller, Permission, Secret,
-};
-use raft_kv_core::store::backups::{BackupRecord, Backups};
-use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_kv_core::store::command::{
-    Command, Condition, KeyHistory, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
-};
-use raft_kv_core::store::lease::{
-    LeaseBatch, LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter,
-    OwnerUsage, Renewed,
-};
-use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
-use raft_kv_core::store::stamp::{Author, Stamp};
-use raft_kv_core::store::txn::{
-    Compare, Delete, Op, OpResult, Put, Receipt, Relation, ReplicaCount, Target, Txn, TxnOutcome,
-    TxnResult,
-};
-use raft_kv_core::store::usage::{PrefixUsage, Usage};
-use raft_kv_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
 use raft_kv_core::telemetry::mass_delete::MassDelete;
 use raft_kv_core::telemetry::node_history::{
@@ -54,7 +41,7 @@ use raft_kv_core::wire::{
     VERSION, Welcome,
 };
 
-const ALARM: alarm::Alarm = alarm::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
+const ALARM: api::Alarm = api::Alarm { kind: AlarmKind::NoSpace, node: NodeId(2) };
 
 const LEASE: LeaseId = LeaseId(0x1ea5e);
 

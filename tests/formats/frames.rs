@@ -3,9 +3,9 @@
 use crate::heap::peak_of;
 use crate::samples::{configuration, frames, requests, responses};
 use crate::{flip_every_bit, golden, hex};
+use raft_kv_core::api::{DEPTH_MAX, ELEMENTS_MAX};
 use raft_kv_core::raft::Configuration;
 use raft_kv_core::request::Request;
-use raft_kv_core::store::txn::{DEPTH_MAX, ELEMENTS_MAX};
 use raft_kv_core::wire::{
     DecodeError, Frame, HANDSHAKE_VERSION, VERSION, VERSION_MIN, is_handshake,
 };

@@ -8,9 +8,9 @@ use crate::faulty_disk::{Fault, FaultyDisk, IMAGE_FILE_BYTES, Image, Operation};
 use crate::native::{self, Outcome};
 use crate::syscalls::{Call, bypassing};
 use raft_kv_client::{Client, ClientError};
+use raft_kv_core::api::{self, Command, Condition};
 use raft_kv_core::id::{Index, Term};
 use raft_kv_core::raft::{Entry, HardState, Payload};
-use raft_kv_core::store::command::{self, Command, Condition};
 use raft_kv_core::store::values::ValueLimits;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{DiskWrite, Snapshot};
@@ -187,8 +187,8 @@ impl Checkpoints<'_> {
         storage.write(DiskWrite { hard_state, ..DiskWrite::default() })?;
         self.append(storage, (0..12).map(|key| set(key, 'a')))?;
         self.checkpoint(storage)?;
-        let delete = |key: u8| command::Write::delete(vec![key].into(), Condition::Any);
-        self.append(storage, (0..12).step_by(2).map(delete).chain([command::Write::Purge]))?;
+        let delete = |key: u8| api::Write::delete(vec![key].into(), Condition::Any);
+        self.append(storage, (0..12).step_by(2).map(delete).chain([api::Write::Purge]))?;
         let first = self.checkpoint(storage)?;
         let second = self.checkpoint(storage)?;
         assert!(first != second || self.disk.injected().is_some(), "no file was rewritten");
@@ -219,7 +219,7 @@ impl Checkpoints<'_> {
     fn append(
         &mut self,
         storage: &mut StandaloneStorage,
-        writes: impl IntoIterator<Item = command::Write>,
+        writes: impl IntoIterator<Item = api::Write>,
     ) -> Result<(), NodeError> {
         let first = Index(self.log.len() as u64 + 1);
         let entries = self.extend_log(writes);
@@ -230,7 +230,7 @@ impl Checkpoints<'_> {
     }
 
     /// Adds an entry to the log for each of `writes`, and returns those.
-    fn extend_log(&mut self, writes: impl IntoIterator<Item = command::Write>) -> Vec<Entry> {
+    fn extend_log(&mut self, writes: impl IntoIterator<Item = api::Write>) -> Vec<Entry> {
         let before = self.log.len();
         for write in writes {
             let payload = Payload::Command(Command::new(None, write).encode());
@@ -268,9 +268,9 @@ impl Checkpoints<'_> {
     }
 }
 
-fn set(key: u8, letter: char) -> command::Write {
+fn set(key: u8, letter: char) -> api::Write {
     let value = format!("{letter}{key:x}").repeat(VALUE_BYTES / 2);
-    command::Write::set(vec![key].into(), value.into(), Condition::Any)
+    api::Write::set(vec![key].into(), value.into(), Condition::Any)
 }
 
 /// Sends requests to a whole node, which starts, purges, writes an undo file, saves a checkpoint

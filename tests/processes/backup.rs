@@ -5,7 +5,7 @@ use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, 
 use crate::load::{block_on, set};
 use raft_kv_backup::REVISION_BUMP;
 use raft_kv_client::Client;
-use raft_kv_core::store::auth::Secret;
+use raft_kv_core::api::Secret;
 use raft_kv_etcd_api::etcdserverpb::auth_client::AuthClient;
 use raft_kv_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use raft_kv_etcd_api::etcdserverpb::{AuthUserAddRequest, HashRequest, SnapshotRequest};

@@ -6,11 +6,11 @@ use crate::load::block_on;
 use futures_util::future::{Either, join_all};
 use futures_util::{SinkExt, StreamExt};
 use raft_kv_client::CLIENT_PATH;
+use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId, StartId};
 use raft_kv_core::request::Request;
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::wire::{
     Frame, Hello, Lane, Packet, Part, PeerId, Prefix, VERSION, VERSION_MIN, client_frame_bytes_max,
 };

@@ -3,11 +3,9 @@
 use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::load::block_on;
 use raft_kv_client::{Client, ClientError};
+use raft_kv_core::api::{KeyRange, Op, Put, Txn, Watch};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::txn::{Op, Put, Txn};
-use raft_kv_core::store::watch::Watch;
 use raft_kv_core::wal::SEGMENT_BYTES;
 
 fn client(cluster: &Cluster, id: u64) -> Client {

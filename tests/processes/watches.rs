@@ -5,14 +5,13 @@ use crate::harness::{Cluster, WAIT_TIMEOUT, http, wait_until};
 use crate::http::{call, call_json};
 use crate::load::block_on;
 use futures_util::SinkExt;
+use raft_kv_core::api::{
+    Delete, KeyRange, Op, Range, Read, Watch, WatchEvent, WatchRequest, Write,
+};
 use raft_kv_core::config::REQUEST_BYTES_DEFAULT;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Consistency, Request, Response};
-use raft_kv_core::store::command::{Read, Write};
-use raft_kv_core::store::range::{KeyRange, Range};
-use raft_kv_core::store::txn::{Delete, Op};
-use raft_kv_core::store::watch::{Watch, WatchEvent, WatchRequest};
 use raft_kv_core::wire::{Frame, client_frame_bytes_max};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Lines};

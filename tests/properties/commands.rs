@@ -4,13 +4,13 @@
 use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
+use raft_kv_core::api::{
+    ChangeQuery, Command, Compare, Condition, DEPTH_MAX, Delete, KeyRange, Moment, Op, Outcome,
+    Put, Range, Read, Relation, Session, Settings, SortBy, Target, Txn, Write,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use raft_kv_core::store::changes::{ChangeQuery, Moment};
-use raft_kv_core::store::command::{Command, Condition, Outcome, Read, Session, Settings, Write};
-use raft_kv_core::store::range::{KeyRange, Range, SortBy};
-use raft_kv_core::store::txn::{Compare, DEPTH_MAX, Delete, Op, Put, Relation, Target, Txn};
 use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wal::snapshot::{decode, encode};

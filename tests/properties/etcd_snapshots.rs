@@ -5,9 +5,10 @@ use crate::heap::peak_of;
 use crate::tape::Tape;
 use crate::{samples, snapshots};
 use raft_kv_backup::{Backup, Format, Source, file};
+use raft_kv_core::api::Secret;
 use raft_kv_core::id::{ClusterId, Revision};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::auth::{AuthTables, Secret};
+use raft_kv_core::store::auth::migration::AuthTables;
 use raft_kv_core::wal::Snapshot;
 
 /// It has a branch, inline buckets, and nodes of several pages.

@@ -3,6 +3,7 @@
 
 use crate::disk::{Disk, SALT};
 use crate::show;
+use raft_kv_core::api::{Caller, WatchRequest};
 use raft_kv_core::config::{Config, Extensions, Limits, Timing};
 use raft_kv_core::fair::{Demand, Flow, Holder};
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket};
@@ -12,9 +13,7 @@ use raft_kv_core::replica::{
 };
 use raft_kv_core::request::Request;
 use raft_kv_core::store::Accounts;
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::store::undo::MemoryDirectory;
-use raft_kv_core::store::watch::WatchRequest;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{DiskWrite, LogIndex, LogRange, Op, Replay, Run, Snapshot, Wal};
 use raft_kv_testbed::{Node, Storage, Testbed, config};

@@ -3,12 +3,12 @@
 use crate::args::{Args, duration, parse};
 use crate::cluster::Cluster;
 use crate::show;
+use raft_kv_core::api::Caller;
 use raft_kv_core::config::{Extensions, Limits, Timing};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
 use raft_kv_core::raft::{Entry, HardState, Payload, Profile};
 use raft_kv_core::replica::{DiskCapacity, Envelope, Input, Replica};
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::DiskWrite;
 use std::fmt::Write as _;

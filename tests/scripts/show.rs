@@ -1,14 +1,14 @@
 //! Formats values for script output, using the core's `Display` implementations where they exist.
 
+use raft_kv_core::api::{
+    Command, Condition, Item, KeyRange, KeyWrite, Op, OpResult, Outcome, Read, Receipt,
+    ReplicaCount, Target, Txn, TxnResult, WatchEvent, WatchResponse, Write, Written,
+};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{EntryId, Incarnation, Index, Term};
 use raft_kv_core::raft::{Change, DiskHealth, Durable, Entry, Log, Member, Payload};
 use raft_kv_core::replica::{PeerBody, Replica};
 use raft_kv_core::request::{Applied, Consistency, Reply, Request, Response};
-use raft_kv_core::store::command::{Command, Condition, KeyWrite, Outcome, Read, Write, Written};
-use raft_kv_core::store::range::{Item, KeyRange};
-use raft_kv_core::store::txn::{Op, OpResult, Receipt, ReplicaCount, Target, Txn, TxnResult};
-use raft_kv_core::store::watch::{WatchEvent, WatchResponse};
 use raft_kv_core::text::display;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal;

@@ -15,10 +15,10 @@ mod membership;
 mod store;
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated};
+use raft_kv_core::api::{Command, Condition, Write as StoreWrite};
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
 use raft_kv_core::raft::{AppendResult, Body, Durable, HardState, Progress};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::command::{Command, Condition, Write as StoreWrite};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_sim::checker::Property;
 

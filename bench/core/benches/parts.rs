@@ -3,11 +3,11 @@
 
 use divan::counter::{BytesCount, ItemsCount};
 use divan::{Bencher, black_box};
+use raft_kv_core::api::{Command, Condition, Read};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
 use raft_kv_core::raft::{Configuration, Entry, Payload, SnapshotMeta};
-use raft_kv_core::store::command::{Command, Condition, Read};
 use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::{DiskWrite, Op, Owner, Replayed, SEGMENT_BYTES, Wal, replay, snapshot};
@@ -64,7 +64,7 @@ fn decode_request(bencher: Bencher) {
 fn command(number: u64) -> Command {
     let key = format!("key-{:012}", number * 7_919 % KEYS).into();
     let value = Bytes::from(vec![1; VALUE_BYTES]);
-    let write = raft_kv_core::store::command::Write::set(key, value, Condition::Any);
+    let write = raft_kv_core::api::Write::set(key, value, Condition::Any);
     Command::new(None, write)
 }
 

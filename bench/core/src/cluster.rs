@@ -2,14 +2,14 @@
 
 use crate::disk::Traffic;
 use crate::node::{Node, Scale};
+use raft_kv_core::api::{
+    CLUSTER_VERSION_MAX, Caller, Watch, WatchEvent, WatchRequest, WatchResponse,
+};
 use raft_kv_core::config::Timing;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::{NodeId, Ticket};
 use raft_kv_core::replica::{Envelope, Input};
 use raft_kv_core::request::{Reply, Request, Response, StoreStatus};
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
-use raft_kv_core::store::watch::{Watch, WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_core::time::{Instant, UnixTime, micros};
 use raft_kv_core::wire::{Frame, Packet, Part};
 use std::time::Duration;

@@ -1,15 +1,14 @@
 //! A replica that is configured as a real node is, with a driver that does all its work at once.
 
 use crate::disk::Disk;
+use raft_kv_core::api::{CLUSTER_VERSION_MAX, WatchResponse};
 use raft_kv_core::config::{Limits, ValueLimits};
 use raft_kv_core::id::{Index, NodeId, Ticket};
 use raft_kv_core::raft::Durable;
 use raft_kv_core::replica::{DiskCapacity, Effects, Envelope, Input, Replica, UndoInput};
 use raft_kv_core::request::Response;
 use raft_kv_core::store::Unlimited;
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::store::undo::{UndoHistory, UndoSettings};
-use raft_kv_core::store::watch::WatchResponse;
 use raft_kv_core::time::Instant;
 use raft_kv_testbed::{config, member};
 use std::time::Duration;

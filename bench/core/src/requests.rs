@@ -1,12 +1,10 @@
 //! Small requests on three nodes: the cost of Raft, the index and the codecs.
 
 use crate::{Cluster, Meter, Scale};
+use raft_kv_core::api::{Condition, KeyRange, Op, Put, Range, Read, Session, Txn, Write};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClientId, Index, Revision, Sequence};
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::command::{Condition, Read, Session, Write};
-use raft_kv_core::store::range::{KeyRange, Range};
-use raft_kv_core::store::txn::{Op, Put, Txn};
 use raft_kv_core::wire::Frame;
 
 /// Requests per batch.

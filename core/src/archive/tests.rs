@@ -1,8 +1,6 @@
 use super::*;
+use crate::api::{AuthChange, Caller, Condition, Put, Secret, Session};
 use crate::id::{ClientId, LeaseId, Sequence};
-use crate::store::auth::{AuthChange, Caller, Secret};
-use crate::store::command::{Condition, Session};
-use crate::store::txn::Put;
 
 const KEY: &[u8] = b"the key that signs tokens";
 

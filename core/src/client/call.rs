@@ -7,10 +7,10 @@
 //! Renewals are the exception. Repeating one is harmless, whereas a cached result could report a
 //! lease that has ended since, so each attempt is executed afresh.
 
+use crate::api::Session;
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
 use crate::request::{Request, Response};
-use crate::store::command::Session;
 use crate::time::Instant;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -275,9 +275,9 @@ fn holds_for_all_attempts(error: &Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::Write;
     use crate::error::AuthError;
     use crate::id::LeaseId;
-    use crate::store::command::Write;
 
     const NOW: Instant = Instant(0);
 

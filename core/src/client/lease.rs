@@ -4,12 +4,11 @@
 //! counts from when it started that call, and gives up the lease a fifth of the time early. It
 //! therefore knows of the loss before the cluster deletes its keys, even if it can reach no node.
 
+use crate::api::{LeaseInfo, TTL_MAX, TTL_MIN, Write};
 use crate::client::{Backoff, Call};
 use crate::error::Error;
 use crate::id::LeaseId;
 use crate::request::Response;
-use crate::store::command::Write;
-use crate::store::lease::{LeaseInfo, TTL_MAX, TTL_MIN};
 use crate::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,14 +9,14 @@
 //! therefore [claims](Op::Claim) the key, and later changes or deletes it only if the claim is
 //! still its own. An abandoned call thus cannot undo a later one.
 
+use crate::api::{
+    Compare, Delete, Item, KeyChange, KeyRange, Op, OpResult, Put, Range, RangeResult, Read,
+    Relation, RevisionBounds, SortBy, Target, Txn, TxnResult, Watch, Write,
+};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{ClaimId, LeaseId, Revision};
 use crate::request::{Reply, Request};
-use crate::store::command::{Read, Write};
-use crate::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
-use crate::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
-use crate::store::watch::{KeyChange, Watch};
 
 /// Set in the claims of [`Acquire`]. Those of [`Release`] are log indexes, which are lower.
 const ACQUIRE_BIT: u64 = 1 << 63;

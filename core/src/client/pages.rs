@@ -1,8 +1,8 @@
 //! Reads a large range in pages, all at one revision.
 
+use crate::api::{Range, RangeResult, SortBy};
 use crate::config::Limits;
 use crate::id::Revision;
-use crate::store::range::{Range, RangeResult, SortBy};
 
 /// Splits a [`Range`] into reads of bounded size, whose items add up to its result.
 #[derive(Clone, Debug)]
@@ -56,9 +56,8 @@ impl Pages {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::{Command, Condition, KeyRange, Write};
     use crate::id::Index;
-    use crate::store::command::{Command, Condition, Write};
-    use crate::store::range::KeyRange;
     use crate::store::{Store, WorkBudget};
 
     fn put(store: &mut Store, key: u64) {

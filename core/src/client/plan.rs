@@ -18,12 +18,11 @@ pub use planner::{Goal, Planner, Selection};
 pub use preview::Preview;
 pub use writer::{Checkpoint, Progress, Writer};
 
+use crate::api::{Item, Stamp};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{Incarnation, LeaseId, Revision};
 use crate::request::{Status, TxnLimits};
-use crate::store::range::Item;
-use crate::store::stamp::Stamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

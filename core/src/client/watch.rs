@@ -1,10 +1,8 @@
 //! Watches that move between nodes without losing or repeating a change.
 
+use crate::api::{KeyChange, Read, Txn, Watch, WatchEvent, WatchResponse};
 use crate::error::Error;
 use crate::request::Request;
-use crate::store::command::Read;
-use crate::store::txn::Txn;
-use crate::store::watch::{KeyChange, Watch, WatchEvent, WatchResponse};
 use crate::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,8 +146,8 @@ impl Probe {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::{Item, KeyRange};
     use crate::id::Revision;
-    use crate::store::range::{Item, KeyRange};
 
     #[test]
     fn probe_is_repeated_after_a_success_and_leaves_the_node_after_a_failure() {

@@ -2,10 +2,10 @@
 
 use super::state::{ClusterState, Fault};
 use super::{Finding, Level, list_nodes, worst};
+use crate::api::{BackupRecord, Backups};
 use crate::id::{Index, NodeId};
 use crate::request::Wait;
 use crate::request::{StateCheckResult, Status};
-use crate::store::backups::{BackupRecord, Backups};
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::mass_delete::MassDelete;
 use crate::telemetry::node_history::{CRASH_LOOP_MIN, FAILOVER_WINDOW, FSYNC_SAMPLES_MIN, Latency};

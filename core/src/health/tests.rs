@@ -1,8 +1,8 @@
 use super::*;
+use crate::api::{BackupRecord, Backups};
 use crate::id::{Incarnation, Index, Term};
 use crate::raft::{Configuration, DiskHealth, Member, NotReady, RoleName};
 use crate::request::{FollowerStatus, Status, StoreStatus};
-use crate::store::backups::{BackupRecord, Backups};
 use crate::telemetry::bundle::{
     CertificateStatus, ClockOffset, Diagnostics, NodeReport, NodeSettings, PeerStatus,
 };

@@ -1,10 +1,9 @@
 use super::channel::Channel;
 use super::*;
+use crate::api::{Caller, Condition, Write};
 use crate::fair::Flow;
 use crate::id::{EntryId, Incarnation, Index, Round, StartId, StreamId, Ticket};
 use crate::raft::{Body, Entry, Member, Message, Payload};
-use crate::store::auth::Caller;
-use crate::store::command::{Condition, Write};
 use crate::time::ClusterTime;
 use crate::wire::{DecodeError, Lane, Packet, Part, Prefix};
 use std::collections::VecDeque;

@@ -1,5 +1,6 @@
 //! Decides whether a node accepts a request at all.
 
+use crate::api::{Caller, Command, Write};
 use crate::config::REQUEST_BYTES_CEILING;
 use crate::error::{ConfChangeError, Error};
 use crate::id::Index;
@@ -9,9 +10,7 @@ use crate::replica::pending::Origin;
 use crate::replica::state::State;
 use crate::replica::version::Versions;
 use crate::request::{Consistency, Request};
-use crate::store::auth::Caller;
-use crate::store::command::{Command, Write};
-use crate::store::write_bytes_max;
+use crate::store::capacity::write_bytes_max;
 
 /// The backpressure response when too many requests are pending.
 pub(super) const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 50 };

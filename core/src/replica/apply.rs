@@ -1,5 +1,6 @@
 //! Applies committed entries to the store, and responds to the writes that proposed them.
 
+use crate::api::{Caller, Command, Outcome, Write};
 use crate::error::Error;
 use crate::id::{EntryId, Index};
 use crate::raft::{LogSize, Payload};
@@ -7,8 +8,6 @@ use crate::replica::jobs::{Answer, Done, Job, JobResult};
 use crate::replica::pending::PendingCount;
 use crate::replica::{PeerBody, Replica};
 use crate::request::{Applied, Reply};
-use crate::store::auth::Caller;
-use crate::store::command::{Command, Outcome, Write};
 use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
 
 impl Replica {

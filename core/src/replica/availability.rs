@@ -5,11 +5,11 @@
 //! away (etcd #3068). A node that merely has no leader keeps them, because the others may be no
 //! better off, and its local reads still work.
 
+use crate::api::Caller;
 use crate::error::Error;
 use crate::id::Index;
 use crate::raft::{Body, DiskHealth, Message, VoteRejection};
 use crate::replica::state::State;
-use crate::store::auth::Caller;
 use crate::time::Instant;
 use std::time::Duration;
 

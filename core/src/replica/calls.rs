@@ -4,6 +4,7 @@
 //! node lends each of their writes a session, and retries it across elections. A write in flight
 //! when the leader dies is thus sent to the new leader, and takes effect once.
 
+use crate::api::Caller;
 use crate::client::{Call, Next, SessionPool};
 use crate::fair::Flow;
 use crate::id::{NodeId, Term, Ticket};
@@ -13,7 +14,6 @@ use crate::replica::renewals::Renewals;
 use crate::replica::state::State;
 use crate::replica::writes::Writes;
 use crate::request::{Request, Response};
-use crate::store::auth::Caller;
 use crate::time::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,14 +4,12 @@
 //! the permissions are those that it has applied. The log reaches further than those, though: a key
 //! that follows an unapplied change of permissions stays hidden until that change is applied.
 
+use crate::api::{Caller, Command, KeyRange};
 use crate::bytes::Bytes;
 use crate::id::{Index, NodeId};
 use crate::raft::{Payload, Progress};
 use crate::replica::state::State;
 use crate::request::{EntryContent, EntrySummary, FollowerProgress, LogExcerpt};
-use crate::store::auth::Caller;
-use crate::store::command::Command;
-use crate::store::range::KeyRange;
 
 /// How many unapplied entries are searched for a change of permissions. Later keys are hidden.
 const UNAPPLIED_MAX: u64 = 256;

@@ -8,15 +8,13 @@
 //! The same goes for anything that needs a [cold value](crate::store::values). Small queries share
 //! a job for that, and do not wait for the large ones.
 
+use crate::api::{Caller, Command, Outcome, Read, Receipt, Shape, Txn, TxnOutcome};
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{EntryId, Index, NodeId, Ticket};
 use crate::replica::repairs::{RepairMessage, Request};
 use crate::request::Reply;
-use crate::store::auth::Caller;
-use crate::store::command::{Command, Outcome, Read};
-use crate::store::txn::{Receipt, Shape, Txn, TxnOutcome};
 use crate::store::undo::{UndoDirectory, UndoHistory, UndoSource};
 use crate::store::value::ValueId;
 use crate::store::values::{CorruptFile, Scrub, ValueReader, Wanted};

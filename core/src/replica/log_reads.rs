@@ -7,6 +7,7 @@
 //! The driver reads the entries that have left memory from the disk, for one page at a time. A node
 //! has no points from before its start, so all entries up to then must fit into one large page.
 
+use crate::api::Caller;
 use crate::archive::{Lineage, LogPage, Point, Segment, without_token_key};
 use crate::error::Error;
 use crate::fair::Flow;
@@ -17,7 +18,6 @@ use crate::replica::fetches::{Fetch, LogRead};
 use crate::replica::jobs::Built;
 use crate::replica::state::State;
 use crate::request::Reply;
-use crate::store::auth::Caller;
 use crate::store::{ReadError, WorkBudget};
 use crate::wal::LogRange;
 use std::collections::VecDeque;

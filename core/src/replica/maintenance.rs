@@ -1,11 +1,11 @@
 //! What a node does without being asked: the leader compacts history and replicates its settings,
 //! and a follower with watches subscribes to commits.
 
+use crate::api::{Settings, Write};
 use crate::id::{EntryId, Term};
 use crate::replica::quota::Quotas;
 use crate::replica::state::State;
 use crate::replica::version::Versions;
-use crate::store::command::{Settings, Write};
 use crate::time::Instant;
 use std::time::Duration;
 

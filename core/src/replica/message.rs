@@ -1,5 +1,6 @@
 //! The messages between replicas.
 
+use crate::api::{Caller, Session, Write};
 use crate::binary;
 use crate::collections::bounded;
 use crate::error::Error;
@@ -8,8 +9,6 @@ use crate::id::{Incarnation, NodeId, Term, Ticket};
 use crate::raft::{Message, Profile};
 use crate::replica::{QuotaMessage, RepairMessage, StateCheckMessage};
 use crate::request::{Applied, Request};
-use crate::store::auth::Caller;
-use crate::store::command::{Session, Write};
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// The most tickets in an inquiry.

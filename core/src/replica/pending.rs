@@ -1,5 +1,6 @@
 //! Bookkeeping for client requests that are in flight.
 
+use crate::api::{Caller, Command, Read, ReplicaCount, Txn, Write};
 use crate::collections::Queue;
 use crate::error::{ConfChangeError, Error};
 use crate::fair::Flow;
@@ -7,9 +8,6 @@ use crate::id::{EntryId, Index, NodeId, Revision, Term, Ticket};
 use crate::raft::{ChangePreview, ConfirmedRead, ReadToken, Role};
 use crate::replica::state::State;
 use crate::request::{Applied, Reply, Response};
-use crate::store::auth::Caller;
-use crate::store::command::{Command, Read, Write};
-use crate::store::txn::{ReplicaCount, Txn};
 use crate::time::Instant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

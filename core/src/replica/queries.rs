@@ -5,6 +5,7 @@
 //! and built again later, so a waiting query holds nothing but its request. A write reaches this
 //! point only after it has been applied, so nothing here ever waits for a commit.
 
+use crate::api::Read;
 use crate::error::Error;
 use crate::fair::{Demand, FairQueue, Flow, Holder};
 use crate::id::{Revision, Ticket};
@@ -14,7 +15,6 @@ use crate::replica::log_reads::PageEnds;
 use crate::replica::state::State;
 use crate::replica::state_check::StateChecks;
 use crate::request::{Reply, Response};
-use crate::store::command::Read;
 use crate::store::undo::{UndoHistory, UndoSource};
 use crate::store::{Accounts, ReadError, WorkBudget};
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,9 +10,9 @@
 //! The quota is the smallest that any running voter was given. A follower reports its own for as
 //! long as that differs from the store's, so one that reports nothing has the present quota.
 
+use crate::api::Write;
 use crate::id::{Incarnation, NodeId, Term};
 use crate::replica::state::State;
-use crate::store::command::Write;
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

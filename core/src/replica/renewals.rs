@@ -50,8 +50,8 @@ impl Renewals {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::Renewed;
     use crate::id::Revision;
-    use crate::store::lease::Renewed;
 
     /// Returns the answers to the attempts of one call for a lease of 10 s and a missing one.
     fn call(renewals: &mut Renewals, millis: &[u64]) -> Vec<Option<Vec<u64>>> {

@@ -1,6 +1,7 @@
 //! Routes client requests: serves them locally, proposes them as leader, or forwards them to the
 //! leader.
 
+use crate::api::{Caller, Command, Read, WatchRequest, Write};
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::{EntryId, NodeId, Ticket};
@@ -11,9 +12,6 @@ use crate::replica::pending::{ClientRead, Origin, PendingForward, PendingTransfe
 use crate::replica::writes::{Load, Waiting};
 use crate::replica::{Availability, PeerBody, Replica, excerpt};
 use crate::request::{Consistency, Reply, Request};
-use crate::store::auth::Caller;
-use crate::store::command::{Command, Read, Write};
-use crate::store::watch::WatchRequest;
 
 impl Replica {
     pub(super) fn attempt(&mut self, Attempt { ticket, flow, caller, request }: Attempt) {

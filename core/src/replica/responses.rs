@@ -1,5 +1,6 @@
 //! Completes or fails the requests that are pending.
 
+use crate::api::{Command, LeaseInfo, Outcome, Read, Write};
 use crate::error::Error;
 use crate::fair::Flow;
 use crate::id::Ticket;
@@ -12,8 +13,6 @@ use crate::replica::queries::Source;
 use crate::replica::writes::Waiting;
 use crate::replica::{PeerBody, Replica};
 use crate::request::{Applied, Reply, Response};
-use crate::store::command::{Command, Outcome, Read, Write};
-use crate::store::lease::LeaseInfo;
 use crate::store::{Accounts, Store};
 use crate::wal::LogRange;
 

@@ -12,12 +12,12 @@
 //! A check writes nothing to the log, so it also works on an idle cluster and on full disks. A
 //! member that misses a message takes part in the next check.
 
+use crate::api::BackupRecord;
 use crate::id::{Incarnation, Index, NodeId, Revision};
 use crate::raft::{Event, NotReady};
 use crate::replica::jobs::Job;
 use crate::replica::state::State;
 use crate::request::{StateCheckResult, StateCheckStatus};
-use crate::store::backups::BackupRecord;
 use crate::time::{ClusterTime, Instant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

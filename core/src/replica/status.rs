@@ -9,9 +9,10 @@ use crate::replica::{Availability, Replica, fetches};
 use crate::request::{
     FollowerStatus, Resources, Status, StoreStatus, TxnLimits, ValueStatus, Waits,
 };
+use crate::store::Store;
+use crate::store::capacity::write_bytes_max;
 use crate::store::undo::UndoHistory;
 use crate::store::values::CorruptFile;
-use crate::store::{Store, write_bytes_max};
 use crate::wal::{LogRetention, Snapshot};
 use std::time::Duration;
 

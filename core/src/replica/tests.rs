@@ -7,13 +7,12 @@ mod value_files;
 mod values;
 
 use super::*;
+use crate::api::{AuthChange, Command, Condition, Read, Write};
 use crate::config::Limits;
 use crate::error::ConfChangeError;
 use crate::id::{Incarnation, Index, LeaseId, Term};
 use crate::raft::{Entry, HardState, Member, Payload};
 use crate::request::Reply;
-use crate::store::auth::AuthChange;
-use crate::store::command::{Command, Condition, Read, Write};
 use crate::time::ClusterTime;
 use std::time::Duration;
 

@@ -3,9 +3,9 @@
 //! The leader does not wait for one tick before it proposes the next, so slow disks do not slow the
 //! clock. It pauses only while a tick takes much longer than the previous ones did.
 
+use crate::api::Write;
 use crate::id::{EntryId, Term};
 use crate::replica::state::State;
-use crate::store::command::Write;
 use crate::store::lease::{GAP_MAX, TICK_INTERVAL};
 use crate::time::Instant;
 use std::collections::VecDeque;

@@ -6,13 +6,13 @@
 //! in common. After that, only [`Request::Finalize`] raises it, so until then every node can go
 //! back to its old build. It never goes down.
 
+use crate::api::{CLUSTER_VERSION_MAX, Settings, Write};
 use crate::error::{ConfChangeError, Error};
 use crate::id::{EntryId, NodeId};
 use crate::raft::Change;
 use crate::replica::pending::Origin;
 use crate::replica::state::State;
 use crate::request::Request;
-use crate::store::command::{CLUSTER_VERSION_MAX, Settings, Write};
 use std::collections::BTreeMap;
 
 /// Beyond this many reports, those of nodes that are not members are forgotten.

@@ -13,14 +13,13 @@
 //! The leader also *paces* each tenant's puts, so that they take about a second to replace the
 //! whole history. Otherwise one writer in a full store would fail every paged list as compacted.
 
+use crate::api::{Command, Shape, Write};
 use crate::error::{Error, Limit};
 use crate::fair::{FairQueue, Flow};
 use crate::id::{NodeId, Term, Ticket};
 use crate::replica::pending::{Origin, Pending, Slot};
 use crate::replica::state::State;
 use crate::request::{Wait, Waits};
-use crate::store::command::{Command, Write};
-use crate::store::txn::Shape;
 use crate::time::{Instant, micros};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -3,11 +3,10 @@
 //! `set` and `delete` decode to a [`Write::Txn`], and `get`, `list` and `scan` to a
 //! [`Read::Range`]. They get the replies of those, and nothing encodes them.
 
+use crate::api::{Condition, KeyRange, Range, Read, Write};
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::id::Revision;
-use crate::store::command::{Condition, Read, Write};
-use crate::store::range::{KeyRange, Range};
 use crate::text;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, DeserializeSeed, Error, IntoDeserializer, MapAccess, Visitor};

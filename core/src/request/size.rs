@@ -1,14 +1,10 @@
 //! The size of a reply before it is encoded.
 
+use crate::api::{Item, KeyHistory, LeaseList, Name, OpResult, StampedChange, TxnResult};
 use crate::binary;
 use crate::error::Error;
 use crate::raft::Entry;
 use crate::request::Reply;
-use crate::store::auth::Name;
-use crate::store::changes::StampedChange;
-use crate::store::command::{KeyHistory, LeaseList};
-use crate::store::range::Item;
-use crate::store::txn::{OpResult, TxnResult};
 
 /// An upper bound on the encoded size of an operation's result, without its items.
 const RESULT_BYTES: usize = 40;

@@ -1,8 +1,8 @@
 //! How replies and watch events get their [share](crate::fair) of the memory.
 
+use crate::api::KeyChange;
 use crate::fair::{Demand, Flow};
 use crate::id::Ticket;
-use crate::store::watch::KeyChange;
 
 /// The driver's accounts of its clients. The methods must not block.
 pub trait Accounts {

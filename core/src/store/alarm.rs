@@ -1,34 +1,8 @@
-//! Alarms that an administrator raises to stop writes, as in etcd.
-//!
-//! They are replicated, and last until they are disarmed. A full store and a diverged node need no
-//! alarm to protect the data, so the cluster never raises one by itself.
+//! Raises [alarms](Alarm), and rejects the writes that they stop.
 
-pub use crate::error::AlarmKind;
-
-use crate::id::NodeId;
+use crate::api::{ALARMS_MAX, Alarm, Failure, Write};
+use crate::error::AlarmKind;
 use crate::store::Store;
-use crate::store::command::Write;
-use crate::store::failure::Failure;
-use serde::{Deserialize, Serialize};
-use std::fmt;
-
-/// The most alarms of one kind. Every status lists them all.
-pub const ALARMS_MAX: usize = 32;
-
-/// An alarm. It applies to the whole cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Alarm {
-    /// Which writes it stops.
-    pub kind: AlarmKind,
-    /// The node that it is about, which need not be a member.
-    pub node: NodeId,
-}
-
-impl fmt::Display for Alarm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} for node {}", self.kind, self.node)
-    }
-}
 
 impl Store {
     /// The raised alarms, by kind and then by node.

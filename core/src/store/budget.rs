@@ -1,13 +1,12 @@
 //! Bounds the work and the memory of one operation on the store.
 
+use crate::api::{Failure, Item, Key};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::Revision;
-use crate::store::failure::Failure;
-use crate::store::mvcc::Version;
-use crate::store::range::Item;
 use crate::store::value::{Value, ValueId};
 use crate::store::values::{CorruptFile, ValueReader, Values};
+use crate::store::version::Version;
 
 /// Comparing this many bytes is one unit of work.
 pub(crate) const BYTES_PER_UNIT: usize = 512;
@@ -188,5 +187,12 @@ impl WorkBudget {
     /// The memory that those items need, if any of them was dropped.
     pub(crate) fn shortfall(&self) -> Option<usize> {
         self.is_short.then_some(self.item_bytes)
+    }
+}
+
+impl Key {
+    /// The [work](WorkBudget) of visiting and comparing this key.
+    pub(crate) fn work(&self) -> usize {
+        1 + self.as_bytes().len() / BYTES_PER_UNIT
     }
 }

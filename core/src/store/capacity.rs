@@ -13,16 +13,12 @@
 //! `tests/capacity.rs` compares these counts with the real heap. They decide the results of
 //! commands, so changing one needs a new cluster version.
 
+use crate::api::{Failure, Key, Op, Put};
+use crate::bytes::allocated;
 use crate::config::{Limits, REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use crate::error::Limit;
 use crate::store::Store;
-use crate::store::auth::Name;
-use crate::store::failure::Failure;
-use crate::store::history::HISTORY_DIVISOR;
-use crate::store::key::Key;
-use crate::store::mvcc::{VERSION_OVERHEAD_BYTES, Version, allocated, large_bytes};
-use crate::store::txn::{Op, Put};
-use serde::{Deserialize, Serialize};
+use crate::store::version::{VERSION_OVERHEAD_BYTES, Version, large_bytes};
 
 /// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
 /// headers of allocations, and an entry in the index of leases. The rest is for its tombstone,
@@ -32,9 +28,6 @@ const KEY_OVERHEAD_BYTES: u64 = 256;
 /// What a lease counts for, in bytes. Half of it is for a copy, because one command renews all
 /// leases on a clone of the store.
 pub(super) const LEASE_BYTES: u64 = 256;
-
-/// What an owner of leases counts for apart from its name, in bytes.
-const OWNER_BYTES: u64 = 128;
 
 /// What a claim counts for apart from its key, which a snapshot repeats.
 const CLAIM_BYTES: u64 = 64;
@@ -72,15 +65,6 @@ pub fn write_bytes_max(capacity: Option<u64>) -> usize {
     bytes.clamp(REQUEST_BYTES_DEFAULT as u64, REQUEST_BYTES_CEILING as u64) as usize
 }
 
-/// The two limits that a leader replicates, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Capacity {
-    /// The size of [`Limit::Memory`].
-    pub(super) memory_bytes: u64,
-    /// The size of [`Limit::Disk`].
-    pub(super) disk_bytes: u64,
-}
-
 /// A limit of the capacity, with its size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bound {
@@ -104,11 +88,6 @@ pub(super) fn counted(limit: Limit, bytes: u64, large_bytes: u64) -> u64 {
 pub(super) fn key_bytes(limit: Limit, key: usize, value: usize) -> u64 {
     let bytes = (VERSION_OVERHEAD_BYTES + allocated(key) + allocated(value)) as u64;
     counted(limit, KEY_OVERHEAD_BYTES + bytes, large_bytes(value) as u64)
-}
-
-/// What an owner counts for while it has leases.
-pub(super) fn owner_bytes(owner: Option<&Name>) -> u64 {
-    owner.map_or(0, |name| OWNER_BYTES + name.len() as u64)
 }
 
 /// What `count` claims count for, whose keys have this total length.
@@ -271,3 +250,6 @@ impl Store {
         fitting.max(SESSIONS_MIN).min(limits.sessions_max as u64).try_into().unwrap_or(u32::MAX)
     }
 }
+
+/// The history may always take this fraction of the capacity, so that watches work in a full store.
+pub(super) const HISTORY_DIVISOR: u64 = 16;

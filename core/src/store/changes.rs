@@ -1,140 +1,16 @@
 //! Reads what has changed in a key range since a revision or a time, and who changed it. The read
 //! continues into the [undo history](super::undo).
 
+use crate::api::{ChangePage, ChangeQuery, Failure, Moment, StampedChange};
 use crate::config::Limits;
 use crate::id::Revision;
-use crate::store::failure::Failure;
-use crate::store::mvcc::{Position, Version};
-use crate::store::range::{Item, KeyRange};
-use crate::store::stamp::Stamp;
+use crate::store::Store;
+use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::undo::{Reader, UndoSource};
 use crate::store::values::{CorruptFile, ValueReader};
-use crate::store::{ReadError, Store, WorkBudget};
+use crate::store::version::{Position, Version};
 use crate::time::UnixTime;
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-/// A revision whose time is this far in the future was made under a wrong clock.
-const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
-
-/// A state in the past.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Moment {
-    /// The state at this revision.
-    Revision(Revision),
-    /// The state at the last revision whose [time](Stamp::time) is not after this one.
-    Time(UnixTime),
-}
-
-/// Reads one page of the changes to a range, oldest first.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ChangeQuery {
-    /// The keys.
-    pub keys: KeyRange,
-    /// Start after this state. The default is the oldest one that is retained.
-    #[serde(default)]
-    pub since: Option<Moment>,
-    /// How many changes of the first revision to leave out, counting those to all keys.
-    #[serde(default)]
-    pub skip: u64,
-    /// The last revision to include. The default is the current one.
-    #[serde(default)]
-    pub until: Option<Revision>,
-    /// Whether changes include the item that they replaced.
-    #[serde(default)]
-    pub previous: bool,
-}
-
-/// A put or a delete.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StampedChange {
-    /// The new item. For a delete, only `key` and `mod_revision` are set.
-    pub item: Item,
-    /// The replaced item, if it was requested and the key existed.
-    pub previous: Option<Item>,
-    /// Who made the change, and when.
-    pub stamp: Stamp,
-}
-
-/// The result of a [`ChangeQuery`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChangePage {
-    /// The revision that [`ChangeQuery::since`] stands for.
-    pub since: Revision,
-    /// The time of that revision, or 0 if it is unknown.
-    pub since_time: UnixTime,
-    /// The time of the revision after it, or 0 if that is unknown or does not exist.
-    pub replaced_at: UnixTime,
-    /// The last revision of all pages.
-    pub until: Revision,
-    /// The changes, in the order in which they were made.
-    pub changes: Vec<StampedChange>,
-    /// The `since` and the `skip` of the next page, if there is one. A page that ends in the undo
-    /// history may be short or empty.
-    pub next: Option<(Revision, u64)>,
-    /// The oldest state after which this node has every change. Another may reach further back.
-    #[serde(default)]
-    pub oldest: Revision,
-}
-
-impl Moment {
-    /// Whether this is a time that may select too old a state. `replaced_at` is the time of the
-    /// revision after that state. If it is far ahead of `now`, it says nothing about their order.
-    pub fn is_unreliable(self, replaced_at: UnixTime, now: UnixTime) -> bool {
-        matches!(self, Self::Time(_)) && replaced_at - now > CLOCK_SKEW_MAX
-    }
-
-    /// The revision of this moment, given the `page` that starts there.
-    ///
-    /// # Errors
-    ///
-    /// This is a time, and the page starts only at the nearest state. The error says why, as a
-    /// clause.
-    pub fn exact(self, page: &ChangePage, now: UnixTime) -> Result<Revision, String> {
-        let (Self::Time(time), since) = (self, page.since) else { return Ok(page.since) };
-        if time - now > CLOCK_SKEW_MAX {
-            Err("that time is in the future".to_owned())
-        } else if self.is_unreliable(page.replaced_at, now) {
-            Err("a leader's clock was ahead, or this computer's is behind".to_owned())
-        } else if page.since_time == UnixTime(0) && since > Revision(1) {
-            Err(format!(
-                "revision {since} was restored or imported, and the cluster may not have had it \
-                 at that time"
-            ))
-        } else {
-            Ok(since)
-        }
-    }
-}
-
-impl ChangeQuery {
-    /// Reads the changes to `keys` from `since` until now.
-    pub fn new(keys: KeyRange, since: Option<Moment>) -> Self {
-        Self { keys, since, skip: 0, until: None, previous: false }
-    }
-
-    /// Only looks up `moment`, which needs the permission to read the start of `keys`.
-    pub fn resolving(keys: &KeyRange, moment: Moment) -> Self {
-        let no_keys = KeyRange::new(keys.start().clone(), Some(keys.start().clone()));
-        let until = if let Moment::Revision(revision) = moment { Some(revision) } else { None };
-        Self { until, ..Self::new(no_keys, Some(moment)) }
-    }
-
-    /// The query that follows this one, whose result was `page`.
-    pub fn after(self, page: &ChangePage) -> Option<Self> {
-        let (since, skip) = page.next?;
-        Some(Self { since: Some(Moment::Revision(since)), skip, until: Some(page.until), ..self })
-    }
-}
-
-impl StampedChange {
-    /// The approximate size in bytes, in memory or encoded.
-    pub fn size(&self) -> usize {
-        self.item.size() + self.previous.as_ref().map_or(0, Item::size) + self.stamp.size()
-    }
-}
 
 impl Store {
     /// The highest wall-clock time of any applied command.
@@ -287,8 +163,8 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::{Command, Condition, KeyRange, Write};
     use crate::id::{Incarnation, Index};
-    use crate::store::command::{Command, Condition, Write};
 
     #[test]
     fn a_time_before_a_restore_or_in_the_future_is_refused() {

@@ -1,8 +1,8 @@
 //! The table of [claims](super::txn::Op::Claim).
 
+use crate::api::Key;
 use crate::collections::cow_map::CowMap;
 use crate::id::ClaimId;
-use crate::store::key::Key;
 
 /// The claim of each key that has one. Only existing keys do.
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,7 @@
 //! The digest by which a session tells a retry from another write with the same sequence number.
 
+use crate::api::{AuthChange, Secret, Write};
 use crate::checksum::crc32;
-use crate::store::auth::{AuthChange, Secret};
-use crate::store::command::Write;
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize};
 

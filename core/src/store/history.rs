@@ -7,53 +7,20 @@
 //!
 //! A node may keep a bounded *backlog* of compacted history for its own clients.
 
+use crate::api::Txn;
 use crate::config::{Limits, Retention};
 use crate::error::Limit;
 use crate::id::{Index, Revision};
-use crate::store::Store;
-use crate::store::capacity::{Bound, counted};
-use crate::store::txn::Txn;
+use crate::store::capacity::{Bound, HISTORY_DIVISOR, counted};
+use crate::store::{Evictions, Purge, Store};
 use crate::time::{ClusterTime, micros};
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-/// The history may always take this fraction of the capacity, so that watches work in a full store.
-pub(super) const HISTORY_DIVISOR: u64 = 16;
 
 /// An eviction leaves this fraction of the history's room free, so that evictions are batched.
 const EVICTION_DIVISOR: u64 = 16;
 
 /// The backlog may take this fraction of the capacity.
 const BACKLOG_DIVISOR: u64 = 16;
-
-/// The compactions that the capacity has forced since the store was created or read from a
-/// snapshot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Evictions {
-    /// How many there were.
-    pub count: u64,
-    /// How far back the history reached after the latest one.
-    pub reach: Duration,
-}
-
-/// A [purge](super::command::Write::Purge). The default stands for none.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Purge {
-    /// Its entry in the log.
-    pub index: Index,
-    /// The revision before which it has removed everything.
-    pub revision: Revision,
-}
-
-/// What a node remembers about its history. It does not affect the result of any command.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Notes {
-    evictions: Evictions,
-    /// A running total of the bytes that commands have added.
-    added_bytes: u64,
-    /// The most bytes that one recent command has added, and the revision after it.
-    largest_growth: (u64, Revision),
-}
 
 impl Store {
     /// The latest purge.

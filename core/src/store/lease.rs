@@ -9,51 +9,21 @@
 //! [`TICK_INTERVAL`]. A longer gap means that it could not accept renewals either (it was paused,
 //! or disks were full), so a gap counts as at most [`GAP_MAX`].
 
-mod batch;
 mod owners;
 
-pub use batch::{LeaseBatch, Renewed};
-pub use owners::{LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter, OwnerUsage};
-
-use crate::bytes::Bytes;
+use crate::api::{Key, Name};
 use crate::collections::cow_map::CowMap;
-use crate::id::{LeaseId, Revision};
-use crate::store::auth::Name;
-use crate::store::capacity::owner_bytes;
-use crate::store::key::Key;
-use crate::text;
+use crate::id::LeaseId;
 use crate::time::{ClusterTime, micros};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// A shorter time to live is raised to this, in seconds, as in etcd.
-pub const TTL_MIN: u64 = 2;
-
-/// The longest time to live in seconds, as in etcd.
-pub const TTL_MAX: u64 = 9_000_000_000;
 
 /// The time between two ticks while leases exist.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most that the lease clock advances between two commands.
 pub const GAP_MAX: Duration = Duration::from_secs(1);
-
-/// The state of a lease, as reported to clients.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseInfo {
-    /// The store's current revision.
-    pub revision: Revision,
-    /// The lease.
-    pub id: LeaseId,
-    /// The granted time to live in seconds. Each renewal restarts it.
-    pub ttl: u64,
-    /// The whole seconds left without a renewal.
-    pub remaining: u64,
-    /// The attached keys in order, if they were requested.
-    #[serde(with = "text::list")]
-    pub keys: Vec<Bytes>,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -223,4 +193,12 @@ impl Leases {
         let delay = first_expiry.saturating_sub(self.clock.now);
         Some(ClusterTime(self.clock.last_command.0.saturating_add(delay)))
     }
+}
+
+/// What an owner of leases counts for apart from its name, in bytes.
+const OWNER_BYTES: u64 = 128;
+
+/// What an owner counts for while it has leases.
+pub(super) fn owner_bytes(owner: Option<&Name>) -> u64 {
+    owner.map_or(0, |name| OWNER_BYTES + name.len() as u64)
 }

@@ -7,11 +7,10 @@
 //! What the nodes can hold is another limit, the [capacity](super::capacity). A store without a
 //! quota has only that one. Both reject the same kinds of writes.
 
+use crate::api::{Failure, Op};
 use crate::error::Limit;
 use crate::store::Store;
 use crate::store::capacity::{Bound, OVERSHOOT_BYTES_MAX};
-use crate::store::failure::Failure;
-use crate::store::txn::Op;
 
 /// What a key counts for in addition to its name and its value, and what a lease counts for.
 pub(super) const ITEM_BYTES: u64 = 32;

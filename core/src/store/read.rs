@@ -1,18 +1,19 @@
 //! Evaluates reads against the store.
 
+use crate::api::{
+    Item, Key, KeyHistory, LeaseBatch, LeaseInfo, LeaseList, Range, RangeResult, Renewed, StoreHash,
+};
 use crate::binary;
 use crate::checksum::crc32;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{LeaseId, Revision};
-use crate::store::command::{KeyHistory, LeaseList, StoreHash};
-use crate::store::key::Key;
-use crate::store::lease::LeaseInfo;
-use crate::store::mvcc::{Position, Version};
-use crate::store::range::{Item, Page, Range, RangeResult};
+use crate::store::Store;
+use crate::store::budget::{ReadError, WorkBudget};
+use crate::store::page::Page;
 use crate::store::undo::UndoSource;
 use crate::store::values::{CorruptFile, ValueReader};
-use crate::store::{ReadError, Store, WorkBudget};
+use crate::store::version::{Position, Version};
 
 impl Store {
     pub(crate) fn read_range(
@@ -111,6 +112,13 @@ impl Store {
         let next = page.items.last().filter(|_| page.is_cut).map(|last| last.mod_revision);
         let (next, compact_revision) = (next.or(pause), self.compact_revision());
         Ok(KeyHistory { items: page.items, stamps, next, compact_revision, oldest })
+    }
+
+    /// The result of a batch that this store has applied. A session has no room for it, so it is
+    /// read from the leases: one that exists now has been renewed by the batch, or granted since.
+    pub(crate) fn renewed(&self, batch: &LeaseBatch) -> Renewed {
+        let ttl = |id: &LeaseId| self.leases.get(*id).map_or(0, |lease| lease.ttl);
+        Renewed { revision: self.revision(), remaining: batch.ids().iter().map(ttl).collect() }
     }
 
     pub(crate) fn lease_info(

@@ -1,15 +1,11 @@
 //! Prepares a store for a new cluster: from a backup, or from the history of another database.
 //! Also lists the content of a store for another database.
 
+use crate::api::{Backups, Item, Key, Stamp, TTL_MAX, TTL_MIN};
 use crate::id::{Incarnation, LeaseId, Revision};
 use crate::store::auth::Auth;
-use crate::store::backups::Backups;
-use crate::store::key::Key;
-use crate::store::lease::{TTL_MAX, TTL_MIN};
-use crate::store::mvcc::{Position, Version};
-use crate::store::range::Item;
-use crate::store::stamp::Stamp;
 use crate::store::values::{CorruptFile, ValueReader};
+use crate::store::version::{Position, Version};
 use crate::store::{Purge, Store};
 use crate::time::ClusterTime;
 use std::sync::Arc;
@@ -160,8 +156,8 @@ impl Import {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::{Command, Condition, Write};
     use crate::id::Index;
-    use crate::store::command::{Command, Condition, Write};
     use crate::store::state::{Builder, Cursor};
 
     const LEASE: LeaseId = LeaseId(7);

@@ -13,14 +13,12 @@
 //! evicted session, and is rejected. Opening a session therefore needs no log entry, and eviction
 //! never causes a write to be applied twice.
 
+use crate::api::{Failure, Name, Outcome, Session};
 use crate::collections::cow_map::CowMap;
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
 use crate::injected::{Bug, injected};
-use crate::store::auth::Name;
-use crate::store::command::{Outcome, Session};
 use crate::store::digest::Digest;
-use crate::store::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 

@@ -3,10 +3,8 @@
 //! The leader puts its wall clock into every command. The store keeps the highest of these times,
 //! so the times of revisions never decrease, whatever the clocks do. No command depends on them.
 
-use crate::store::auth::Name;
-use crate::store::command::{Command, Write};
+use crate::api::{Author, Command, Name, Stamp, Write};
 use crate::time::UnixTime;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -16,39 +14,9 @@ const KNOWN_MIN: usize = 4_096;
 /// The most memory of a known author apart from its name, in bytes.
 const AUTHOR_BYTES: usize = 96;
 
-/// The time and the author of a revision.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Stamp {
-    /// When the leader proposed it. 0 if it comes from etcd.
-    pub time: UnixTime,
-    /// `None` for a client with neither a log-in nor a certificate, or if the author is unknown.
-    pub author: Option<Arc<Author>>,
-}
-
-/// What has caused a revision. Variant order is part of the snapshot format: only append.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Author {
-    /// A user or, while authentication is off, the name in a client's certificate.
-    User(Name),
-    /// The expiry of a lease.
-    LeaseExpiry,
-}
-
 impl Author {
-    fn name(&self) -> Option<&Name> {
-        if let Self::User(name) = self { Some(name) } else { None }
-    }
-
     fn heap_bytes(&self) -> usize {
         AUTHOR_BYTES + self.name().map_or(0, |name| name.len())
-    }
-}
-
-impl Stamp {
-    /// The approximate encoded size in bytes.
-    pub(crate) fn size(&self) -> usize {
-        12 + if let Some(Author::User(name)) = self.author.as_deref() { name.len() } else { 0 }
     }
 }
 

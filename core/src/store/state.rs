@@ -3,21 +3,17 @@
 //! Replicas that have applied the same commands yield the same parts, however much garbage each has
 //! collected. Snapshots encode this sequence, so one leader can resume another's transfer.
 
+use crate::api::{Alarm, Backups, Key, Name, Settings, Stamp};
 use crate::binary;
 use crate::checksum::crc32;
 use crate::id::{ClaimId, ClientId, Incarnation, Index, LeaseId, Revision};
-use crate::store::alarm::Alarm;
-use crate::store::auth::{Auth, Name};
-use crate::store::backups::Backups;
-use crate::store::capacity::Capacity;
-use crate::store::command::Settings;
-use crate::store::key::Key;
+use crate::store::auth::Auth;
 use crate::store::lease::{Lease, LeaseClock, Leases};
-use crate::store::mvcc::{Mvcc, Position, Version};
+use crate::store::mvcc::Mvcc;
 use crate::store::session::{CachedResponse, Sessions};
-use crate::store::stamp::Stamp;
 use crate::store::values::{CorruptFile, Manifest, ValueDirectory, ValueReader, Values};
-use crate::store::{Purge, Store};
+use crate::store::version::{Position, Version};
+use crate::store::{Capacity, Purge, Store};
 use crate::time::{ClusterTime, UnixTime};
 use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Serialize, Serializer};

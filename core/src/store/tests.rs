@@ -1,14 +1,17 @@
 mod cost;
 mod reports;
 
-use super::command::Condition;
-use super::range::{KeyRange, Range};
-use super::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
 use super::*;
+use crate::api::{
+    ALARMS_MAX, AuthChange, BackupRecord, Command, Compare, Condition, Delete, KeyRange, Op,
+    OpResult, Outcome, Put, Range, Relation, Secret, Session, Shape, SortBy, Target, Txn,
+    TxnResult, Write,
+};
+use crate::api::{DEPTH_MAX, ELEMENTS_MAX, OVERLAP_MAX, TXNS_MAX};
 use crate::bytes::Bytes;
 use crate::config::Retention;
-use crate::error::Limit;
-use crate::id::{ClaimId, ClientId, NodeId, Sequence};
+use crate::error::{AlarmKind, Error, Limit};
+use crate::id::{ClaimId, ClientId, LeaseId, NodeId, Sequence};
 use crate::time::UnixTime;
 use std::time::Duration;
 
@@ -172,7 +175,7 @@ fn duplicate_keys_are_rejected_unless_they_are_in_opposite_branches() {
 #[test]
 fn the_deepest_valid_transaction_decodes_and_a_deeper_one_does_not() {
     let nest = |depth| (0..depth).fold(Txn::default(), |txn, _| Op::Txn(txn).into());
-    for (depth, is_valid) in [(txn::DEPTH_MAX, true), (txn::DEPTH_MAX + 1, false)] {
+    for (depth, is_valid) in [(DEPTH_MAX, true), (DEPTH_MAX + 1, false)] {
         assert_eq!(nest(depth).validate().is_ok(), is_valid);
         let bytes = Command::new(None, Write::Txn(nest(depth))).encode();
         assert_eq!(Command::decode(&bytes).is_some(), is_valid);
@@ -374,7 +377,7 @@ fn no_transaction_leaves_the_store_far_beyond_its_capacity() {
 
 #[test]
 fn a_transaction_with_too_many_elements_neither_validates_nor_decodes() {
-    let nested = Op::Txn(ops(vec![Op::Range(Range::new(all())); txn::ELEMENTS_MAX / 8 - 1]));
+    let nested = Op::Txn(ops(vec![Op::Range(Range::new(all())); ELEMENTS_MAX / 8 - 1]));
     for extra in [None, Some(put("a", ""))] {
         let operations = [&vec![nested.clone(); 8], extra.as_slice()].concat();
         let command = Command::new(None, Write::Txn(ops(operations)));
@@ -389,7 +392,7 @@ fn sorting_counts_bytes_and_a_transaction_cannot_repeat_it_without_bound() {
     (0..8).for_each(|number| {
         drop(it.txn(put(&number.to_string(), &number.to_string().repeat(1 << 20))));
     });
-    let sorted = Range { sort_by: range::SortBy::Value, ..Range::new(all()) };
+    let sorted = Range { sort_by: SortBy::Value, ..Range::new(all()) };
     let fits = |range| it.store.read_range(range, &mut WorkBudget::new(2_048)).is_ok();
     assert_eq!([&Range::new(all()), &sorted].map(fits), [true, false]);
     let mut read = |times| it.txn(ops(vec![Op::Range(sorted.clone()); times])).err();
@@ -408,8 +411,8 @@ fn transaction_cannot_scan_the_same_keys_without_bound() {
         let nested = Txn { compare: vec![compare(all()); count], ..Txn::default() };
         Txn { success: disjoint.clone(), failure: vec![Op::Txn(nested)], ..Txn::default() }
     };
-    assert_eq!(with_compares(txn::OVERLAP_MAX - 1).validate(), Ok(()));
-    assert_eq!(with_compares(txn::OVERLAP_MAX).validate(), Err(Error::TooManyOperations));
+    assert_eq!(with_compares(OVERLAP_MAX - 1).validate(), Ok(()));
+    assert_eq!(with_compares(OVERLAP_MAX).validate(), Err(Error::TooManyOperations));
 }
 
 #[test]
@@ -458,14 +461,13 @@ fn a_page_stops_at_its_limits_without_visiting_the_rest() {
 #[test]
 fn only_the_same_write_counts_as_a_retry() {
     let set = |value: &str| Write::set("k".into(), value.into(), Condition::Any);
-    let enable =
-        |key: &str| Write::Auth(auth::AuthChange::Enable { token_key: auth::Secret::new(key) });
-    let session = command::Session { client: ClientId(1), opened: Index(0), sequence: Sequence(1) };
+    let enable = |key: &str| Write::Auth(AuthChange::Enable { token_key: Secret::new(key) });
+    let session = Session { client: ClientId(1), opened: Index(0), sequence: Sequence(1) };
     for (first, second, is_retry) in [
         (set("a"), set("a"), true),
         (set("a"), set("b"), false),
         (set(&"a".repeat(99)), set(&"b".repeat(99)), false),
-        (Write::Compact { revision: Revision(1) }, Write::Auth(auth::AuthChange::Disable), false),
+        (Write::Compact { revision: Revision(1) }, Write::Auth(AuthChange::Disable), false),
         (enable("one key"), enable("another key"), true),
     ] {
         let mut store = Store::default();
@@ -478,10 +480,10 @@ fn only_the_same_write_counts_as_a_retry() {
 
 #[test]
 fn alarms_are_bounded_and_survive_a_snapshot_but_not_a_restore() {
-    let (mut it, kind) = (Fixture::default(), alarm::AlarmKind::NoSpace);
+    let (mut it, kind) = (Fixture::default(), AlarmKind::NoSpace);
     let raise = |node| Write::Raise(Alarm { kind, node: NodeId(node) });
     it.txn(put("a", "1")).unwrap();
-    for node in (0..alarm::ALARMS_MAX as u64).chain([0]) {
+    for node in (0..ALARMS_MAX as u64).chain([0]) {
         it.write(raise(node)).unwrap();
     }
     assert_eq!(it.write(raise(u64::MAX)).err(), Some(Error::Alarm { kind }));
@@ -492,7 +494,7 @@ fn alarms_are_bounded_and_survive_a_snapshot_but_not_a_restore() {
         cursor = next;
     }
     let copy = copy.finish();
-    assert_eq!((copy.alarms().count(), copy.len()), (alarm::ALARMS_MAX, 1));
+    assert_eq!((copy.alarms().count(), copy.len()), (ALARMS_MAX, 1));
     assert_eq!(copy.restored(0, Default::default()).unwrap().alarms().count(), 0);
 }
 
@@ -501,17 +503,17 @@ fn shape_counts_what_can_touch_many_keys_or_versions() {
     let old = Range { revision: Some(Revision(1)), ..Range::new(key("a")) };
     let reads = [Range::new(all()), old, Range::new(key("a")), Range::new(key("b"))].map(Op::Range);
     let txn = Txn { failure: vec![delete(all()), delete(key("a"))], ..ops(reads) };
-    assert_eq!(txn.shape(), txn::Shape { elements: 6, scans: 1, ranges: 2 });
+    assert_eq!(txn.shape(), Shape { elements: 6, scans: 1, ranges: 2 });
     assert_eq!(ops([put("b", "1"), Op::Txn(txn)]).length(), 6);
 }
 
 #[test]
 fn only_ranges_count_as_overlapping_and_nesting_has_an_exact_limit() {
-    let deletes = |keys: KeyRange| ops(vec![delete(keys); txn::OVERLAP_MAX + 1]).validate();
+    let deletes = |keys: KeyRange| ops(vec![delete(keys); OVERLAP_MAX + 1]).validate();
     assert_eq!([deletes(key("a")), deletes(all())], [Ok(()), Err(Error::TooManyOperations)]);
     let with_nested = |count| ops(vec![Op::Txn(Txn::default()); count]).validate();
-    assert_eq!(with_nested(txn::TXNS_MAX - 1), Ok(()));
-    assert_eq!(with_nested(txn::TXNS_MAX), Err(Error::TooManyOperations));
+    assert_eq!(with_nested(TXNS_MAX - 1), Ok(()));
+    assert_eq!(with_nested(TXNS_MAX), Err(Error::TooManyOperations));
 }
 
 #[test]
@@ -523,9 +525,7 @@ fn condition_on_revision_0_compares_with_one_that_no_key_has() {
 #[test]
 fn alarm_about_space_stops_only_puts_and_one_about_corruption_deletes_too() {
     let mut it = Fixture::default();
-    for (kind, may_delete) in
-        [(alarm::AlarmKind::NoSpace, true), (alarm::AlarmKind::Corrupt, false)]
-    {
+    for (kind, may_delete) in [(AlarmKind::NoSpace, true), (AlarmKind::Corrupt, false)] {
         it.write(Write::Raise(Alarm { kind, node: NodeId(1) })).unwrap();
         assert_eq!(it.txn(put("a", "1")), Err(Error::Alarm { kind }));
         assert_eq!(it.txn(delete(key("a"))).is_ok(), may_delete);
@@ -539,10 +539,10 @@ fn placeholder_keeps_everything_but_the_data() {
     let (index, revision, time) = (Index(1), Revision(2), UnixTime(1));
     for write in [
         Write::Configure(Settings { cluster_version: 1, sessions_max: 9 }),
-        Write::Auth(auth::AuthChange::AddRole { role: "app".into() }),
+        Write::Auth(AuthChange::AddRole { role: "app".into() }),
         set_limits(1 << 20),
-        Write::Raise(Alarm { kind: alarm::AlarmKind::NoSpace, node: NodeId(1) }),
-        Write::RecordBackup(backups::BackupRecord { index, revision, time, is_continuous: true }),
+        Write::Raise(Alarm { kind: AlarmKind::NoSpace, node: NodeId(1) }),
+        Write::RecordBackup(BackupRecord { index, revision, time, is_continuous: true }),
     ] {
         it.write(write).unwrap();
     }

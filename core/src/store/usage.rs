@@ -1,65 +1,16 @@
 //! Adds up the keys, bytes and recent writes of each folder under a prefix.
 
+use crate::api::{Key, PrefixUsage, Usage};
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Limit;
-use crate::id::Revision;
+use crate::store::Store;
+use crate::store::budget::{ReadError, WorkBudget};
 use crate::store::capacity::key_bytes;
-use crate::store::key::Key;
-use crate::store::mvcc::Version;
 use crate::store::quota::ITEM_BYTES;
-use crate::store::{ReadError, Store, WorkBudget};
-use crate::text;
+use crate::store::version::Version;
 use crate::time::UnixTime;
-use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-
-/// A longer name is cut here, in bytes, so that a result stays small.
-pub const NAME_BYTES_MAX: usize = 256;
-
-/// What the keys under a prefix take.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Usage {
-    /// The store's current revision.
-    pub revision: Revision,
-    /// Writes count if they came after this time. It is later than the requested one if the history
-    /// is shorter.
-    pub since: UnixTime,
-    /// The sum over all parts, including those that are left out.
-    pub total: PrefixUsage,
-    /// The heaviest parts, heaviest first. A part is a folder, which ends with `/`, or a key.
-    pub parts: Vec<PrefixUsage>,
-    /// The number of all parts.
-    pub count: u64,
-}
-
-/// What one folder or key takes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PrefixUsage {
-    /// The folder or key.
-    #[serde(with = "text")]
-    pub prefix: Bytes,
-    /// The number of keys.
-    pub keys: u64,
-    /// The length of their names and values.
-    pub bytes: u64,
-    /// The bytes that they count for against the [nearest limit](Store::nearest_limit).
-    pub quota_bytes: u64,
-    /// The number of recent puts and deletes.
-    pub writes: u64,
-    /// The length of the names and values in those writes.
-    pub written_bytes: u64,
-}
-
-impl PrefixUsage {
-    fn add(&mut self, other: &Self) {
-        self.keys += other.keys;
-        self.bytes += other.bytes;
-        self.quota_bytes += other.quota_bytes;
-        self.writes += other.writes;
-        self.written_bytes += other.written_bytes;
-    }
-}
 
 impl Store {
     /// Measures the keys under `prefix`, and their writes after `since`. It visits each of them.
@@ -133,7 +84,7 @@ impl Store {
 
 /// The start of `key` up to and including the first `/` after its prefix.
 fn part_of(key: &[u8], prefix_bytes: usize) -> &[u8] {
-    let key = &key[..key.len().min(prefix_bytes + NAME_BYTES_MAX)];
+    let key = &key[..key.len().min(prefix_bytes + Usage::NAME_BYTES_MAX)];
     let slash = key[prefix_bytes..].iter().position(|byte| *byte == b'/');
     slash.map_or(key, |at| &key[..=prefix_bytes + at])
 }

@@ -14,202 +14,24 @@
 //! message.
 
 mod delivery;
+mod draft;
 mod index;
 mod outbox;
 mod search;
+mod stream;
 
-pub(crate) use outbox::WatchLoad;
+pub(crate) use draft::WatchLoad;
 
+use crate::api::{Caller, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use crate::config::Limits;
 use crate::error::Error;
 use crate::fair::{FairQueue, Flow};
 use crate::id::{Revision, Ticket};
 use crate::store::Store;
-use crate::store::auth::Caller;
-use crate::store::mvcc::{Change, Position};
-use crate::store::range::{Item, KeyRange};
-use delivery::LargeRevision;
-use index::RangeIndex;
-use outbox::{Draft, Held};
-use search::Search;
-use serde::{Deserialize, Serialize};
+use crate::store::version::Position;
+use crate::store::watch::index::RangeIndex;
+use crate::store::watch::stream::{Search, Stream, Watcher};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
-/// What [`WatchResponse::size`] counts for a response apart from its events.
-const RESPONSE_OVERHEAD_BYTES: usize = 64;
-
-/// Identifies a watch within its stream. The client chooses it.
-pub type WatchId = u64;
-
-/// A message on a watch stream. The first one opens the stream.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum WatchRequest {
-    /// Starts a watch. The response is [`WatchEvent::Created`] or [`WatchEvent::Rejected`].
-    Create {
-        /// An ID that is not in use on this stream.
-        id: WatchId,
-        /// What to watch.
-        watch: Watch,
-    },
-    /// Ends a watch. The response is [`WatchEvent::Canceled`], even if the ID is not in use.
-    Cancel {
-        /// The watch.
-        id: WatchId,
-    },
-    /// Requests a [`WatchEvent::Progress`].
-    ///
-    /// The response for the whole stream waits until its watches have caught up, and several
-    /// requests may share one. There is none if the stream has no watch, if a watch starts in the
-    /// future, or if the request is for one watch and that watch is lagging.
-    Progress {
-        /// One watch, or `None` for the whole stream.
-        id: Option<WatchId>,
-    },
-    /// Flow control: responses of this total [size](WatchResponse::size) have been consumed.
-    Acknowledge {
-        /// The number of bytes.
-        bytes: usize,
-    },
-    /// Ends the stream and all its watches. There is no response.
-    Close,
-}
-
-/// What a watch delivers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Watch {
-    /// The keys to watch.
-    pub keys: KeyRange,
-    /// The first revision to deliver, which may be in the past or the future. The default is the
-    /// one after the revision of the [`WatchEvent::Created`] response.
-    #[serde(default)]
-    pub from_revision: Option<Revision>,
-    /// Whether events include the previous item.
-    #[serde(default)]
-    pub previous: bool,
-    /// Whether to leave out puts.
-    #[serde(default)]
-    pub no_puts: bool,
-    /// Whether to leave out deletes.
-    #[serde(default)]
-    pub no_deletes: bool,
-}
-
-impl Watch {
-    /// Watches all future changes to `keys`.
-    pub fn new(keys: KeyRange) -> Self {
-        Self { keys, from_revision: None, previous: false, no_puts: false, no_deletes: false }
-    }
-}
-
-/// A put or delete of one key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyChange {
-    /// The new item. For a delete, only `key` and `mod_revision` are set.
-    pub item: Item,
-    /// The previous item, if the watch asked for it and the key existed. It is absent at the
-    /// compacted revision, because the revision before that is gone.
-    pub previous: Option<Item>,
-}
-
-impl KeyChange {
-    /// The approximate size in bytes, in memory or encoded.
-    pub fn size(&self) -> usize {
-        self.item.size() + self.previous.as_ref().map_or(0, Item::size)
-    }
-}
-
-/// A message from the node on a watch stream.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WatchResponse {
-    /// The node's current revision. In a progress report, the revision that it vouches for.
-    pub revision: Revision,
-    /// The content.
-    pub event: WatchEvent,
-}
-
-/// The content of a [`WatchResponse`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum WatchEvent {
-    /// The watch has started. This precedes all its other responses.
-    Created {
-        /// The watch.
-        id: WatchId,
-    },
-    /// The watch was not created.
-    Rejected {
-        /// The requested ID.
-        id: WatchId,
-        /// The reason.
-        error: Error,
-    },
-    /// Changes in revision order, and within a revision in the order of its operations.
-    Changes {
-        /// The watch.
-        id: WatchId,
-        /// The changes. Watches on the same key share them.
-        changes: Vec<Arc<KeyChange>>,
-        /// Whether these changes are of one revision, which may continue in the watch's next
-        /// response. That can be empty, and has no other revision.
-        /// A client that resumes by revision must hold these changes back until then.
-        partial: bool,
-    },
-    /// Every change up to [`WatchResponse::revision`] has been delivered.
-    Progress {
-        /// One watch, or `None` for all watches of the stream.
-        id: Option<WatchId>,
-    },
-    /// The watch has ended, because the changes that it needs next are no longer retained.
-    Compacted {
-        /// The watch.
-        id: WatchId,
-        /// The lowest revision at which a new watch can start.
-        compact_revision: Revision,
-    },
-    /// The watch has ended at the client's request.
-    Canceled {
-        /// The watch.
-        id: WatchId,
-    },
-    /// The watch has ended, because its creator may no longer read its keys, because a response
-    /// is too large for the node's memory or, if the error is retriable, because the node cannot
-    /// serve it now.
-    Ended {
-        /// The watch.
-        id: WatchId,
-        /// The reason.
-        error: Error,
-    },
-}
-
-impl WatchEvent {
-    /// The watch that the event is about, or `None` if it is about the whole stream.
-    pub fn id(&self) -> Option<WatchId> {
-        match *self {
-            Self::Created { id }
-            | Self::Rejected { id, .. }
-            | Self::Changes { id, .. }
-            | Self::Compacted { id, .. }
-            | Self::Canceled { id }
-            | Self::Ended { id, .. } => Some(id),
-            Self::Progress { id } => id,
-        }
-    }
-}
-
-impl WatchResponse {
-    /// The bytes that this response takes of its stream's window until it is acknowledged.
-    pub fn size(&self) -> usize {
-        let changes = match &self.event {
-            WatchEvent::Changes { changes, .. } => &changes[..],
-            _ => &[],
-        };
-        RESPONSE_OVERHEAD_BYTES + changes.iter().map(|change| change.size()).sum::<usize>()
-    }
-}
 
 /// Identifies a watch within a node: its stream and its ID.
 type WatcherId = (Ticket, WatchId);
@@ -242,83 +64,6 @@ pub(crate) struct Watchers {
     loads: usize,
     /// The stream of each reservation that is no longer needed.
     discarded: Vec<Ticket>,
-}
-
-#[derive(Clone, Debug, Default)]
-struct Stream {
-    watchers: BTreeMap<WatchId, Watcher>,
-    flow: Flow,
-    lagging: BTreeSet<WatchId>,
-    /// The lagging watch from this ID on is served next.
-    turn: WatchId,
-    /// The work of the last turn, as an estimate for the next.
-    turn_work: usize,
-    /// Set while the watch whose turn it is measures a revision, or sends it in pieces.
-    large: Option<LargeRevision>,
-    /// After a lack of memory, a response ends with the revision that reaches this many bytes.
-    response_bytes_max: Option<usize>,
-    awaits_memory: bool,
-    unacknowledged_bytes: usize,
-    /// The watches by their [`Watcher::known_revision`].
-    starts: BTreeSet<(Revision, WatchId)>,
-    /// The store's revision when a progress report was last requested.
-    progress_target: Revision,
-    /// Whether a job has some of its responses, and the responses that wait behind those.
-    is_loading: bool,
-    held: Vec<Held>,
-}
-
-#[derive(Clone, Debug)]
-struct Watcher {
-    watch: Watch,
-    caller: Caller,
-    /// The first revision to deliver.
-    first: Revision,
-    /// No change before this position is due. For a lagging watch, this is its cursor.
-    next: Position,
-    is_lagging: bool,
-    search: Search,
-    /// The compacted revision when the watch was created. Changes up to it have no previous item.
-    compacted_at_start: Revision,
-    /// The changes of the next response. It is empty between dispatches.
-    batch: Vec<Draft>,
-}
-
-impl Watcher {
-    fn wants(&self, position: Position, change: &Change) -> bool {
-        let is_filtered =
-            if change.new.is_live() { self.watch.no_puts } else { self.watch.no_deletes };
-        position >= self.next && !is_filtered
-    }
-
-    fn wants_previous(&self, revision: Revision) -> bool {
-        self.watch.previous && revision > self.compacted_at_start
-    }
-
-    /// Whether the history that this watch needs next has been freed.
-    fn is_compacted(&self, store: &Store) -> bool {
-        let (revision, floor) = (self.next.revision, store.mvcc.floor());
-        revision < floor || (revision == floor && self.wants_previous(revision))
-    }
-
-    /// The lowest revision that a progress report may have. A watch without a start revision has
-    /// been told the one before its first.
-    fn known_revision(&self) -> Revision {
-        self.watch.from_revision.unwrap_or(self.first.prev())
-    }
-}
-
-impl Stream {
-    fn can_send(&self, limits: &Limits) -> bool {
-        !self.awaits_memory && self.unacknowledged_bytes < limits.watch_window_bytes
-    }
-
-    /// Queues the stream for catching up, if it has lagging watches and can send.
-    fn schedule(&self, stream: Ticket, limits: &Limits, runnable: &mut FairQueue<Ticket, ()>) {
-        if self.can_send(limits) && !self.lagging.is_empty() {
-            runnable.push(stream, self.flow, self.turn_work, ());
-        }
-    }
 }
 
 impl Watchers {

@@ -4,11 +4,11 @@
 //! store. A starting node [skips](crate::raft::Durable::skip_committed) its committed part, and
 //! reads it again while it loads its state.
 
+use crate::api::Command;
 use crate::config::Limits;
 use crate::id::{Index, Revision};
 use crate::raft::{Entry, Payload};
 use crate::store::Store;
-use crate::store::command::Command;
 use crate::store::undo::{Removal, UndoHistory, UndoWrite};
 use crate::store::values::CorruptFile;
 use crate::wal::record::VERSION;

@@ -1,8 +1,7 @@
 //! Keys and permissions as etcd's protobuf messages, which its snapshots share with its API.
 
+use raft_kv_core::api::{Access, Item, KeyRange, Permission};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::store::auth::{Access, Permission};
-use raft_kv_core::store::range::{Item, KeyRange};
 use raft_kv_etcd_api::authpb::{self, permission::Type};
 use raft_kv_etcd_api::mvccpb::KeyValue;
 

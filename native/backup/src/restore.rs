@@ -2,10 +2,9 @@
 
 use crate::content::Backup;
 use crate::format::Checksum;
+use raft_kv_core::api::{AuthChange, Caller, Command, Write};
 use raft_kv_core::id::{ClusterId, Incarnation, NodeId};
 use raft_kv_core::raft::{Configuration, Member, SnapshotMeta};
-use raft_kv_core::store::auth::{AuthChange, Caller};
-use raft_kv_core::store::command::{Command, Write};
 use raft_kv_core::wal::Snapshot;
 use ring::digest::{SHA256, digest};
 

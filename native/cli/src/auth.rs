@@ -5,11 +5,10 @@ use super::output::{Output, escape};
 use super::values::bytes;
 use clap::{Args, Subcommand, ValueEnum};
 use raft_kv_client::{Client, ClientError, Login};
-use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::store::auth::{
-    Access, AuthChange, AuthInfo, AuthQuery, Permission, ROOT, Secret,
+use raft_kv_core::api::{
+    Access, AuthChange, AuthInfo, AuthQuery, KeyRange, Permission, ROOT, Secret,
 };
-use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::error::{AuthError, Error};
 use serde_json::json;
 use std::convert::Infallible;
 use std::ffi::OsString;

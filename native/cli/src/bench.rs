@@ -7,8 +7,8 @@ use crate::load::leader::Leader;
 use crate::load::{self, CLIENTS_PER_CONNECTION, Load, NodeConnection, Operation, Report};
 use clap::Args;
 use raft_kv_client::{Client, ConnectOptions};
+use raft_kv_core::api::{self, Condition, Read};
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::command::{self, Condition, Read};
 use raft_kv_net::websocket::Encoding;
 use serde_json::json;
 use std::io::{self, IsTerminal, Write};
@@ -200,7 +200,7 @@ fn probe(operation: Operation, value_bytes: usize) -> Request {
     match operation {
         Operation::Put | Operation::Mixed => {
             let value = vec![0; value_bytes].into();
-            let write = command::Write::set(key, value, Condition::Any);
+            let write = api::Write::set(key, value, Condition::Any);
             Request::Write { session: None, write, count_replicas: false }
         }
         Operation::Get => {

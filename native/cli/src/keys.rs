@@ -3,13 +3,11 @@
 use super::error::CliError;
 use super::output::{Output, count_keys};
 use raft_kv_client::{Client, ClientError, Deleted, Scan, Written};
+use raft_kv_core::api::{Condition, KeyRange, Put, Range, Write};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Consistency, Reply, Request};
-use raft_kv_core::store::command::{Condition, Write};
-use raft_kv_core::store::range::{KeyRange, Range};
-use raft_kv_core::store::txn::Put;
 use serde_json::json;
 
 /// Sets or deletes one key, and reports how many nodes have the write.

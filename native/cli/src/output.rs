@@ -5,9 +5,8 @@ pub(super) use raft_kv_display::escape::key as escape;
 
 use super::error::exit_code;
 use raft_kv_client::ClientError;
+use raft_kv_core::api::{Item, ReplicaCount};
 use raft_kv_core::id::{NodeId, Revision};
-use raft_kv_core::store::range::Item;
-use raft_kv_core::store::txn::ReplicaCount;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};

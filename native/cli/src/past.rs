@@ -9,14 +9,12 @@ use clap::Args;
 use raft_kv_backup::archive::{Archive, Changes};
 use raft_kv_backup::{ErrorKind, Progress};
 use raft_kv_client::{Client, ClientError, Error, KeyRange};
+use raft_kv_core::api::{ChangePage, ChangeQuery, Moment, Range, RangeResult, Read};
 use raft_kv_core::archive::Lineage;
 use raft_kv_core::client::plan::{Goal, Planner, Selection, Step};
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Reply, Request, Response, Status, TxnLimits};
-use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment};
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::{Range, RangeResult};
 use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_net::clock::wall_time;
 

@@ -2,8 +2,8 @@
 
 use raft_kv_backup::archive::{Archive, Keys};
 use raft_kv_backup::{BackupError, ErrorKind};
+use raft_kv_core::api::Moment;
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::changes::Moment;
 use raft_kv_core::time::UnixTime;
 use raft_kv_net::clock::parse_time;
 use std::path::{Path, PathBuf};

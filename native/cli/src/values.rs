@@ -1,9 +1,9 @@
 //! Parsers for the arguments and input that several subcommands share.
 
 use super::error::CliError;
+use raft_kv_core::api::TTL_MAX;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{LeaseId, NodeId, Revision};
-use raft_kv_core::store::lease::TTL_MAX;
 use std::ffi::OsString;
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStringExt as _;

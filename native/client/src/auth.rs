@@ -2,8 +2,7 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
-use raft_kv_core::store::auth::{AuthChange, AuthInfo, AuthQuery};
-use raft_kv_core::store::command::{Read, Write};
+use raft_kv_core::api::{AuthChange, AuthInfo, AuthQuery, Read, Write};
 #[cfg(feature = "passwords")]
 use {crate::Error, crate::Secret, raft_kv_net::password, tokio::task::spawn_blocking};
 

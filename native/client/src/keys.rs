@@ -3,6 +3,10 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
+use raft_kv_core::api::{
+    Condition, Delete, Item, KeyHistory, KeyRange, Op, OpResult, Put, Range, RangeResult, Read,
+    Stamp, Txn, TxnResult, Write,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::{Pages, Probe};
 use raft_kv_core::config::Limits;
@@ -10,12 +14,8 @@ use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::command::{Condition, KeyHistory, Read, Write};
-use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult};
-use raft_kv_core::store::stamp::Stamp;
-use raft_kv_core::store::txn::{Delete, Op, OpResult, Put, Txn, TxnResult};
 
-pub use raft_kv_core::store::command::Written;
+pub use raft_kv_core::api::Written;
 
 /// The result of deleting a range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,12 +2,12 @@
 
 use crate::client::Client;
 use crate::error::ClientError;
+use raft_kv_core::api::{
+    LeaseInfo, LeaseList, LeasePage, LeaseUsage, Name, OwnedLeases, OwnerFilter, Read, Write,
+};
 use raft_kv_core::client::LeaseTimer;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::store::auth::Name;
-use raft_kv_core::store::command::{LeaseList, Read, Write};
-use raft_kv_core::store::lease::{LeaseInfo, LeasePage, LeaseUsage, OwnedLeases, OwnerFilter};
 use raft_kv_net::clock::Clock;
 use std::time::Duration;
 use tokio::sync::watch;

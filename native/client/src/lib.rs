@@ -53,21 +53,16 @@ pub use lock::{Lock, Observer};
 pub use login::Login;
 pub use monitoring::{Monitor, status, welcome};
 pub use options::ConnectOptions;
+pub use raft_kv_core::api::{
+    AuthChange, AuthInfo, AuthQuery, Author, Compare, Condition, Delete, Item, KeyChange, KeyRange,
+    LeaseInfo, LeasePage, LeaseUsage, ListedLease, Op, OpResult, OwnerFilter, OwnerUsage, Put,
+    Range, RangeResult, Relation, RevisionBounds, Secret, SortBy, Stamp, Target, Txn, TxnResult,
+    Watch,
+};
 pub use raft_kv_core::bytes::Bytes;
 pub use raft_kv_core::error::{AuthError, Error};
 pub use raft_kv_core::id::{LeaseId, Revision};
 pub use raft_kv_core::request::{Consistency, Reply, Request};
-pub use raft_kv_core::store::auth::{AuthChange, AuthInfo, AuthQuery, Secret};
-pub use raft_kv_core::store::command::Condition;
-pub use raft_kv_core::store::lease::{
-    LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage,
-};
-pub use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
-pub use raft_kv_core::store::stamp::{Author, Stamp};
-pub use raft_kv_core::store::txn::{
-    Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult,
-};
-pub use raft_kv_core::store::watch::{KeyChange, Watch};
 pub use raft_kv_net::certificates::CertificatePaths;
 pub use raft_kv_net::tls::TlsError;
 pub use watch::Watcher;

@@ -4,15 +4,13 @@ use crate::client::{Client, random};
 use crate::error::ClientError;
 use crate::lease::Lease;
 use futures_util::future::select_all;
+use raft_kv_core::api::{Compare, Item, RangeResult, Watch};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::Call;
 use raft_kv_core::client::lock::{Acquire, AwaitLoss, Place, Recipe, Release, Step, Tenure};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::Request;
-use raft_kv_core::store::range::{Item, RangeResult};
-use raft_kv_core::store::txn::Compare;
-use raft_kv_core::store::watch::Watch;
 use raft_kv_core::time::Instant;
 
 /// A held lock, or the leadership of an election. It lasts until it is released or its lease ends.

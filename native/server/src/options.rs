@@ -8,12 +8,12 @@ pub use ports::{Admission, Keepalive, Port, Traffic};
 pub use raft_kv_core::raft::Profile;
 
 use crate::error::NodeError;
+use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::config::{
     REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT, Retention, TXN_OPS_CEILING, TXN_OPS_DEFAULT,
     Timing,
 };
 use raft_kv_core::id::{ClusterId, NodeId};
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_net::address::{Address, Addresses, parse_listen_address};
 use raft_kv_net::certificates::TlsOptions;
 use raft_kv_net::password::BCRYPT_COSTS;

@@ -8,13 +8,12 @@ use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use crate::model::Model;
 use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::api::{
+    Caller, KeyRange, ROOT, WatchEvent, WatchId, WatchRequest, WatchResponse, Write,
+};
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::id::{Index, NodeId, Ticket};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::auth::{Caller, ROOT};
-use raft_kv_core::store::command::Write;
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
 use std::collections::BTreeMap;
 
 /// Whether `error` rejects the caller, as opposed to a change of users or roles.

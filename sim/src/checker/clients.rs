@@ -7,16 +7,14 @@ use crate::checker::state::Reference;
 use crate::checker::watches::Cursor;
 use crate::checker::{Check, CheckFailure, Checker, Exemption, Property, ensure};
 use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::api::{
+    Caller, Command, KeyChange, Moment, Range, RangeResult, Watch, WatchId, Write,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::lock::Place;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::request::Request;
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::changes::Moment;
-use raft_kv_core::store::command::{Command, Write};
-use raft_kv_core::store::range::{Range, RangeResult};
-use raft_kv_core::store::watch::{KeyChange, Watch, WatchId};
 use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 use std::sync::Arc;

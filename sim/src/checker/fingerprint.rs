@@ -36,9 +36,9 @@ impl Hasher for WordHasher {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raft_kv_core::api::{Command, Condition, Session, Write};
     use raft_kv_core::id::{ClientId, Index, Revision, Sequence};
     use raft_kv_core::store::Store;
-    use raft_kv_core::store::command::{Command, Condition, Session, Write};
     use raft_kv_core::time::ClusterTime;
 
     #[test]

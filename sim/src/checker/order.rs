@@ -6,11 +6,10 @@
 use crate::checker::clients::identify;
 use crate::checker::violation::{Check, Property, ensure};
 use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::api::{Caller, Command};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Index, NodeId};
 use raft_kv_core::request::Request;
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::Command;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default)]

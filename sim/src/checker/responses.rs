@@ -9,13 +9,10 @@ use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::model::validity::request_flaws;
 use crate::model::{Model, only_reads};
 use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::api::{Caller, LeaseInfo, Read, StoreHash, Txn, TxnResult, Write};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, NodeId, Revision, Term, Ticket};
 use raft_kv_core::request::{Consistency, Reply, Request, Response};
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::{Read, StoreHash, Write};
-use raft_kv_core::store::lease::LeaseInfo;
-use raft_kv_core::store::txn::{Txn, TxnResult};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The requests that nodes have received and not yet answered.

@@ -11,6 +11,7 @@ use crate::linearizability::certificate::Effect;
 use crate::linearizability::{Call, Operation, Outcome};
 use crate::model::Model;
 use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::api::{Command, KeyRange, Outcome as Applied, Range, Read, Session};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::collections::ChunkedVec;
 use raft_kv_core::config::Limits;
@@ -18,8 +19,6 @@ use raft_kv_core::error::{Error, Limit};
 use raft_kv_core::id::{ClientId, Index, LeaseId, NodeId, Revision, Sequence};
 use raft_kv_core::raft::{Durable, Entry, Payload};
 use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::store::command::{Command, Outcome as Applied, Read, Session};
-use raft_kv_core::store::range::{KeyRange, Range};
 use raft_kv_core::store::{Store, WorkBudget};
 use std::collections::BTreeMap;
 

@@ -4,13 +4,11 @@ use crate::checker::{Check, Checker, Exemption, Property, ensure};
 use crate::disk::lacks_a_file;
 use crate::sometimes::{Point, Sometimes};
 use crate::undo::UndoDisk;
+use raft_kv_core::api::{ChangeQuery, KeyRange, Moment, Read};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::replica::Replica;
 use raft_kv_core::request::Reply;
-use raft_kv_core::store::changes::{ChangeQuery, Moment};
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::store::undo::UndoSource;
 use raft_kv_core::store::{ReadError, WorkBudget};
 

@@ -8,11 +8,8 @@ use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::model::validity::watch_flaws;
 use crate::model::{Model, State, contains};
 use crate::sometimes::{Point, Sometimes};
+use raft_kv_core::api::{Item, KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_kv_core::id::{NodeId, Revision, Ticket};
-use raft_kv_core::store::range::Item;
-use raft_kv_core::store::watch::{
-    KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse,
-};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 use crate::checker::{Property, Report, ensure};
 use crate::client::{Action, Context, Requester};
+use raft_kv_core::api::Write;
 use raft_kv_core::client::{Call, LeaseTimer};
 use raft_kv_core::id::LeaseId;
 use raft_kv_core::request::Reply;
-use raft_kv_core::store::command::Write;
 use raft_kv_core::time::Instant;
 
 #[derive(Clone, Debug)]

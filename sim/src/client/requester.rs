@@ -5,11 +5,12 @@ use crate::client::{Action, Api, Context, Host, Route};
 use crate::node::Node;
 use crate::random::mix;
 use crate::sometimes::Point;
+use raft_kv_core::api::Caller;
 use raft_kv_core::client::{Call, Next, SessionPool};
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::id::{NodeId, Ticket};
 use raft_kv_core::request::{Request, Response};
-use raft_kv_core::store::auth::{Auth, Caller};
+use raft_kv_core::store::auth::Auth;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

@@ -4,14 +4,13 @@
 use crate::checker::Report;
 use crate::client::{Action, Api, Context, Host, Requester};
 use crate::sometimes::Point;
+use raft_kv_core::api::{
+    Caller, KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse,
+};
 use raft_kv_core::client::{Call, Probe, ProbeAction, WatchCursor};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{NodeId, Ticket};
 use raft_kv_core::replica::Availability;
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::watch::{
-    KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse,
-};
 use raft_kv_core::time::Instant;
 use std::collections::BTreeMap;
 use std::sync::Arc;

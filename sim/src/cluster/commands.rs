@@ -10,12 +10,12 @@ use crate::queue::Event;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
 use crate::workload::scripted_watcher::ScriptedWatcher;
+use raft_kv_core::api::Condition;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Extensions;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::raft::Configuration;
 use raft_kv_core::replica::Input;
-use raft_kv_core::store::command::Condition;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -5,13 +5,11 @@ use crate::cluster::Sim;
 use crate::model::validity::TTL_MAX;
 use crate::queue::Event;
 use crate::workload::fuzz_client::{disarm_all, write};
+use raft_kv_core::api::{Caller, WatchRequest, Write};
 use raft_kv_core::fair::Flow;
 use raft_kv_core::id::NodeId;
 use raft_kv_core::replica::Input;
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::Write;
-use raft_kv_core::store::watch::WatchRequest;
 use std::time::Duration;
 
 impl Sim {

@@ -15,10 +15,10 @@ use crate::client::{Api, Route};
 use crate::cluster::Sim;
 use crate::queue::Event;
 use crate::sometimes::Point;
+use raft_kv_core::api::{Condition, Read, Write};
 use raft_kv_core::id::{EntryId, NodeId, Term, Ticket};
 use raft_kv_core::replica::{Envelope, Input, PeerBody, Replica};
 use raft_kv_core::request::Request;
-use raft_kv_core::store::command::{Condition, Read, Write};
 use raft_kv_core::time::{Instant, micros};
 use std::time::Duration;
 

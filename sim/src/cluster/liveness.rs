@@ -341,11 +341,10 @@ fn check_storage_settled(node: &Node) -> Check {
 #[cfg(test)]
 mod tests {
     use crate::{Command, Options, Packet, Property, Sim};
+    use raft_kv_core::api::{Item, OpResult, RangeResult, Receipt, TxnResult};
     use raft_kv_core::error::Error;
     use raft_kv_core::id::{Index, Revision, Ticket};
     use raft_kv_core::request::{Reply, Response};
-    use raft_kv_core::store::range::{Item, RangeResult};
-    use raft_kv_core::store::txn::{OpResult, Receipt, TxnResult};
 
     /// Returns a cluster in which the scripted client has sent the request for `command`, and its
     /// ticket.

@@ -6,9 +6,8 @@ use crate::node::Node;
 use crate::options::{Resource, StorageEvent};
 use crate::queue::Event;
 use crate::sometimes::Point;
+use raft_kv_core::api::{Caller, Write};
 use raft_kv_core::replica::{DiskCapacity, Input, Replica, ValueInput};
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::Write;
 use std::time::Duration;
 
 impl Sim {

@@ -5,9 +5,9 @@ use crate::checker::Check;
 use crate::cluster::Sim;
 use crate::faults::Command;
 use crate::queue::Event;
+use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::replica::Input;
 use raft_kv_core::request::Request;
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

@@ -8,9 +8,9 @@
 //! log must have been requested by a client.
 
 use crate::linearizability::{Call, Operation, Outcome};
+use raft_kv_core::api::Condition;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{Index, Revision};
-use raft_kv_core::store::command::Condition;
 use std::collections::BTreeMap;
 
 /// A set or delete that changed its key according to the committed log.

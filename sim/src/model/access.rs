@@ -4,16 +4,13 @@
 //! were granted, and tests single keys against each.
 
 use crate::model::keys::{Keys, contains};
+use raft_kv_core::api::{
+    Access, AuthChange, AuthInfo, AuthQuery, Caller, KeyRange, Name, Op, OwnerFilter, Permission,
+    Read, Txn, Write,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::AuthError;
 use raft_kv_core::id::LeaseId;
-use raft_kv_core::store::auth::{
-    Access, AuthChange, AuthInfo, AuthQuery, Caller, Name, Permission,
-};
-use raft_kv_core::store::command::{Read, Write};
-use raft_kv_core::store::lease::OwnerFilter;
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::txn::{Op, Txn};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ROOT: &str = "root";

@@ -1,10 +1,11 @@
 //! The model's keys at one revision: ranges, comparisons and changes.
 
+use raft_kv_core::api::{
+    Compare, Item, KeyChange, KeyRange, Range, RangeResult, Relation, RevisionBounds, SortBy,
+    Target,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClaimId, LeaseId, Revision};
-use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
-use raft_kv_core::store::txn::{Compare, Relation, Target};
-use raft_kv_core::store::watch::KeyChange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

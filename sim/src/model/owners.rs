@@ -1,9 +1,9 @@
 //! The model's lists of leases by owner.
 
 use crate::model::{ITEM_BYTES, Model, State};
+use raft_kv_core::api::{LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage};
 use raft_kv_core::error::Limit;
 use raft_kv_core::id::LeaseId;
-use raft_kv_core::store::lease::{LeasePage, LeaseUsage, ListedLease, OwnerFilter, OwnerUsage};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

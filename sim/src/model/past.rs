@@ -1,17 +1,16 @@
 //! The model's answers to reads of the past: changes with their stamps, usage, and the log.
 
 use crate::model::{Model, State, contains, keys, size};
+use raft_kv_core::api::{
+    AuthChange, Caller, ChangePage, ChangeQuery, Command, Item, KeyHistory, Moment, PrefixUsage,
+    Range, RangeResult, Read, StampedChange, Usage, Write,
+};
 use raft_kv_core::archive::{LogPage, Point};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, Revision};
 use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::request::{Reply, Response};
-use raft_kv_core::store::auth::{AuthChange, Caller};
-use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_kv_core::store::command::{Command, KeyHistory, Read, Write};
-use raft_kv_core::store::range::{Item, Range, RangeResult};
-use raft_kv_core::store::usage::{NAME_BYTES_MAX, PrefixUsage, Usage};
 use raft_kv_core::time::UnixTime;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -181,7 +180,7 @@ impl Model {
         for (item @ Item { key, value, .. }, is_write) in items {
             let Some(name) = key.strip_prefix(&prefix[..]) else { continue };
             let name = name.split_inclusive(|byte| *byte == b'/').next().unwrap_or_default();
-            let prefix = key.slice(0..prefix.len() + name.len().min(NAME_BYTES_MAX));
+            let prefix = key.slice(0..prefix.len() + name.len().min(Usage::NAME_BYTES_MAX));
             let part = parts
                 .entry(prefix.clone())
                 .or_insert(PrefixUsage { prefix, ..PrefixUsage::default() });

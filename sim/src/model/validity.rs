@@ -4,16 +4,13 @@
 //! all flaws; a node may report any one of them. The bounds are repeated here on purpose.
 
 use crate::model::keys::contains;
+use raft_kv_core::api::{
+    AuthChange, AuthQuery, KeyRange, Op, OwnerFilter, Read, Target, Txn, Watch, Write,
+};
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::raft::{Change, Member};
 use raft_kv_core::request::Request;
-use raft_kv_core::store::auth::{AuthChange, AuthQuery};
-use raft_kv_core::store::command::{Read, Write};
-use raft_kv_core::store::lease::OwnerFilter;
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::txn::{Op, Target, Txn};
-use raft_kv_core::store::watch::Watch;
 
 pub(crate) const TXNS_MAX: usize = 128;
 pub(crate) const DEPTH_MAX: usize = 30;

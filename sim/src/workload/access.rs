@@ -3,11 +3,11 @@
 use crate::model::validity::NAME_BYTES_MAX;
 use crate::random::Random;
 use crate::workload::requests::unusual_keys;
-use raft_kv_core::bytes::Bytes;
-use raft_kv_core::store::auth::{
-    Access, Auth, AuthChange, AuthQuery, Caller, Name, Permission, ROOT, Secret,
+use raft_kv_core::api::{
+    Access, AuthChange, AuthQuery, Caller, KeyRange, Name, Permission, ROOT, Secret,
 };
-use raft_kv_core::store::range::KeyRange;
+use raft_kv_core::bytes::Bytes;
+use raft_kv_core::store::auth::Auth;
 
 /// Returns a caller. A token may be outdated, because `auth` is what some node has applied.
 pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {

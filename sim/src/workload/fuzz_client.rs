@@ -6,17 +6,17 @@ use crate::options::FuzzOptions;
 use crate::random::{Purpose, Random};
 use crate::workload::access;
 use crate::workload::requests::Generator;
+use raft_kv_core::api::{
+    Alarm, Caller, LeaseBatch, OwnedLeases, OwnerFilter, Read, Session, WatchEvent, WatchId,
+    WatchRequest, WatchResponse, Write,
+};
 use raft_kv_core::config::Limits;
+use raft_kv_core::error::AlarmKind;
 use raft_kv_core::id::{ClientId, LeaseId, Sequence, Ticket};
 use raft_kv_core::raft::RoleName;
 use raft_kv_core::replica::Replica;
 use raft_kv_core::request::{Consistency, Request};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::alarm::{Alarm, AlarmKind};
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::{Read, Session, Write};
-use raft_kv_core::store::lease::{LeaseBatch, OwnedLeases, OwnerFilter};
-use raft_kv_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
 use std::collections::BTreeSet;
 use std::ops::Range;
 

@@ -4,12 +4,11 @@ use crate::checker::Report;
 use crate::client::{Api, Context, Requester};
 use crate::random::Random;
 use crate::workload::requests::Generator;
+use raft_kv_core::api::{Item, Range, RangeResult, Read, SortBy};
 use raft_kv_core::client::{Call, Pages};
 use raft_kv_core::config::Limits;
 use raft_kv_core::request::{Reply, Request};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::{Item, Range, RangeResult, SortBy};
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

@@ -6,12 +6,12 @@
 pub use crate::faults::lock::{LockAction, LockClientId};
 
 use crate::client::{Api, Context, Lease, Requester, Runner};
+use raft_kv_core::api::{Op, Put, Txn};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::Call;
 use raft_kv_core::client::lock::{Acquire, Place};
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::request::Reply;
-use raft_kv_core::store::txn::{Op, Put, Txn};
 use raft_kv_core::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -2,10 +2,10 @@
 
 use crate::checker::{LOCK_NAME, LockReport, Report};
 use crate::client::{Api, Context, Requester, Stream};
+use raft_kv_core::api::Item;
 use raft_kv_core::client::Call;
 use raft_kv_core::client::lock::{Observation, Tenure};
 use raft_kv_core::request::Reply;
-use raft_kv_core::store::range::Item;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

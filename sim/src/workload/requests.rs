@@ -10,15 +10,13 @@ use crate::model::contains;
 use crate::model::validity::conflict;
 use crate::options::{FuzzOptions, TTL_MAX};
 use crate::random::Random;
+use raft_kv_core::api::{
+    BackupRecord, ChangeQuery, Compare, Delete, Item, KeyRange, Moment, Op, Put, Range, Read,
+    Relation, RevisionBounds, SortBy, Target, Txn, Watch, Write,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{ClaimId, Index, LeaseId, Revision};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::backups::BackupRecord;
-use raft_kv_core::store::changes::{ChangeQuery, Moment};
-use raft_kv_core::store::command::{Read, Write};
-use raft_kv_core::store::range::{Item, KeyRange, Range, RevisionBounds, SortBy};
-use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
-use raft_kv_core::store::watch::Watch;
 use raft_kv_core::time::UnixTime;
 
 /// The keys that these requests write. They sort before the keys of the single-key clients, whose

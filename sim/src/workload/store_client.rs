@@ -5,12 +5,9 @@ use crate::client::{Api, Context, Requester};
 use crate::sometimes::Point;
 use crate::workload::requests::Generator;
 use crate::workload::{THINK_MIN, access};
+use raft_kv_core::api::{AuthChange, Caller, KeyRange, Op, Put, Range, Read, Txn, Write};
 use raft_kv_core::client::{Call, LeaseTimer};
 use raft_kv_core::request::{Consistency, Reply, Request, Response};
-use raft_kv_core::store::auth::{AuthChange, Caller};
-use raft_kv_core::store::command::{Read, Write};
-use raft_kv_core::store::range::{KeyRange, Range};
-use raft_kv_core::store::txn::{Op, Put, Txn};
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

@@ -3,14 +3,13 @@
 use crate::checker::{PlanReport, Report};
 use crate::client::{Api, Context, Requester};
 use crate::sometimes::Point;
+use raft_kv_core::api::{Author, KeyRange};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::Call;
 use raft_kv_core::client::plan::{Filter, Goal, Planner, Selection, Step, Writer};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Request, Response, TxnLimits};
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::stamp::Author;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

@@ -3,15 +3,12 @@
 //! nodes tell it.
 
 use crate::client::{Api, Context, Requester, Stream};
+use raft_kv_core::api::{KeyRange, Op, Put, Read, Txn, Watch};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::Call;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{NodeId, Revision};
 use raft_kv_core::request::Reply;
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::txn::{Op, Put, Txn};
-use raft_kv_core::store::watch::Watch;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 

@@ -5,10 +5,9 @@ use crate::client::{Api, Context, Stream};
 use crate::options::StoreOptions;
 use crate::workload::requests::Generator;
 use crate::workload::{THINK_MIN, access};
+use raft_kv_core::api::{Caller, Watch, WatchRequest};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::watch::{Watch, WatchRequest};
 
 /// The number of watches that a client wants.
 const WATCHES: usize = 3;

@@ -3,10 +3,10 @@
 use super::nodes::{CALL_TIMEOUT, INVALID_TOKEN, Link, Nodes, below, equals, range_op};
 use super::users::Users;
 use crate::value;
+use raft_kv_core::api::Condition;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::command::Condition;
 use raft_kv_etcd_api::etcdserverpb::compare::TargetUnion;
 use raft_kv_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_kv_etcd_api::etcdserverpb::request_op::Request;

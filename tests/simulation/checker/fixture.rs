@@ -1,5 +1,6 @@
 //! A fake three-node cluster whose states a test builds by hand and shows to the checker.
 
+use raft_kv_core::api::{Command, Condition, OpResult, Receipt, ReplicaCount, TxnResult, Write};
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, WriteSeq};
 use raft_kv_core::raft::{
@@ -8,8 +9,6 @@ use raft_kv_core::raft::{
 use raft_kv_core::replica::{Effects, Envelope, PeerBody};
 use raft_kv_core::request::Reply;
 use raft_kv_core::store::Store;
-use raft_kv_core::store::command::{Command, Condition, Write};
-use raft_kv_core::store::txn::{OpResult, Receipt, ReplicaCount, TxnResult};
 use raft_kv_core::time::ClusterTime;
 use raft_kv_core::wal::DiskWrite;
 use raft_kv_sim::Sometimes;

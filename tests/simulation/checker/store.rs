@@ -1,16 +1,13 @@
 //! The checker detects wrong behaviour of the store that the bugs in tests/store-bugs do not cause.
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated, written};
+use raft_kv_core::api::{Caller, Command, Condition, Op, Put, RangeResult, Read, Settings, Write};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Index, LeaseId, NodeId, Revision, Ticket};
 use raft_kv_core::raft::{Entry, Payload};
 use raft_kv_core::replica::Effects;
 use raft_kv_core::request::{Consistency, Reply, Request};
 use raft_kv_core::store::Store;
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::{Command, Condition, Read, Settings, Write};
-use raft_kv_core::store::range::RangeResult;
-use raft_kv_core::store::txn::{Op, Put};
 use raft_kv_core::time::{ClusterTime, Instant};
 use raft_kv_sim::checker::{Check, Property};
 

@@ -5,13 +5,13 @@
 
 pub mod sweep;
 
+use raft_kv_core::api::Caller;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Config;
 use raft_kv_core::id::{EntryId, Incarnation, NodeId, Ticket, WriteSeq};
 use raft_kv_core::raft::{Durable, Entry, Member};
 use raft_kv_core::replica::{Envelope, Fetch, Fetched, Input, Replica};
 use raft_kv_core::request::Request;
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wal::{DiskWrite, LogRange, Snapshot, snapshot};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -7,10 +7,10 @@ mod socket;
 
 use super::seed::Seed;
 use crate::browser::{dom, handle};
+use raft_kv_core::api::{Name, Secret};
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::health::Failure;
 use raft_kv_core::id::{ClusterId, Index, NodeId};
-use raft_kv_core::store::auth::{Name, Secret};
 use raft_kv_core::wire::{Credentials, Frame, Hello, VERSION};
 use socket::{Socket, SocketEvent};
 use std::cell::{Cell, RefCell};

@@ -5,8 +5,8 @@
 use super::connection::{self, Connection, LoginState, Pool};
 use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
+use raft_kv_core::api::{Name, Secret};
 use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::store::auth::{Name, Secret};
 use raft_kv_core::wire::{Credentials, Frame};
 use web_sys::{Element, Event};
 

@@ -1,9 +1,8 @@
 //! The panels of the lessons on watches and locks. Each compares a client's view with the store.
 
 use crate::render::vnode::VNode;
+use raft_kv_core::api::{Item, Read};
 use raft_kv_core::request::Reply;
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::Item;
 use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_sim::display::Abbreviated;
 use raft_kv_sim::lock_client::{LOCK_NAME, LockClient, LockClientId, LockOperation, PROTECTED_KEY};

@@ -261,8 +261,8 @@ fn parse_timed_command(text: &str) -> Option<(Instant, Command)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raft_kv_core::api::Condition;
     use raft_kv_core::raft::Goal;
-    use raft_kv_core::store::command::Condition;
     use raft_kv_sim::MessageAction;
     use raft_kv_sim::lock_client::{LockAction, LockClientId};
     use std::time::Duration;

@@ -1,12 +1,12 @@
 //! The live logs: when the nodes are asked, and what is shown of a node that does not respond.
 
 use crate::support::{run, statuses};
+use raft_kv_core::api::Caller;
 use raft_kv_core::fair::Flow;
 use raft_kv_core::health::Observer;
 use raft_kv_core::id::{NodeId, Ticket};
 use raft_kv_core::replica::Input;
 use raft_kv_core::request::{LogExcerpt, Reply, Request};
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::Instant;
 use raft_web::cluster::model::logs::LogSampler;
 use raft_web::cluster::panels::logs;

@@ -1,7 +1,6 @@
 use super::*;
+use crate::api::{Command, Outcome, Receipt};
 use crate::id::Index;
-use crate::store::command::{Command, Outcome};
-use crate::store::txn::Receipt;
 use crate::store::{Store, WorkBudget};
 use crate::time::ClusterTime;
 

@@ -1,9 +1,8 @@
 //! Narrows the history, or a plan, to some keys and some of their changes.
 
+use crate::api::{Author, StampedChange};
 use crate::bytes::Bytes;
 use crate::id::Revision;
-use crate::store::changes::StampedChange;
-use crate::store::stamp::Author;
 
 /// Where Kubernetes keeps its objects, unless its `--etcd-prefix` says otherwise.
 const REGISTRY: &[u8] = b"/registry/";

@@ -4,15 +4,15 @@
 //! revisions again for them. A plan thus comes in *parts*, each for one range of keys.
 
 use super::{Filter, Skip, Step, is_same};
+use crate::api::{
+    ChangePage, ChangeQuery, Item, KeyRange, Moment, Range, RangeResult, Read, StampedChange,
+};
 use crate::bytes::Bytes;
 use crate::client::lock::is_contender;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{LeaseId, Revision};
 use crate::request::{Response, TxnLimits};
-use crate::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use crate::store::command::Read;
-use crate::store::range::{Item, KeyRange, Range, RangeResult};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 

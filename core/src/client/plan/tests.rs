@@ -1,12 +1,9 @@
 use super::*;
+use crate::api::{Caller, Command, Condition, Delete, KeyRange, Op, Outcome, Put, Read, Write};
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::Index;
 use crate::request::{Request, Response};
-use crate::store::auth::Caller;
-use crate::store::command::{Command, Condition, Outcome, Read, Write};
-use crate::store::range::KeyRange;
-use crate::store::txn::{Delete, Op, Put};
 use crate::store::{Store, WorkBudget};
 use crate::time::ClusterTime;
 use rand_core::{Rng as _, SeedableRng as _};

@@ -5,13 +5,14 @@
 //! written, because an interrupted attempt may have written it.
 
 use super::{Load, Skip, Step, is_same};
+use crate::api::{
+    Compare, Delete, Item, KeyRange, Op, OpResult, Put, Range, RangeResult, Read, Relation, Target,
+    Txn, TxnResult,
+};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{LeaseId, Revision};
 use crate::request::{Request, Response, TxnLimits};
-use crate::store::command::Read;
-use crate::store::range::{Item, KeyRange, Range, RangeResult};
-use crate::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 

@@ -1,12 +1,11 @@
 use super::*;
+use crate::api::{CLUSTER_VERSION_MAX, Caller, Command, Condition, Read, Write};
 use crate::config::{Config, Timing};
 use crate::error::Error;
 use crate::id::Ticket;
 use crate::raft::{Durable, Member};
 use crate::replica::{Effects, Envelope, Input, PeerBody, Replica};
 use crate::request::{Consistency, Request, Response};
-use crate::store::auth::Caller;
-use crate::store::command::{CLUSTER_VERSION_MAX, Command, Condition, Read, Write};
 use crate::store::undo::MemoryDirectory;
 use StateCheckResult::{Diverged, NoMajority, Verified};
 use std::time::Duration;

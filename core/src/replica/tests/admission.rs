@@ -1,12 +1,11 @@
 //! A request that cannot write stays out of the log.
 
 use super::*;
+use crate::api::{
+    Access, KeyRange, Op, Permission, Put, ROOT, Range, Secret, Session, Txn, TxnResult,
+};
 use crate::error::{AuthError, Error};
 use crate::id::{ClientId, Revision, Sequence};
-use crate::store::auth::{Access, Permission, ROOT, Secret};
-use crate::store::command::Session;
-use crate::store::range::{KeyRange, Range};
-use crate::store::txn::{Op, Put, Txn, TxnResult};
 
 fn grant(access: Access) -> AuthChange {
     let permission = Permission { access, keys: KeyRange::Prefix("a".into()) };

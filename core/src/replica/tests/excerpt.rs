@@ -2,10 +2,10 @@
 
 use super::admission::log_with;
 use super::*;
+use crate::api::{Access, ROOT};
 use crate::error::AuthError;
 use crate::request::EntryContent::{self, Delete, Hidden, Other, Put};
 use crate::request::LogExcerpt;
-use crate::store::auth::{Access, ROOT};
 
 /// The index of the first entry after [`log_with`].
 const FIRST: u64 = 8;

@@ -1,5 +1,9 @@
 //! The store's value files together with the snapshots that list them.
 
+use crate::api::{
+    Command, Compare, Condition, Delete, KeyRange, Op, Put, Range, Read, Relation, SortBy, Target,
+    Txn, Write,
+};
 use crate::blocks::{NoSpace, Sink};
 use crate::bytes::Bytes;
 use crate::config::Limits;
@@ -7,9 +11,6 @@ use crate::error::Error;
 use crate::id::{EntryId, Index, Revision};
 use crate::raft::SnapshotMeta;
 use crate::request::Reply;
-use crate::store::command::{Command, Condition, Read, Write};
-use crate::store::range::{KeyRange, Range, SortBy};
-use crate::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use crate::store::value::Value;
 use crate::store::values::{
     CorruptFile, MemoryValues, SMALL_BYTES_MAX, SharedFile, ValueDirectory, ValueLimits,

@@ -3,14 +3,12 @@
 #![allow(clippy::disallowed_types, reason = "a test corrupts the files that a store shares")]
 
 use super::*;
+use crate::api::{Compare, KeyRange, Op, Put, Relation, Target, Txn, Watch, WatchEvent};
 use crate::blocks::{Corrupt, NoSpace, ReadAt, Sink};
 use crate::bytes::Bytes;
 use crate::request::{Consistency, Wait};
-use crate::store::range::KeyRange;
-use crate::store::txn::{Compare, Op, Put, Relation, Target, Txn};
 use crate::store::undo::MemoryDirectory;
 use crate::store::values::{MemoryValues, SharedFile, ValueDirectory, ValueLimits};
-use crate::store::watch::{Watch, WatchEvent};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
@@ -230,7 +228,7 @@ fn cold_read_delays_no_write_and_returns_its_value_to_the_cache() {
 #[test]
 fn small_cold_read_does_not_wait_for_a_large_one() {
     let mut it = Cluster { held_kind: "query", ..Cluster::new(1) };
-    let all = crate::store::range::Range::new(KeyRange::Prefix(Bytes::new()));
+    let all = crate::api::Range::new(KeyRange::Prefix(Bytes::new()));
     let list = it.submit(0, Read::Range(all));
     assert_eq!((it.get(0, "b"), it.reply(list)), (Ok(Some(large("b"))), None));
 }

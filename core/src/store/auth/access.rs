@@ -1,14 +1,14 @@
 //! Which permissions each request needs.
 
+use crate::api::{
+    AuthQuery, Caller, End, FIRST_KEY, KeyRange, Op, OwnerFilter, ROOT, Range, Read, Txn, Write,
+};
 use crate::error::AuthError;
 use crate::id::LeaseId;
 use crate::store::Store;
-use crate::store::auth::role::{FIRST_KEY, Intervals, Role};
-use crate::store::auth::{Auth, AuthQuery, Caller, ROOT, User};
-use crate::store::command::{Read, Write};
-use crate::store::lease::{Leases, OwnerFilter};
-use crate::store::range::{End, KeyRange, Range};
-use crate::store::txn::{Op, Txn};
+use crate::store::auth::role::{Intervals, Role};
+use crate::store::auth::{Auth, User};
+use crate::store::lease::Leases;
 
 type Verdict = Result<(), AuthError>;
 

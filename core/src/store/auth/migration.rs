@@ -1,7 +1,8 @@
 //! The users and roles as plain data, for a move from or to another database.
 
-use super::{AUTH_BYTES_MAX, Auth, Name, Permission, Secret, User};
+use crate::api::{Name, Permission, Secret};
 use crate::error::AuthError;
+use crate::store::auth::{AUTH_BYTES_MAX, Auth, User};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

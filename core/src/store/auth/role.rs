@@ -1,57 +1,8 @@
 //! A role: a list of permissions on key ranges.
 
+use crate::api::{Access, End, FIRST_KEY, KeyRange, Permission};
 use crate::bytes::Bytes;
-use crate::store::range::{End, KeyRange};
 use serde::{Deserialize, Serialize};
-use std::fmt;
-
-/// The lowest key that can exist.
-pub(super) const FIRST_KEY: &[u8] = &[0];
-
-/// What a permission allows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Access {
-    /// Reading, comparing and watching.
-    Read,
-    /// Putting and deleting.
-    Write,
-    /// Both.
-    ReadWrite,
-}
-
-/// Access to a range of keys.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Permission {
-    /// What is allowed.
-    pub access: Access,
-    /// On which keys. A role stores a prefix as the equivalent range.
-    pub keys: KeyRange,
-}
-
-impl fmt::Display for Permission {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let access = match self.access {
-            Access::Read => "read",
-            Access::Write => "write",
-            Access::ReadWrite => "readwrite",
-        };
-        write!(f, "{access} on {}", describe(&self.keys))
-    }
-}
-
-/// Describes a range in words.
-pub(super) fn describe(keys: &KeyRange) -> String {
-    let start = keys.start().escape_ascii();
-    let is_prefix = keys.end() == KeyRange::Prefix(keys.start().clone()).end();
-    match (keys, keys.end()) {
-        (KeyRange::Key(_), _) => format!("key \"{start}\""),
-        (_, None) if &keys.start()[..] <= FIRST_KEY => "all keys".to_owned(),
-        _ if is_prefix => format!("prefix \"{start}\""),
-        (_, None) => format!("keys from \"{start}\""),
-        (_, Some(end)) => format!("keys from \"{start}\" up to \"{}\"", end.escape_ascii()),
-    }
-}
 
 /// Turns a prefix into the range that etcd's clients send for it, so that either API can revoke
 /// what the other has granted.

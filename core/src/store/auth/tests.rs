@@ -1,11 +1,14 @@
 use super::*;
+use crate::api::{
+    Access, Caller, Command, Condition, KeyRange, NAME_BYTES_MAX, Op, OpResult, Outcome, Put, Read,
+    Session, Watch, WatchEvent, WatchRequest, Write,
+};
 use crate::config::Limits;
+use crate::error::Error;
 use crate::id::{ClientId, Index, LeaseId, Revision, Sequence, Ticket};
-use crate::store::command::{Command, Condition, Outcome, Read, Session, Write};
 use crate::store::restore::Import;
 use crate::store::state::{Builder, Cursor, Stored};
-use crate::store::txn::{Op, OpResult, Put};
-use crate::store::watch::{Watch, WatchEvent, WatchRequest, Watchers};
+use crate::store::watch::Watchers;
 use crate::store::{Store, WorkBudget};
 use crate::time::ClusterTime;
 

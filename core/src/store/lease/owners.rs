@@ -3,86 +3,16 @@
 //! There is no index by owner, because every lease would pay for it. A client pages through the
 //! leases in the order of their IDs, so a whole listing visits each lease once.
 
+use crate::api::{LeasePage, LeaseUsage, ListedLease, Name, OwnedLeases, OwnerFilter, OwnerUsage};
 use crate::config::Limits;
 use crate::error::Limit;
-use crate::id::{LeaseId, Revision};
-use crate::store::auth::Name;
-use crate::store::capacity::{LEASE_BYTES, owner_bytes};
-use crate::store::lease::{Lease, Leases};
+use crate::id::LeaseId;
+use crate::store::Store;
+use crate::store::budget::{ReadError, WorkBudget};
+use crate::store::capacity::LEASE_BYTES;
+use crate::store::lease::{Lease, Leases, owner_bytes};
 use crate::store::quota::ITEM_BYTES;
-use crate::store::{ReadError, Store, WorkBudget};
-use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-
-/// Selects leases by their owner.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OwnerFilter {
-    /// All leases.
-    #[default]
-    Any,
-    /// The leases of this user, who need not exist any more, or those without an owner.
-    Only(Option<Name>),
-}
-
-/// The leases of one owner within a range of IDs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OwnedLeases {
-    /// `None` for the leases without an owner. JSON must spell that out as null.
-    #[serde(deserialize_with = "Option::deserialize")]
-    pub owner: Option<Name>,
-    /// The lowest ID.
-    pub first: LeaseId,
-    /// The highest ID.
-    pub last: LeaseId,
-}
-
-/// A page of leases.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeasePage {
-    /// The store's current revision.
-    pub revision: Revision,
-    /// The leases in the order of their IDs.
-    pub leases: Vec<ListedLease>,
-    /// The cursor for the next page, if any.
-    pub next: Option<LeaseId>,
-    /// The number of leases that match the filter, on all pages.
-    pub count: u64,
-}
-
-/// A lease in a [`LeasePage`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListedLease {
-    /// The lease.
-    pub id: LeaseId,
-    /// The granted time to live in seconds.
-    pub ttl: u64,
-    /// The whole seconds left without a renewal.
-    pub remaining: u64,
-    /// `None` if it was granted anonymously, or by etcd.
-    pub owner: Option<Name>,
-}
-
-/// What the leases of each owner take.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseUsage {
-    /// The owners with the most leases, in descending order.
-    pub owners: Vec<OwnerUsage>,
-    /// The number of all owners, including those that are left out.
-    pub count: u64,
-}
-
-/// What the leases of one owner take.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OwnerUsage {
-    /// `None` for the leases without an owner.
-    pub owner: Option<Name>,
-    /// The number of leases.
-    pub leases: u64,
-    /// The bytes that they count for against the [nearest limit](Store::nearest_limit), without
-    /// their keys.
-    pub quota_bytes: u64,
-}
 
 impl Lease {
     fn belongs_to(&self, owner: Option<&Name>) -> bool {

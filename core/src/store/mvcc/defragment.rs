@@ -5,39 +5,16 @@
 //! capacity. Copies of the survivors fill the holes of some pages, and leave the others empty.
 //! Redis calls this active defragmentation. It does not change the logical state.
 
-use super::{Change, Mvcc, Version};
+use crate::api::Key;
 use crate::bytes::Bytes;
 use crate::store::budget::BYTES_PER_UNIT;
 use crate::store::claims::Claims;
-use crate::store::key::Key;
 use crate::store::lease::Leases;
+use crate::store::mvcc::Mvcc;
+use crate::store::mvcc::holes::{Defragmenter, small_bytes};
 use crate::store::value::Value;
+use crate::store::version::Version;
 use std::sync::Arc;
-
-/// The progress of the defragmentation.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Defragmenter {
-    /// The bytes that were freed since the last pass began, and not replaced by as many.
-    hole_bytes: u64,
-    /// The key after which the running pass continues.
-    cursor: Option<Key>,
-    /// The holes from before the running pass.
-    older_hole_bytes: u64,
-}
-
-impl Defragmenter {
-    /// Records that the version which `change` replaced has been freed.
-    pub(super) fn on_collected(&mut self, change: &Change) {
-        let is_hole = |old: &usize| !change.new.is_live() || *old != small_bytes(&change.new);
-        let freed = change.previous.as_deref().map(small_bytes).filter(is_hole);
-        self.hole_bytes += freed.unwrap_or(0) as u64;
-    }
-}
-
-/// The memory of a version without a large value. The cache replaces those by itself.
-fn small_bytes(version: &Version) -> usize {
-    version.size() - version.large_bytes()
-}
 
 impl Mvcc {
     /// An upper bound on the freed memory that only values of the same sizes can reuse.

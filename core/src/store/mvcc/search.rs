@@ -6,12 +6,13 @@
 //! - Every few versions of a key, one is a *landmark*. A read of the past looks up the nearest one,
 //!   and follows the links from there.
 
-use super::{Change, Mvcc, Position, Version};
-use crate::collections::cow_map::Summary;
+use crate::api::{Key, KeyRange, Range, RangeResult, SortBy};
+use crate::collections::cow_map::Summary as _;
 use crate::error::Error;
 use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
-use crate::store::key::Key;
-use crate::store::range::{KeyRange, Page, Range, RangeResult, SortBy};
+use crate::store::mvcc::Mvcc;
+use crate::store::page::Page;
+use crate::store::version::{Position, Subtree, Version};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -19,49 +20,6 @@ use std::sync::Arc;
 
 /// The most bytes that a range may sort by value. Each pass of the sort reads the cold ones again.
 const SORTED_BYTES_MAX: usize = 1 << 30;
-
-/// The most versions of a key from one landmark to the next.
-const LANDMARK_INTERVAL: u64 = 8;
-
-/// What the index knows about a run of adjacent keys.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Subtree {
-    /// The number of keys, including tombstones.
-    entries: usize,
-    live: usize,
-    /// No key has a later version.
-    newest: Position,
-}
-
-impl Summary<Arc<Version>> for Subtree {
-    fn of(version: &Arc<Version>) -> Self {
-        Self { entries: 1, live: usize::from(version.is_live()), newest: version.position }
-    }
-
-    fn plus(self, other: Self) -> Self {
-        let newest = self.newest.max(other.newest);
-        Self { entries: self.entries + other.entries, live: self.live + other.live, newest }
-    }
-
-    fn minus(self, part: Self) -> Self {
-        Self { entries: self.entries - part.entries, live: self.live - part.live, ..self }
-    }
-}
-
-impl Change {
-    /// A delete restarts the numbering, so the version after a tombstone is a landmark too.
-    pub(super) fn is_landmark(&self) -> bool {
-        let is_recreated = self.previous.as_ref().is_some_and(|old| !old.is_live());
-        is_recreated || (self.new.is_live() && self.new.version.is_multiple_of(LANDMARK_INTERVAL))
-    }
-}
-
-impl Version {
-    /// The work of visiting this version and comparing its key.
-    pub(crate) fn work(&self) -> usize {
-        self.key.work()
-    }
-}
 
 impl Mvcc {
     /// The first change to a key at or after `from`, with the version that it replaced. `newest` is

@@ -1,13 +1,15 @@
 //! The work of reads and watches follows the size of their results.
 
 use super::*;
+use crate::api::{
+    Caller, KeyRange, Op, Outcome, Put, Range, RangeResult, Read, Txn, Watch, WatchEvent,
+    WatchRequest, Write,
+};
 use crate::fair::{Demand, Flow};
-use crate::id::Ticket;
+use crate::id::{LeaseId, Ticket};
 use crate::store::Accounts;
-use crate::store::auth::Caller;
-use crate::store::range::RangeResult;
 use crate::store::state::SCRUB_ROUNDS;
-use crate::store::watch::{Watch, WatchEvent, WatchRequest, Watchers};
+use crate::store::watch::Watchers;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 
@@ -287,10 +289,10 @@ fn a_long_bound_costs_work_although_nothing_is_found() {
     let keys = KeyRange::Between { start: "a".into(), end: long.clone() };
     assert!(store.mvcc.changes_to(&keys, store.mvcc.head(), &mut WorkBudget::new(99)).is_err());
     for read in [
-        command::Read::get(long.clone()),
-        command::Read::Range(Range::new(keys)),
-        command::Read::History { key: long.clone(), before: None },
-        command::Read::Usage { prefix: long, since: UnixTime(0) },
+        Read::get(long.clone()),
+        Read::Range(Range::new(keys)),
+        Read::History { key: long.clone(), before: None },
+        Read::Usage { prefix: long, since: UnixTime(0) },
     ] {
         let result = store.read(&read, &Limits::default(), &mut WorkBudget::new(99));
         assert!(matches!(result, Err(ReadError::OverBudget)));

@@ -1,7 +1,7 @@
 //! The reads that describe the store to an operator: histories, changes and usage.
 
 use super::*;
-use crate::store::changes::ChangeQuery;
+use crate::api::{ChangeQuery, Command, Write};
 use crate::store::undo::UndoSource;
 
 /// Puts these keys, one per revision, at a time after 0.

@@ -7,13 +7,12 @@
 //! A record has the replaced version right before the new one. LZ4 then stores only what differs
 //! between them, which is a small part of a Kubernetes object.
 
+use crate::api::{Key, Stamp};
 use crate::binary;
 use crate::blocks::{Block, Corrupt, ReadAt, read_summary};
 use crate::id::Revision;
-use crate::store::key::Key;
-use crate::store::mvcc::{Change, Position, Version};
-use crate::store::stamp::Stamp;
 use crate::store::values::{CorruptFile, ValueReader, Values};
+use crate::store::version::{Change, Position, Version};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 

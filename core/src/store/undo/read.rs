@@ -3,13 +3,15 @@
 //! A search for rare keys may have to scan a whole day. A read therefore *pauses* after a bounded
 //! number of blocks: its page ends early, and the client continues with the next one.
 
-use super::format::{Group, Keys, Mark, Record};
-use super::{UndoDirectory, UndoFile, UndoHistory};
+use crate::api::KeyRange;
 use crate::blocks::{Block, ReadAt};
 use crate::id::Revision;
-use crate::store::mvcc::{Position, Version};
-use crate::store::range::KeyRange;
-use crate::store::{BYTES_PER_UNIT, ReadError, Store, WorkBudget};
+use crate::store::Store;
+use crate::store::budget::{BYTES_PER_UNIT, ReadError, WorkBudget};
+use crate::store::undo::directory::UndoDirectory;
+use crate::store::undo::format::{Group, Keys, Mark, Record, UndoFile};
+use crate::store::undo::history::UndoHistory;
+use crate::store::version::{Position, Version};
 use crate::time::UnixTime;
 use std::fmt;
 

@@ -1,11 +1,14 @@
 use super::*;
+use crate::api::{
+    ChangePage, ChangeQuery, Command, Condition, KeyHistory, KeyRange, Moment, Write,
+};
+use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;
-use crate::store::changes::{ChangePage, ChangeQuery, Moment};
-use crate::store::command::{Command, Condition, KeyHistory, Write};
-use crate::store::range::KeyRange;
-use crate::store::{ReadError, WorkBudget};
-use crate::time::ClusterTime;
+use crate::id::{Incarnation, Index, Revision};
+use crate::store::{ReadError, Store, WorkBudget};
+use crate::time::{ClusterTime, UnixTime};
+use std::time::Duration;
 
 const HOUR_US: u64 = 3_600_000_000;
 

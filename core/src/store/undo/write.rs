@@ -1,27 +1,15 @@
-//! Chooses the content of the next undo file, and writes it.
-//!
-//! A store that is compacted every second would leave 86,400 small files a day. A new file
-//! therefore takes over the small ones before it, as in a binary counter. Each change is copied
-//! only a few times that way, and the number of files stays within a few thousand.
+//! Writes an undo file.
 
-use super::format::{Group, Keys, MAGIC, Mark, Record, Row, Summary};
-use super::{UndoDirectory, UndoFile, UndoHistory, UndoSettings};
 use crate::binary;
 use crate::blocks::{BlockWriter, NoSpace, Sink};
 use crate::collections::cow_map::CowMap;
-use crate::config::Limits;
 use crate::id::Revision;
-use crate::store::Store;
-use crate::store::mvcc::{Change, Position};
+use crate::store::undo::directory::{UndoDirectory, UndoSettings};
+use crate::store::undo::format::{Group, Keys, MAGIC, Mark, Record, Row, Summary, UndoFile};
 use crate::store::values::{CorruptFile, ValueReader, Values};
+use crate::store::version::{Change, Position};
 use crate::time::UnixTime;
 use std::fmt;
-
-/// A file spans at most this fraction of the retention.
-const SPAN_DIVISOR: u32 = 16;
-
-/// Files are merged up to this fraction of their total length.
-const MERGED_DIVISOR: u64 = 1_024;
 
 /// About how many bytes a row takes apart from its key.
 const ROW_BYTES: usize = 20;
@@ -29,15 +17,15 @@ const ROW_BYTES: usize = 20;
 /// An undo file that is yet to be written. It holds a clone of the history in memory.
 #[derive(Clone)]
 pub struct UndoWrite {
-    changes: CowMap<Position, Change>,
-    values: Values,
+    pub(super) changes: CowMap<Position, Change>,
+    pub(super) values: Values,
     /// The revision before the first new change, and its time.
-    after: (Revision, UnixTime),
-    last: Revision,
+    pub(super) after: (Revision, UnixTime),
+    pub(super) last: Revision,
     /// The files before it that it takes over.
-    merged: Vec<UndoFile>,
-    bytes_max: u64,
-    settings: UndoSettings,
+    pub(super) merged: Vec<UndoFile>,
+    pub(super) bytes_max: u64,
+    pub(super) settings: UndoSettings,
 }
 
 /// Why an undo file was not written.
@@ -52,49 +40,6 @@ pub enum UndoFailure {
 impl From<NoSpace> for UndoFailure {
     fn from(_: NoSpace) -> Self {
         Self::NoSpace
-    }
-}
-
-impl UndoHistory {
-    /// Whether the compacted changes that are not saved take so much memory that they must not
-    /// wait for more.
-    pub(crate) fn is_write_urgent(&self, store: &Store, limits: &Limits) -> bool {
-        let bytes_from = |revision| store.mvcc.history_bytes_from(revision);
-        self.saved < store.compact_revision()
-            && (store.has_backlog(limits)
-                || bytes_from(self.saved) - bytes_from(store.compact_revision())
-                    >= self.settings.batch_bytes)
-    }
-
-    /// The file for the next changes `after` a revision, which `store` must have compacted and not
-    /// freed. It may take `bytes_max`.
-    pub(crate) fn next_write(&self, store: &Store, after: Revision, bytes_max: u64) -> UndoWrite {
-        let settings = self.settings;
-        let (span, first_time) = (settings.retention / SPAN_DIVISOR, store.time_of(after.next()));
-        let bytes_from = |revision| store.mvcc.history_bytes_from(revision);
-        let is_complete = |last: Revision| {
-            bytes_from(after) - bytes_from(last) >= settings.batch_bytes.min(bytes_max / 8)
-                || store.time_of(last.next()) - first_time > span
-        };
-        let last = store.first_revision(after.next(), is_complete).min(store.compact_revision());
-
-        let merged_max = settings.merged_bytes.max(self.bytes / MERGED_DIVISOR).min(bytes_max / 4);
-        let (mut count, mut bytes) = (0, 0);
-        let newest_first = self.files.iter().rev().take_while(|_| after == self.saved);
-        for (index, file) in newest_first.enumerate() {
-            if bytes + file.bytes > merged_max || store.time_of(last) - file.summary.after.1 > span
-            {
-                break;
-            }
-            if file.bytes <= bytes {
-                count = index + 1;
-            }
-            bytes += file.bytes;
-        }
-        let merged = self.files[self.files.len() - count..].to_vec();
-        let (changes, after) = (store.mvcc.history().clone(), (after, store.time_of(after)));
-        let values = store.mvcc.values.clone();
-        UndoWrite { changes, values, after, last, merged, bytes_max, settings }
     }
 }
 

@@ -1,13 +1,16 @@
 //! Moves the cursors of synced and lagging watches, and sends what they find.
 
-use super::index::check_work;
-use super::{Draft, Responses, Stream, WatchEvent, WatchId, WatcherId, Watchers, report_progress};
+use crate::api::{Item, WatchEvent, WatchId};
 use crate::config::Limits;
 use crate::fair::{Demand, Holder};
 use crate::id::{Revision, Ticket};
-use crate::store::mvcc::Position;
-use crate::store::range::Item;
-use crate::store::{Accounts, Store};
+use crate::store::Store;
+use crate::store::accounts::Accounts;
+use crate::store::version::Position;
+use crate::store::watch::draft::Draft;
+use crate::store::watch::index::check_work;
+use crate::store::watch::stream::{LargeRevision, Stream};
+use crate::store::watch::{Responses, WatcherId, Watchers, report_progress};
 
 /// The work of a turn or a response, apart from its changes.
 const FIXED_WORK: usize = 8;
@@ -18,21 +21,6 @@ const LATE_DISPATCHES_MAX: usize = 32;
 
 /// See [`LATE_DISPATCHES_MAX`].
 const CROWD_MAX: usize = 16;
-
-/// A revision that does not fit into one response.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum LargeRevision {
-    /// The watch's changes before `next` have this size.
-    Measuring {
-        next: Position,
-        bytes: usize,
-    },
-    /// All of them have this size, and none has been sent.
-    Measured {
-        bytes: usize,
-    },
-    Sending,
-}
 
 fn size_of_all(changes: &[Draft]) -> usize {
     changes.iter().map(Draft::size).sum()

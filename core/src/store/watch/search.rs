@@ -4,11 +4,13 @@
 //! the index for one that gets few. Which applies is not known in advance. A watch therefore starts
 //! with a scan, and may spend on a lookup what it has wasted on the changes of other keys.
 
-use super::{Draft, Watcher};
 use crate::config::Limits;
-use crate::store::mvcc::{Change, Position};
+use crate::store::Store;
+use crate::store::budget::WorkBudget;
 use crate::store::values::Values;
-use crate::store::{Store, WorkBudget};
+use crate::store::version::{Change, Position};
+use crate::store::watch::draft::Draft;
+use crate::store::watch::stream::Watcher;
 use std::ops::Range;
 
 /// The most work for one lagging watch before it is the next one's turn, apart from a lookup.
@@ -16,15 +18,6 @@ const TURN_WORK_MAX: usize = 1_024;
 
 /// A step of a lookup misses the CPU cache, and so takes about as long as this many of a scan.
 const LOOKUP_STEP_COST: usize = 4;
-
-/// What a watch has learned about the two ways.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Search {
-    /// The work on the changes of other keys since the last lookup.
-    wasted: usize,
-    /// The work that a lookup is known to exceed.
-    exceeded: usize,
-}
 
 impl Watcher {
     /// Passes the watch's changes in `positions` to `visit`, which returns where to stop at the

@@ -5,10 +5,10 @@ use crate::archive::catalog::{Timeline, describe};
 use crate::archive::replay::{Cursor, Failure};
 use crate::error::{BackupError, ErrorKind};
 use crate::progress::Progress;
+use raft_kv_core::api::{ChangePage, ChangeQuery, Moment, StampedChange};
 use raft_kv_core::archive::Lineage;
 use raft_kv_core::config::Limits;
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
 
 /// The changes of a timeline. Pages that follow each other share one replay.
 pub struct Changes {

@@ -5,8 +5,8 @@ use super::{BLOCK_BYTES, CHECKSUM_BYTES, CHUNK_BYTES, Content, Failure, FormatEr
 use crate::content::{Backup, Source};
 use crate::progress::Progress;
 use crate::scratch::Scratch;
+use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::archive::BackupHeader;
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_core::wal::snapshot::{self, Decoder, Encoder};
 use std::io::{self, Read, Seek};
@@ -127,10 +127,10 @@ pub(super) fn read_header(file: &mut (impl Read + Seek)) -> io::Result<[u8; HEAD
 mod tests {
     use super::*;
     use crate::format::{Format, decode};
+    use raft_kv_core::api::{Command, Condition, Write};
     use raft_kv_core::id::{ClusterId, EntryId, Index};
     use raft_kv_core::raft::SnapshotMeta;
     use raft_kv_core::store::Store;
-    use raft_kv_core::store::command::{Command, Condition, Write};
     use raft_kv_core::time::ClusterTime;
     use ring::digest::{SHA256, digest};
 

@@ -4,11 +4,11 @@
 use super::Load;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use raft_kv_client::{ClientError, Connection};
+use raft_kv_core::api::{Condition, Read, Session, Write};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{ClientId, Sequence};
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::command::{Condition, Read, Session, Write};
 use raft_kv_core::wire::Frame;
 use raft_kv_net::websocket::{self, ConnectionError};
 use std::time::Duration;

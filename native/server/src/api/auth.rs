@@ -19,12 +19,10 @@ use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use hyper::http::Extensions;
 use passwords::Passwords;
+use raft_kv_core::api::{AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, Read, Secret, Write};
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::auth::{
-    Auth, AuthChange, AuthQuery, Caller, NAME_BYTES_MAX, Name, Secret,
-};
-use raft_kv_core::store::command::{Read, Write};
+use raft_kv_core::store::auth::Auth;
 use raft_kv_core::wire::Credentials;
 use rounds::Rounds;
 use std::net::{IpAddr, Ipv4Addr};

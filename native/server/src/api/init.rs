@@ -5,9 +5,9 @@ use crate::settings::Settings;
 use crate::storage::bootstrap_marker::{self, restore_first};
 use crate::transport::probe::PROBE_TIMEOUT;
 use futures_util::future::try_join_all;
+use raft_kv_core::api::ROOT;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Index;
-use raft_kv_core::store::auth::ROOT;
 use tokio::task::spawn_blocking;
 use tracing::info;
 

@@ -21,13 +21,12 @@ use prometheus_client::encoding::{
 };
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
+use raft_kv_core::api::{Backups, Caller};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Purpose;
 use raft_kv_core::raft::RoleName;
 use raft_kv_core::request::Wait;
 use raft_kv_core::request::{Reply, Request, Status};
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::backups::Backups;
 use raft_kv_core::telemetry::bundle::{CertificateStatus, Diagnostics};
 use raft_kv_core::telemetry::node_history::{Alarm, Cursor};
 use raft_kv_core::time::UnixTime;

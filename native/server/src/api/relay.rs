@@ -6,9 +6,9 @@
 use crate::api::Api;
 use crate::transport::authenticate::known_members;
 use raft_kv_client::{ClientError, ConnectOptions, Connection, Login};
+use raft_kv_core::api::Caller;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::NodeId;
-use raft_kv_core::store::auth::Caller;
 use raft_kv_net::websocket::{self, Encoding, Socket};
 use std::io;
 use std::time::Duration;

@@ -25,12 +25,11 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
 use raft_kv_client::ClientError;
+use raft_kv_core::api::{Caller, WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Purpose;
 use raft_kv_core::id::{NodeId, Revision};
 use raft_kv_core::request::Request;
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::watch::{WatchEvent, WatchRequest, WatchResponse};
 use raft_kv_core::wire::{Credentials, Frame, Welcome};
 use raft_kv_net::websocket::{
     self, Arrival, Arrivals, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, PingLimiter, Socket,

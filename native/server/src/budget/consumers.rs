@@ -3,7 +3,7 @@
 use super::turns::Turns;
 use crate::net::limits::NO_LOGIN;
 use hashbrown::HashMap;
-use raft_kv_core::store::auth::Name;
+use raft_kv_core::api::Name;
 use raft_kv_core::telemetry::ClientUsage;
 use std::cmp::Reverse;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};

@@ -5,9 +5,9 @@
 //! A backlog is released in fair order.
 
 use crate::inbox::Responder;
+use raft_kv_core::api::Caller;
 use raft_kv_core::fair::FairQueue;
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::time::Instant;
 use std::time::Duration;
 
@@ -131,7 +131,7 @@ fn needs_quorum(request: &Request) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::store::command::{Condition, Write};
+    use raft_kv_core::api::{Condition, Write};
     use tokio::sync::oneshot;
 
     fn repeat(request: &Request, count: u64) -> ClientRequests {

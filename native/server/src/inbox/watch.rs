@@ -2,11 +2,10 @@
 
 use super::{Format, Inbound, Inbox};
 use crate::budget::{Account, Charge};
+use raft_kv_core::api::{Caller, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_kv_core::error::Error;
 use raft_kv_core::fair::Purpose;
 use raft_kv_core::id::Ticket;
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

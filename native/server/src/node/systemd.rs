@@ -7,9 +7,9 @@
 //! the status text tells the two cases apart.
 
 use crate::inbox::Inbox;
+use raft_kv_core::api::Caller;
 use raft_kv_core::raft::NotReady;
 use raft_kv_core::request::{Reply, Request, Status};
-use raft_kv_core::store::auth::Caller;
 use sd_notify::NotifyState;
 use std::convert::Infallible;
 use std::time::Duration;

@@ -9,9 +9,9 @@ use crate::storage::recovery::{
 };
 use raft_kv_backup::Progress;
 use raft_kv_backup::{Backup, Scratch, Source};
+use raft_kv_core::api::CLUSTER_VERSION_MAX;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::id::{EntryId, NodeId};
-use raft_kv_core::store::command::CLUSTER_VERSION_MAX;
 use raft_kv_core::wal::{ReplayError, Snapshot};
 use raft_kv_net::clock::format_time;
 use std::cell::Cell;
@@ -162,9 +162,9 @@ mod tests {
     use crate::identity::{Identity, Origin};
     use crate::storage::datadir::DataDir;
     use crate::storage::import::write_log;
+    use raft_kv_core::api::{Command, Condition, Write};
     use raft_kv_core::id::{ClusterId, Incarnation, Index, Term};
     use raft_kv_core::raft::{Entry, Payload};
-    use raft_kv_core::store::command::{Command, Condition, Write};
     use raft_kv_core::time::ClusterTime;
     use raft_kv_core::wal;
 

@@ -11,11 +11,11 @@
 use crate::transport::Transport;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{SinkExt as _, StreamExt as _};
+use raft_kv_core::api::Caller;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{NodeId, Process};
 use raft_kv_core::link::{ConnectionId, Failure};
 use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::wire::{Frame, Hello, PeerId};
 use raft_kv_net::tls::{RemoteCertificate, TrustWatch};
 use raft_kv_net::websocket::{self, Encoding, Socket};

@@ -4,10 +4,10 @@
 use crate::identity::Identity;
 use crate::transport::Transport;
 use futures_util::SinkExt;
+use raft_kv_core::api::Caller;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::StartId;
 use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::store::auth::Caller;
 use raft_kv_core::wire::{
     Frame, HANDSHAKE_VERSION, Hello, PeerId, VERSION, VERSION_MIN, Welcome, negotiate,
 };

@@ -1,13 +1,11 @@
 //! Finds the part of a prefix that the user may read, and scans it.
 
 use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
+use raft_kv_core::api::{Access, AuthInfo, AuthQuery, Item, KeyRange, Name, Range, Read};
 use raft_kv_core::client::Pages;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::request::Reply;
-use raft_kv_core::store::auth::{Access, AuthInfo, AuthQuery, Name};
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::{Item, KeyRange, Range};
 use std::ops::ControlFlow;
 
 /// The readable part of some keys.

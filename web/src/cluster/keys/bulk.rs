@@ -6,15 +6,15 @@
 use super::client::{self, Client, Task};
 use super::past;
 use crate::cluster::model::format;
+use raft_kv_core::api::{
+    Compare, Delete, KeyRange, Op, Range, RangeResult, Read, Relation, Target, Txn, TxnResult,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::{self, Goal, Header, Selection, Step, Writer};
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Consistency, Reply, Request, Status};
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::{KeyRange, Range, RangeResult};
-use raft_kv_core::store::txn::{Compare, Delete, Op, Relation, Target, Txn, TxnResult};
 use raft_kv_display::history::{Warnings, revisions};
 use raft_kv_display::value::{Value, diff};
 use serde_json::json;

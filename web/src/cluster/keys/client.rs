@@ -3,16 +3,13 @@
 //! There is no executor: the model polls its few futures after every input.
 
 use super::query::TICKS_PER_SECOND;
+use raft_kv_core::api::{Item, Name, RangeResult, Read, WatchRequest};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::{Call, Next, SessionPool};
 use raft_kv_core::error::{AuthError, Error};
 use raft_kv_core::health::capitalize;
 use raft_kv_core::id::Index;
 use raft_kv_core::request::{Consistency, Request, Response};
-use raft_kv_core::store::auth::Name;
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::{Item, RangeResult};
-use raft_kv_core::store::watch::WatchRequest;
 use raft_kv_core::time::Instant;
 use raft_kv_core::wire::Frame;
 use std::cell::RefCell;

@@ -13,7 +13,7 @@ use crate::browser::{address, files, notice};
 use crate::cluster::connection::{self, Connection, LoginState, Pool};
 use crate::cluster::model::format::Clock;
 use crate::cluster::source;
-use raft_kv_core::store::changes::Moment;
+use raft_kv_core::api::Moment;
 use raft_kv_core::time::UnixTime;
 use raft_kv_display::escape;
 use raft_kv_display::history::folder_length;

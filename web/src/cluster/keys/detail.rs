@@ -5,12 +5,10 @@ use super::client::Client;
 use super::feed::Feed;
 use super::location::{Base, Location};
 use super::query::Query;
+use raft_kv_core::api::{Item, KeyHistory, KeyRange, Read, Stamp};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::command::{KeyHistory, Read};
-use raft_kv_core::store::range::{Item, KeyRange};
-use raft_kv_core::store::stamp::Stamp;
 use raft_kv_display::history;
 use raft_kv_display::value::{Format, Formatted, Value, diff};
 

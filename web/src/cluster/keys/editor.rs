@@ -1,14 +1,12 @@
 //! Creates, edits or deletes a key, on condition that it is still as the user saw it.
 
 use super::client::{self, Client, Task, unexpected_reply};
+use raft_kv_core::api::{Condition, Item, Put, Write};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Reply, Request};
-use raft_kv_core::store::command::{Condition, Write};
-use raft_kv_core::store::range::Item;
-use raft_kv_core::store::txn::Put;
 use raft_kv_display::escape;
 use serde_json::Value as Json;
 

@@ -3,8 +3,8 @@
 use super::access;
 use super::client::Client;
 use super::location::Location;
+use raft_kv_core::api::{KeyRange, Range};
 use raft_kv_core::error::Error;
-use raft_kv_core::store::range::{KeyRange, Range};
 use raft_kv_display::value::Value;
 use std::ops::ControlFlow;
 

@@ -6,13 +6,10 @@ use super::listing::{Listing, Row};
 use super::past::{self, Comparison};
 use super::query::Query;
 use super::recent::{self, Recent, Scope};
+use raft_kv_core::api::{ChangePage, KeyRange, Moment, PrefixUsage, Read, Usage};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::changes::{ChangePage, Moment};
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::usage::{PrefixUsage, Usage};
 use raft_kv_core::time::UnixTime;
 
 /// A measurement visits every key and version. These rates limit the load of a page that stays open

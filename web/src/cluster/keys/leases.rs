@@ -2,13 +2,11 @@
 
 use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
 use super::locks;
+use raft_kv_core::api::{LeaseInfo, RangeResult, Read};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::LeaseId;
 use raft_kv_core::request::Reply;
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::lease::LeaseInfo;
-use raft_kv_core::store::range::RangeResult;
 use raft_kv_display::value::Value;
 
 const PAGE_LEASES: usize = 50;

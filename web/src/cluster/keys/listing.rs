@@ -7,12 +7,11 @@ use super::access::{self, Readable};
 use super::client::{Client, unexpected_reply};
 use super::locks;
 use super::query::Query;
+use raft_kv_core::api::{Item, KeyRange, Range, Read};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::{Item, KeyRange, Range};
 
 const PAGE_ROWS: usize = 50;
 

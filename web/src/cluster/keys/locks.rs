@@ -4,11 +4,10 @@
 //! key with the lowest `create_revision` holds the lock or leads the election.
 
 use super::client::Client;
+use raft_kv_core::api::{KeyRange, Range, RangeResult, Read, SortBy};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::LeaseId;
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::{KeyRange, Range, RangeResult, SortBy};
 
 /// How many contenders of a queue are read.
 const CONTENDERS_MAX: u64 = 10;

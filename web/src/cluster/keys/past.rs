@@ -3,14 +3,12 @@
 use super::access;
 use super::client::Client;
 use crate::cluster::model::format::Clock;
+use raft_kv_core::api::{ChangePage, ChangeQuery, KeyRange, Moment, Read, StampedChange};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::{Goal, Planner, Selection, Step};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Consistency, Reply, Request, TxnLimits};
-use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment, StampedChange};
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::time::{Instant, UnixTime};
 use std::time::Duration;
 

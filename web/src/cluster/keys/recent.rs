@@ -4,14 +4,12 @@
 //! backward, and that grow where changes are rare and shrink where they are dense.
 
 use super::client::Client;
+use raft_kv_core::api::{ChangePage, ChangeQuery, KeyRange, Moment, Read};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::Filter;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::request::{Request, Status, StoreStatus};
-use raft_kv_core::store::changes::{ChangePage, ChangeQuery, Moment};
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::KeyRange;
 use raft_kv_display::history::{Row, Rows, marks_namespace};
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -5,11 +5,9 @@
 use super::access;
 use super::client::{self, Client, Task};
 use super::location::Location;
+use raft_kv_core::api::{KeyRange, Range, Read, Usage};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::{KeyRange, Range};
-use raft_kv_core::store::usage::Usage;
 use raft_kv_core::time::UnixTime;
 use std::cell::{Ref, RefCell};
 use std::ops::ControlFlow;

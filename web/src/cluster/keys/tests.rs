@@ -8,10 +8,8 @@ use super::location::Location;
 use super::model::Action;
 use super::query::TICKS_PER_SECOND;
 use fixture::Fixture;
+use raft_kv_core::api::{Access, AuthChange, Caller, KeyRange, Permission, Secret, Write};
 use raft_kv_core::id::{Index, LeaseId};
-use raft_kv_core::store::auth::{Access, AuthChange, Caller, Permission, Secret};
-use raft_kv_core::store::command::Write;
-use raft_kv_core::store::range::KeyRange;
 use raft_kv_core::wire::Frame;
 use raft_kv_display::escape;
 

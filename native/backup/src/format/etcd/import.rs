@@ -14,15 +14,13 @@ use crate::progress::Progress;
 use crate::{Backup, Scratch, Source};
 use hashbrown::HashMap;
 use prost::Message;
+use raft_kv_core::api::{Access, Item, NAME_BYTES_MAX, Name, Permission, ROOT, Secret};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::{REQUEST_BYTES_CEILING, REQUEST_BYTES_DEFAULT};
 use raft_kv_core::id::{ClusterId, EntryId, Incarnation, LeaseId, Revision};
 use raft_kv_core::raft::{Configuration, SnapshotMeta};
-use raft_kv_core::store::auth::{
-    AUTH_BYTES_MAX, Access, Auth, AuthTables, NAME_BYTES_MAX, Name, Permission, ROOT, Secret,
-    UserRecord,
-};
-use raft_kv_core::store::range::Item;
+use raft_kv_core::store::auth::migration::{AuthTables, UserRecord};
+use raft_kv_core::store::auth::{AUTH_BYTES_MAX, Auth};
 use raft_kv_core::store::restore::Import;
 use raft_kv_core::wal::Snapshot;
 use raft_kv_etcd_api::etcdserverpb::{AlarmMember, AlarmType};

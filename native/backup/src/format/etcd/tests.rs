@@ -3,9 +3,11 @@ use crate::format::bbolt::{self, Reader, Record};
 use crate::format::{self, FormatError};
 use crate::progress::Progress;
 use crate::{Backup, Format};
+use raft_kv_core::api::Secret;
 use raft_kv_core::id::LeaseId;
 use raft_kv_core::store::Store;
-use raft_kv_core::store::auth::{Auth, AuthTables, Secret};
+use raft_kv_core::store::auth::Auth;
+use raft_kv_core::store::auth::migration::AuthTables;
 use raft_kv_net::password;
 use std::io::Cursor;
 

@@ -8,8 +8,9 @@
 use super::hashing::{BUSY, Hashing, Owner};
 use crate::memory::Memory;
 use hashbrown::HashMap;
+use raft_kv_core::api::{Caller, Name, Secret};
 use raft_kv_core::error::{AuthError, Error};
-use raft_kv_core::store::auth::{Auth, Caller, Name, Secret};
+use raft_kv_core::store::auth::Auth;
 use raft_kv_net::password;
 use ring::hmac;
 use std::fmt;

@@ -6,8 +6,9 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use hashbrown::HashMap;
+use raft_kv_core::api::{Caller, Name, Secret};
 use raft_kv_core::id::ClusterId;
-use raft_kv_core::store::auth::{Auth, Caller, Name, Secret};
+use raft_kv_core::store::auth::Auth;
 use ring::hmac;
 use std::sync::{Mutex, PoisonError};
 
@@ -146,10 +147,9 @@ fn hmac_key(key: &Secret) -> hmac::Key {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use raft_kv_core::api::{AuthChange, Command, ROOT, Write};
     use raft_kv_core::id::Index;
     use raft_kv_core::store::Store;
-    use raft_kv_core::store::auth::{AuthChange, ROOT};
-    use raft_kv_core::store::command::{Command, Write};
     use raft_kv_core::time::ClusterTime;
 
     const LIFETIME_SECS: u64 = 3_600;

@@ -1,12 +1,11 @@
 //! etcd's alarms: those that an administrator has raised, and those that a node's status implies.
 
 use super::backend::Backend;
+use raft_kv_core::api::{Alarm, Txn, TxnResult, Write};
+use raft_kv_core::error::AlarmKind;
 use raft_kv_core::id::{NodeId, Revision};
 use raft_kv_core::raft::DiskHealth;
 use raft_kv_core::request;
-use raft_kv_core::store::alarm::{Alarm, AlarmKind};
-use raft_kv_core::store::command::Write;
-use raft_kv_core::store::txn::{Txn, TxnResult};
 use raft_kv_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, AlarmType};
 use std::collections::BTreeSet;

@@ -2,13 +2,12 @@
 
 use super::backend::{Answer, Backend};
 use super::errors;
+use raft_kv_core::api::{Read, Txn};
 use raft_kv_core::error::ConfChangeError::{LastVoter, LosesQuorum};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Incarnation, Index, NodeId, Revision};
 use raft_kv_core::raft::{Change, Configuration, Goal, Member, Profile};
 use raft_kv_core::request::{self, Changed};
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::txn::Txn;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, cluster_server::Cluster};
 use raft_kv_net::address::{Address, Url};
 use std::time::Duration;

@@ -6,13 +6,13 @@
 pub(super) use raft_kv_backup::etcd_messages::{copied, key_range, key_value, numbers, shared};
 
 use super::errors::{self, invalid};
+use raft_kv_core::api::{
+    Compare, Delete, Item, KeyRange, Op, OpResult, Put, Range, RangeResult, Relation,
+    RevisionBounds, SortBy, Target, Txn, TxnResult,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
-use raft_kv_core::store::txn::{
-    Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult,
-};
 use raft_kv_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_kv_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raft_kv_etcd_api::etcdserverpb::{self as pb, ResponseHeader, request_op, response_op};

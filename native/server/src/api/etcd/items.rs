@@ -8,9 +8,8 @@ use super::framing::Encoded;
 use crate::inbox::FRAGMENT_BYTES_MAX;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
+use raft_kv_core::api::{Item, KeyChange};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::store::range::Item;
-use raft_kv_core::store::watch::KeyChange;
 use raft_kv_etcd_api::etcdserverpb::RangeResponse;
 use raft_kv_etcd_api::mvccpb::{Event, KeyValue, event::EventType};
 

@@ -12,11 +12,9 @@ use crate::budget::Charge;
 use crate::budget::turns::pause_if_due;
 use crate::inbox::{WatchStream, Watched};
 use futures_util::FutureExt as _;
+use raft_kv_core::api::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::watch::{
-    KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse,
-};
 use raft_kv_etcd_api::etcdserverpb::watch_create_request::FilterType;
 use raft_kv_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use raft_kv_etcd_api::etcdserverpb::{self as pb, watch_server};

@@ -9,14 +9,14 @@ use axum::body::Body;
 use hyper::header::{self, HeaderName};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use raft_kv_core::api::{
+    Compare, Condition, Delete, Item, KeyRange, LeaseInfo, Op, Put, Range, RangeResult, Read,
+    Relation, Txn, TxnResult, Write,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::request::{Consistency, Request, Response};
-use raft_kv_core::store::command::{Condition, Read, Write};
-use raft_kv_core::store::lease::LeaseInfo;
-use raft_kv_core::store::range::{Item, KeyRange, Range, RangeResult};
-use raft_kv_core::store::txn::{Compare, Delete, Op, Put, Relation, Txn, TxnResult};
 use raft_kv_core::text;
 use raft_kv_net::websocket::invalid;
 use serde::Serialize;

@@ -1,11 +1,11 @@
 //! Query parameters and percent-decoding.
 
 use hyper::Uri;
+use raft_kv_core::api::Condition;
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{LeaseId, Revision};
 use raft_kv_core::request::Consistency;
-use raft_kv_core::store::command::Condition;
 use raft_kv_net::websocket::invalid;
 
 /// The query parameters of a request. Each accessor consumes its parameter, and [`Query::finish`]

@@ -14,14 +14,14 @@ use crate::inbox::{CallContext, WatchStream};
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
 use hyper::http::request::Parts;
+use raft_kv_core::api::{
+    KeyRange, Range, Read, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::Revision;
 use raft_kv_core::replica::Availability;
 use raft_kv_core::request::{Consistency, Request};
-use raft_kv_core::store::command::Read;
-use raft_kv_core::store::range::{KeyRange, Range};
-use raft_kv_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_kv_net::websocket::invalid;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -210,8 +210,7 @@ impl Encoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_kv_core::store::range::Item;
-    use raft_kv_core::store::watch::KeyChange;
+    use raft_kv_core::api::{Item, KeyChange};
     use std::sync::Arc;
 
     fn changes(revisions: &[u64], partial: bool) -> WatchEvent {

@@ -172,7 +172,7 @@ mod tests {
     use crate::inbox::Format;
     use futures_util::FutureExt as _;
     use http_body_util::BodyExt as _;
-    use raft_kv_core::store::auth::Caller;
+    use raft_kv_core::api::Caller;
 
     #[test]
     fn few_chunks_wait_and_only_a_written_one_is_progress() {

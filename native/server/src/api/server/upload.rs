@@ -255,7 +255,7 @@ mod tests {
     use crate::budget::{OVERLOADED, Tenant};
     use crate::inbox::Format;
     use futures_util::StreamExt as _;
-    use raft_kv_core::store::auth::Caller;
+    use raft_kv_core::api::Caller;
 
     fn upload(bytes: &[u8], chunk: usize) -> Upload {
         let chunks: Vec<_> = bytes.chunks(chunk).map(Bytes::copy_from_slice).collect();

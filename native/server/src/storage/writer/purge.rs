@@ -1,4 +1,4 @@
-//! Removes every byte from before a [purge](raft_kv_core::store::command::Write::Purge) from the
+//! Removes every byte from before a [purge](raft_kv_core::api::Write::Purge) from the
 //! node's files.
 //!
 //! The core drops the undo files, and rewrites the value files. What is left is the log:

@@ -9,17 +9,16 @@ use crate::cluster::model::format::Clock;
 use crate::render::vnode::VNode;
 use crate::simulation::recipe::Recipe;
 use crate::simulation::run::Run;
+use raft_kv_core::api::{
+    Caller, Command, Delete, KeyChange, KeyRange, Op, Outcome, Put, Read, TxnResult, WatchEvent,
+    WatchId, WatchRequest, WatchResponse, Write,
+};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::config::Limits;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{Incarnation, Index, LeaseId};
 use raft_kv_core::request::{Consistency, Reply, Request, Response, Status};
-use raft_kv_core::store::auth::Caller;
-use raft_kv_core::store::command::{Command, Outcome, Read, Write};
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::txn::{Delete, Op, Put, TxnResult};
 use raft_kv_core::store::undo::{UndoHistory, UndoSource};
-use raft_kv_core::store::watch::{KeyChange, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_kv_core::store::{Store, WorkBudget};
 use raft_kv_core::time::{ClusterTime, UnixTime};
 use raft_kv_core::wire::Frame;

@@ -3,11 +3,10 @@
 use super::fixture::Fixture;
 use super::rows;
 use crate::cluster::keys::model::Action;
+use raft_kv_core::api::{Moment, Write};
 use raft_kv_core::id::Incarnation;
 use raft_kv_core::id::Index;
 use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::store::changes::Moment;
-use raft_kv_core::store::command::Write;
 use raft_kv_core::store::undo::{MemoryDirectory, UndoHistory, UndoSettings};
 use raft_kv_core::time::UnixTime;
 use raft_kv_display::samples::{DEPLOYMENTS, SECRETS};

@@ -7,9 +7,9 @@ use crate::cluster::keys::client::describe;
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
+use raft_kv_core::api::KeyRange;
 use raft_kv_core::client::plan::{self, Filter, Goal, Selection, Skip};
 use raft_kv_core::error::Error;
-use raft_kv_core::store::range::KeyRange;
 use raft_kv_display::escape;
 
 pub(super) fn render(bulk: &Bulk, model: &Model, buttons: &mut Buttons) -> Dialog {

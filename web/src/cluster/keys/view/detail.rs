@@ -8,8 +8,8 @@ use crate::cluster::keys::location::{Base, Location};
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
+use raft_kv_core::api::{Item, KeyRange};
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::range::{Item, KeyRange};
 use raft_kv_display::escape;
 use raft_kv_display::value::{Format, Formatted};
 

@@ -6,7 +6,7 @@ use crate::cluster::keys::detail::Detail;
 use crate::cluster::keys::editor::{Editor, Failure, Operation};
 use crate::cluster::keys::model::Action;
 use crate::render::vnode::VNode;
-use raft_kv_core::store::range::Item;
+use raft_kv_core::api::Item;
 use raft_kv_display::value::Value;
 
 pub(super) fn render(editor: &Editor, detail: Option<&Detail>, buttons: &mut Buttons) -> Dialog {

@@ -6,9 +6,8 @@ use crate::cluster::keys::location::{Base, Location};
 use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
+use raft_kv_core::api::{KeyRange, PrefixUsage, Usage};
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::range::KeyRange;
-use raft_kv_core::store::usage::{PrefixUsage, Usage};
 use raft_kv_display::escape;
 use std::cmp::Reverse;
 

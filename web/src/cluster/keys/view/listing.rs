@@ -9,8 +9,8 @@ use crate::cluster::keys::model::{Action, Model};
 use crate::cluster::keys::search::{End, Search};
 use crate::cluster::model::format;
 use crate::render::vnode::VNode;
+use raft_kv_core::api::{Item, KeyRange};
 use raft_kv_core::bytes::Bytes;
-use raft_kv_core::store::range::{Item, KeyRange};
 use raft_kv_display::escape;
 use raft_kv_display::history::folder_length;
 

@@ -6,8 +6,8 @@ use crate::cluster::keys::client::{PERMISSION_DENIED, describe};
 use crate::cluster::keys::location::Location;
 use crate::cluster::keys::model::{Action, Model};
 use crate::render::vnode::VNode;
+use raft_kv_core::api::KeyRange;
 use raft_kv_core::id::Revision;
-use raft_kv_core::store::range::KeyRange;
 use raft_kv_display::escape;
 use raft_kv_display::history::Row;
 

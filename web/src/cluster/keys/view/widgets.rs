@@ -5,12 +5,12 @@ use crate::cluster::keys::leases::LeaseFilter;
 use crate::cluster::keys::model::Action;
 use crate::cluster::model::format::{self, Clock};
 use crate::render::vnode::VNode;
+use raft_kv_core::api::Usage;
+use raft_kv_core::api::{Author, PrefixUsage, Stamp};
 use raft_kv_core::bytes::Bytes;
 use raft_kv_core::client::plan::Step;
 use raft_kv_core::error::Error;
 use raft_kv_core::id::{LeaseId, Revision};
-use raft_kv_core::store::stamp::{Author, Stamp};
-use raft_kv_core::store::usage::{NAME_BYTES_MAX, PrefixUsage};
 use raft_kv_core::time::{Instant, UnixTime};
 use raft_kv_display::escape;
 use raft_kv_display::history::folder_length;
@@ -145,7 +145,7 @@ pub(super) fn relative(key: &[u8], prefix: &[u8]) -> String {
 /// Opens a part of `prefix`. A name that was cut is only the start of some keys.
 pub(super) fn open(part: &PrefixUsage, prefix: &[u8]) -> Action {
     let name = part.prefix.clone();
-    let is_prefix = name.ends_with(b"/") || name.len() >= prefix.len() + NAME_BYTES_MAX;
+    let is_prefix = name.ends_with(b"/") || name.len() >= prefix.len() + Usage::NAME_BYTES_MAX;
     if is_prefix && *name != *prefix { Action::Browse(name) } else { Action::Select(name) }
 }
 

@@ -1,9 +1,9 @@
 use super::*;
 use crate::archive::name::TimelineId;
+use raft_kv_core::api::{Command, Write};
 use raft_kv_core::archive::Lineage;
 use raft_kv_core::id::{Incarnation, Term};
 use raft_kv_core::raft::{Entry, Payload};
-use raft_kv_core::store::command::{Command, Write};
 use raft_kv_core::time::ClusterTime;
 
 const STEP: Duration = Duration::from_millis(500);

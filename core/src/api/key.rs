@@ -1,7 +1,6 @@
 //! The store's key type, with a small-string optimization.
 
 use crate::bytes::Bytes;
-use crate::store::budget::BYTES_PER_UNIT;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cmp::Ordering;
 use std::fmt;
@@ -34,11 +33,6 @@ impl Key {
             Self::Short { length, bytes } => &bytes[..usize::from(*length)],
             Self::Long(bytes) => bytes,
         }
-    }
-
-    /// The [work](super::WorkBudget) of visiting and comparing this key.
-    pub(crate) fn work(&self) -> usize {
-        1 + self.as_bytes().len() / BYTES_PER_UNIT
     }
 
     pub(crate) fn to_bytes(&self) -> Bytes {

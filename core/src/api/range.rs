@@ -3,9 +3,6 @@
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::id::{LeaseId, Revision};
-use crate::store::mvcc::Version;
-use crate::store::values::Values;
-use crate::store::{ReadError, WorkBudget};
 use crate::text;
 use serde::{Deserialize, Serialize};
 
@@ -76,7 +73,7 @@ impl KeyRange {
     }
 
     /// Whether `key` is below the [end](KeyRange::end). It reads no more of a bound than of `key`.
-    pub(super) fn ends_after(&self, key: &[u8]) -> bool {
+    pub(crate) fn ends_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Between { end, .. } => key < &end[..],
             _ => key < &self.start()[..] || self.contains(key),
@@ -103,17 +100,17 @@ impl KeyRange {
 
 /// The exclusive upper bound of a range. `Unbounded` is above every key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum End {
+pub(crate) enum End {
     Before(Bytes),
     Unbounded,
 }
 
 impl End {
-    pub(super) fn of(keys: &KeyRange) -> Self {
+    pub(crate) fn of(keys: &KeyRange) -> Self {
         keys.end().map_or(Self::Unbounded, Self::Before)
     }
 
-    pub(super) fn is_above(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_above(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => key < &end[..],
             Self::Unbounded => true,
@@ -248,7 +245,7 @@ pub struct RevisionBounds {
 }
 
 impl RevisionBounds {
-    pub(super) fn admits(self, revision: Revision) -> bool {
+    pub(crate) fn admits(self, revision: Revision) -> bool {
         self.min <= revision && self.max.is_none_or(|max| revision <= max)
     }
 }
@@ -265,52 +262,4 @@ pub struct RangeResult {
     pub count: u64,
     /// Whether a limit cut off any items.
     pub more: bool,
-}
-
-/// Collects items up to a limit on their number, and one on their bytes that spares the first item.
-pub(super) struct Page {
-    pub(super) items: Vec<Item>,
-    /// Whether an item did not fit.
-    pub(super) is_cut: bool,
-    count: u64,
-    items_max: u64,
-    bytes: u64,
-    bytes_max: u64,
-}
-
-impl Page {
-    pub(super) fn new(items_max: u64, bytes_max: u64) -> Self {
-        Self { items: Vec::new(), is_cut: false, count: 0, items_max, bytes: 0, bytes_max }
-    }
-
-    /// Adds the item of `version`, or returns `false` if the page is full.
-    #[inline]
-    pub(super) fn push(
-        &mut self,
-        values: &Values,
-        version: &Version,
-        keys_only: bool,
-        budget: &mut WorkBudget,
-    ) -> Result<bool, ReadError> {
-        let bytes = if keys_only { version.key.as_bytes().len() } else { version.data_bytes() };
-        self.bytes += bytes as u64;
-        self.is_cut =
-            self.count >= self.items_max || (self.bytes > self.bytes_max && self.count > 0);
-        if self.is_cut {
-            return Ok(false);
-        }
-        self.count += 1;
-        if !budget.keeps(Item::FIELD_BYTES + bytes) {
-            return Ok(true);
-        }
-        let item =
-            if keys_only { version.item_with(None) } else { budget.item(values, version)? };
-        // Most reads have one item, for which `Vec::push` would allocate four.
-        if self.items.is_empty() {
-            self.items = vec![item];
-        } else {
-            self.items.push(item);
-        }
-        Ok(true)
-    }
 }

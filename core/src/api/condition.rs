@@ -1,12 +1,12 @@
 //! Conditional writes of one key, as transactions: how to build one, how to read its result, and
 //! how to recognize one for display.
 
+use crate::api::command::Write;
+use crate::api::range::KeyRange;
+use crate::api::txn::{Compare, Delete, Op, Put, Relation, Target, Txn, TxnResult};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::Revision;
-use crate::store::command::Write;
-use crate::store::range::KeyRange;
-use crate::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn, TxnResult};
 use crate::text;
 use serde::{Deserialize, Serialize};
 
@@ -108,7 +108,7 @@ impl Write {
 
 /// If `txn` tests at most one equality on a key, and then only puts or deletes that key: the key,
 /// the put if it is one, and the operand of the test. Ignores the `failure` branch.
-pub(super) fn single_key(txn: &Txn) -> Option<(&Bytes, Option<&Put>, Option<&Target>)> {
+pub(crate) fn single_key(txn: &Txn) -> Option<(&Bytes, Option<&Put>, Option<&Target>)> {
     let (key, put) = match &txn.success[..] {
         [Op::Put(put @ Put { key, keep_lease: false, previous: false, .. })] => (key, Some(put)),
         [Op::Delete(Delete { keys: KeyRange::Key(key), previous: false })] => (key, None),

@@ -1,21 +1,17 @@
 //! The store's reads and writes, their results, and their encoding in the log.
 
-mod condition;
-mod encoding;
-
-pub use condition::{Condition, KeyWrite, Written};
-
+use crate::api::alarm::Alarm;
+use crate::api::auth::{AuthChange, AuthQuery, Caller};
+use crate::api::backups::BackupRecord;
+use crate::api::changes::ChangeQuery;
+use crate::api::lease::{LeaseBatch, OwnedLeases, OwnerFilter, TTL_MAX};
+use crate::api::range::{Item, KeyRange, Range};
+use crate::api::stamp::Stamp;
+use crate::api::txn::{Shape, Txn, TxnOutcome};
+use crate::api::validation::{check_key, check_keys};
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use crate::store::alarm::Alarm;
-use crate::store::auth::{AuthChange, AuthQuery, Caller};
-use crate::store::backups::BackupRecord;
-use crate::store::changes::ChangeQuery;
-use crate::store::lease::{LeaseBatch, OwnedLeases, OwnerFilter, TTL_MAX};
-use crate::store::range::{Item, KeyRange, Range};
-use crate::store::stamp::Stamp;
-use crate::store::txn::{Shape, Txn, TxnOutcome, check_key, check_keys};
 use crate::text;
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
@@ -84,7 +80,7 @@ pub enum Write {
     /// Gives every lease its full time to live again, after an outage. Only leaders propose it.
     RenewAll,
     /// Raises an alarm. Fails with [`Error::Alarm`] if there are
-    /// [too many](crate::store::alarm::ALARMS_MAX) of its kind.
+    /// [too many](crate::api::alarm::ALARMS_MAX) of its kind.
     Raise(Alarm),
     /// Ends an alarm, if it is raised.
     Disarm(Alarm),

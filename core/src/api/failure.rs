@@ -1,8 +1,7 @@
 //! Why the store rejects a command.
 
-use crate::error::{AuthError, Error, Limit};
+use crate::error::{AlarmKind, AuthError, Error, Limit};
 use crate::id::Revision;
-use crate::store::alarm::AlarmKind;
 use serde::{Deserialize, Serialize};
 
 /// The errors that depend on the store's state, in a form smaller than [`Error`]. Sessions cache

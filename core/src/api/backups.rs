@@ -3,8 +3,7 @@
 //! Only the client that stores a backup can tell that it is safe, so that client reports it. The
 //! report is replicated, and every node can therefore show the age of the last backup.
 
-use crate::id::{Incarnation, Index, Revision};
-use crate::store::Store;
+use crate::id::{Index, Revision};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize};
 
@@ -32,20 +31,8 @@ pub struct Backups {
 }
 
 impl Backups {
-    pub(super) fn record(&mut self, record: BackupRecord) {
+    pub(crate) fn record(&mut self, record: BackupRecord) {
         *(if record.is_continuous { &mut self.continuous } else { &mut self.single }) =
             Some(record);
-    }
-}
-
-impl Store {
-    /// The latest backups that clients have reported.
-    pub fn backups(&self) -> Backups {
-        self.backups
-    }
-
-    /// If the cluster was restored, the cluster incarnation of its first ancestor.
-    pub fn ancestor(&self) -> Option<Incarnation> {
-        self.ancestor
     }
 }

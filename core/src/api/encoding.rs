@@ -4,15 +4,14 @@
 //! get`. They have short forms that name the key once and first, so that it can be prefetched, and
 //! whose value is decoded without a copy.
 
+use crate::api::auth::Caller;
+use crate::api::command::{Command, Session, Write};
+use crate::api::condition::single_key;
+use crate::api::range::{KeyRange, Range};
+use crate::api::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use crate::binary;
-use crate::bytes::Bytes;
+use crate::bytes::{Bytes, allocated};
 use crate::id::LeaseId;
-use crate::store::auth::Caller;
-use crate::store::command::condition::single_key;
-use crate::store::command::{Command, Session, Write};
-use crate::store::mvcc::allocated;
-use crate::store::range::{KeyRange, Range};
-use crate::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
 use crate::time::UnixTime;
 use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
@@ -187,8 +186,8 @@ impl Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::condition::Condition;
     use crate::id::{ClientId, Index, Revision, Sequence};
-    use crate::store::command::Condition;
 
     #[test]
     fn commands_round_trip_and_short_forms_share_long_values() {

@@ -1,0 +1,61 @@
+//! The store's vocabulary: commands, transactions, ranges, keys, watches, and their results.
+//!
+//! This module holds only types, with their encodings and the checks of their form. It knows no
+//! state, so clients, the log and the [store](crate::store) can all depend on it.
+//!
+//! A [`Write`] changes the store, and goes through the log as a [`Command`]. A [`Read`] does not.
+//! The most common write is a [`Txn`], which has the semantics of etcd's transactions:
+//!
+//! ```
+//! use raft_kv_core::api::{Condition, Write};
+//!
+//! // Creates the key, unless it exists.
+//! let write = Write::set("city".into(), "Oslo".into(), Condition::Absent);
+//! assert!(write.validate().is_ok());
+//! ```
+
+mod alarm;
+mod auth;
+mod backups;
+mod changes;
+mod command;
+mod condition;
+mod encoding;
+mod failure;
+mod key;
+mod lease;
+mod range;
+mod stamp;
+mod txn;
+mod usage;
+mod validation;
+mod watch;
+
+pub use alarm::{ALARMS_MAX, Alarm};
+pub(crate) use auth::FIRST_KEY;
+pub use auth::{
+    Access, AuthChange, AuthInfo, AuthQuery, Caller, NAME_BYTES_MAX, Name, Permission, ROOT, Secret,
+};
+pub use backups::{BackupRecord, Backups};
+pub use changes::{ChangePage, ChangeQuery, Moment, StampedChange};
+pub use command::{
+    CLUSTER_VERSION_MAX, Command, KeyHistory, LeaseList, Outcome, Read, Session, Settings,
+    StoreHash, Write,
+};
+pub use condition::{Condition, KeyWrite, Written};
+pub(crate) use failure::Failure;
+pub(crate) use key::Key;
+pub use lease::{
+    LeaseBatch, LeaseInfo, LeasePage, LeaseUsage, ListedLease, OwnedLeases, OwnerFilter,
+    OwnerUsage, Renewed, TTL_MAX, TTL_MIN,
+};
+pub(crate) use range::End;
+pub use range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
+pub use stamp::{Author, Stamp};
+pub use txn::{
+    Compare, DEPTH_MAX, Delete, ELEMENTS_MAX, OVERLAP_MAX, Op, OpResult, Put, Receipt, Relation,
+    ReplicaCount, Shape, TXNS_MAX, Target, Txn, TxnOutcome, TxnResult,
+};
+pub use usage::{PrefixUsage, Usage};
+pub(crate) use watch::RESPONSE_OVERHEAD_BYTES;
+pub use watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
